@@ -1,14 +1,17 @@
-"""Whether the system comes back: after the last heal, operations succeed again, on every node.
+"""Checks that every node serves clients again after the last fault has healed.
 
 Verifies
-    that on each node some operation that began within `recovery` seconds after the last fault had healed was
-    answered `ok`, by then. An `invalid` verdict is a failure of liveness, not of safety.
+    that on each node, some operation both began and completed `ok` within `recovery` seconds after the last
+    heal. An `invalid` verdict is a liveness failure, not a safety failure.
+
 Does not verify
-    that the system was available during the faults (that is reported as figures, for a system that gives up
-    availability in a partition keeps its promise), nor that it stays available after it has come back.
+    availability during faults, which is only reported: a system may give up availability in a partition
+    and still keep its promise. Nor that the system stays available after it has recovered.
+
 Algorithm and source
-    Columns and `harness.faults.timeline`; the idea of a liveness phase after the safety phase is
-    TigerBeetle's VOPR.
+    A scan of the operations against `harness.faults.timeline`. The idea of a liveness phase after the safety
+    phase comes from TigerBeetle's VOPR.
+
 Complexity
     O(operations x log faults).
 """
@@ -29,7 +32,7 @@ _Pair = tuple[Op, Op | None]
 
 @dataclass(frozen=True, slots=True)
 class Availability:
-    """The checker. `recovery`: seconds after the last heal within which every node must serve again."""
+    """Checker that every node serves clients again within `recovery` seconds after the last heal."""
 
     recovery: float
     nodes: tuple[str, ...] = ()
@@ -134,7 +137,7 @@ def _nodes_with_clients(pairs: Iterable[_Pair], heal: int, bound: int) -> tuple[
 
 
 def _figures(history: History, pairs: Iterable[_Pair]) -> dict[str, Any]:
-    """Shares of operations that succeeded, by the cluster's condition when they began, and by node."""
+    """Count the successful and all operations, per node and by whether a fault was active when they began."""
     broken = [condition for condition in conditions(history) if not condition.whole]
     begins = [condition.begin_ns for condition in broken]
     counts: dict[str, list[int]] = {}

@@ -1,19 +1,23 @@
-"""A bank: transfers move money, and every read of all balances sees all of it.
+"""Checks the bank workload: transfers move money between accounts, so the total never changes.
 
 Verifies
-    of each successful read (a map from account to balance):
-    - *wrong total*: the balances must sum to the total;
-    - *negative balance*: none may be below zero, unless `negative_balances`;
-    - *unknown account* and *no balance*: the accounts are those of the first read to end, each with a number.
-    Snapshot isolation promises all of that: a transfer is seen whole or not at all.
+    that no successful read (a map from account to balance) has one of these errors:
+    - *wrong total*: the balances do not sum to the total;
+    - *negative balance*: a balance is below zero, unless `negative_balances` is set;
+    - *unknown account*: an account is not in the first read that completed;
+    - *no balance*: a balance is not a number.
+    Snapshot isolation rules out all of them, because a transfer is visible either completely or not at all.
+
 Does not verify
-    that a transfer happened, nor that it was refused rightly; what money is where, if the total is right;
-    freshness: a read may be of any time. A history without a successful read is unknown, and so is one of
-    which a total is off by no more than doubles round (`checkers._common.decimals`). So is a history whose
-    reads show none of its many transfers: a store that drops every write keeps its total, too.
+    that a transfer took effect or was rightly refused, the individual balances, or that reads are fresh.
+    The verdict is unknown if no read succeeded, or if floating-point rounding can explain a wrong total
+    (`checkers._common.decimals`). It is also unknown if the reads show none of many transfers, because a
+    store that drops every write also keeps its total.
+
 Algorithm and source
-    Jepsen's `tests/bank`, in elle-cli's variant: accounts and total are those of the first read if they are
-    not given.
+    Jepsen's `tests/bank`, in elle-cli's variant: the accounts and the total default to those of the first
+    read.
+
 Complexity
     O(reads x accounts).
 """
@@ -32,14 +36,15 @@ from splitbrain.harness.verdict import Evidence, Validity, Verdict
 
 EVIDENCE_MAX = 5
 UNSEEN_MAX = 20
-"""Transfers that may go unseen, because they cancel out or reads are stale."""
+"""The number of transfers that may leave no trace in reads, because they cancel out or the reads are
+stale."""
 _ROUNDED = "Rounded"
-"""No error, but doubt."""
+"""The error kind of a wrong total that rounding can explain. It makes the verdict unknown."""
 
 
 @dataclass(frozen=True, slots=True)
 class Bank:
-    """The checker. `total`: of all balances; None: that of the first read."""
+    """Checker that the balances in every read sum to `total`, which defaults to the sum in the first read."""
 
     total: float | None = None
     negative_balances: bool = False
@@ -117,7 +122,8 @@ class Bank:
     def _error(
         self, balances: dict[Any, Any], accounts: set[Any], total: Number, additions: int
     ) -> tuple[str, str] | None:
-        """The kind of error, and what was read in words. `additions`: how many may have been made."""
+        """Return the kind and description of a read's error, or None. `additions` bounds the rounding
+        error."""
         if strangers := [account for account in balances if account not in accounts]:
             return "Unknown account", f"read {strangers[0]!r}, which the first read did not have"
         numbers = _numbers(balances.values())
@@ -137,7 +143,7 @@ class Bank:
 
 
 def _unseen(history: History, reads: Sequence[tuple[int, Any]]) -> int:
-    """The transfers that succeeded before the last read began, if all reads are equal; else 0."""
+    """Count the transfers that succeeded before the last read began. Return 0 if any two reads differ."""
     if any(balances != reads[0][1] for _, balances in reads):
         return 0
     operations, rows = history.operations, [row for row, _ in reads]
@@ -146,7 +152,7 @@ def _unseen(history: History, reads: Sequence[tuple[int, Any]]) -> int:
 
 
 def _functions(history: History) -> set[str]:
-    """What clients did."""
+    """Return the functions that clients invoked."""
     return {history.fs[f] for f in set(history.operations.f.tolist())}
 
 

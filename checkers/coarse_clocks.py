@@ -1,17 +1,20 @@
-"""Verdicts on histories whose clocks were too coarse to say what came first.
+"""Checks histories in which equal timestamps leave the order of some events unknown.
 
 Verifies
-    whatever a checker does, of others' histories that are in no order but that of their times
-    (`History.by_time`): a promise is broken only if it is so whatever came first of events at one time.
+    what the wrapped checker verifies, for imported histories that are ordered only by their timestamps
+    (`History.by_time`). The verdict is invalid only if it is invalid for every order of simultaneous events.
+
 Does not verify
-    histories that keep the promise in some such orders and break it in others, if it is broken in the two
-    that are tried: unknown.
+    a history that may be valid in some such order, but is invalid in the two orders that are tried. Its
+    verdict is unknown.
+
 Algorithm and source
-    `harness.history.order` makes an order up. What breaks the promise in it is judged again as if, at those
-    times, nothing had been over before anything began. That claims less than is known, so what is broken even
-    then is broken in every order; else another order may keep the promise.
+    `harness.history.order` picks an order. If that order shows a violation, the history is checked again with
+    the simultaneous operations overlapping. This assumes less than is known, so a violation that remains is
+    one in every order. If none remains, the opposite order is tried.
+
 Complexity
-    That of the checker; three times that if it finds something, and there was no order.
+    That of the wrapped checker, or three times that if it finds a violation in an ambiguous order.
 """
 
 from __future__ import annotations
@@ -31,7 +34,7 @@ UNDECIDED = "the clocks were too coarse to order events with equal times"
 
 
 class Found(Protocol):
-    """A verdict, or what one is made of."""
+    """A result that has a validity, such as a verdict."""
 
     @property
     def valid(self) -> Validity: ...
@@ -43,8 +46,11 @@ _Found = TypeVar("_Found", bound=Found)
 def settled(
     judge: Callable[[History], _Found], history: History, found: _Found
 ) -> tuple[_Found | None, Order | None]:
-    """What is true of the history, if this was found in the order that it has, and the order that shows it
-    (None: its own). Nothing: that depends on what came first."""
+    """Confirm the result `found` against the other possible orders of simultaneous events.
+
+    Return the final result and the order that produced it, or None for the history's own order. Return (None,
+    None) if the result depends on the unknown order.
+    """
     if found.valid in ("valid", "unknown") or not history.by_time:
         return found, None
     events = history.time, history.process, history.type
@@ -61,7 +67,7 @@ def settled(
 
 @dataclass(frozen=True, slots=True)
 class CoarseClocks:
-    """The checker, in whatever order things may have happened."""
+    """Wrapper that reports a checker's violation only if it occurs in every order of simultaneous events."""
 
     checker: Checker
 
@@ -82,7 +88,7 @@ class CoarseClocks:
 
 
 def _in_history(evidence: Evidence, order: Order) -> Evidence:
-    """The evidence with the history's own events."""
+    """Translate the event indices in evidence from the reordered history back to the original."""
     return msgspec.structs.replace(
         evidence,
         operations=sorted(int(order[event]) for event in evidence.operations),

@@ -1,18 +1,21 @@
-"""Comments: who sees a reply sees what it replied to.
+"""Checks the comments workload: a read that sees a write also sees all writes that preceded it.
 
 Verifies
-    that no read sees a written value without all those whose writes were over before that value's write
-    began. Strict serializability promises that, and linearizability of single values alone does not.
+    that a read which sees a value also sees every value whose write completed before that value's write
+    began. Strict serializability guarantees this, but linearizability of each key alone does not.
+
 Does not verify
-    values that were read and whose write is not in the history; freshness of reads; lost writes that nobody's
-    later write reveals. Without a read and a write there is nothing to judge.
+    values that were read but never written, the freshness of reads, or lost writes that no later write
+    reveals. The verdict is unknown without a read and a write.
+
 Algorithm and source
-    Jepsen's test "comments" for CockroachDB, as elle-cli has it.
+    Jepsen's "comments" test for CockroachDB, as implemented in elle-cli.
+
 Complexity
     O(reads x writes).
 
-Operations are `write` of a unique value, and `read` of all values. A value whose write failed, or has an
-unknown outcome, may be written again.
+The operations are `write` of a unique value, and `read` of all values. A value may be written again if its
+write failed or was indeterminate.
 """
 
 from __future__ import annotations
@@ -30,7 +33,7 @@ EVIDENCE_MAX = 5
 
 @dataclass(frozen=True, slots=True)
 class Comments:
-    """The checker."""
+    """Checker that a read which sees a write also sees all writes that completed before that write began."""
 
     @property
     def name(self) -> str:
@@ -44,7 +47,7 @@ class Comments:
                 f"Not judged: comments have write and read, not {', '.join(sorted(strange))}."
             )
         values = [_plain(value) for value in history.arguments(operations)]
-        # Of each value, the first write that may have brought it, and the first that is known to have.
+        # For each value: the first write that may have stored it, and the first acknowledged write.
         writer: dict[Any, int] = {}
         known: dict[Any, int] = {}
         for row, f in enumerate(fs):
@@ -57,7 +60,7 @@ class Comments:
                 first = known.setdefault(values[row], row)
                 if operations.complete[row] < operations.complete[first]:
                     known[values[row]] = row
-        # The writes that are over, in the order in which they were: those before an event are a prefix.
+        # Sort acknowledged writes by completion, so that those before any event form a prefix.
         over = sorted((int(operations.complete[row]), row, value) for value, row in known.items())
         ends = [end for end, _, _ in over]
         evidence: list[Evidence] = []
@@ -96,7 +99,8 @@ class Comments:
     def _evidence(
         self, history: History, read: int, values: list[Any], missing: list[int], later: int
     ) -> Evidence:
-        """`missing` and `later` are writes."""
+        """Build the evidence for a read that saw the write `later` but not the earlier writes in
+        `missing`."""
         first = missing[0]
         more = f" (and {len(missing) - 1} more)" if len(missing) > 1 else ""
         return Evidence(
@@ -113,5 +117,5 @@ class Comments:
 
 
 def _plain(value: Any) -> Any:
-    """A value that can be looked up."""
+    """Return a hashable form of the value."""
     return value if isinstance(value, int | str | None) else str(value)

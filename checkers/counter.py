@@ -1,19 +1,22 @@
-"""A counter: no read is out of the bounds that the additions give it.
+"""Checks that every read of a counter lies within the bounds that the additions allow.
 
 Verifies
-    of each successful read, for each key by itself, that what it saw lies between
-    - the sum of all that was certainly added before the read began and of all negative amounts that may have
-      been added before it ended, and
-    - the sum of all that may have been added before the read ended and of all negative amounts that were
-      certainly added before it began.
-    An addition that failed was not made; one of unknown outcome may have been.
-    Where reads may be stale (`StaleCounter`), a read may miss any addition until the counter has converged.
+    for each key, that every successful read lies between these bounds:
+    - lower: the increments acknowledged before the read began, plus the decrements that may have been applied
+      before it ended;
+    - upper: the increments that may have been applied before the read ended, plus the decrements acknowledged
+      before it began.
+    A failed addition was not applied, and an indeterminate one may have been. With `StaleCounter`, a read may
+    miss any addition until the counter has converged.
+
 Does not verify
-    more than the bounds: two reads that each keep them may still contradict each other (linearizability of a
-    counter does: `--model=counter` of `checkers.linearizability`). Without a read there is nothing to judge.
-    A read that is out by no more than doubles round (`checkers._common.decimals`) is no proof: unknown.
+    that reads agree with each other. For that, check linearizability with `--model=counter`. The verdict is
+    unknown if no read succeeded, or if floating-point rounding can explain the error
+    (`checkers._common.decimals`).
+
 Algorithm and source
-    Jepsen's `checker/counter`, and decrements as well.
+    Jepsen's `checker/counter`, extended to decrements.
+
 Complexity
     O(operations x log operations).
 """
@@ -39,9 +42,12 @@ EVIDENCE_MAX = 5
 
 @dataclass(frozen=True, slots=True)
 class Counter:
-    """The checker. `initial`: what every counter held at first, or a map that has it by key. `converges`: of
-    a counter that is right at last, the seconds after the last addition from when on reads are judged.
-    `stale_reads`: a read may miss any addition."""
+    """Checker that every read of a counter lies within the bounds that the additions allow.
+
+    `initial` is the initial value of all counters, or a map from key to initial value. With `converges`, only
+    reads that begin at least that many seconds after the last addition are checked. With `stale_reads`, a
+    read may miss any addition.
+    """
 
     initial: Any = None
     converges: float | None = None
@@ -176,7 +182,7 @@ class StaleCounter:
 
 
 def _exact(values: list[Any]) -> NDArray[Any]:
-    """Numbers as a column; as Python's own if there are fractions, or sums may be beyond 64 bits."""
+    """Convert numbers to an array. It holds exact Python numbers if any is a float or a sum may overflow."""
     if float in set(map(type, values)):
         return np.array(list(map(exact, values)), object)
     return np.array(values, object if sum(map(abs, values)) >= 1 << 62 else np.int64)
@@ -189,10 +195,10 @@ def _bounds(
     read_begun: NDArray[np.int64],
     read_over: NDArray[np.int64],
 ) -> tuple[NDArray[Any], NDArray[Any]]:
-    """The least and the most that each read may have seen. `over`: -1 for additions of unknown outcome."""
+    """Return the lower and upper bound of each read. `over` is -1 for an indeterminate addition."""
 
     def before(at: NDArray[np.int64], chosen: NDArray[np.bool_], events: NDArray[np.int64]) -> NDArray[Any]:
-        """Of each of the events, the sum of the chosen amounts whose event is before it."""
+        """Return, for each of `events`, the sum of the chosen amounts whose event in `at` precedes it."""
         rows = np.flatnonzero(chosen)
         rows = rows[np.argsort(at[rows])]
         gained = np.zeros(len(rows) + 1, amount.dtype if len(amount) else np.int64)

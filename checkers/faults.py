@@ -1,21 +1,24 @@
-"""Whether the faults tested anything: fault by fault, what clients did meanwhile, on which side, and who led.
+"""Checks that the faults tested something, and reports the clients' progress and the leaders during each.
 
 Verifies
-    that of every kind of fault that was asked for at least one took effect; that a moment which faults waited
-    for came at least once; and, where faults left a majority
-    of the servers together for long enough to go on, that some client was served during some fault: any
-    client, during any. Else the verdict is `unknown`: such a run is no evidence for the system, nor against
-    it.
-    The summary also says if no fault that was aimed at the leader caused a failover.
+    - that at least one fault of every requested kind took effect;
+    - that the moment which faults waited for occurred at least once;
+    - that some client was served during some fault, if the faults left a majority of the servers connected
+      for long enough.
+    Otherwise the verdict is `unknown`: the run is evidence neither for nor against the system. The summary
+    also reports if no fault aimed at the leader caused a failover.
+
 Does not verify
-    any promise, nor that a majority serves during every fault: a system may give up availability. (What each
-    side did during each fault is in the details.)
+    any promise, or that a majority serves during every fault: a system may give up availability. The details
+    show what the clients on each side did during each fault.
+
 Algorithm and source
-    Columns and `harness.faults.timeline`. A majority counts as standing only while all its members hear each
-    other, nobody else hears them or is heard, and nothing goes on of which nobody knows whom it hits: what a
-    system can do in a ring of majorities, or on a network that loses packets, is no matter for a verdict.
+    A scan of the operations against `harness.faults.timeline`. A majority counts only while it is fully
+    connected, has no link to other nodes, and no fault with unknown victims is active. So progress in a
+    majorities ring or on a lossy network does not affect the verdict.
+
 Complexity
-    O(operations + faults x operations while they last).
+    O(operations + faults x operations during faults).
 """
 
 from __future__ import annotations
@@ -43,29 +46,29 @@ from splitbrain.harness.history import OK, History
 from splitbrain.harness.verdict import Evidence, Verdict
 
 FAULTS_MAX = 200
-"""So many are told one by one."""
+"""The maximum number of faults that the details list individually."""
 
 _PUNCTUAL = 0.9
-"""The share of its time that a fault really lasts, at least: it is done a little after it is ordered."""
+"""The minimum share of its planned duration that a fault lasts. It starts a little after it is invoked."""
 
 
 @dataclass(frozen=True, slots=True)
 class Faults:
-    """The checker."""
+    """Checker that the requested faults took effect and that clients were served during them."""
 
     asked: Sequence[frozenset[str]] = ()
-    """Kinds of faults that were asked for: of each set, one at least must take effect."""
+    """The requested kinds of faults. At least one kind in each set must take effect."""
     servers: Sequence[str] = ()
-    """The nodes whose majority goes on by itself."""
+    """The nodes of which a majority can make progress without the rest."""
     nodes: Sequence[str] = ()
     """All nodes."""
     datacenters: Mapping[str, Sequence[str]] = field(default_factory=dict)
-    """The nodes of each, if there are several."""
+    """The nodes of each datacenter, if there are several."""
     seconds: float = 4.0
-    """How long a fault must last for those whom it spares to go on meanwhile."""
+    """How long a fault must last before the unaffected nodes are expected to make progress during it."""
     time_limit: float = 0.0
-    """Seconds within which the faults were to come. A run that was ended earlier is not blamed for those that
-    it lacks."""
+    """The planned duration of the run in seconds. Missing faults do not count against a run that ended
+    earlier."""
 
     @property
     def name(self) -> str:
@@ -110,7 +113,7 @@ class Faults:
                 unserved,
             )
         over_ns = max(fault.end_ns for fault in effective)
-        tried = clients.count(0, over_ns).begun  # some workloads ask once all is over
+        tried = clients.count(0, over_ns).begun  # some workloads send requests only after the faults
         if tried and (first_ns := clients.first_ok_ns) is not None and first_ns > over_ns:
             return self._nothing(
                 f"The first operation succeeded at {first_ns / 1e9:.1f} s, and the last fault was over at "
@@ -127,7 +130,8 @@ class Faults:
         return Verdict(checker=self.name, valid="valid", summary=summary, details=details)
 
     def _missing_failover(self, effective: Sequence[Fault]) -> str | None:
-        """Say so if faults took the leader away from a majority, and the system never named another one."""
+        """Return a warning if faults separated the leader from a majority, but no new leader was ever
+        seen."""
         aimed = [(fault, others) for fault in effective if (others := self._successors(fault))]
         if not aimed or any(node in others for fault, others in aimed for _, node in fault.leaders):
             return None
@@ -161,16 +165,17 @@ class Faults:
             details=details,
         )
 
-    # --- Fault by fault
+    # --- Reports on individual faults
 
     def _account(self, fault: Fault, clients: _Clients, down: Mapping[int, frozenset[str]]) -> dict[str, Any]:
-        """One fault, as JSON: when, who led (in seconds since it began), and what each side's clients did.
+        """Describe one fault as JSON: its time, the leaders during it, and the clients' progress on each
+        side.
 
-        `down`: the nodes that are dead or paused, from each moment on.
+        `down` maps the start of each period to the nodes that are dead or paused in it.
         """
         value = fault.value if isinstance(fault.value, dict) else {}
         target = meant(value)
-        if target is not None and "note" in value:  # whom it hit is not who was meant
+        if target is not None and "note" in value:  # the fault hit other nodes than its target
             target += f" ({value['note']})"
         stopped = {
             node for at, nodes in down.items() if fault.begin_ns <= at < fault.end_ns for node in nodes
@@ -195,7 +200,7 @@ class Faults:
         }
 
     def _sides(self, fault: Fault, down: frozenset[str]) -> Iterator[tuple[str, Sequence[str]]]:
-        """The nodes in the groups that the fault makes of them, by name. Who is down is in no majority."""
+        """Yield the name and nodes of each side of the fault. A node that is down belongs to no majority."""
         value = fault.value if isinstance(fault.value, dict) else {}
         if (cut := links_in(value, "cut")) is not None:
             groups = list(Condition(0, 0, cut=cut, dead=down).components(self.nodes))
@@ -221,7 +226,7 @@ class Faults:
             yield "spared", spared
 
     def _datacenters_of(self, groups: Sequence[frozenset[str]]) -> list[tuple[str, Sequence[str]]]:
-        """The groups by the datacenters that they are; nothing if these are not whole."""
+        """Name each group by its datacenters. Return an empty list if a group splits a datacenter."""
         found: list[tuple[str, Sequence[str]]] = []
         for group in groups:
             whole = [name for name, nodes in self.datacenters.items() if group.issuperset(nodes)]
@@ -239,7 +244,8 @@ class Faults:
     def _majority_unserved(
         self, history: History, clients: _Clients, effective: Sequence[Fault]
     ) -> Evidence | None:
-        """A stretch in which a majority stood, and its clients tried; None if there was none."""
+        """Return evidence of a period in which a majority was connected and its clients sent requests, or
+        None."""
         others = [fault for fault in effective if not fault.effects.isolates]
         for condition in conditions(history):
             seconds = (condition.end_ns - condition.begin_ns) / 1e9
@@ -263,7 +269,7 @@ class Faults:
 
 
 def _why_none(done: Sequence[Fault]) -> str:
-    """What to do about faults that were done and hit nobody, where that is known."""
+    """Return advice on why the injected faults had no effect, or "" if the reason is unknown."""
     values = [fault.value for fault in done if isinstance(fault.value, dict) and not hits(fault.value)]
     unwritten = {node for value in values for node in value.get("unwritten", ())}
     why = ""
@@ -292,7 +298,7 @@ def _absent_moment(history: History, done: Sequence[Fault]) -> str | None:
 
 
 def _missed(effective: Sequence[Fault]) -> str | None:
-    """Say how many faults came without the moment that they waited for; None if none did."""
+    """Return a note on how many faults were injected without the moment that they waited for, or None."""
     values = [fault.value for fault in effective if isinstance(fault.value, dict) and "moment" in fault.value]
     missed = [value for value in values if value.get("missed")]
     if not missed:
@@ -301,7 +307,7 @@ def _missed(effective: Sequence[Fault]) -> str | None:
 
 
 def _unverified(effective: Sequence[Fault]) -> str | None:
-    """Say why the run could not check some faults from outside (`harness.run.audit`); None if it could."""
+    """Return a note on the faults that `harness.run.audit` could not verify, or None."""
     reasons = [
         fault.value["unverified"]
         for fault in effective
@@ -311,9 +317,9 @@ def _unverified(effective: Sequence[Fault]) -> str | None:
 
 
 def _stretches(effective: Sequence[Fault]) -> list[tuple[int, int]]:
-    """When any fault lasted."""
+    """Return the merged intervals, in nanoseconds, during which any fault was active."""
     found: list[tuple[int, int]] = []
-    for fault in effective:  # in the order of their beginnings
+    for fault in effective:  # sorted by start time
         if found and fault.begin_ns <= found[-1][1]:
             found[-1] = found[-1][0], max(found[-1][1], fault.end_ns)
         else:
@@ -322,23 +328,23 @@ def _stretches(effective: Sequence[Fault]) -> list[tuple[int, int]]:
 
 
 def _stands(group: frozenset[str], condition: Condition) -> bool:
-    """Whether all of the group hear each other. (Nobody else hears them: `Condition.components`.)"""
+    """Return whether no link within the group is cut."""
     return not any(sender in group and receiver in group for sender, receiver in condition.cut)
 
 
 @dataclass(frozen=True, slots=True)
 class _Count:
-    """What clients did in a stretch of time."""
+    """The number of client operations in a time interval."""
 
     begun: int
     ok: int
-    """Of these, those that succeeded before it was over."""
+    """The operations that both began and succeeded within the interval."""
     first_ok_ns: int | None
-    """When the first of those was answered."""
+    """The time of the first success."""
 
 
 class _Clients:
-    """Clients' operations by the time of their beginning."""
+    """An index of the client operations by invocation time."""
 
     def __init__(self, history: History) -> None:
         operations = history.operations
@@ -347,12 +353,13 @@ class _Clients:
         self._ok_ns = np.where(operations.outcome == OK, history.time[operations.complete], never)
         answered = self._ok_ns[self._ok_ns != never]
         self.first_ok_ns = int(answered.min()) if len(answered) else None
-        """When the first of all was answered."""
+        """The time of the first success in the history."""
         self._node = history.node[operations.invoke]
         self._codes = {node: code for code, node in enumerate(history.nodes)}
 
     def count(self, begin_ns: int, end_ns: int, nodes: Sequence[str] | None = None) -> _Count:
-        """Those that began in this time; of the clients of these nodes alone, if any are given."""
+        """Count the operations that began in the interval. With `nodes`, count only those sent to these
+        nodes."""
         begin, end = np.searchsorted(self._begun_ns, [begin_ns, end_ns]).tolist()
         ok_ns = self._ok_ns[begin:end]
         if nodes is not None:

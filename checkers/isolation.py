@@ -1,16 +1,20 @@
-"""Transactions, held to the isolation that is promised, and what became of more.
+"""Checks transactions against the promised isolation level, and reports which stronger levels held.
 
 Verifies
-    what `checkers.transactions` verifies of the promised models. Where they were kept, it says which stronger
-    ones held as well, up to strict serializability: `allowed`, with the evidence, if one did not.
+    what `checkers.transactions` verifies for the promised models. If they hold, the stronger models up to
+    strict serializability are checked too. If one of those is violated, the verdict is `allowed`, with the
+    evidence.
+
 Does not verify
-    stronger models that `checkers.elle.rules` leaves undecided: they are not among those that held. Of more
-    than HERE_MAX transactions none is, unless all held.
+    stronger models that `checkers.elle.rules` cannot decide; they are not listed as held. With more than
+    HERE_MAX transactions, a stronger model is listed as held only if all of them hold.
+
 Algorithm and source
-    `checkers.transactions`, once more for strict serializability; if that is broken, for each stronger model
-    that no anomaly rules out yet, the strongest first.
+    Runs `checkers.transactions` again for strict serializability. If that is violated, runs it for each
+    stronger model that no anomaly has ruled out yet, strongest first.
+
 Complexity
-    As there.
+    That of `checkers.transactions`, per model.
 """
 
 from __future__ import annotations
@@ -26,13 +30,13 @@ from splitbrain.harness.verdict import Models, Verdict
 
 STRICTEST = "strict-serializable"
 HERE_MAX = 5_000
-"""So many transactions are judged again without a process of its own, which would take longer to start than
-they to be judged."""
+"""Up to this many transactions are rechecked in-process, because starting a subprocess would take longer."""
 
 
 @dataclass(frozen=True, slots=True)
 class Isolation:
-    """The checker. `judge`: has the models that are promised."""
+    """Checker of the isolation levels that `judge` is configured with, which also reports on stronger
+    ones."""
 
     judge: Transactions | TransactionsHere
 
@@ -41,7 +45,7 @@ class Isolation:
         return self.judge.name
 
     def here(self) -> Isolation:
-        """The same without a process of its own (`Transactions.here`)."""
+        """Return an equivalent checker that runs in the calling process (`Transactions.here`)."""
         return Isolation(self.judge.here()) if isinstance(self.judge, Transactions) else self
 
     def check(self, history: History) -> Verdict:
@@ -81,7 +85,10 @@ def _ruled_out(verdict: Verdict) -> set[str]:
 def _decided(
     judge: TransactionsHere, models: set[str], broken: set[str], history: History
 ) -> tuple[list[str], set[str]]:
-    """The strongest of the models that held, and all that are broken. `broken`: those known to be."""
+    """Check `models`, and return the strongest that held and all that are violated.
+
+    `broken` has the models that are already known to be violated.
+    """
     held: list[str] = []
     for name in sorted(models, key=lambda name: (-len(consistency.weaker(name)), name)):
         if name in broken or any(name in consistency.weaker(other) for other in held):
@@ -94,5 +101,5 @@ def _decided(
 
 
 def _weakest(names: set[str]) -> list[str]:
-    """Those that imply no other one."""
+    """Return the models that imply no other model in `names`."""
     return sorted(one for one in names if not (names - {one}) & consistency.weaker(one))

@@ -1,29 +1,30 @@
-"""Who believed to hold a lock, and whether a fencing token would have saved the day.
+"""Checks mutual exclusion and fencing tokens of distributed locks.
 
 Verifies
-    from operations `acquire` (a fencing token, or null) and `release`, for each key by itself:
-    - without `fencing`, or with `lease_seconds`: no two processes hold the lock at the same time, or no more
-      than there are `places`. A process holds it from the moment when it learns so (its acquire completes)
-      until it asks to release it, unless that fails; with `lease_seconds`, at most so long after it asked to
-      acquire it, since then the lock may be another's;
-    - with `fencing` alone: overlapping holds are counted, and allowed;
-    - with `fencing`: no token is given to two processes, and none is less than one that had been given out
-      before it was asked for; of operations `use` (of a token; one that fails was refused), none is accepted
-      after the resource had accepted a greater token; and of operations `observe` (the token of whoever holds
-      the lock, or null), none shows a token that is less than one which was known before.
-    - with `free_seconds`: once the last fault has healed and the system serves, nobody waits for longer for a
-      lock that nobody has acquired since.
+    for each key, from the operations `acquire` (which returns a fencing token or null) and `release`:
+    - without `fencing`, or with `lease_seconds`: at most `places` processes hold the lock at a time. A hold
+      lasts from the completion of the acquire until the invocation of a release that does not fail. With
+      `lease_seconds`, it ends at most that long after the acquire was invoked;
+    - with `fencing` alone: overlapping holds are counted but allowed;
+    - with `fencing`: no token is issued to two processes, and none is less than a token issued before it was
+      requested. No `use` of a token succeeds after the resource has accepted a greater token. No `observe`,
+      which returns the holder's token or null, returns a token less than one that was already known;
+    - with `free_seconds`: once the last fault has healed and the system serves again, no acquire is refused
+      more than that long after the lock was last acquired.
+
 Does not verify
-    that a lock is free as soon as its holder frees it; that some order explains all of it: the models mutex,
-    owner-mutex and fenced-mutex of `checkers.linearizability` do, for locks that never expire.
+    that a lock is free as soon as it is released, or that the operations are linearizable. For locks that
+    never expire, the models mutex, owner-mutex and fenced-mutex of `checkers.linearizability` check that.
+
 Crashed operations
-    A crashed acquire may have got the lock, but nobody believes so: it says nothing. A crashed release ends
-    what its process believes; one that failed does not: it has not happened. A crashed use may have been
-    accepted, or not: it says nothing. With `free_seconds` and no lease, the system has to take back a lock
-    that its holder gives up: a failed release and a crashed use end the hold, too.
+    A crashed acquire is ignored: its process does not believe that it holds the lock. A crashed release ends
+    the hold, but a failed one does not. A crashed use is ignored. With `free_seconds` and no lease, the
+    system must reclaim an abandoned lock, so a failed release and a crashed use also end the hold.
+
 Algorithm and source
-    Sweeps over the holds in the order of their beginnings. M. Kleppmann, "How to do distributed locking",
-    2016, for what fencing is for.
+    A sweep over the holds in order of their start. For the purpose of fencing, see M. Kleppmann, "How to do
+    distributed locking", 2016.
+
 Complexity
     O(n log n) for n operations.
 """
@@ -50,16 +51,16 @@ _Ints = NDArray[np.int64]
 
 @dataclass(frozen=True, slots=True)
 class Locks:
-    """The checker."""
+    """Checker that a lock has at most `places` holders at a time or, with `fencing`, that its tokens
+    increase."""
 
     fencing: bool = False
     lease_seconds: float | None = None
-    """How long after it asked for it a process may believe that it holds the lock; None: until it releases
-    it."""
+    """How long a hold lasts at most, from the invocation of its acquire. None: until it is released."""
     places: int = 1
-    """So many may hold it at the same time."""
+    """The number of processes that may hold the lock at the same time."""
     free_seconds: float | None = None
-    """Within this a lock is free again whose holder is silent. None: not judged."""
+    """The time within which a lock must be free again after its holder goes silent. None: not checked."""
 
     @property
     def name(self) -> str:
@@ -123,7 +124,7 @@ class Locks:
 
 
 def _serves_since_ns(history: History) -> int | None:
-    """From when on nothing was broken, and somebody was served."""
+    """Return the time of the first success after the last heal, or None."""
     heal_ns = last_heal_ns(history)
     if heal_ns is None:
         return None
@@ -133,7 +134,7 @@ def _serves_since_ns(history: History) -> int | None:
 
 
 class _Lock:
-    """One lock. Rows are positions in `History.operations`."""
+    """The holds and tokens of one lock. A row is a position in `History.operations`."""
 
     def __init__(self, history: History, rows: _Ints, lease_seconds: float | None, reclaimed: bool) -> None:
         self.history = history
@@ -142,7 +143,7 @@ class _Lock:
         ok = operations.outcome[rows] == OK
         happened = operations.outcome[rows] != FAIL
         self.key = history.keys[int(operations.key[rows[0]])]
-        held: dict[int, int] = {}  # by process: which hold
+        held: dict[int, int] = {}  # each process's current hold, as an index into `holds`
         holds: list[tuple[int, int, int]] = []
         for row, name, done, maybe, process in zip(
             rows.tolist(), f, ok.tolist(), happened.tolist(), operations.process[rows].tolist(), strict=True
@@ -152,16 +153,16 @@ class _Lock:
                 releases = name == "release" or (name == "use" and maybe and not done)
             if process in held and (releases or (acquires and lease_seconds is not None)):
                 hold = held.pop(process)
-                # Who renews it still has the old hold until the new one begins.
+                # A process that renews the lock keeps its old hold until the new one begins.
                 end = operations.invoke[row] if releases else operations.complete[row]
                 holds[hold] = holds[hold][0], row, int(end)
-            if acquires and process not in held:  # else it is reentrant
+            if acquires and process not in held:  # otherwise the acquire is reentrant
                 held[process] = len(holds)
                 holds.append((row, -1, len(history)))
         holds.sort(key=lambda hold: int(operations.complete[hold[0]]))
         self.acquire, self.release, self.end = np.array(holds, np.int64).reshape(-1, 3).T
-        """Of each hold, in the order of their beginnings: what began it, and what ended it (-1: nothing); and
-        the event at which nobody can be sure of it any more."""
+        """For each hold, in order of start: its acquire, its release (or -1), and the event at which it
+        ends."""
         self.begin = operations.complete[self.acquire]
         if lease_seconds is not None:
             asked = history.time[operations.invoke[self.acquire]]
@@ -178,20 +179,23 @@ class _Lock:
         refused = operations.outcome[asked] == FAIL
         self.refused_row: _Ints = asked[refused]
         self.taken_row: _Ints = asked[~refused]
-        """Acquires that succeeded, or may have."""
+        """The acquires that succeeded or are indeterminate."""
         observed: _Ints = rows[ok & np.array([name == "observe" for name in f], np.bool_)]
         shown = history.results(operations.take(observed))
         self.observe_row: _Ints = observed[[at for at, one in enumerate(shown) if one is not None]]
         self.observed: list[Any] = [one for one in shown if one is not None]
 
     def overlapping(self, places: int) -> tuple[list[tuple[list[int], int]], float]:
-        """Holds that began while so many earlier ones lasted, each with those; and the seconds that there
-        were too many."""
+        """Find the holds that began while `places` other holds lasted.
+
+        Return each as a pair (other holds, hold), and the total seconds during which there were too many
+        holders.
+        """
         time = self.history.time
         found: list[tuple[list[int], int]] = []
         seconds = 0.0
         longest: list[int] = []
-        """Of the holds so far those that end last, so many; the first to end comes first."""
+        """The `places` holds so far that end last, sorted by their end."""
         for hold in np.flatnonzero(self.begin < self.end).tolist():
             if len(longest) == places and self.begin[hold] < self.end[longest[0]]:
                 found.append((list(longest), hold))
@@ -219,13 +223,14 @@ class _Lock:
         return self._evidence("two holders at once", said, [row for row in rows if row >= 0])
 
     def token_evidence(self) -> list[Evidence]:
-        """Tokens given out twice, or less than before, or accepted after a greater one."""
+        """Return evidence of tokens that were issued twice, decreased, or were accepted after a greater
+        one."""
         operations = self.history.operations
         found = []
         holders: dict[Any, int] = {}
         for row, given in zip(self.token_row.tolist(), self.tokens, strict=True):
             other = holders.setdefault(hashable(given), row)
-            if operations.process[other] != operations.process[row]:  # else the holder has renewed it
+            if operations.process[other] != operations.process[row]:  # otherwise the holder renewed the lock
                 said = f"{self._say(row)}, and {self._say(other)}"
                 found.append(self._evidence("token given twice", said, [other, row]))
                 break
@@ -239,7 +244,7 @@ class _Lock:
         return found + self._observed_evidence()
 
     def stuck_evidence(self, since_ns: int | None, free_seconds: float) -> list[Evidence]:
-        """Somebody is refused a lock that nobody can still have."""
+        """Return evidence of an acquire that was refused when no process could still hold the lock."""
         if since_ns is None:
             return []
         operations, time = self.history.operations, self.history.time
@@ -254,7 +259,7 @@ class _Lock:
         return [self._evidence("lock is not free", said, [row])]
 
     def _observed_evidence(self) -> list[Evidence]:
-        """An earlier holder shown, after a later one was known."""
+        """Return evidence of an `observe` that returned an earlier holder after a later one was known."""
         operations = self.history.operations
         rows = np.concatenate((self.token_row, self.observe_row))
         tokens = [*self.tokens, *self.observed]

@@ -1,21 +1,22 @@
-"""Long forks: two reads that disagree which of two writes came first.
+"""Checks for long forks: two reads that disagree about the order of two writes.
 
 Verifies
-    that in each group of keys that are read together, of any two reads one saw all that the other saw:
-    no read sees x but not y while another sees y but not x. Snapshot isolation promises that; parallel
-    snapshot isolation does not.
+    that within each group of keys that are read together, no read sees x but not y while another sees y but
+    not x. Snapshot isolation guarantees this, but parallel snapshot isolation does not.
+
 Does not verify
-    other anomalies, nor anything of keys that are never read together. Each key must be written at most once
-    and hold nothing before; otherwise, or if a read has another number of keys than the group, the verdict is
-    unknown, as it is without a read.
+    other anomalies, or keys that are never read together. Each key must start empty and be written at most
+    once, and each read must cover a whole group. Otherwise, or if no read succeeded, the verdict is unknown.
+
 Algorithm and source
-    Jepsen's `tests/long-fork`. There all pairs of reads are compared; here those that saw more are put after
-    those that saw less, and neighbours are compared.
+    Jepsen's `tests/long-fork`, which compares all pairs of reads. This checker sorts the reads by the number
+    of writes that they saw, and compares adjacent ones.
+
 Complexity
     O(reads x (keys of a group + log reads)).
 
-An operation's value is a list of micro-operations: one write `["w", key, value]`, or reads
-`["r", key, value]` alone, in which nothing (nil) says that the key was not written yet.
+An operation's value is a list of micro-operations: either one write `["w", key, value]`, or only reads `["r",
+key, value]`. A read of nil means that the key was not written yet.
 """
 
 from __future__ import annotations
@@ -33,7 +34,7 @@ EVIDENCE_MAX = 5
 
 @dataclass(frozen=True, slots=True)
 class LongFork:
-    """The checker. `group_size`: how many keys every read must have; 0: any number."""
+    """Checker for long forks. Every read must have `group_size` keys, or any number if that is 0."""
 
     group_size: int = 0
 
@@ -62,7 +63,7 @@ class LongFork:
         )
 
     def _groups(self, history: History) -> dict[tuple[str, ...], list[_Read]]:
-        """The reads, by the keys that they read."""
+        """Group the successful reads by the keys that they read. Raises _NotJudged."""
         operations = history.operations
         groups: dict[tuple[str, ...], list[_Read]] = {}
         written: dict[str, int] = {}
@@ -93,11 +94,11 @@ class LongFork:
 
 
 _Read = tuple[int, dict[str, Any]]
-"""An operation, and what it saw in each key."""
+"""A read's row, and the value that it saw for each key."""
 
 
 class _NotJudged(Exception):
-    """The history is none that this checker understands."""
+    """The history does not have the form of the long-fork workload."""
 
 
 def _is_transaction(value: Any) -> bool:
@@ -107,7 +108,11 @@ def _is_transaction(value: Any) -> bool:
 
 
 def _forks(history: History, reads: list[_Read]) -> list[Evidence]:
-    """If any two reads disagree, two neighbours do, of those that are put in order by how much they saw."""
+    """Return the long forks among the reads of one group.
+
+    With the reads sorted by the number of writes that they saw, some adjacent pair disagrees if any pair
+    does.
+    """
     order = sorted(reads, key=lambda read: sum(value is not None for value in read[1].values()))
     found = []
     for (one, less), (other, more) in pairwise(order):

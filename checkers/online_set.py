@@ -1,16 +1,19 @@
-"""Following a growing set as it goes. The rules of followers are in `checkers.linearizability.online`.
+"""An online checker for a grow-only set. `checkers.linearizability.online` has the rules for such checkers.
 
 Verifies
-    for each key what `checkers.set_full` does, as far as one event can settle it: nothing unexpected, nothing
-    duplicated, and with `linearizable` no read that misses an element which was known when it began.
+    for each key, the part of `checkers.set_full` that a single event can decide: no element is unexpected or
+    duplicated. With `linearizable`, no read misses an element that was known when the read began.
+
 Does not verify
-    without `linearizable`, that nothing is lost: what one read misses a later one may show, and only the end
-    of the history tells. The checker judges that.
+    that no element is lost, unless `linearizable` is set. A later read may still show a missing element, so
+    only the offline checker can decide that.
+
 Algorithm and source
-    That of `checkers.set_full`: elements in the order in which they became known; a read must have those that
-    were known when it began.
+    As in `checkers.set_full`: elements are kept in the order in which they became known, and a read must
+    contain the prefix that was known when it began.
+
 Complexity
-    O(1) an event, and O(elements) a read, in operations on sets. Memory: the elements.
+    O(1) set operations per event, and O(elements) per read. Memory: O(elements).
 """
 
 from __future__ import annotations
@@ -27,18 +30,18 @@ from splitbrain.harness.verdict import Violation
 
 @dataclass(slots=True)
 class _Set:
-    """One key's set."""
+    """The state of one key's set."""
 
     attempts: dict[Any, list[int]] = field(default_factory=dict)
-    """Of each element, the adds that were not refused, by invocation."""
+    """For each element, the invocation indices of the adds that have not failed."""
     known: dict[Any, None] = field(default_factory=dict)
-    """The elements that are certainly in it, in the order in which that came out."""
+    """The elements that are certainly in the set, in the order in which they became known."""
     seen: dict[Any, int] = field(default_factory=dict)
-    """Of elements that an open add may yet turn out not to have added: when a read first showed them."""
+    """For each element that was read before its add was acknowledged, the index of the first such read."""
 
 
 class SetFollower:
-    """Implements `online.Follower`. `linearizable`: as of `checkers.set_full.SetFull`."""
+    """An `online.Follower` for grow-only sets. `linearizable` is as in `checkers.set_full.SetFull`."""
 
     name = "set-full"
 
@@ -47,7 +50,8 @@ class SetFollower:
         self._linearizable = linearizable
         self._sets: dict[int | str | None, _Set] = {}
         self._open: dict[int | str, tuple[int, Any]] = {}
-        """By process: of an add, its invocation and element; of a read, how many elements were known."""
+        """Each process's open operation: an add's invocation index and element, or a read's count of known
+        elements."""
 
     def event(self, op: Op) -> Violation | None:
         if op.f not in ("add", "read") or op.process.__class__ is str:

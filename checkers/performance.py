@@ -1,11 +1,14 @@
-"""Latencies and rates over time: figures for the report.
+"""Computes latency and throughput over time for the report.
 
 Verifies
-    nothing; the verdict is valid if there are figures, and unknown if not.
+    nothing. The verdict is valid if any operation completed, and unknown otherwise.
+
 Does not verify
-    any promise about speed: that is for a benchmark, on a machine of known strength.
+    any promise about speed. That needs a benchmark on known hardware.
+
 Algorithm and source
-    Quantiles of the latencies, overall and in windows of time, as Jepsen's `checker.perf`.
+    Latency quantiles, overall and per time window, as in Jepsen's `checker.perf`.
+
 Complexity
     O(n log n) for n operations.
 """
@@ -25,7 +28,10 @@ from splitbrain.harness.verdict import Verdict
 
 @dataclass(frozen=True, slots=True)
 class Performance:
-    """The checker. Windows are `window` seconds long, or longer, so that there are at most `windows_max`."""
+    """Checker that measures latency and throughput, in windows of `window` seconds.
+
+    The windows are made longer if there would be more than `windows_max`.
+    """
 
     window: float = 1.0
     windows_max: int = 500
@@ -81,12 +87,12 @@ class Performance:
 
 
 def _percentile(quantile: str) -> str:
-    """As people say it: p50, p99, max."""
+    """Format a quantile as "p50", "p99" or "max"."""
     return "max" if float(quantile) == 1 else f"p{100 * float(quantile):g}"
 
 
 def _rates(at: NDArray[np.int64], count: int, window: float) -> list[float]:
-    """Operations per second, by the window in which they ended."""
+    """Return the operations per second in each window. `at` has the window in which each operation ended."""
     rates: list[float] = (np.bincount(at, minlength=count) / window).round(3).tolist()
     return rates
 
@@ -94,7 +100,7 @@ def _rates(at: NDArray[np.int64], count: int, window: float) -> list[float]:
 def _over_time(
     latency_ms: NDArray[np.float64], at: NDArray[np.int64], count: int
 ) -> dict[str, list[float | None]]:
-    """Each quantile by window; None where nothing ended."""
+    """Return each latency quantile per window, or None for a window in which no operation ended."""
     order = np.argsort(at, kind="stable")
     groups = np.split(latency_ms[order], np.searchsorted(at[order], np.arange(1, count)))
     by_window = [quantiles(group) for group in groups]

@@ -1,13 +1,16 @@
-"""Sequential inserts: who sees a later one sees the earlier ones.
+"""Checks the sequential workload: a read that sees a client's later insert also sees its earlier ones.
 
 Verifies
-    of each successful read `[key, values]`, in which one client read the parts of a key in the reverse of the
-    order in which another had inserted them: after a part that was there, none is missing. Sequential
-    consistency promises that, since the inserts are of one process.
+    each successful read `[key, values]`. One client inserts the parts of a key in order, and another reads
+    them in reverse. Once a part is present, all following parts must be. Sequential consistency guarantees
+    this, because one process made the inserts.
+
 Does not verify
-    anything else of sequential consistency: what was read when, or by whom.
+    any other aspect of sequential consistency, such as the order of different reads.
+
 Algorithm and source
-    Jepsen's test "sequential" for CockroachDB, as elle-cli has it.
+    Jepsen's "sequential" test for CockroachDB, as implemented in elle-cli.
+
 Complexity
     O(reads x parts).
 """
@@ -26,7 +29,7 @@ EVIDENCE_MAX = 5
 
 @dataclass(frozen=True, slots=True)
 class Sequential:
-    """The checker."""
+    """Checker that a read which sees a client's later insert also sees its earlier ones."""
 
     @property
     def name(self) -> str:

@@ -1,18 +1,18 @@
-"""A set that is read once, at the end: everything that was acknowledged is there, and nothing else.
+"""Checks the final read of a set: it contains every acknowledged element, and only elements that were added.
 
 Verifies
-    of the last successful `read` (all elements) to begin, for each key by itself:
-    - *lost*: an element whose `add` had succeeded before the read began, or that was there at first, is
-      missing;
-    - *unexpected*: an element that nobody had asked to add before the read was over, or whose `add` was
-      refused, is there.
+    for each key, that the successful `read` which began last has none of these errors:
+    - *lost*: it lacks an initial element, or one whose `add` succeeded before the read began;
+    - *unexpected*: it contains an element whose `add` failed, or was not invoked before the read ended.
+
 Does not verify
-    any read before the last one, nor when an element appeared: `checkers.set_full` does. Without a successful
-    read there is nothing to judge; what was acknowledged after the last one had begun makes the verdict
-    unknown, unless that read saw it.
+    earlier reads, or when an element appeared; `checkers.set_full` does. The verdict is unknown if no read
+    succeeded, or if the last read lacks an element that was acknowledged after the read began.
+
 Algorithm and source
-    Jepsen's `checker/set`. There, an element whose `add` failed may be read; here it may not: a failed
-    operation has not happened. There, whatever was acknowledged must have been read, also if that was later.
+    Jepsen's `checker/set`, with two differences. Jepsen allows reading an element whose `add` failed. Jepsen
+    also requires every acknowledged element in the read, even one that was acknowledged later.
+
 Complexity
     O(elements).
 """
@@ -36,7 +36,7 @@ EVIDENCE_MAX = 5
 
 @dataclass(frozen=True, slots=True)
 class Set:
-    """The checker. `initial`: the elements that every set held at first, or a map that has them by key."""
+    """Checker of a set's final read. `initial` has the initial elements of all sets, or maps keys to them."""
 
     initial: Any = None
 
@@ -110,16 +110,16 @@ class Set:
 
 @dataclass(frozen=True, slots=True)
 class _LastRead:
-    """What the last read of one set shows. Elements are their JSON, operations their rows."""
+    """The analysis of one set's last read. Elements are JSON text, and operations are rows."""
 
     row: int
     added_by: dict[str, int]
-    """Who first asked for an element, if that was not refused; otherwise who was refused."""
+    """For each element, its first add that did not fail, or else its first failed add."""
     acknowledged: dict[str, int]
-    """By element: the add of it that was over first."""
+    """For each element, the successful add that completed first."""
     lost: list[str]
     gone: list[str]
-    """What was there at first, and is missing."""
+    """The initial elements that the read lacks."""
     unexpected: list[str]
     recovered: int
     not_looked_for: int
@@ -128,7 +128,7 @@ class _LastRead:
 def _look(history: History, adds: list[tuple[int, str]], read: int, first: list[str]) -> _LastRead:
     operations = history.operations
     begins, over = int(operations.invoke[read]), int(operations.complete[read])
-    # An element may be tried again under its name: of several adds, one is enough.
+    # An add may be retried with the same element. One success is enough.
     refused: dict[str, int] = {}
     asked: dict[str, int] = {}
     acknowledged: dict[str, int] = {}
@@ -188,7 +188,7 @@ def _evidence(history: History, read: _LastRead) -> Iterator[Evidence]:
 
 
 def _text(element: Any) -> str:
-    """Its JSON, the same for equal elements."""
+    """Return an element as canonical JSON, so that equal elements have equal text."""
     if isinstance(element, float) and element.is_integer():
         element = int(element)
     return json.dumps(original(hashable(element)), sort_keys=True)

@@ -1,22 +1,25 @@
-"""A set that grows: what was added stays.
+"""Checks every read of a grow-only set: an element that was added stays in the set.
 
 Verifies
-    from operations `add` (an element) and `read` (all elements), for each key by itself:
-    - no element is *lost*: acknowledged (or seen), then missing, and in no read that ended after that;
-      with `converges`, only reads that late prove a loss, and any of them does for an acknowledged element;
-    - nothing *unexpected*: what is read had been asked to be added before the read ended, and not refused;
-    - nothing *duplicated* within one read;
-    - with `linearizable`, no read is *stale*: none that began after an element was known misses it.
+    for each key, from the operations `add` (one element) and `read` (all elements):
+    - no element is *lost*: acknowledged or seen, then missing, and absent from every read that ended later.
+      With `converges`, only a read after that delay proves a loss, and for an acknowledged element any such
+      read does;
+    - no element is *unexpected*: its add was invoked before the read ended, and did not fail;
+    - no element is *duplicated* within one read;
+    - with `linearizable`, no read is *stale*: it has every element that was known when it began.
     Without `linearizable`, stale elements are counted and timed, but allowed.
+
 Does not verify
-    order or removals; whether a final read is fresh (if the system does not promise that, a node that lags
-    can make an element look lost). Elements that no read looked for after they were acknowledged make the
-    verdict unknown, also if a read that had begun before saw them: nobody knows whether they stayed. So does
-    a history without a single acknowledged add or read.
+    order, removals, or that the final read is fresh. If the system does not promise fresh reads, a lagging
+    node can make an element look lost. The verdict is unknown if no read began after some element was
+    acknowledged, even if an earlier read saw it, or if no add or no read succeeded.
+
 Algorithm and source
-    Jepsen's `checker/set-full`: a timeline for each element. Here an element whose presence and absence were
-    read at the same time is stale, not lost; duplicates are reported; and there one read that saw an element
-    is enough, whenever it began.
+    Jepsen's `checker/set-full`, which keeps a timeline per element. Unlike Jepsen, this checker treats an
+    element as stale rather than lost if concurrent reads saw and missed it, reports duplicates, and requires
+    a read that began after the acknowledgement.
+
 Complexity
     O(reads x elements), in set differences.
 """
@@ -42,20 +45,20 @@ EVIDENCE_MAX = 5
 
 @dataclass(frozen=True, slots=True)
 class SetFull:
-    """The checker. `linearizable`: every read must see all that was known when it began."""
+    """Checker of a grow-only set. With `linearizable`, a read must have all elements known when it began."""
 
     linearizable: bool = False
     initial: Any = None
-    """The elements that every set held at first, or a map that has them by key."""
+    """The initial elements of all sets, or a map from key to initial elements."""
     converges: float | None = None
-    """Seconds after the last add and the last fault, from which on every read must be complete."""
+    """The seconds after the last add and the last fault after which every read must be complete."""
 
     @property
     def name(self) -> str:
         return "set-full"
 
     def _settled(self, history: History) -> float | None:
-        """The time from which on no node may lag."""
+        """Return the time in nanoseconds after which no node may lag, or None if the lag is unbounded."""
         if self.converges is None:
             return None
         changes = (op.time for op in history.ops if op.f == "add" or is_fault(op.f))
@@ -141,28 +144,29 @@ _COUNTS = (
 
 @dataclass(slots=True)
 class _Element:
-    """One element's timeline. Events are indices of the history."""
+    """The timeline of one element. Events are given by their indices in the history."""
 
     value: Any
     row: Op | None
-    """The first invocation of an add; None: it was there at first."""
+    """The first invocation of an add, or None for an initial element."""
     begun: int | None = None
-    """The first invocation of an add that was not refused."""
+    """The first invocation of an add that did not fail."""
     known: int | None = None
-    """The first completion that proves it: of its add, or of a read that saw it; -1: since ever."""
+    """The first completion, of an add or a read, that proves the element present. -1 for an initial
+    element."""
     acknowledged: Op | None = None
     missing: list[tuple[Op, Op]] = field(default_factory=list)
-    """Reads that began after it was known and did not see it."""
+    """The reads that began after the element was known and did not see it."""
     last_seen: int = -1
-    """The last completion of a read that saw it."""
+    """The last completion of a read that saw the element."""
     looked_for: bool = False
-    """A read began after its acknowledgement."""
+    """Whether a read began after the element was acknowledged."""
     overdue: bool | None = None
-    """Whether a read missed it when no node might lag any more; None if the lag has no bound."""
+    """Whether a read missed the element after the convergence deadline. None if the lag is unbounded."""
 
     @property
     def gone(self) -> bool:
-        """A read missed it, and no later read saw it."""
+        """Whether a read missed the element and no later read saw it."""
         return bool(self.missing) and self.last_seen < self.missing[-1][0].index
 
     @property
@@ -173,7 +177,7 @@ class _Element:
 
 
 class _Set:
-    """All that happened to one key's set."""
+    """The elements and reads of one key's set."""
 
     def __init__(self, key: int | str | None, history: History, first: Iterable[Any]) -> None:
         self.key = key

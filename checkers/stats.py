@@ -1,14 +1,17 @@
-"""How many operations of each kind ended how.
+"""Counts the outcomes of each function.
 
 Verifies
-    that something happened: a function that was tried and never succeeded once makes the verdict unknown, and
-    so does a history without operations. (Jepsen calls the former invalid. But a cas may rightly never
-    succeed, and a system that refuses everything breaks no promise of safety: what one has then is a history
-    that proves nothing.) A function that the system lacks is named, and does not count.
+    that every function succeeded at least once. Otherwise, or if there are no operations, the verdict is
+    unknown. Jepsen calls such a history invalid, but a cas may rightly never succeed, and a system that
+    refuses everything violates no safety property. A function that the system does not support is reported,
+    and does not affect the verdict.
+
 Does not verify
     any promise.
+
 Algorithm and source
-    Counting, as Jepsen's `checker/stats`.
+    Counting, as in Jepsen's `checker/stats`.
+
 Complexity
     O(operations).
 """
@@ -28,7 +31,7 @@ _OUTCOMES = {"ok": OK, "fail": FAIL, "info": INFO, "open": OPEN}
 
 @dataclass(frozen=True, slots=True)
 class Stats:
-    """The checker."""
+    """Checker that counts the outcomes of each function, and requires each to succeed at least once."""
 
     @property
     def name(self) -> str:

@@ -1,12 +1,16 @@
-"""Total availability: a node that runs serves its clients, whatever happens to the network.
+"""Checks total availability: a running node serves its clients despite any network fault.
 
 Verifies
-    that every operation succeeded, as long as all faults were faults of links.
+    that every operation succeeded, as long as all faults were network faults.
+
 Does not verify
-    operations that end after any other fault has begun: a killed or paused node owes no answer, and nobody
-    says when it does again.
+    operations that end after any other fault has begun. A killed or paused node need not respond, and its
+    recovery time is not specified.
+
 Algorithm and source
-    Counting, as Maelstrom's `--availability total`; P. Bailis et al., "Highly Available Transactions", 2013.
+    Counting, as in Maelstrom's `--availability total`; P. Bailis et al., "Highly Available Transactions",
+    2013.
+
 Complexity
     O(operations).
 """
@@ -22,7 +26,7 @@ from splitbrain.harness.verdict import Evidence, Verdict
 
 
 class TotalAvailability:
-    """The checker. `excused`: the starts of errors that do not mean that a node was unavailable."""
+    """Checker that every operation succeeds. Errors that start with a prefix in `excused` do not count."""
 
     name = "total-availability"
 

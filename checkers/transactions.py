@@ -1,17 +1,20 @@
-"""Transactions: judged by `elle-py`, or by elle-cli, as a process of its own.
+"""Checks transactions by running `elle-py` or elle-cli in a subprocess.
 
 Verifies
-    that transactions over lists ("list-append") or registers ("rw-register") happened as the consistency
-    models promise (`checkers.elle` says how, and what it misses). What nobody wrote must not be read.
-Does not verify
-    anything if the process finds no answer in time, needs more memory than it may, or dies: unknown.
-Algorithm and source
-    `checkers.elle`; with `command`, whatever stands behind elle-cli's command line.
-Complexity
-    That of `checkers.elle`, and writing the history to a file.
+    that transactions on lists ("list-append") or registers ("rw-register") satisfy the consistency models,
+    and that every value read was written. `checkers.elle` describes the analysis and its limits.
 
-A huge analysis cannot take the run down with it: the kernel ends the process at the memory limit, and at
-more than twice the time limit of processor time, also when nobody waits for it any more.
+Does not verify
+    anything if the subprocess times out, exceeds its memory limit or dies. The verdict is then unknown.
+
+Algorithm and source
+    `checkers.elle` or, with `command`, any program that has elle-cli's command line.
+
+Complexity
+    That of `checkers.elle`, plus writing the history to a file.
+
+A large analysis cannot crash the run. Linux stops the subprocess at the memory limit, and after more than
+twice the time limit in processor time, even if its parent has exited.
 """
 
 from __future__ import annotations
@@ -40,28 +43,31 @@ from splitbrain.harness.verdict import Evidence, Verdict
 
 EVIDENCE_MAX = 5
 ANOMALIES = ("G0", "garbage-read")
-"""What is looked for whatever the models forbid."""
+"""The anomalies that are reported whatever the consistency models allow."""
 PATIENCE = 1.0
-"""Seconds between two looks at what the process says."""
+"""The interval in seconds at which the output of the subprocess is polled."""
 COMPILE_SECONDS = 300.0
-"""How much longer one may take that compiles its kernels."""
-_AFTER = "value'"  # Elle's name of what the second transaction wrote
+"""The extra time for a subprocess that has to compile its kernels."""
+_AFTER = "value'"  # Elle's key for the value that the second transaction wrote
 
 
 @dataclass(frozen=True, slots=True)
 class Transactions:
-    """The checker. `command`: what to run instead of elle-py, as a list or a line (`java -jar
-    elle-cli.jar`)."""
+    """Checker that transactions satisfy `consistency_models`. It runs Elle's analysis in a subprocess.
+
+    `command` replaces elle-py. It is a list of arguments or a command line, such as `java -jar elle-cli.jar`.
+    """
 
     workload: Workload = "list-append"
     consistency_models: Sequence[str] = ("strict-serializable",)
     command: Sequence[str] | str | None = None
     time_limit: float = 100.0
-    """Seconds."""
+    """The time limit in seconds."""
     memory_limit: int | None = 8 << 30
-    """Bytes of its own data that the process may have; None: the command bounds itself (a JVM by -Xmx)."""
+    """The limit on the subprocess's data, in bytes. Use None if the command limits itself, as a JVM does."""
     initial: Any = None
-    """What registers or lists held at first, as elle-py has it; elle-cli knows nothing but None."""
+    """The initial value of the registers or lists, as in elle-py's `--initial`. elle-cli supports only
+    None."""
 
     @property
     def name(self) -> str:
@@ -70,17 +76,19 @@ class Transactions:
     def check(self, history: History) -> Verdict:
         if not len(history.operations):
             return _unknown("There is nothing to judge: no client did anything.")
-        if history.by_time and self.command is None:  # which a file of it could not say
+        if history.by_time and self.command is None:  # the exported file cannot express `by_time`
             return TransactionsHere(self.workload, self.consistency_models, self.initial).check(history)
         with tempfile.TemporaryDirectory(prefix="splitbrain-") as folder:
-            # elle-cli knows a JSON array by its name's ending, and elle-py reads it as fast as lines.
+            # elle-cli recognises a JSON array by the suffix, and elle-py reads an array as fast as lines.
             file = Path(folder) / "history.json"
             write_json(history, file)
             return self._judge(file, history)
 
     def here(self) -> Transactions | TransactionsHere:
-        """The same without a process of its own, unless another command is to judge: for whoever has many
-        short histories, each judged sooner than a process starts."""
+        """Return an equivalent checker that runs in the calling process, unless `command` is set.
+
+        Use it for many short histories, which take less time to check than a subprocess takes to start.
+        """
         return (
             TransactionsHere(self.workload, self.consistency_models, self.initial)
             if self.command is None
@@ -110,7 +118,7 @@ class Transactions:
                 stdout=subprocess.PIPE,
                 stderr=subprocess.PIPE,
                 text=True,
-                # Found from wherever the harness runs, also if it is not installed.
+                # Let the subprocess import splitbrain even if it is not installed.
                 env=os.environ
                 | {"PYTHONPATH": os.pathsep.join(path for path in (str(ROOT), *sys.path) if path)},
             )
@@ -127,7 +135,10 @@ class Transactions:
         return msgspec.structs.replace(verdict, summary=_at_home(verdict.summary, file, history))
 
     def _answer(self, process: subprocess.Popen[str]) -> tuple[str, str]:
-        """What it wrote. Raises TimeoutExpired; if it compiles its kernels first, it has longer."""
+        """Wait for the subprocess, and return its stdout and stderr.
+
+        Raises TimeoutExpired at the time limit, which is extended if the subprocess compiles kernels.
+        """
         from splitbrain.harness.kernels.cache import HEARD, TOLD
 
         left, compiles = self.time_limit, False
@@ -150,7 +161,7 @@ class Transactions:
 
     def _limit(self, pid: int) -> None:
         if sys.platform != "linux":
-            return  # nobody else lets one limit another process: what remains is the time
+            return  # only Linux can limit another process; the timeout still applies
         import resource
 
         seconds = int(2 * self.time_limit + COMPILE_SECONDS) + 1
@@ -159,12 +170,12 @@ class Transactions:
             if self.memory_limit is not None:
                 resource.prlimit(pid, resource.RLIMIT_DATA, (self.memory_limit, self.memory_limit))
         except ProcessLookupError:
-            pass  # it has ended already, and will be asked why
+            pass  # it has already exited; the caller reports why
 
     def _verdict(self, output: str, errors: str, code: int) -> Verdict:
         last = errors.strip().rpartition("\n")[2]
         try:
-            # Before the analysis there may be a log: elle-cli's goes to standard output as well.
+            # elle-cli may log to standard output before it prints the analysis.
             analysis = json.loads(output[output.index("{") :])
         except ValueError:
             why = f"ended by signal {-code}" if code < 0 else f"ended with code {code}"
@@ -178,7 +189,7 @@ class Transactions:
         return self._from_elle(analysis)
 
     def _from_elle(self, analysis: dict[str, Any]) -> Verdict:
-        """Elle's own analysis as a verdict."""
+        """Convert an analysis in Elle's format to a verdict."""
         valid = {True: "valid", False: "invalid"}.get(analysis.get("valid?", "unknown"), "unknown")
         types = analysis.get("anomaly-types") or []
         cases = [
@@ -213,7 +224,7 @@ class Transactions:
 
 @dataclass(frozen=True, slots=True)
 class TransactionsHere:
-    """The checker, in the process of whoever asks (`Transactions.here`)."""
+    """A variant of `Transactions` that runs in the calling process, without time or memory limits."""
 
     workload: Workload
     consistency_models: Sequence[str]
@@ -238,8 +249,7 @@ def _unknown(summary: str) -> Verdict:
 
 
 def _at_home(text: str, file: Path, history: History) -> str:
-    """The text with the history's own file and lines in place of the file that was written for the
-    process."""
+    """Replace the temporary file's name and line numbers in `text` by those of the history's source."""
 
     def line(found: re.Match[str]) -> str:
         return f"{found[1].replace(str(file), history.source)}{history.line(int(found[2]) - 1)}"
@@ -248,7 +258,8 @@ def _at_home(text: str, file: Path, history: History) -> str:
 
 
 def _evidence(name: str, case: dict[str, Any]) -> Evidence:
-    """A case as Elle has it: a cycle whose first operation comes again at its end, or single operations."""
+    """Convert one of Elle's anomalies to evidence. In Elle's cycles, the first operation is repeated at the
+    end."""
     cycle = case.get("cycle") or []
     ops = cycle[:-1] or [case[key] for key in ("op", "writer") if isinstance(case.get(key), dict)]
     steps = case.get("steps") or []

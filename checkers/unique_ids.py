@@ -1,16 +1,19 @@
-"""Identifiers that are handed out once.
+"""Checks that generated identifiers are unique.
 
 Verifies
-    from operations `generate` (an identifier), for each key by itself: no identifier was handed out twice;
-    with `increasing`, none is less than another one that had been handed out before it was asked for.
+    for each key, that no two `generate` operations returned the same identifier. With `increasing`, no
+    identifier is less than one that was returned before it was requested.
+
 Does not verify
-    that identifiers are dense, or random. A history in which fewer than two were handed out is unknown.
+    that identifiers are dense or random. The verdict is unknown if fewer than two were generated.
+
 Crashed operations
-    Nobody knows which identifier a crashed generate got, or whether it got one: it says nothing. One that got
-    null got none.
+    A crashed `generate` is ignored, and so is one that returned null.
+
 Algorithm and source
-    Counting, as Jepsen's `checker/unique-ids`; for the order, the greatest identifier handed out before each
-    request.
+    Counting, as in Jepsen's `checker/unique-ids`. For the order, each identifier is compared with the
+    greatest one returned before its request.
+
 Complexity
     O(n), or O(n log n) with `increasing`, for n operations.
 """
@@ -33,7 +36,8 @@ EVIDENCE_MAX = 5
 
 @dataclass(frozen=True, slots=True)
 class UniqueIds:
-    """The checker. `increasing`: identifiers are numbers (or strings) that grow."""
+    """Checker that identifiers are unique. With `increasing`, they must also increase, as numbers or
+    strings."""
 
     increasing: bool = False
 

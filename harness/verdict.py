@@ -1,9 +1,13 @@
-"""What a checker says, and how verdicts combine.
+"""The result of checking a history, and how results combine.
 
-A checker judges the promise that was made. It says `invalid` of a promise that was broken, and of nothing
-else; `allowed` if the promise was kept, and the evidence shows what a stronger one would forbid. A checker
-that timed out, crashed or had nothing to look at says `unknown`, never `valid`. Composed verdicts take the
-worst: invalid over unknown over allowed over valid.
+A checker tests the promise that the system made, and returns one of four validities:
+
+- `valid`: the promise was kept.
+- `allowed`: the promise was kept, but the evidence shows an anomaly that a stronger promise would forbid.
+- `unknown`: the checker timed out, crashed or had nothing to check. Such a history is never `valid`.
+- `invalid`: the promise was broken.
+
+Several verdicts combine to the worst of them, which is the latest in this list.
 """
 
 from __future__ import annotations
@@ -19,70 +23,83 @@ _RANK: dict[Validity, int] = {"valid": 0, "allowed": 1, "unknown": 2, "invalid":
 
 
 def worst(validities: Iterable[Validity]) -> Validity:
-    """The worst of them; `valid` of nothing."""
+    """Return the worst of the validities, or `valid` if there are none."""
     return max(validities, key=_RANK.__getitem__, default="valid")
 
 
 class Evidence(msgspec.Struct, kw_only=True, omit_defaults=True):
-    """One violation (or one cause of doubt), small enough for a person to check by hand."""
+    """One anomaly, or one reason for an `unknown` verdict, small enough to check by hand.
+
+    Programs should read `kind` and `operations`. The wording of `summary` may change between releases.
+    """
 
     summary: str
-    """One or two sentences in plain words: which operations, and why they cannot all be true."""
+    """One or two sentences that name the operations and explain why they conflict."""
     kind: str | None = None
     """The type of anomaly, for programs: lower-case words joined by hyphens, such as "stale-read". It stays
     the same when `summary` is reworded. Every built-in checker sets it; verdicts of version 0.1 have none."""
     operations: list[int] = []
-    """Indices of the history's events that show it: the smallest such part that is known."""
+    """The indices of the events that show the anomaly, into `History.ops`. The smallest set that was
+    found."""
     accused: int | None = None
-    """The event that began the operation which the summary accuses: without it, the others can all be
-    true."""
+    """The index of the invocation that the summary blames. Without that operation, the others are
+    consistent."""
     key: int | str | None = None
-    """The key concerned, if there is one."""
+    """The key on which the anomaly occurred, if it concerns a single key."""
     details: dict[str, Any] = {}
-    """Anything else a machine may want (JSON values only)."""
+    """Further data for programs, as JSON values. The keys depend on the checker."""
 
 
 class Models(msgspec.Struct, kw_only=True, omit_defaults=True):
-    """Consistency models, by their names in docs/checkers.md."""
+    """The consistency models that a history was checked against, by their names in docs/checkers.md."""
 
     promised: list[str]
-    """What was judged."""
+    """The models that the system promises. They decide the verdict."""
     held: list[str] = []
-    """Stronger ones that were kept, too."""
+    """Stronger models that the history also satisfies."""
     broken: list[str] = []
-    """Stronger ones that were not: nobody promised them."""
+    """Stronger models that the history violates. The system does not promise them."""
 
 
 class Verdict(msgspec.Struct, kw_only=True, omit_defaults=True):
-    """What one checker says of one history."""
+    """The result of running one checker on one history.
+
+    `valid` is the result, `summary` explains it in a sentence, and `evidence` lists the anomalies. Compare
+    `valid` with a string, as in `verdict.valid == "valid"`: it is not a boolean.
+    """
 
     checker: str
-    """Name, as in the report: `linearizable`, `set-full`, ..."""
+    """The name of the checker, as the report shows it: "linearizable", "set-full", ..."""
     valid: Validity
+    """"valid", "allowed" (an anomaly that the promise permits), "unknown" (not decided) or "invalid"."""
     summary: str
-    """One sentence with the figures that matter."""
+    """One sentence that explains the result, with the most important counts."""
     evidence: list[Evidence] = []
-    """At most a handful; `details` says how many more there were."""
+    """The first few anomalies. `details` has the total counts."""
     details: dict[str, Any] = {}
-    """Figures for the report and for machines (JSON values only)."""
+    """Metrics for the report and for programs, as JSON values. The keys depend on the checker."""
     hoped: bool = False
-    """Whether what it allows breaks something that users rely on, and that nobody promised."""
+    """Whether an `allowed` verdict violates a property that users rely on but the system does not promise."""
     recovery_exempt: bool = False
     """Whether the history has a fault after which the system does not promise to recover."""
     models: Models | None = None
-    """What was promised and, where that was kept, what became of more."""
+    """The promised consistency models and, if they held, the results for stronger models."""
     outcome: Literal["safety", "liveness", "test"] = "safety"
-    """What it is about: a promise, whether the system comes back, or the test itself, which showed nothing
-    (the faults hit nobody, the checker failed). The last is never excused, whatever the system may be."""
+    """What the verdict is about: a promise ("safety"), recovery after faults ("liveness"), or a test that
+    proved nothing, for example because no fault took effect ("test"). No exemption excuses a "test"
+    verdict."""
 
 
 class Violation(msgspec.Struct, kw_only=True, frozen=True):
-    """What a follower (`checkers.linearizability.online`) says at the first event that breaks the promise."""
+    """An online checker's report of the first event that breaks the promise.
+
+    See `checkers.linearizability.online`.
+    """
 
     event: int
-    """Index of that event."""
+    """The index of the event that breaks the promise."""
     kind: str
-    """As people call it: "stale read", "lost update", ..."""
+    """The name of the anomaly: "stale read", "lost update", ..."""
     summary: str
-    """One sentence. The whole evidence comes from a checker, which has the history."""
+    """One sentence that explains the anomaly. The offline checker provides the full evidence."""
     key: int | str | None = None

@@ -1,7 +1,7 @@
-"""Numbers with a point, as they were written.
+"""Exact arithmetic on decimal numbers.
 
-Who writes 0.1 and 0.2 means 0.3. A machine that adds them as doubles has 0.30000000000000004, and may be as
-honest: so a sum that is off by no more than doubles round proves nothing.
+A user who writes 0.1 and 0.2 expects the sum 0.3, but a correct system that adds doubles returns
+0.30000000000000004. So an error that floating-point rounding can explain does not prove a violation.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from typing import Any
 Number = int | Fraction
 
 DIGITS = 15
-"""So many digits of a decimal survive in a double."""
+"""The number of decimal digits that a double preserves."""
 
 
 def is_number(value: Any) -> bool:
@@ -22,7 +22,7 @@ def is_number(value: Any) -> bool:
 
 
 def exact(value: float | Fraction) -> Number:
-    """The decimal that was written."""
+    """Return the exact value of a number's decimal representation: 0.1 becomes 1/10."""
     number = Fraction(repr(value)) if isinstance(value, float) else value
     return int(number) if number.denominator == 1 else number
 
@@ -32,17 +32,18 @@ def exact_sum(values: Collection[float]) -> Number:
 
 
 def rounding(values: Collection[float], steps: int) -> Number:
-    """How far a sum can be off after so many additions of doubles; 0 of integers."""
+    """Return the maximum rounding error after `steps` floating-point additions, or 0 if all values are
+    integers."""
     if float not in set(map(type, values)):
         return 0
     return steps * Fraction(math.ulp(max(map(abs, values))))
 
 
 def is_rounded(value: float) -> bool:
-    """Whether it has more digits than anybody's decimal keeps: a machine has added fractions."""
+    """Return whether a float has more than `DIGITS` digits, which suggests accumulated rounding error."""
     return isinstance(value, float) and float(f"{value:.{DIGITS}g}") != value
 
 
 def plain(number: float | Fraction) -> float:
-    """The number as JSON has it."""
+    """Convert a fraction to a float for JSON. Other numbers are unchanged."""
     return float(number) if isinstance(number, Fraction) else number

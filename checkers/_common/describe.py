@@ -1,4 +1,4 @@
-"""Operations in words, for people who read a verdict."""
+"""Formats operations and values for the summaries of verdicts and evidence."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ def slug(name: str) -> str:
 
 
 def value_text(value: Any) -> str:
-    """A value as the client sees it, shortened."""
+    """Format a value for a message, and shorten it if it is long."""
     text = plain_text(value)
     return text if len(text) <= 60 else f"{text[:40]}... ({len(text)} characters)"
 
@@ -25,7 +25,7 @@ _MISLEADS = re.compile(r"|nothing|null|nil|true|false|-?\d.*|[\[{\"].*", re.DOTA
 
 
 def plain_text(value: Any) -> str:
-    """A value as it would be said; a string in quotes if it could be taken for another value."""
+    """Format a value for a message. A string is quoted only if it could be mistaken for another value."""
     if value is None:
         return "nothing"
     if not isinstance(value, str):
@@ -34,7 +34,7 @@ def plain_text(value: Any) -> str:
 
 
 def _inside(value: Any) -> str:
-    """A value as it stands in a collection: JSON, but for what JSON does not know."""
+    """Format an element of a collection: as JSON, except for EDN's keywords, sets and maps."""
     if isinstance(value, str):
         return value if _KEYWORD.fullmatch(value) else json.dumps(value)
     if isinstance(value, edn.Pairs):
@@ -51,8 +51,10 @@ _KEYWORD = re.compile(r':[^"\s\\]+')
 
 
 def mistaken(value: Any, written: Iterable[Any]) -> str:
-    """Which written value it may have been before a client made another type of it: ", but 1 (a string is no
-    number)"."""
+    """Return a hint if `value` differs from a written value only in its type, or "" otherwise.
+
+    For "1" and the written value 1, the hint names 1 and the two types.
+    """
     for other in written:
         if _kind(other) != _kind(value) and _bare(other) == _bare(value):
             return f", but {value_text(other)} (a {_kind(value)} is no {_kind(other)})"
@@ -72,7 +74,7 @@ def _kind(value: Any) -> str:
 
 
 def seconds(history: History, event: int) -> str:
-    """When the event happened: seconds since the run began, or its place in a history without times."""
+    """Format an event's time in seconds since the run began, or its index if the history has no times."""
     if len(history) and history.time[-1] > 0:
         return f"{history.time[event] / 1e9:.3f} s"
     return f"event {event}"
@@ -85,8 +87,10 @@ def who(history: History, row: int) -> str:
 
 
 def describe(history: History, row: int) -> str:
-    """One operation, by its position in `History.operations`: "process 3 on n1 wrote 7 (1.200 s to 1.204
-    s)"."""
+    """Describe the operation at `row` of `History.operations`.
+
+    Example: "process 3 on n1 wrote 7 (1.200 s to 1.204 s)".
+    """
     operations = history.operations
     invoke, complete = int(operations.invoke[row]), int(operations.complete[row])
     outcome = operations.outcome[row]
@@ -115,7 +119,7 @@ _PAST = {
 
 
 def _did(op: Op, result: Any) -> str:
-    """What an operation did that succeeded."""
+    """Describe a successful operation in the past tense, as in "wrote 7"."""
     f, argument = op.f, op.value
     if f == "read":
         return f"read {value_text(result)}" + ("" if argument is None else f" at {value_text(argument)}")
@@ -147,7 +151,7 @@ def _did(op: Op, result: Any) -> str:
 
 
 def _waits(argument: Any) -> bool:
-    """Whether it is what a blocking query asks."""
+    """Return whether the argument is that of a blocking query."""
     return isinstance(argument, dict) and "index" in argument
 
 
@@ -160,7 +164,7 @@ def _tried(op: Op) -> str:
 
 
 def no_list(history: History, event: int) -> str:
-    """Why what this read of a set showed cannot be judged; empty if it can."""
+    """Return an error summary if the value of this read of a set is not a list, or "" otherwise."""
     value = history.ops[event].value
     if value is None or isinstance(value, list | tuple):
         return ""
@@ -169,7 +173,7 @@ def no_list(history: History, event: int) -> str:
 
 
 def events(history: History, rows: list[int]) -> list[int]:
-    """The events of these operations, in order."""
+    """Return the sorted indices of the invocations and completions of the operations at `rows`."""
     operations = history.operations
     both = {int(column[row]) for row in rows for column in (operations.invoke, operations.complete)}
     return sorted(both - {-1})

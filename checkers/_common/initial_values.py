@@ -1,18 +1,16 @@
-"""What objects held before anybody wrote: told, or of registers found out.
+"""The initial values of objects: either specified by the user or, for registers, inferred from the history.
 
 Rules
 -----
-1. A value was there from the beginning if somebody saw it who had begun before any write was over, and was
-   done before a write of that value had begun, and one that failed, too: who overlaps or follows that may
-   have read of it, which is an anomaly with a name. Where reads may be stale, they have all begun early
-   enough (`Registers.stale`).
-2. If one register shows that it began with nothing, they all did: a value that nobody wrote is then from
-   nowhere.
-3. Where a register has no order even so, any other value that could have been its first one is to be tried
-   (`others`): it is invalid only if it is whatever it began with. Checkers that need every value to be
-   written once need that of the first one, too, and try none.
-4. What is valid only because of that says so (`provided`), and is not decided if keys had to begin with
-   different values.
+1. A value is the initial value if an operation that observed it began before any write completed, and
+   completed before any write of that value began. Failed writes count, because reading one is a named
+   anomaly. If reads may be stale, every read counts as having begun early enough (`Registers.stale`).
+2. If one register was initially empty, all were. A value that was never written is then a read from nowhere.
+3. If a register is still not linearizable, every other possible initial value is tried. It is invalid only
+   if it is invalid for all of them. Checkers that require unique writes also require a unique initial value,
+   and try no others.
+4. A verdict that depends on an inferred initial value says so. It is unknown if different keys need different
+   initial values.
 """
 
 from __future__ import annotations
@@ -34,8 +32,11 @@ from splitbrain.harness.verdict import Verdict
 
 
 def told(history: History, initial: Any) -> dict[int, Any]:
-    """By key, what it held at first: a map says it of each, and else they all held that; nothing, if it is to
-    be FOUND_OUT. Raises NotARegister."""
+    """Return the specified initial value for each key code.
+
+    `initial` is one value for all keys, or a map from key to value. The result is empty for FOUND_OUT. Raises
+    NotARegister if the map has an unknown key.
+    """
     if initial is FOUND_OUT:
         return {}
     if isinstance(initial, Mapping):
@@ -45,8 +46,10 @@ def told(history: History, initial: Any) -> dict[int, Any]:
 
 
 def by_name(initial: Mapping[Any, Any], names: Collection[Any]) -> dict[Any, Any]:
-    """What a map says of these keys. JSON's maps have strings for keys: so "1" is the key 1, too, if that has
-    no other name. Raises NotARegister if there is no such key."""
+    """Match the keys of `initial` to the history's keys, `names`. Raises NotARegister for an unknown key.
+
+    JSON keys are strings, so "1" also matches the key 1, unless the history has "1" or the map has 1.
+    """
     found = {}
     for name, value in initial.items():
         number = int(name) if isinstance(name, str) and re.fullmatch(r"-?\d{1,18}", name) else None
@@ -61,8 +64,10 @@ def by_name(initial: Mapping[Any, Any], names: Collection[Any]) -> dict[Any, Any
 
 
 def shown(history: History, columns: Registers) -> dict[int, Any] | None:
-    """By key, what it must have held at first; None: nothing, and so did all others. `columns`: as if they
-    had begun with nothing."""
+    """Infer the initial value for each key code (rule 1). Return None if the registers began empty (rule 2).
+
+    `columns` must have been built without initial values.
+    """
     written = np.full(columns.values, columns.horizon, np.int64)
     writes = columns.written >= 0
     np.minimum.at(written, columns.written[writes], columns.start[writes])
@@ -81,7 +86,7 @@ def shown(history: History, columns: Registers) -> dict[int, Any] | None:
 
 
 def others(history: History, columns: Registers, keys: Collection[int]) -> dict[int, list[Any]]:
-    """Values that the registers of these keys may have held at first."""
+    """Return the possible initial values of the registers with these key codes (rule 3)."""
     early = _early(columns)
     early = early[(columns.observed[early] >= columns.keys) & np.isin(columns.key[early], list(keys))]
     found: dict[int, dict[Any, Any]] = {key: {} for key in keys}
@@ -94,7 +99,7 @@ def others(history: History, columns: Registers, keys: Collection[int]) -> dict[
 
 
 def _early(columns: Registers) -> NDArray[np.int64]:
-    """The operations that saw a value and had begun before any write to the key was over."""
+    """Return the operations that observed a value and began before any write to their key completed."""
     over = np.full(columns.keys, columns.horizon, np.int64)
     writes = columns.written >= 0
     np.minimum.at(over, columns.key[writes], columns.finish[writes])
@@ -102,7 +107,7 @@ def _early(columns: Registers) -> NDArray[np.int64]:
 
 
 def observed(history: History, columns: Registers, at: int) -> Any:
-    """The value that an operation read or expected."""
+    """Return the value that a read returned or a cas expected."""
     operations, row = history.operations, int(columns.row[at])
     if columns.kind[at] >= CAS:
         return history.ops[int(operations.invoke[row])].value[0]
@@ -110,7 +115,7 @@ def observed(history: History, columns: Registers, at: int) -> Any:
 
 
 def _failed(history: History) -> dict[tuple[int, Any], int]:
-    """By key and value, when the first write began that would have written it, and failed."""
+    """Return the invocation index of the first failed write of each (key, value)."""
     operations = history.operations
     writes: NDArray[np.bool_] = np.array([f in ("write", "cas") for f in history.fs], np.bool_)
     rows = np.flatnonzero((operations.outcome == FAIL) & writes[operations.f])
@@ -125,8 +130,7 @@ def _failed(history: History) -> dict[tuple[int, Any], int]:
 
 
 def provided(verdict: Verdict, initial: Mapping[int | str | None, Any]) -> Verdict:
-    """The verdict with what it depends on: by the keys' names, what registers held at first, as was found
-    out."""
+    """Amend a verdict to state the inferred initial values, by key, on which it depends (rule 4)."""
     if not initial:
         return verdict
     details = verdict.details | {"initial": [[name, value] for name, value in initial.items()]}
@@ -137,7 +141,7 @@ def provided(verdict: Verdict, initial: Mapping[int | str | None, Any]) -> Verdi
         [value] = values.values()
         provided = f"if it began with {value}, which was read before anybody wrote it"
         summary = f"{verdict.summary.removesuffix('.')}, {provided}."
-        if verdict.valid == "allowed":  # which says at length what was
+        if verdict.valid == "allowed":  # its summary is long, so add a separate sentence
             summary = f"{verdict.summary} This is allowed {provided}."
         return msgspec.structs.replace(verdict, summary=summary, details=details | {"provided": provided})
     began = [f"{name} with {describe.value_text(value)}" for name, value in initial.items()]

@@ -1,4 +1,4 @@
-"""Values that must not go back."""
+"""Finds values that decrease in real-time order."""
 
 from __future__ import annotations
 
@@ -12,10 +12,10 @@ from numpy.typing import NDArray
 def went_back(
     start: NDArray[np.int64], finish: NDArray[np.int64], values: Sequence[Any]
 ) -> list[tuple[int, int]]:
-    """Of operations in the order of their starts, for each that began after another with a greater value was
-    over: the greatest such, and itself.
+    """Find each operation that began after an operation with a greater value had completed.
 
-    O(n log n).
+    The operations must be sorted by `start`. Return pairs of positions: the completed operation with the
+    greatest value, and the later operation. Takes O(n log n) time.
     """
     by_finish = np.argsort(finish, kind="stable").tolist()
     found = []

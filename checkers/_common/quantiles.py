@@ -1,4 +1,4 @@
-"""Quantiles of what was measured, as verdicts' details have them."""
+"""Quantiles for the details of verdicts."""
 
 from __future__ import annotations
 
@@ -11,9 +11,9 @@ QUANTILES = (0.5, 0.95, 0.99, 1.0)
 
 
 def quantiles(values: NDArray[np.float64] | NDArray[np.int64] | Sequence[float]) -> dict[str, float]:
-    """By quantile, "0.5" to "1.0", in the unit of the values, rounded to six places; {} of none.
+    """Return the `QUANTILES` of the values, keyed "0.5" to "1.0" and rounded to six places, or {} if empty.
 
-    One that lies between two values is the greater of them: each is a value that there was.
+    A quantile between two values is the greater one, so every result is a measured value.
     """
     if not len(values):
         return {}

@@ -1,12 +1,11 @@
-"""A history of reads, writes and compare-and-sets as columns of small integers, for the kernels.
+"""Converts a history of reads, writes and compare-and-sets to integer columns for compiled code.
 
 Rules
 -----
-1. What has not happened is left out (`fail`), and what tells nothing (a read that did not complete).
-2. A crashed operation (`info`, or never completed) has its finish at the end of time: `History.__len__`.
-3. A value gets an id of its own for each key: the same 7 under two keys is two values. The ids below the
-   number of keys are the keys' initial values: id k is key k's.
-4. Which values are equal is the business of `checkers._common.values`.
+1. Failed operations and reads that did not complete are dropped.
+2. A crashed operation (`info`, or never completed) finishes at the end of time, `len(history)`.
+3. Each (key, value) has its own id, so 7 under two keys has two ids. Id k is the initial value of key k.
+4. `checkers._common.values` defines which values are equal.
 """
 
 from __future__ import annotations
@@ -26,7 +25,7 @@ FailedCas = Literal["dropped", "observed"]
 
 
 class Arrays(NamedTuple):
-    """`Registers` as kernels take them."""
+    """The fields of `Registers` as a named tuple, which compiled functions accept."""
 
     kind: NDArray[np.int8]
     key: NDArray[np.int32]
@@ -40,12 +39,12 @@ class Arrays(NamedTuple):
 
 
 class NotARegister(ValueError):
-    """The history holds operations that no register has."""
+    """The history has operations or values that do not fit a register."""
 
 
 @dataclass(frozen=True, slots=True)
 class Registers:
-    """Operations on registers, columns of one length, in the order of their invocations."""
+    """Register operations, as columns of equal length in invocation order."""
 
     row: NDArray[np.int64]
     """Position in `History.operations`."""
@@ -53,41 +52,42 @@ class Registers:
     """READ, WRITE, CAS, or FAILED_CAS: the register did not hold the value that it expected."""
     key: NDArray[np.int32]
     observed: NDArray[np.int64]
-    """Id of the value read or expected; -1 of a write."""
+    """The id of the value read or expected, or -1 for a write."""
     written: NDArray[np.int64]
-    """Id of the value written; -1 of a read and of a failed cas."""
+    """The id of the value written, or -1 for a read or a failed cas."""
     start: NDArray[np.int64]
     """Index of the invocation."""
     finish: NDArray[np.int64]
-    """Index of the completion; `horizon` of a crashed operation."""
+    """The index of the completion, or `horizon` for a crashed operation."""
     keys: int
     values: int
-    """Number of ids."""
+    """The number of value ids."""
     horizon: int
     initial: Mapping[int, Any] = field(default_factory=dict)
-    """By key, the value that it held at first, if not None."""
+    """The initial value for each key code, unless it is None."""
 
     @property
     def arrays(self) -> Arrays:
         return Arrays(*(getattr(self, name) for name in Arrays._fields))
 
     def take(self, keys: Sequence[int]) -> Registers:
-        """The operations on these keys alone."""
+        """Return the operations on these keys."""
         return self.only(np.isin(self.key, keys))
 
     def stale(self) -> Registers:
-        """The same operations, but that reads may be as old as they like: all have begun before anything."""
+        """Return a copy in which every read starts before all other events, so that it may be arbitrarily
+        stale."""
         start = np.where(self.kind == READ, -1, self.start)
         return replace(self, start=start).only(np.argsort(start, kind="stable"))
 
     def only(self, which: NDArray[Any]) -> Registers:
-        """The operations that a mask selects, or positions in the order that these have."""
+        """Return the operations selected by a boolean mask or an array of positions."""
         columns = ("row", "kind", "key", "observed", "written", "start", "finish")
         return replace(self, **{name: getattr(self, name)[which] for name in columns})
 
 
 def registers(history: History, failed_cas: FailedCas, initial: Mapping[int, Any] | None = None) -> Registers:
-    """The operations on registers that count. `initial`: as the columns have it. Raises NotARegister."""
+    """Convert a history to register columns. `initial` maps key codes to values. Raises NotARegister."""
     operations = history.operations
     kind_of_f = np.array([_KINDS.get(f, -1) for f in history.fs] or [-1], np.int8)
     used = np.bincount(operations.f, minlength=len(kind_of_f)) > 0
@@ -108,7 +108,7 @@ def registers(history: History, failed_cas: FailedCas, initial: Mapping[int, Any
 
 
 def _begun(history: History, values: Values, initial: Mapping[int, int]) -> Values:
-    """The values, so that None stands for what a register held at first, and that for None."""
+    """Swap None with each register's initial value, so that None stands for the initial value."""
     if not initial:
         return values
     of_key = np.full(len(history.keys), NOTHING)
@@ -124,7 +124,7 @@ def _begun(history: History, values: Values, initial: Mapping[int, int]) -> Valu
 def _selected(
     history: History, values: Values, kind_of_f: NDArray[np.int8], counts_failed: bool
 ) -> Registers | None:
-    """None if some of the values that count are no integers."""
+    """Build the register columns, or return None if a relevant value is not an integer."""
     from splitbrain.checkers._common import register_kernels  # Numba is slow to import
 
     operations = history.operations
@@ -144,7 +144,7 @@ def _selected(
 def _coded(
     history: History, kind_of_f: NDArray[np.int8], counts_failed: bool, initial: Mapping[int, Any]
 ) -> Values:
-    """The values of the events that count as integers, equal ones for equal values."""
+    """Replace the values of the relevant events by integer codes. Equal values get equal codes."""
     operations = history.operations
     kind, outcome = kind_of_f[operations.f], operations.outcome
     counts = np.where(kind == READ, outcome == OK, (outcome != FAIL) | ((kind == CAS) & counts_failed))
@@ -173,7 +173,7 @@ def _no_pair(history: History, event: int) -> NotARegister:
 
 
 def _codes(values: list[Any]) -> NDArray[np.int64]:
-    """Equal codes for equal values; None's is NOTHING."""
+    """Return an integer code for each value. Equal values get equal codes, and None gets NOTHING."""
     codes: dict[Any, int] = {None: NOTHING}
     return np.array([codes.setdefault(hashable(value), len(codes)) for value in values], np.int64)
 

@@ -31,8 +31,11 @@ def select(
     keys: int,
     failed_cas: bool,
 ) -> tuple[int, Ints, Bytes, Shorts, Ints, Ints, Ints, Ints, int]:
-    """The columns of `Registers` up to `finish`, and the number of values; before them, what is wrong with
-    the last operation of `row`, if anything. Values as in `history.Values`."""
+    """Return a status, the columns of `Registers` from `row` to `finish`, and the number of value ids.
+
+    A status other than FINE refers to the last operation in `row`. The values are given as in
+    `history.Values`.
+    """
     count = len(f)
     row, key_of = np.empty(count, np.int64), np.empty(count, np.int32)
     kind = np.empty(count, np.int8)
@@ -65,9 +68,10 @@ def select(
             value = second[event] if half else first[event]
             id_ = key[i]
             if value != NOTHING:
-                # Neighbours stay neighbours: values mostly count upwards, and memory is read in order.
+                # Keep consecutive values in adjacent slots: values mostly count upwards, so memory is read in
+                # order.
                 mixed = np.uint64(value) + (np.uint64(value) >> np.uint64(14)) * np.uint64(0x9E3779B97F4A7C15)
-                # Keys that share a value part at the second probe. An odd stride reaches every slot.
+                # Keys that share a value diverge at the second probe. An odd stride reaches every slot.
                 scattered = (np.uint64(key[i]) + (mixed >> np.uint64(14))) * np.uint64(0xBF58476D1CE4E5B9)
                 stride = np.int64(scattered >> np.uint64(32)) | 1
                 slot = np.int64(mixed & np.uint64(capacity - 1))

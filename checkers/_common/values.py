@@ -1,7 +1,8 @@
-"""Values of a history as dict keys.
+"""Converts the values of a history to dict keys.
 
-Two values are equal if their JSON is, but that 1 and 1.0 are one number, wherever they stand. What EDN tells
-apart stays so (`harness.history.edn`): a set is no list, and the key 1 of a map is not "1".
+Two values are equal if their JSON is equal, except that 1 and 1.0 are the same number at any depth. Values
+that EDN distinguishes stay distinct (`harness.history.edn`): a set is not a list, and the map key 1 is not
+"1".
 """
 
 from __future__ import annotations
@@ -13,7 +14,7 @@ import msgspec
 from splitbrain.harness.history import edn
 
 FOUND_OUT: Final = object()
-"""In place of what an object held at first: whatever the history shows."""
+"""A sentinel for `initial`: infer the initial value from the history."""
 
 _HASHED_AS_IS = frozenset({int, float, str, type(None)})
 _SCALARS = _HASHED_AS_IS | {bool}
@@ -21,16 +22,16 @@ _EDN_ONLY = frozenset({edn.Set, edn.Pairs})
 
 
 _EDN = b"edn "
-"""Before the text of a value that JSON cannot tell from another one. No JSON begins like that."""
+"""The prefix of a key that is EDN text, used where JSON would be ambiguous. No JSON text starts with it."""
 
 
 def hashable(value: Any) -> Any:
-    """A dict key that equal values share."""
+    """Return a dict key for the value. Equal values get equal keys."""
     if value.__class__ in _HASHED_AS_IS:
         return value
     try:
         text = msgspec.json.encode(value, order="deterministic")
-    except TypeError:  # a map of EDN's, with other keys than strings
+    except TypeError:  # an EDN map with keys that are not strings
         return _in_edn(value)
     if value.__class__ in _EDN_ONLY or (text.rfind(b"[") > 0 and _holds_edn(value)):
         return _in_edn(value)
@@ -38,7 +39,7 @@ def hashable(value: Any) -> Any:
 
 
 def original(hashed: Any) -> Any:
-    """The value of which it is the dict key."""
+    """Return the value for a key that `hashable` returned."""
     if not isinstance(hashed, bytes):
         return hashed
     if hashed.startswith(_EDN):
@@ -51,7 +52,7 @@ def _in_edn(value: Any) -> bytes:
 
 
 def _holds_edn(value: Any) -> bool:
-    """Whether some of it is a list to JSON alone."""
+    """Return whether the value contains an `edn.Set` or `edn.Pairs`, which JSON would encode as a list."""
     if value.__class__ in (list, tuple):
         return not _SCALARS.issuperset(map(type, value)) and any(map(_holds_edn, value))
     if isinstance(value, dict):
@@ -60,7 +61,7 @@ def _holds_edn(value: Any) -> bool:
 
 
 def _plain(value: Any) -> Any:
-    """Without fractions of nothing."""
+    """Return the value with every whole float, such as 1.0, replaced by an integer."""
     if isinstance(value, float) and value.is_integer():
         return int(value)
     if isinstance(value, list):

@@ -1,22 +1,25 @@
-"""Transactions: which anomalies a history of them has, and which promises these break.
+"""Finds isolation anomalies in histories of transactions, and the consistency models that they violate.
 
 Verifies
-    that transactions over lists ("list-append") or registers ("rw-register") could have happened as a
-    consistency model promises: from read uncommitted over snapshot isolation to strict serializability, each
-    also with the order of sessions or of real time. What is found is named as Adya and Elle name it.
-Does not verify
-    predicates; what happens inside the database; liveness. A register value that no transaction wrote is the
-    initial value if it can be; otherwise it is a garbage-read.
-Algorithm and source
-    Kingsbury & Alvaro, "Elle: Inferring Isolation Anomalies from Experimental Observations" (VLDB 2020): a
-    graph of dependencies, whose cycles are the anomalies. The theory is in `_lists`, `_registers`,
-    `_inference`, `_graph` and `cycles`; which anomaly breaks which model in `consistency`; and how it is
-    decided whether a model holds in `rules`: by an order that explains all (`orders`, `witness`), by what
-    transactions saw (`visibility`), by what clients may rely on (`guarantees`).
-Complexity
-    In `rules`, model by model. Strict serializability of lists is linear; of registers, linear in the
-    dependencies times the clients, a few times over.
+    that transactions on lists ("list-append") or registers ("rw-register") satisfy a consistency model. The
+    models range from read uncommitted through snapshot isolation to strict serializability, with session and
+    real-time variants. Anomalies have the names that Adya and Elle use.
 
-`elle-py`, or `python -m splitbrain.checkers.elle`, is the command line (`checkers.elle.cli`), with elle-cli's
-contract. The harness runs it as a process of its own (`checkers.transactions`).
+Does not verify
+    predicates, the database's internals, or liveness. A register value that no transaction wrote is taken as
+    the initial value if that is possible, and is a garbage-read otherwise.
+
+Algorithm and source
+    Kingsbury & Alvaro, "Elle: Inferring Isolation Anomalies from Experimental Observations" (VLDB 2020):
+    anomalies are cycles in a dependency graph. `_lists`, `_registers`, `_inference`, `_graph` and `cycles`
+    have the theory. `consistency` maps anomalies to the models that they violate. `rules` lists how each
+    model is decided: by an order of the transactions (`orders`, `witness`), by visibility (`visibility`), or
+    by session guarantees (`guarantees`).
+
+Complexity
+    `rules` gives it per model. Strict serializability takes linear time for lists. For registers it takes a
+    few rounds, each linear in the dependencies times the clients.
+
+The command line is `elle-py` or `python -m splitbrain.checkers.elle` (`checkers.elle.cli`), and is compatible
+with elle-cli. The harness runs it in a subprocess (`checkers.transactions`).
 """

@@ -1,4 +1,4 @@
-"""`python -m splitbrain.checkers.elle`."""
+"""The entry point of `python -m splitbrain.checkers.elle`."""
 
 import sys
 

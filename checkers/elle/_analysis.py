@@ -26,23 +26,24 @@ _UNTOLD = "what was read and never written (if it was there at first, say so: --
 
 @dataclass(frozen=True, slots=True)
 class Options:
-    """What to look for."""
+    """The settings of an analysis: the models to check, and how to interpret the history."""
 
     models: Sequence[str] = ("strict-serializable",)
     """The consistency models that are promised."""
     anomalies: Sequence[str] = ("G0",)
-    """What is forbidden besides."""
+    """Anomalies that are forbidden in addition to those that the models forbid."""
     cycle_search_timeout: int = 1000
-    """Milliseconds of search per component, about."""
+    """The approximate time limit, in milliseconds, of the cycle search in each strongly connected
+    component."""
     initial: Any = None
-    """What registers or lists held at first: see `checkers.elle._initial_values`."""
+    """The initial value of the registers or lists. See `checkers.elle._initial_values`."""
     unwritten_reads: bool = False
     """Assume, as Elle does, that a client outside the history wrote register values that are only read."""
 
 
 @dataclass(frozen=True)
 class Analysis:
-    """What was found. `cases` has a handful of each anomaly, `counts` says how many there are."""
+    """The result of an analysis. For each anomaly, `cases` has a few examples and `counts` has the total."""
 
     workload: Workload
     options: Options
@@ -51,16 +52,16 @@ class Analysis:
     cases: dict[str, list[cases.Case]]
     counts: dict[str, int]
     unsure: tuple[str, ...] = ()
-    """Forbidden anomalies that a search, cut short, can neither show nor rule out."""
+    """The forbidden anomalies that were neither found nor ruled out, because the search timed out."""
     doubts: tuple[str, ...] = ()
-    """Why nobody knows whether a model holds."""
+    """The reasons why some model could not be decided."""
     nothing: str = ""
-    """Why there is nothing to judge; empty if there is."""
+    """The reason why the history has nothing to check, or ""."""
     details: dict[str, Any] = field(default_factory=dict)
 
     @property
     def broken(self) -> list[str]:
-        """The anomalies that break a promise, the worst first."""
+        """The forbidden anomalies that were found, most severe first."""
         return [name for name in self.cases if name in self.forbidden]
 
     @property
@@ -115,7 +116,7 @@ class Analysis:
         return f"No anomaly that {promised} forbids among {count} transactions{beside}{provided}."
 
     def _provided(self) -> str:
-        """What `valid` depends on; empty: on nothing."""
+        """Return the assumptions on which a `valid` verdict depends, or ""."""
         provided = []
         first = self.transactions.initial if self.options.initial is FOUND_OUT else {}
         if first:
@@ -138,7 +139,7 @@ def analyse_with(
     forbidden = consistency.forbidden(options.models, options.anomalies)
     of_workload(transactions, workload)
     complete = not options.unwritten_reads or "garbage-read" in options.anomalies
-    # Who asks for garbage-read alone promises nothing that would allow a stale read.
+    # Without any model, nothing permits a stale read of the initial value.
     transactions = begun_with(
         transactions, workload, options.initial, complete=complete and bool(options.models)
     )
@@ -156,16 +157,16 @@ def analyse_with(
     if not forbidden.intersection(found):
         decisions = decider(history, {*found, *unsure}, circles.highest, circles.explained)
         models = dict.fromkeys(map(consistency.model, options.models))
-        if not history.edges:  # but one transaction may break what its client was promised
+        if not history.edges:  # without dependencies, a transaction can still violate a session guarantee
             models = {model: None for model in models if rules.RULES[model].method == "guarantee"}
         for model in models:
             decided = decisions.of(model)
-            counts |= dict.fromkeys(decided.anomalies, 1)  # or more
+            counts |= dict.fromkeys(decided.anomalies, 1)  # a lower bound
             found |= decided.anomalies
             if decided.doubt:
                 doubts.append(decided.doubt)
             elif rules.RULES[model].method == "order":
-                unsure -= consistency.forbidden([model])  # whatever was not found is not there
+                unsure -= consistency.forbidden([model])  # an order exists, so these anomalies are ruled out
         together = decisions.together(models)
         counts |= dict.fromkeys(together.anomalies, 1)
         found |= together.anomalies
@@ -186,7 +187,7 @@ def analyse_with(
 
 
 def _infers(options: Options, count: int) -> bool:
-    """Whether the order of a register's writes matters. In a short history it always tells something."""
+    """Return whether to infer the order of register writes. It is always inferred for a short history."""
     from splitbrain.checkers.elle import cycles, orders
 
     methods = {rules.RULES[consistency.model(name)].method for name in options.models}
@@ -198,16 +199,16 @@ def _infers(options: Options, count: int) -> bool:
 
 
 class _Circles(NamedTuple):
-    """What the search for cycles of dependencies has found."""
+    """The result of the search for dependency cycles."""
 
     found: list[tuple[str, int, list[cases.Case]]]
-    """Anomalies, how many of each, and some of them."""
+    """Each anomaly's name, count and examples."""
     unsure: list[str]
-    """Kinds of which it is open whether there are any."""
+    """The anomalies that were neither found nor ruled out."""
     highest: int
-    """Up to which level of order it looked."""
+    """The highest level of order (none, process or real time) that was searched."""
     explained: bool
-    """Whether there is an order that explains the history, by every such level."""
+    """Whether an order of the transactions explains the history at every level that was searched."""
     details: dict[str, Any]
 
 

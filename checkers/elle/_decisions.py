@@ -15,11 +15,11 @@ if TYPE_CHECKING:
 
 
 class Decision(NamedTuple):
-    """Neither of both: the model holds."""
+    """The result of checking one model. The model holds if there are no anomalies and no doubt."""
 
     anomalies: dict[str, list[Case]]
     doubt: str
-    """Why nobody knows, as the rest of "not decided, since ..."."""
+    """The reason why the model could not be decided, as a clause, or ""."""
 
 
 HOLDS = Decision({}, "")
@@ -31,11 +31,12 @@ class DirectDecisions:
 
     history: History
     excluded: Collection[str]
-    """Anomalies that were found, or of which it is not known whether there are any."""
+    """The anomalies that were found, or could not be ruled out."""
     highest: int
-    """Up to which level of order cycles were looked for."""
+    """The highest level of order at which cycles were searched."""
     acyclic: bool
-    """Whether there are none, and so an order that explains the history, by every such level."""
+    """Whether there are no cycles up to that level, so that an order of the transactions explains the
+    history."""
     decided: dict[str, Decision] = field(default_factory=dict)
 
     def of(self, model: str) -> Decision:
@@ -54,7 +55,8 @@ class DirectDecisions:
             return self._by_neighbours(model)
         try:
             if model == "causal-cerone" and self.of("causal") == HOLDS:
-                return HOLDS  # clients make it much cheaper, and nearly always hold as well
+                # the variant with sessions is much cheaper to check, and nearly always holds too
+                return HOLDS
             if method == "sight":
                 return Decision(visibility.find(self.history, model), "")
             return Decision(orders.find(self.history, consistency.forbidden([model])), "")
@@ -62,17 +64,19 @@ class DirectDecisions:
             return Decision({}, str(error))
 
     def together(self, models: Collection[str]) -> Decision:
-        """Of models each of which may hold by itself, while no order of versions keeps all their session
-        guarantees."""
+        """Check that a single order of versions satisfies the session guarantees of all the models at once.
+
+        This can fail even if each model holds on its own.
+        """
         implied = {model: consistency.weaker(model).intersection(guarantees.GUARANTEES) for model in models}
         promised = [
             name for name in guarantees.GUARANTEES if any(name in those for those in implied.values())
         ]
         promised.sort(key=lambda name: name not in models)
         if not promised or any(len(those) == len(promised) for those in implied.values()):
-            return HOLDS  # one of them promises it all
+            return HOLDS  # one model already implies all the guarantees
         if any(self.of(model) != HOLDS for model in (*models, *promised)):
-            return HOLDS  # or else it is known by now what is wrong
+            return HOLDS  # a single model already reports the problem
         if broken := guarantees.find(self.history, promised):
             return Decision(broken, "")
         stronger = guarantees.stronger(promised)
@@ -80,7 +84,7 @@ class DirectDecisions:
         if not stronger or (of_transactions and self.of(stronger) == HOLDS):
             return HOLDS
         decision = Decision(*guarantees.across_keys(self.history, promised))
-        if of_transactions and decision == HOLDS:  # of the single operations
+        if of_transactions and decision == HOLDS:  # it holds only for the individual operations
             return Decision({}, guarantees.unproven(promised))
         return decision
 

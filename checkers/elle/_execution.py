@@ -1,4 +1,4 @@
-"""Transactions executed one after the other, as a guess at the order in which a history's writes came."""
+"""Executes transactions serially in a greedy order, to guess the order of a history's writes."""
 
 from __future__ import annotations
 
@@ -14,20 +14,20 @@ from splitbrain.harness.kernels.cache import njit
 
 
 class Store(NamedTuple):
-    """What the transactions executed so far have left."""
+    """The simulated database state after the transactions that were executed so far."""
 
     reads: Premises
     reads_of: NDArray[np.int64]
-    """Transaction t's are those from reads_of[t] to reads_of[t + 1]."""
+    """The reads of transaction t are those from reads_of[t] to reads_of[t + 1]."""
     begin: NDArray[np.int64]
     keys: NDArray[np.int64]
-    """What transaction t writes is keys[begin[t]:begin[t + 1]], in order."""
+    """The keys that transaction t writes are keys[begin[t]:begin[t + 1]], sorted."""
     readers: NDArray[np.int64]
-    """Of each of these writes."""
+    """The number of reads of each write in `keys`."""
     current: NDArray[np.int64]
-    """By key, who wrote what is there now; -1: nobody."""
+    """For each key, the transaction that wrote its current value, or -1."""
     unread: NDArray[np.int64]
-    """By key, how many are still to read that."""
+    """For each key, the number of reads of its current value that are not yet executed."""
 
 
 @njit(cache=True, nogil=True)
@@ -48,7 +48,7 @@ def _empty(reads: Premises, begin: NDArray[np.int64], keys: NDArray[np.int64], n
 
 @njit(cache=True, nogil=True)
 def _overwritten_too_early(store: Store, node: int) -> int:
-    """A key that others are still to read before the transaction writes it; or -1."""
+    """Return a key that the transaction writes and whose current value others have yet to read, or -1."""
     reads = store.reads
     for at in range(store.begin[node], store.begin[node + 1]):
         key = store.keys[at]
@@ -71,12 +71,13 @@ def in_turn(
     number_of_keys: int,
     rank: NDArray[np.int64],
 ) -> NDArray[np.int64]:
-    """The turn of each node of a graph: it comes after those that lead to it, and a write after all reads of
-    what it overwrites; of those that may be next, the one of the lowest rank.
+    """Return each node's position in a greedy serial order.
 
-    Anti-dependencies inside a circle are disregarded, and so are reads that nothing else can wait for. If
-    all that are left wait for each other, the one of the lowest rank does not. `begin`, `keys`: see Store.
-    Ranks are 0, 1, ....
+    A node follows its predecessors, and a write follows all reads of the value that it overwrites. Among the
+    eligible nodes, the one with the lowest rank goes next. Ranks are 0, 1, ....
+
+    Anti-dependencies within a cycle are ignored. If every remaining node is blocked, one with a low rank is
+    forced. `Store` describes `begin` and `keys`.
     """
     first, to, how = rows
     nodes, transactions = len(first) - 1, len(begin) - 1
@@ -88,7 +89,8 @@ def in_turn(
     by_rank = np.empty(nodes, np.int64)
     by_rank[rank] = np.arange(nodes)
     store = _empty(reads, begin, keys, number_of_keys)
-    held = np.full(number_of_keys, -1, np.int64)  # by key, a list of those that would overwrite too early
+    # per key, a list of the transactions that wait to overwrite it
+    held = np.full(number_of_keys, -1, np.int64)
     following = np.full(nodes, -1, np.int64)
     turn = np.full(nodes, -1, np.int64)
     ready = [np.int64(0) for _ in range(0)]
@@ -135,7 +137,7 @@ def _execute(
     rank: NDArray[np.int64],
     ready: list[np.int64],
 ) -> None:
-    """Who waited for a key's readers, until the last one, may be next again."""
+    """Apply a transaction to the store, and unblock the writers that waited for a key's last readers."""
     reads = store.reads
     for i in range(store.reads_of[node], store.reads_of[node + 1]):
         key = reads.key[i]

@@ -1,4 +1,4 @@
-"""What is wrong without any cycle: counted, and the first few of each kind kept."""
+"""Collects the anomalies that are not cycles. All are counted, and the first few of each kind are kept."""
 
 from __future__ import annotations
 
@@ -38,11 +38,13 @@ NAMES = (
 
 
 class Findings(NamedTuple):
+    """The counts and first examples of the anomalies that are not cycles."""
+
     counts: NDArray[np.int64]
-    """Per kind."""
+    """The number of anomalies of each kind."""
     shown: NDArray[np.int64]
-    """Per kind, the first KEPT: a micro-operation, and what the kind needs besides: another one, or a place
-    in the list that was read."""
+    """The first KEPT examples of each kind: a micro-operation, and a second one or a position in the list
+    read."""
 
 
 def nothing_found() -> Findings:

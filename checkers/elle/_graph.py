@@ -1,15 +1,15 @@
-"""The dependency graph: edges between transactions, its strongly connected parts, its shortest cycles.
+"""Compiled graph algorithms for the dependency graph: strongly connected components and shortest cycles.
 
 Representation
 --------------
-Nodes 0 to n - 1 are transactions. More nodes may follow, which are none: they stand for "from here on" and
-keep the number of edges linear where many must come before many (`order_edges`, and the tails of lists). An
-edge is one byte: its kind in the low three bits, and above them what its inference takes for granted. An edge
-out of such a node is a LINK: it continues the kind of the edge that led there.
+Nodes 0 to n - 1 are transactions. Further nodes are auxiliary. They keep the number of edges linear where
+many transactions precede many others (`order_edges`, and the unread tails of lists). An edge is one byte,
+with its kind in the low three bits and its premise above them. An edge that leaves an auxiliary node is a
+LINK, which continues the kind of the edge that entered that node.
 
-Algorithms: Tarjan (1972) without recursion; breadth-first search with links free of charge (0-1 BFS).
-Real-time order: the transitive reduction of an interval order, one node per run of completions. All linear in
-the edges.
+Algorithms: Tarjan (1972) without recursion, and 0-1 breadth-first search in which links cost nothing. The
+real-time order is the transitive reduction of an interval order, with one auxiliary node per run of
+completions. All take time linear in the number of edges.
 """
 
 from __future__ import annotations
@@ -26,15 +26,16 @@ KINDS = 8
 """An edge is kind + KINDS * premise."""
 
 NONE, READ_COMMITTED, CONSISTENT_VIEW, SERIALIZABLE = range(4)
-"""What the inference of an edge takes for granted: nothing; or that otherwise there would be a cycle that the
-model of that name forbids (G1c, G-single, G2)."""
+"""The premise of an inferred edge: none, or the named model. Without the edge there would be a cycle that
+this model forbids (G1c, G-single or G2)."""
 
 
 @njit(cache=True, nogil=True)
 def rows(
     nodes: int, source: NDArray[np.int32], target: NDArray[np.int32], edge: NDArray[np.int8]
 ) -> tuple[NDArray[np.int64], NDArray[np.int32], NDArray[np.int8]]:
-    """The edges by source: those of node v are to[first[v]:first[v + 1]], likewise `how`."""
+    """Group the edges by source. Node v's targets are to[first[v]:first[v + 1]], and `how` has their edge
+    bytes."""
     first = np.zeros(nodes + 1, np.int64)
     for i in range(len(source)):
         first[source[i] + 1] += 1
@@ -55,9 +56,9 @@ def rows(
 def components(
     first: NDArray[np.int64], to: NDArray[np.int32], how: NDArray[np.int8], allowed: NDArray[np.bool_]
 ) -> tuple[NDArray[np.int32], int]:
-    """Each node's strongly connected component over the edges that are allowed[how], and their number.
+    """Return each node's strongly connected component, and their number. Only `allowed` edge bytes count.
 
-    Components are numbered against the edges: one that another leads to has the lower number.
+    The components are numbered in reverse topological order.
     """
     nodes = len(first) - 1
     component = np.full(nodes, -1, np.int32)
@@ -118,10 +119,10 @@ def order_edges(
     target: NDArray[np.int32],
     edge: NDArray[np.int8],
 ) -> tuple[int, int]:
-    """Real-time order: transactions that were over before others began. Returns how many edges and nodes are
-    used; the arrays have room for 3 edges a transaction.
+    """Write the real-time edges into the arrays, and return the number of edges and the new number of nodes.
 
-    `invoke`, `complete`: events, or -1 for "does not take part" and "is never over".
+    The arrays must have room for 3 edges per transaction. `invoke` is -1 for a transaction that is excluded,
+    and `complete` is -1 for one that never completed.
     """
     begins = np.full(events, -1, np.int32)
     ends = np.full(events, -1, np.int32)
@@ -132,7 +133,7 @@ def order_edges(
                 ends[complete[t]] = t
     used = 0
     over = -1  # the node that stands for all completions so far
-    closed = True  # somebody has begun after it: later completions need another
+    closed = True  # a transaction began after `over`, so later completions need a new node
     for event in range(events):
         t = ends[event]
         if t >= 0:
@@ -162,7 +163,7 @@ def process_edges(
     target: NDArray[np.int32],
     edge: NDArray[np.int8],
 ) -> int:
-    """Each client's transactions, one after the other. Returns how many edges."""
+    """Write an edge between each process's consecutive transactions, and return the number of edges."""
     last = np.full(processes, -1, np.int64)
     used = 0
     for t in range(len(process)):
@@ -180,7 +181,10 @@ def process_edges(
 def doubled(
     source: NDArray[np.int32], target: NDArray[np.int32], edge: NDArray[np.int8]
 ) -> tuple[NDArray[np.int32], NDArray[np.int32], NDArray[np.int8]]:
-    """The graph whose walks take no two anti-dependencies in a row: node v is 2 v, and 2 v + 1 after one."""
+    """Return a graph whose walks are those without two consecutive anti-dependencies.
+
+    Node v becomes 2v, or 2v + 1 when it is entered by an anti-dependency.
+    """
     again_source = np.empty(2 * len(source), np.int32)
     again_target = np.empty(2 * len(source), np.int32)
     again_edge = np.empty(2 * len(source), np.int8)
@@ -198,7 +202,7 @@ def doubled(
 
 
 class Rows(NamedTuple):
-    """A graph by source, and the scratch of its searches."""
+    """A graph in compressed sparse row form, with scratch arrays for searching it."""
 
     first: NDArray[np.int64]
     """The edges of node v are first[v]:first[v + 1]."""
@@ -207,7 +211,7 @@ class Rows(NamedTuple):
     how: NDArray[np.int8]
     cost: NDArray[np.int32]
     reached: NDArray[np.int64]
-    """By which search: the number of the last one is in reached[nodes]."""
+    """The number of the last search that reached each node. reached[nodes] is the current search's number."""
     by: NDArray[np.int64]
     """The edge that led to the node."""
     now: NDArray[np.int32]
@@ -242,11 +246,10 @@ def route(
     allowed: NDArray[np.bool_],
     limit: int,
 ) -> tuple[int, int]:
-    """The length, links not counted, of a shortest way from start to goal over edges that are allowed[how]
-    inside the goal's component, or -1 if there is none shorter than `limit`; and how many edges were looked
-    at.
+    """Find a shortest path from `start` to `goal`, over `allowed` edges inside the goal's component.
 
-    `rows.by` then leads back along it.
+    Return its length without links, or -1 if none is shorter than `limit`, and the number of edges examined.
+    `rows.by` then leads back along the path.
     """
     first, to, how, cost, reached, by = rows.first, rows.to, rows.how, rows.cost, rows.reached, rows.by
     now, later = rows.now, rows.later
@@ -258,7 +261,7 @@ def route(
     while waits > 0 and distance < limit:
         soon = 0
         at = 0
-        while at < waits:  # it grows while it is read: links lead on at no cost
+        while at < waits:  # the queue grows during the loop, because links cost nothing
             v = now[at]
             at += 1
             if cost[v] < distance:
@@ -288,7 +291,7 @@ def route(
 
 @njit(cache=True, nogil=True)
 def walked(rows: Rows, start: int, goal: int) -> NDArray[np.int64]:
-    """The edges of the way that `route` has just found."""
+    """Return the edges of the path that `route` has just found."""
     length = 0
     v = goal
     while v != start:
@@ -312,11 +315,11 @@ def shortest_cycle(
     enough: int,
     steps: int,
 ) -> tuple[NDArray[np.int64], int]:
-    """The edges of a shortest cycle that takes one of the candidate edges, from that one on, and else edges
-    that are allowed[how]; and how many steps are left.
+    """Find a shortest cycle that starts with a candidate edge and continues over `allowed` edges.
 
-    No edges: there is no such cycle; or, if no steps are left either, nobody knows. It is content with a
-    cycle of `enough` transactions.
+    Return its edges and the remaining budget of `steps`. No edges means that there is no such cycle or, if
+    the budget is spent, that the search gave up. The search stops at a cycle of at most `enough`
+    transactions.
     """
     best = len(rows.first) + 1
     found = np.empty(0, np.int64)

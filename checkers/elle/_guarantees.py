@@ -1,7 +1,7 @@
-"""What session guarantees demand of the order of a key's versions, one client's operations after the other.
+"""Computes the constraints that session guarantees put on the order of each key's versions.
 
-A version is the micro-operation that wrote it, or of key k what was there before any: NOTHING, here number
-`micro-operations + k`. A *place* is one client's view of one key. Complexity: linear.
+A version is identified by the micro-operation that wrote it. The initial version of key k is NOTHING, or
+`micro-operations + k` in the graph. A *place* is a (client, key) pair. Complexity: linear.
 """
 
 from __future__ import annotations
@@ -16,27 +16,34 @@ from splitbrain.harness.kernels.cache import njit
 NOTHING, UNKNOWN = -1, -2
 
 OWN, READ_YOUR_WRITES, MONOTONIC_READS, WRITES_FOLLOW_READS, LISTED, LINK, FIRST = range(7)
-"""Why one version is the older one: the client wrote it first; it wrote or read it before it read the other;
-it read it before it wrote the other; it stands first in a list; the reason is that of the edge before (see
-`_graph.LINK`); it is what was there before any."""
+"""The reasons why one version precedes another.
+
+- OWN: one client wrote both, in this order.
+- READ_YOUR_WRITES, MONOTONIC_READS: the client wrote, or read, the first before it read the second.
+- WRITES_FOLLOW_READS: the client read the first before it wrote the second.
+- LISTED: a list has them in this order.
+- LINK: the reason of the previous edge applies (see `_graph.LINK`).
+- FIRST: the first is the initial version.
+"""
 
 
 class Observed(NamedTuple):
-    """What each read says of versions."""
+    """The versions that each read observed, and the order of versions that the reads prove."""
 
     found: NDArray[np.int64]
-    """The version that it found; or NOTHING, or UNKNOWN, also if it is no read."""
+    """The version that the read found, or NOTHING. UNKNOWN if that is unclear, or for a write."""
     left: NDArray[np.int64]
-    """The version that its client has seen by then: with what its transaction had added to what it found."""
+    """The version that the client has seen after the read, including its own transaction's appends."""
     older: NDArray[np.int64]
     newer: NDArray[np.int64]
-    """Pairs of versions whose order reads have shown."""
+    """The reads prove that each version in `older` precedes the corresponding one here."""
     rank: NDArray[np.int64]
-    """Of each write, its place in that order; equal where nobody knows."""
+    """Each write's position in the proven order. Writes whose order is unknown have equal ranks."""
 
 
 class Demands(NamedTuple):
-    """Versions, each older than another one, and the client's two operations from which that follows."""
+    """Edges from an older to a newer version, each with the two micro-operations of a client that require
+    it."""
 
     source: NDArray[np.int64]
     target: NDArray[np.int64]
@@ -83,14 +90,14 @@ def demands(
                         before[used], after[used] = past, i
                         used += 1
             read[s] = i
-    wrote = np.full(places, -1, np.int64)  # the oldest, from here on
+    wrote = np.full(places, -1, np.int64)  # per place, the oldest version that the client writes later
     for i in range(micros - 1, -1, -1):
         s = place[i]
         if writes[i]:
             if wrote[s] < 0 or observed.rank[i] <= observed.rank[wrote[s]]:
                 wrote[s] = i
         elif observed.left[i] >= 0 and wrote[s] >= 0:
-            known = observed.left[i] != wrote[s]  # else it was read before it was written
+            known = observed.left[i] != wrote[s]  # otherwise the client read it before writing it
             source[used], target[used] = observed.left[i], wrote[s] if known else NOTHING
             why[used] = WRITES_FOLLOW_READS
             before[used], after[used] = i, wrote[s]
@@ -111,8 +118,10 @@ def omissions(
     high: NDArray[np.int64],
     elements: NDArray[np.int64],
 ) -> tuple[NDArray[np.int64], NDArray[np.int64]]:
-    """For each read of a list: an earlier append of its client that it lacks, and the client's previous read
-    if it lacks an element of that one. -1 where it lacks nothing."""
+    """Return, for each read of a list, an earlier append of its client that it lacks, or -1.
+
+    Also return the client's previous read if this read lacks one of its elements, or -1.
+    """
     places, micros = place.max() + 1, len(place)
     missed_append, missed_read = np.full(micros, -1, np.int64), np.full(micros, -1, np.int64)
     last_append, last_read = np.full(places, -1, np.int64), np.full(places, -1, np.int64)

@@ -15,16 +15,17 @@ if TYPE_CHECKING:
 
 
 class Write(NamedTuple):
-    """A write of which nobody may have seen whether it came before others of its key."""
+    """A write whose order relative to other writes of its key may be unknown."""
 
     micro: int
     transaction: int
     readers: tuple[int, ...]
-    """Other transactions that read it."""
+    """The other transactions that read the write."""
 
 
 class History(Protocol):
-    """`lists.ListAppend` or `registers.RwRegister`."""
+    """The interface of an analysed workload, which `lists.ListAppend` and `registers.RwRegister`
+    implement."""
 
     @property
     def transactions(self) -> Transactions: ...
@@ -37,24 +38,24 @@ class History(Protocol):
 
     @property
     def ordered(self) -> bool:
-        """Whether reads tell the order of all writes."""
+        """Whether the reads determine the order of all writes."""
 
     @property
     def disordered(self) -> str:
-        """Why nobody can say which of a key's versions is the newer one, if that is so."""
+        """The anomaly that leaves the order of a key's versions undefined, or ""."""
 
     inferred_effort: ClassVar[int]
-    """How many plain dependencies an inferred one is worth, to a reader."""
+    """How many direct dependencies an inferred one counts as, when the simplest cycle is chosen."""
 
     explained: ClassVar[bool]
-    """Whether whatever has no cycles has an execution, too."""
+    """Whether the absence of cycles proves that a valid execution exists."""
 
     @property
     def edges(self) -> int: ...
 
     @property
     def unfinished(self) -> bool:
-        """Whether less was inferred than can be."""
+        """Whether the inference stopped before it reached a fixed point."""
 
     def suspect(self, level: int) -> tuple[History, int] | None: ...
 

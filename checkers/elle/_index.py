@@ -1,4 +1,4 @@
-"""Who wrote it: a hash table of (key, value) pairs over micro-operations that write."""
+"""A hash table from (key, value) to the micro-operation that wrote the value."""
 
 from __future__ import annotations
 
@@ -19,8 +19,11 @@ def _slot(key: int, value: int, mask: int) -> int:
 def writes(
     key: NDArray[np.int64], value: NDArray[np.int64], happened: NDArray[np.int64], failed: NDArray[np.int64]
 ) -> tuple[NDArray[np.int32], int, int]:
-    """The table, and the first two micro-operations that write the same and may both have happened (-1: there
-    are none). What failed may have been tried again: it counts where nobody else wrote the same."""
+    """Build the table. Also return the first two writes of one value that may both have happened, or -1 and
+    -1.
+
+    A failed write may be retried, so it is entered only if no other write has its value.
+    """
     capacity = 16
     while capacity < 2 * (len(happened) + len(failed)):
         capacity *= 2
@@ -46,7 +49,7 @@ def writes(
 def writer(
     slots: NDArray[np.int32], key: NDArray[np.int64], value: NDArray[np.int64], of_key: int, of_value: int
 ) -> int:
-    """The micro-operation that writes this value to this key, or -1."""
+    """Return the micro-operation that writes this value to this key, or -1."""
     slot = _slot(of_key, of_value, len(slots) - 1)
     while slots[slot] >= 0:
         other = slots[slot]
@@ -60,8 +63,8 @@ def writer(
 def neighbours(
     begin: NDArray[np.int64], key: NDArray[np.int64], writes: NDArray[np.bool_], keys: int
 ) -> tuple[NDArray[np.int32], NDArray[np.int32]]:
-    """For each micro-operation the one before it on the same key in the same transaction, and the next one
-    that writes that key; or -1."""
+    """Return, for each micro-operation, its transaction's previous access and next write of the same key, or
+    -1."""
     count = len(key)
     previous = np.full(count, -1, np.int32)
     overwritten = np.full(count, -1, np.int32)

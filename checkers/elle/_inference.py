@@ -1,31 +1,33 @@
-"""Which value of a register came first: inferred from what else must come before what.
+"""Infers the order of a register's writes from the other dependencies between transactions.
 
 Theory
------- Every value is written once, so a read names the write that it saw (wr). In which order a key's values
-were written nobody sees; it must be inferred. Let W have written what R read of a key, and let W2 have
-written that key too. If W is before W2, then so are their values, and R is before W2 (rw): R did not see
-W2's. If W2 is before R, then W2 is before W (ww): had it come in between, R would have seen it. If R, that
-missed W2, and W2 write the same key, whichever, then R's value was first (ww): else there is a G-single.
-"Before" is any way through the graph: what was read, the order of each process, real time, and what was
-inferred already; so this is done again until nothing new comes of it. A key held nothing before its first
-write: whoever read nothing is before all its writers.
+------
+Every value is written once, so a read identifies its write (wr). The order of a key's writes is not
+observable, and must be inferred. Suppose that R read W's value of a key, and that W2 also wrote that key.
 
-*Chains.* To ask whether W is before W2 for all pairs would be quadratic. But transactions are few chains, in
-each of which every one is before the next: a client's, or in real time as many as were open at once. Of each
-node one needs to know, per chain, the first transaction that it is before (and likewise the last one before
-it): a vector clock. Per read and chain there is then at most one edge of each kind to add: the others follow
-along the chain. Clocks are computed for CLOCK chains at a time.
+- If W precedes W2, then R precedes W2 (rw), because R did not see W2's value.
+- If W2 precedes R, then W2 precedes W (ww), because otherwise R would have seen W2's value.
+- If R missed W2, and both write some common key, then R's write is first (ww). Otherwise there is a G-single.
 
-*Premises.* A rule is sound if otherwise there would be a cycle: the way from W to W2 with the opposite order
-of the values. A way without any rw makes that G1c or G-single; any way, G2. So what is inferred over ways
-without rw holds under every model that forbids G-single, snapshot isolation among them; what is inferred over
-any way, only if the transactions are serializable. Edges say so (`_graph.CONSISTENT_VIEW`, `SERIALIZABLE`),
-and a cycle through them is no worse than that.
+"Precedes" means any path in the graph: reads, process order, real time and earlier inferences. So the rules
+are applied until nothing new follows. A read of the initial state precedes all writers of its key.
 
-What this misses: orders that follow only from trying both (the question is NP-complete: Papadimitriou 1979).
-It never accuses a history that has an explanation.
+*Chains.* Testing all pairs W and W2 would be quadratic. But the transactions form a few totally ordered
+chains: one per client or, in real time, as many as ran concurrently. A vector clock gives each node the first
+transaction of each chain that it precedes, and another the last that precedes it. Each read then needs at
+most one new edge of each kind per chain, because the others follow along the chain. Clocks are computed for
+CLOCK chains at a time.
 
-Complexity: edges times chains per round; a handful of rounds.
+*Premises.* A rule is sound because the opposite order of the values would close a cycle with the path from W
+to W2. That cycle is G1c or G-single if the path has no rw edge, and G2 otherwise. So an inference over paths
+without rw holds in every model that forbids G-single, including snapshot isolation. An inference over other
+paths holds only under serializability. Each edge records its premise (`_graph.CONSISTENT_VIEW` or
+`SERIALIZABLE`), which limits the severity of a cycle through it.
+
+The inference misses orders that follow only from trying both alternatives; the problem is NP-complete
+(Papadimitriou 1979). It never rejects a valid history.
+
+Complexity: O(edges x chains) per round, for a few rounds.
 """
 
 from __future__ import annotations
@@ -44,20 +46,22 @@ CLOCK = 32
 
 
 class Chains(NamedTuple):
-    """Transactions in rows, each of which is before the next one of its row."""
+    """A partition of transactions into chains, in which each transaction precedes the next."""
 
     chain: NDArray[np.int32]
-    """-1: in none."""
+    """The chain of each transaction, or -1 if it is in none."""
     position: NDArray[np.int32]
     number: int
 
 
 @njit(cache=True, nogil=True)
 def by_time(events: int, invoke: NDArray[np.int64], over: NDArray[np.int64]) -> Chains:
-    """As few rows as real time allows. `over`: the event after which a transaction is before all that begin,
-    or -1."""
+    """Partition the transactions into as few real-time chains as possible.
+
+    `over` has the event after which each transaction precedes all that begin later, or -1.
+    """
     begins = np.full(events, -1, np.int32)
-    following = np.full(len(invoke), -1, np.int32)  # others that are over at the same event
+    following = np.full(len(invoke), -1, np.int32)  # a linked list of the transactions that end at one event
     ends = np.full(events, -1, np.int32)
     for t in range(len(invoke)):
         if invoke[t] >= 0:
@@ -67,7 +71,7 @@ def by_time(events: int, invoke: NDArray[np.int64], over: NDArray[np.int64]) -> 
                 ends[over[t]] = t
     chain = np.full(len(invoke), -1, np.int32)
     position = np.zeros(len(invoke), np.int32)
-    free = np.empty(len(invoke), np.int32)  # the last transactions of rows that may go on
+    free = np.empty(len(invoke), np.int32)  # the last transactions of the chains that can be extended
     idle = count = 0
     for event in range(events):
         t = ends[event]
@@ -111,7 +115,8 @@ def by_path(
     lonely: NDArray[np.bool_],
     transactions: int,
 ) -> Chains:
-    """Rows along edges, greedily: each transaction goes on the row of the first that leads to it."""
+    """Partition transactions into chains along edges. Each greedily joins the chain of its first
+    predecessor."""
     order = np.argsort(-component)
     chain = np.full(transactions, -1, np.int32)
     position = np.zeros(transactions, np.int32)
@@ -135,7 +140,7 @@ def by_path(
 
 
 class Walk(NamedTuple):
-    """A graph in an order in which it can be walked."""
+    """A graph together with a reverse topological order of its components."""
 
     first: NDArray[np.int64]
     to: NDArray[np.int32]
@@ -143,12 +148,12 @@ class Walk(NamedTuple):
     allowed: NDArray[np.bool_]
     component: NDArray[np.int32]
     order: NDArray[np.int64]
-    """The nodes by component: what others lead to comes first."""
+    """The nodes sorted by component, with successors before their predecessors."""
 
 
 @njit(cache=True, nogil=True)
 def clocks_after(walk: Walk, chains: Chains, block: int, clock: NDArray[np.int32]) -> None:
-    """clock[v, c]: the first position in chain block + c that v is at or before, or NEVER."""
+    """Set clock[v, c] to the first position in chain `block + c` that v is or precedes, or to NEVER."""
     first, to, component, order = walk.first, walk.to, walk.component, walk.order
     width = clock.shape[1]
     clock[:] = NEVER
@@ -176,7 +181,7 @@ def clocks_after(walk: Walk, chains: Chains, block: int, clock: NDArray[np.int32
 
 @njit(cache=True, nogil=True)
 def clocks_before(walk: Walk, chains: Chains, block: int, clock: NDArray[np.int32]) -> None:
-    """clock[v, c]: the last position in chain block + c that is at or before v, or -1."""
+    """Set clock[v, c] to the last position in chain `block + c` that is or precedes v, or to -1."""
     first, to, component, order = walk.first, walk.to, walk.component, walk.order
     width = clock.shape[1]
     clock[:] = -1
@@ -209,8 +214,11 @@ def clocks_before(walk: Walk, chains: Chains, block: int, clock: NDArray[np.int3
 
 
 class Writers(NamedTuple):
-    """Who wrote each key, by chain: key k's rows are segments[k]:segments[k + 1]; row s is of chain[s], and
-    has the transactions first[s]:first[s + 1], in order."""
+    """The writers of each key, grouped by chain.
+
+    Key k has the groups segments[k]:segments[k + 1]. Group s belongs to chain[s], and has the transactions
+    first[s]:first[s + 1] in chain order.
+    """
 
     segments: NDArray[np.int64]
     chain: NDArray[np.int32]
@@ -225,7 +233,7 @@ class Writers(NamedTuple):
 def by_key(
     of: NDArray[np.int32], key: NDArray[np.int64], keys: int, transactions: int, chains: Chains
 ) -> Writers:
-    """The writers of each key, those in no chain left out. `of`, `key`: who wrote what, in order."""
+    """Group the writers by key and chain, omitting those in no chain. Transaction of[i] wrote key[i]."""
     kept = chains.chain[of] >= 0
     of, key = of[kept], key[kept]
     number = max(chains.number, 1)
@@ -246,28 +254,28 @@ def by_key(
 
 
 class Premises(NamedTuple):
-    """What was read by whom: one row for each read that inference starts from."""
+    """The reads from which the inference starts, one row per read."""
 
     micro: NDArray[np.int64]
     key: NDArray[np.int64]
     reader: NDArray[np.int32]
     writer: NDArray[np.int32]
-    """-1: nothing was read."""
+    """The transaction whose write was read, or -1 for the initial state."""
 
 
 class Inferred(NamedTuple):
-    """Edges that rules add, and the read that each follows from."""
+    """The edges that the inference added, and the read from which each follows."""
 
     source: NDArray[np.int32]
     target: NDArray[np.int32]
     edge: NDArray[np.int8]
     read: NDArray[np.int64]
-    """Its micro-operation."""
+    """The micro-operation of the read."""
 
 
 @njit(cache=True, nogil=True)
 def _share_key(writers: Writers, one: int, other: int) -> bool:
-    """Whether two transactions write the same key."""
+    """Return whether two transactions write a common key."""
     i, j = writers.begin[one], writers.begin[other]
     while i < writers.begin[one + 1] and j < writers.begin[other + 1]:
         if writers.keys[i] == writers.keys[j]:
@@ -284,13 +292,12 @@ def overwriters(
     reads: Premises, writers: Writers, chains: Chains, lonely: NDArray[np.bool_], block: int,
     clock: NDArray[np.int32], sums: NDArray[np.int64], kind: int, premise: int, inferred: Inferred, used: int,
 ) -> int:  # fmt: skip
-    """If the writer of what was read is before another writer, so is the reader. Returns how many edges are
-    used.
+    """Add an edge from each reader to the writers that follow the write that it read. Return the new edge
+    count.
 
-    `kind`: RW; or WW, of readers that write something that the other writes as well.
-
-    `clock`: of `clocks_after`. `sums`: of its rows, as the last round left them (NO_SUM: it did not); where
-    they are the same still, nothing has changed. What the reader is before already is not said again.
+    `kind` is RW, or WW for readers that write a key in common with the later writer. `clock` comes from
+    `clocks_after`. `sums` has its row sums from the previous round, or NO_SUM, so that unchanged rows are
+    skipped. Edges that are already implied are not added.
     """
     now = sums_of(clock)
     for i in range(len(reads.key)):
@@ -336,10 +343,10 @@ def overwritten(
     reads: Premises, writers: Writers, chains: Chains, lonely: NDArray[np.bool_], block: int,
     clock: NDArray[np.int32], sums: NDArray[np.int64], kind: int, premise: int, inferred: Inferred, used: int,
 ) -> int:  # fmt: skip
-    """If another writer is before the reader, it is before the writer of what was read. Returns how many
-    edges are used.
+    """Add an edge to each write that was read from the other writers that precede its reader.
 
-    `clock`: of `clocks_before`; `sums` as above. What is before that writer already is not said again.
+    Return the new edge count. `clock` comes from `clocks_before`, and `sums` is as in `overwriters`. Edges
+    that are already implied are not added.
     """
     now = sums_of(clock)
     for i in range(len(reads.key)):
@@ -377,7 +384,8 @@ def overwritten(
 
 @njit(cache=True, nogil=True)
 def sums_of(clock: NDArray[np.int32]) -> NDArray[np.int64]:
-    """Of each row. Clocks only ever go one way, so a row whose sum is the same is the same."""
+    """Return the sum of each row. Clocks change monotonically, so a row with an unchanged sum is
+    unchanged."""
     sums = np.zeros(len(clock), np.int64)
     for v in range(len(clock)):
         for c in range(clock.shape[1]):

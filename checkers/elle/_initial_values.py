@@ -1,17 +1,17 @@
-"""What registers and lists held before any transaction wrote.
+"""The initial values of registers and lists, before any transaction wrote them.
 
 Rules
 -----
-1. Whoever judges a run of the harness's own knows it: nothing. Else it may be told, one value or a map by
-   key.
-2. Of somebody else's registers it is FOUND_OUT: the value that was read before any write was over, and that
-   nobody wrote, or had tried to write when it was read; if nobody read nothing, either. If the history tells
-   of all writes (`complete`), it may have been read later, too: by a stale read. What else nobody wrote is
-   from nowhere (garbage-read). Lists began empty.
-3. A value that was there at first must not be written: its readers would not say what they saw. A write that
-   failed may have tried it.
-4. Who reads what was there at first reads nothing, to those who judge; and a list is what was appended since.
-   Who lacks it has read what never was (garbage-read).
+1. In the harness's own runs, every key starts empty. For other histories the user may specify one initial
+   value, or a map by key.
+2. With FOUND_OUT, a register's initial value is inferred. It is a value that was read before any write
+   completed, and that no transaction wrote or had tried to write by then. There is none if some read found
+   the register empty. If the history has all writes (`complete`), a later, stale read counts too. Any other
+   value without a write is a garbage-read. Lists start empty.
+3. An initial value must not be written again, because a read of it would be ambiguous. A failed write of it
+   is allowed.
+4. The analysis treats a read of the initial value as a read of nothing, and a list as the elements appended
+   to its initial ones. A read that lacks the initial contents is a garbage-read.
 """
 
 from __future__ import annotations
@@ -43,8 +43,10 @@ from splitbrain.harness.history import FAIL, OK
 def begun_with(
     transactions: Transactions, workload: Workload, initial: Any, *, complete: bool = True
 ) -> Transactions:
-    """The same, as rule 4 has it. Raises BrokenHistory for rule 3, NotTransactions if
-    it is told of a key that there is not."""
+    """Return the transactions with the initial values removed from their reads (rule 4).
+
+    Raises BrokenHistory if an initial value is written, and NotTransactions if `initial` has an unknown key.
+    """
     if workload == "list-append":
         return transactions if initial in (None, FOUND_OUT) else _lists(transactions, initial)
     if initial is FOUND_OUT:
@@ -90,7 +92,8 @@ def _lists(transactions: Transactions, initial: Any) -> Transactions:
 
 
 def _refuse_written(transactions: Transactions, held: NDArray[np.bool_]) -> None:
-    """`held`: micro-operations on what their key held at first. Raises BrokenHistory if one wrote it."""
+    """Raise BrokenHistory if an initial value is written. `held` marks the micro-operations on initial
+    values."""
     failed = (transactions.outcome == FAIL)[transactions.writers]
     for micro in np.flatnonzero(held & (transactions.kind != READ) & ~failed)[:1].tolist():
         event = transactions.event(transactions.of_micro(micro))
@@ -103,11 +106,11 @@ def _refuse_written(transactions: Transactions, held: NDArray[np.bool_]) -> None
 
 
 def _by_key(transactions: Transactions, initial: Any) -> Sequence[tuple[int, Any]]:
-    """What each key was told to have held."""
+    """Return the specified initial value of each key, as (key code, value) pairs."""
     names = transactions.keys
     if not isinstance(initial, dict):
         return [(key, initial) for key in range(len(names))]
-    # Keywords have lost their colon, where nothing else has such a name.
+    # The reader removes the colon from a keyword, unless that would clash with another key.
     told = {
         name.removeprefix(":") if isinstance(name, str) and name not in names else name: held
         for name, held in initial.items()
@@ -120,7 +123,7 @@ def _by_key(transactions: Transactions, initial: Any) -> Sequence[tuple[int, Any
 
 
 class _Codes:
-    """Values as the columns have them, also those that nobody read or wrote."""
+    """Encodes values as the columns do, and assigns new codes to values that the history lacks."""
 
     def __init__(self, transactions: Transactions) -> None:
         self.names = list(transactions.atoms)
@@ -142,13 +145,13 @@ class _Codes:
 
 
 def _found(transactions: Transactions, complete: bool) -> dict[int, int]:
-    """By key, the value that was read as rule 2 says, and never written."""
+    """Infer the initial value of each register that has one (rule 2)."""
     from splitbrain.checkers.linearizability._zones import intern
 
     key, of = transactions.key, transactions.writers
     ids = intern(key.astype(np.int32), transactions.value)
     reads = transactions.kind == READ
-    # When anybody may first have written it: a write that did not fail is there to be read in any case.
+    # The first event from which a read may be of a write. A write that did not fail counts from the start.
     tried = np.where(transactions.outcome == FAIL, transactions.invoke, -1)[of]
     written = np.full(int(ids.max(initial=-1)) + 1, transactions.events)
     np.minimum.at(written, ids[~reads], tried[~reads])

@@ -1,4 +1,7 @@
-"""What a read of a list says to those who judge by what transactions saw: whose append was the last there."""
+"""Translates reads of lists to versions, for the checks of visibility and session guarantees.
+
+The version of a list is the append of its last element.
+"""
 
 from __future__ import annotations
 
@@ -14,7 +17,8 @@ from splitbrain.harness.kernels.cache import njit
 def writers_read(
     lists: Lists, orders: Orders, view: NDArray[np.int64], seen: NDArray[np.int64], did: NDArray[np.bool_]
 ) -> tuple[NDArray[np.int64], NDArray[np.int32], NDArray[np.int64]]:
-    """The reads of what others had left; whose append each found last, or -1: of nothing; and how many."""
+    """Return the reads of other transactions' appends, the last appender that each saw (or -1), and their
+    lengths."""
     reads = np.empty(len(lists.key), np.int64)
     writers = np.empty(len(lists.key), np.int32)
     length = np.empty(len(lists.key), np.int64)
@@ -24,7 +28,7 @@ def writers_read(
         if seen[i] >= 0:
             append = last_seen(lists, orders, view, seen, did, i)
             if (append < 0 and seen[i] > 0) or (append >= 0 and lists.of[append] == lists.of[i]):
-                continue  # of what never happened, or its own
+                continue  # it saw only appends that never happened, or its own
             writers[count] = -1 if append < 0 else lists.of[append]
             length[count] = view[i]
         else:
@@ -40,7 +44,7 @@ def writers_read(
 
 @njit(cache=True, nogil=True)
 def _read_again(lists: Lists, seen: NDArray[np.int64], i: int) -> int:
-    """The transaction's read before, if this one says the same; or -1."""
+    """Return the transaction's previous read of the key if this read only repeats it, or -1."""
     if seen[i] == -1 or not lists.reads[i] or not lists.ok[lists.of[i]]:
         return -1
     before = lists.previous[i]
@@ -53,7 +57,7 @@ def _read_again(lists: Lists, seen: NDArray[np.int64], i: int) -> int:
 def observed(
     lists: Lists, orders: Orders, view: NDArray[np.int64], seen: NDArray[np.int64], did: NDArray[np.bool_]
 ) -> Observed:
-    """The version of a list is its last element's append."""
+    """Return the versions that the reads of lists observed, and the order of versions that they prove."""
     count = len(lists.key)
     found, left = np.full(count, UNKNOWN, np.int64), np.full(count, UNKNOWN, np.int64)
     for i in range(count):
@@ -69,18 +73,18 @@ def observed(
                 if at >= lists.low[i] and lists.elements[at] == lists.value[j]:
                     mine += 1
             j = lists.previous[j]
-        if seen[i] >= 0:  # else it says no more than the one before
+        if seen[i] >= 0:  # otherwise it only repeats the previous read
             last = _version(lists, orders, i, seen[i])
             others = seen[i]
             while others > 0 and _is_own(lists, orders, i, others - 1):
-                others -= 1  # it read its own future
+                others -= 1  # it read its own later append
             found[i] = _version(lists, orders, i, others)
         while before >= 0 and not lists.reads[before]:
             before = lists.previous[before]
         left[i] = own if mine else last if seen[i] >= 0 else left[before]
     older, newer = np.empty(count, np.int64), np.empty(count, np.int64)
     used = 0
-    known = np.full(len(orders.longest), -1, np.int64)  # the last that others read as well
+    known = np.full(len(orders.longest), -1, np.int64)  # per key, the last append whose position is certain
     for k in range(len(known)):
         one = -1
         for at in range(orders.first[k], orders.first[k + 1]):
@@ -104,7 +108,7 @@ def observed(
 
 @njit(cache=True, nogil=True)
 def _version(lists: Lists, orders: Orders, i: int, length: int) -> int:
-    """That of which a read's key had so many elements."""
+    """Return the version in which the key of read `i` had `length` elements."""
     if length == 0:
         return NOTHING
     append = orders.order[orders.first[lists.key[i]] + length - 1]
@@ -113,6 +117,6 @@ def _version(lists: Lists, orders: Orders, i: int, length: int) -> int:
 
 @njit(cache=True, nogil=True)
 def _is_own(lists: Lists, orders: Orders, i: int, position: int) -> bool:
-    """Whether the reader's own transaction appended what stands there."""
+    """Return whether the transaction of read `i` appended the element at `position`."""
     append = orders.order[orders.first[lists.key[i]] + position]
     return bool(append != NOWHERE and lists.of[append] == lists.of[i])

@@ -1,30 +1,30 @@
-"""Lists that transactions append to: what each read proves, and the dependencies that follow.
+"""The compiled analysis of list-append: what each read proves, and the dependencies that follow.
 
 Theory
------- Every element is appended once, so a list that was read names the transactions that made it, in order.
-Lists only grow: of one key, every read is a prefix of the longest, or something is broken
-("incompatible-order"); and so it is if what one transaction appended does not stand there in a row, in its
-order. The longest read is the key's version order. An append that it lacks, of a transaction that happened,
-is part of the *tail*: it comes after all that it has; in which order among themselves nobody saw.
+------
+Every element is appended once, so a list that was read identifies its appends and their order. Lists only
+grow, so every read of a key must be a prefix of the longest one, and each transaction's appends must be
+adjacent and in order. Otherwise there is an "incompatible-order". The longest read is the key's version
+order. The appends that it lacks, of transactions that happened, form the *tail*. They follow all its
+elements, in an unknown order.
 
-What a transaction reads after an append of its own is what it found there, its view, and its own elements.
-The view is a read as any other. That its own elements come next, before all that it did not see, holds unless
-there is a G-single: what follows from that alone says so (`_graph.CONSISTENT_VIEW`).
+A read after the transaction's own append consists of its *view*, the elements that it found, and its own
+elements. The view counts as an ordinary read. That its own elements come next holds only if there is no
+G-single, so edges that depend on this have the premise `_graph.CONSISTENT_VIEW`.
 
-A transaction happened if it is `ok`, or if its outcome is unknown and somebody read what it appended. What is
-unknown and was never read is left out: it may not have happened, and if so, nothing is different for anybody.
+A transaction *happened* if it is `ok`, or if it is indeterminate and one of its appends was read. Other
+indeterminate transactions are dropped, because omitting them changes no observation.
 
-Edges: ww from each element's transaction to the next one's; wr from the last element's to the reader; rw from
-the reader to the transaction of the first element that it lacks. From the last element of a key all of its
-tail is ww, and to readers of the whole list all of its tail is rw. (Of two in a tail, who missed anything of
-the other's comes first: else there is a G-single. What follows from that has a premise.)
+Edges: ww from each element's transaction to the next one's; wr from the last element's transaction to the
+reader; rw from the reader to the transaction of the first element that it lacks. The whole tail follows the
+last element (ww) and the readers of the whole list (rw). Of two transactions in a tail, one that missed an
+append of the other comes first, because otherwise there is a G-single. That edge has a premise.
 
-The graph is acyclic and nothing else is found iff the transactions are serializable (with the process or the
-real-time edges: in an order that agrees with these): put them in any order that the graph allows; each read
-then sees exactly the appends before it, and the tails' order, which nobody saw, is free. So nothing is
-missed.
+The transactions are serializable iff the graph is acyclic and there is no other anomaly. With process or
+real-time edges, the serial order agrees with those too. In any topological order, each read sees exactly the
+appends before it, and the order of the tails is free. So the analysis is complete.
 
-Complexity: linear. Reads are compared with the longest one element by element; only that one is looked up.
+Complexity: linear. Reads are compared with the longest read, and only its elements are looked up.
 """
 
 from __future__ import annotations
@@ -52,12 +52,12 @@ from splitbrain.checkers.elle._index import writer
 from splitbrain.harness.kernels.cache import njit
 
 NOWHERE = -1
-"""In a version order: an element that nobody appended, or that stands there a second time."""
+"""Marks an element of a version order that was never appended, or that is a duplicate."""
 FAR = 1 << 60
 
 
 class Lists(NamedTuple):
-    """Columns of micro-operations, as `checkers.elle.transactions` has them, and what was made of them."""
+    """The micro-operation columns of `checkers.elle.transactions`, with the index of their appends."""
 
     begin: NDArray[np.int64]
     of: NDArray[np.int32]
@@ -71,7 +71,7 @@ class Lists(NamedTuple):
     ok: NDArray[np.bool_]
     failed: NDArray[np.bool_]
     slots: NDArray[np.int32]
-    """Who appended it: see `_index.writes`."""
+    """The hash table from (key, element) to its append. See `_index.writes`."""
     previous: NDArray[np.int32]
     overwritten: NDArray[np.int32]
 
@@ -80,18 +80,21 @@ class Orders(NamedTuple):
     """Each key's version order: the longest list that was read of it."""
 
     longest: NDArray[np.int64]
-    """The read, or -1."""
+    """The micro-operation that read each key's longest list, or -1."""
     first: NDArray[np.int64]
     """Key k's order is order[first[k]:first[k + 1]]."""
     certain: NDArray[np.int64]
-    """Per key, how much of it was read by others than who appended the rest: see Theory."""
+    """The length of each key's longest view. The rest of its order was read only by its own appender."""
     order: NDArray[np.int64]
     """The micro-operation that appended each element, or NOWHERE."""
     position: NDArray[np.int64]
-    """Of each append in its key's order, or -1."""
+    """The position of each append in its key's order, or -1."""
     garbage: NDArray[np.int64]
-    """Per key the position of the first element that nobody appended, that failed, that was there before,
-    that does not stand right behind what its transaction had appended before it; or FAR."""
+    """Per key, the position of the first element that was never appended, or FAR.
+
+    Likewise, `failure` is for an element of a failed transaction, `duplicate` for a repeated element, and
+    `torn` for one that does not directly follow its transaction's previous append.
+    """
     failure: NDArray[np.int64]
     duplicate: NDArray[np.int64]
     torn: NDArray[np.int64]
@@ -99,9 +102,11 @@ class Orders(NamedTuple):
 
 @njit(cache=True, nogil=True)
 def views(lists: Lists) -> NDArray[np.int64]:
-    """How many elements each read of an `ok` transaction found there: all but those at its end that the
-    transaction had appended itself. -1: it is none, or says no more than the transaction's last read of the
-    key."""
+    """Return the length of each read's view: the list without the transaction's own appends at its end.
+
+    The length is -1 unless the micro-operation is a read of an `ok` transaction and adds something to its
+    previous read of the key.
+    """
     view = np.full(len(lists.key), -1, np.int64)
     for i in range(len(lists.key)):
         if not lists.reads[i] or not lists.ok[lists.of[i]]:
@@ -122,8 +127,7 @@ def views(lists: Lists) -> NDArray[np.int64]:
 
 @njit(cache=True, nogil=True)
 def contradicts_itself(lists: Lists, i: int) -> bool:
-    """Whether a read does not end with what its transaction has appended since its last read, after what that
-    saw."""
+    """Return whether a read differs from its transaction's previous read plus the appends since then."""
     appended = 0
     j = lists.previous[i]
     while j >= 0 and not lists.reads[j]:
@@ -192,7 +196,8 @@ def version_orders(lists: Lists, view: NDArray[np.int64], keys: int) -> Orders:
 
 @njit(cache=True, nogil=True)
 def _follows(lists: Lists, position: NDArray[np.int64], append: int) -> bool:
-    """Whether an append stands right behind its transaction's last one to that key, if there is one."""
+    """Return whether an append directly follows its transaction's previous append to the key, if there is
+    one."""
     before = lists.previous[append]
     while before >= 0 and lists.reads[before]:
         before = lists.previous[before]
@@ -201,7 +206,7 @@ def _follows(lists: Lists, position: NDArray[np.int64], append: int) -> bool:
 
 @njit(cache=True, nogil=True)
 def _common(lists: Lists, one: int, other: int, most: int) -> int:
-    """How many elements two lists that were read begin with together, up to `most`."""
+    """Return the length of the common prefix of two lists that were read, up to `most`."""
     for at in range(most):
         if lists.elements[lists.low[one] + at] != lists.elements[lists.low[other] + at]:
             return at
@@ -210,8 +215,7 @@ def _common(lists: Lists, one: int, other: int, most: int) -> int:
 
 @njit(cache=True, nogil=True)
 def read_prefixes(lists: Lists, orders: Orders, view: NDArray[np.int64]) -> NDArray[np.int64]:
-    """Of each view, how many elements it has if that is a prefix of its key's order; -1 of one that is not;
-    -2 where there is no view."""
+    """Return each view's length if it is a prefix of its key's order, -1 if it is not, and -2 for no view."""
     seen = np.full(len(lists.key), -2, np.int64)
     for i in range(len(lists.key)):
         if view[i] > 0:
@@ -224,7 +228,7 @@ def read_prefixes(lists: Lists, orders: Orders, view: NDArray[np.int64]) -> NDAr
 
 @njit(cache=True, nogil=True)
 def happened(lists: Lists, orders: Orders, seen: NDArray[np.int64]) -> NDArray[np.bool_]:
-    """The transactions that happened: see Theory."""
+    """Return a mask of the `ok` transactions, and of the indeterminate ones whose appends were read."""
     did = lists.ok.copy()
     for i in range(len(lists.key)):
         if orders.position[i] >= 0 and not lists.failed[lists.of[i]]:
@@ -239,7 +243,7 @@ def happened(lists: Lists, orders: Orders, seen: NDArray[np.int64]) -> NDArray[n
 
 @njit(cache=True, nogil=True)
 def direct(lists: Lists, orders: Orders, seen: NDArray[np.int64], findings: Findings) -> None:
-    """All that needs no cycle."""
+    """Record the anomalies that are not cycles in `findings`."""
     last_seen_by = np.full(len(lists.key), -1, np.int64)
     for i in range(len(lists.key)):
         k = lists.key[i]
@@ -276,7 +280,7 @@ def direct(lists: Lists, orders: Orders, seen: NDArray[np.int64], findings: Find
 
 @njit(cache=True, nogil=True)
 def _check_future(lists: Lists, orders: Orders, seen: NDArray[np.int64], findings: Findings, i: int) -> None:
-    """No read before an append must have seen it. Reads that say no more than the one before need no look."""
+    """Record a future-read if an earlier read of the same transaction already saw the append `i`."""
     j = lists.previous[i]
     while j >= 0:
         if lists.reads[j] and 0 <= orders.position[i] < seen[j]:
@@ -292,7 +296,7 @@ def _check_future(lists: Lists, orders: Orders, seen: NDArray[np.int64], finding
 
 @njit(cache=True, nogil=True)
 def _check_own(lists: Lists, orders: Orders, seen: NDArray[np.int64], findings: Findings, i: int) -> None:
-    """What stands at the end because the transaction has appended it must not stand before that as well."""
+    """Record a duplicate if one of the transaction's own appends also occurs in the view of read `i`."""
     j = lists.previous[i]
     while j >= 0:
         if not lists.reads[j] and 0 <= orders.position[j] < seen[i]:
@@ -305,7 +309,7 @@ def _check_own(lists: Lists, orders: Orders, seen: NDArray[np.int64], findings: 
 
 @njit(cache=True, nogil=True)
 def _check_elements(lists: Lists, findings: Findings, i: int, last_seen_by: NDArray[np.int64]) -> None:
-    """The elements, one by one, of a read that is no prefix."""
+    """Check each element of a read that is not a prefix of its key's order."""
     append = -1
     k = lists.key[i]
     for at in range(lists.low[i], lists.high[i]):
@@ -324,7 +328,8 @@ def _check_elements(lists: Lists, findings: Findings, i: int, last_seen_by: NDAr
 
 @njit(cache=True, nogil=True)
 def _check_updates(lists: Lists, orders: Orders, seen: NDArray[np.int64], findings: Findings) -> None:
-    """Appends on top of what failed; two transactions that read the same list and both appended to it."""
+    """Record dirty updates (appends after a failed one) and lost updates (two appends after the same
+    read)."""
     keys = len(orders.longest)
     for k in range(keys):
         aborted = -1
@@ -360,10 +365,10 @@ def edges(
     target: NDArray[np.int32],
     edge: NDArray[np.int8],
 ) -> tuple[int, int]:
-    """The dependencies. Returns how many edges and nodes are used."""
+    """Write the dependencies into the arrays, and return the numbers of edges and nodes."""
     tails, tail_first = _tails(lists, orders, did)
     hubs, nodes = _hubs(tail_first, len(did))
-    # The next element, from each position on, of a transaction that happened.
+    # For each position, the first transaction that happened and appended there or later.
     following = np.full(len(orders.order) + 1, -1, np.int64)
     used = 0
     for k in range(len(orders.longest)):
@@ -422,7 +427,7 @@ def edges(
         among = low + mine < high and tails[low + mine] == t
         for how in (RW, WW + KINDS * CONSISTENT_VIEW):
             if how != RW and not among:
-                break  # of two that append, who missed the other is first
+                break  # of two appenders, the one that missed the other comes first
             after = mine + 1 if among else 0
             if low + after < high:
                 source[used], target[used], edge[used] = t, hubs[k] + after, how
@@ -435,13 +440,16 @@ def edges(
 
 
 TAIL_MAX = 4
-"""A longer tail gets nodes of its own, lest readers times tails be the number of edges."""
+"""A longer tail gets auxiliary nodes, so that the number of edges does not grow as readers times appends."""
 
 
 @njit(cache=True, nogil=True)
 def room(lists: Lists) -> int:
-    """How many edges there may be at most: an append makes two, and four more if it has hubs; a read makes
-    one, and up to two to each of a short tail."""
+    """Return an upper bound on the number of edges.
+
+    An append causes two, and four more if its tail has hubs. A read causes one, and up to two per member of a
+    short tail.
+    """
     return (2 + 2 * TAIL_MAX) * len(lists.key)
 
 
@@ -456,7 +464,7 @@ def _first_updates(
     used: int,
     transactions: int,
 ) -> int:
-    """Who missed another's append and is in some tail together with it comes first there: else there is a
+    """Add a ww edge for each rw edge between two transactions that share a tail. The opposite order is a
     G-single."""
     in_tail = np.zeros(transactions, np.bool_)
     in_tail[tails] = True
@@ -483,7 +491,8 @@ def _share_tail(lists: Lists, orders: Orders, one: int, other: int) -> bool:
 
 @njit(cache=True, nogil=True)
 def _premise(lists: Lists, t: int) -> int:
-    """What an unknown outcome was seen to append it has committed, unless there are dirty reads."""
+    """Return the premise of an edge to `t`. Reading an indeterminate append proves a commit only without
+    dirty reads."""
     return NONE if lists.ok[t] else READ_COMMITTED
 
 
@@ -491,7 +500,10 @@ def _premise(lists: Lists, t: int) -> int:
 def _tails(
     lists: Lists, orders: Orders, did: NDArray[np.bool_]
 ) -> tuple[NDArray[np.int32], NDArray[np.int64]]:
-    """Per key the transactions, in order, that happened and appended what its order lacks."""
+    """Return each key's tail: the transactions that happened and whose appends are not in its order.
+
+    The tail of key k is tails[first[k]:first[k + 1]].
+    """
     keys = len(orders.longest)
     first = np.zeros(keys + 1, np.int64)
     last = np.full(keys, -1, np.int64)
@@ -516,9 +528,12 @@ def _tails(
 
 @njit(cache=True, nogil=True)
 def _hubs(tail_first: NDArray[np.int64], nodes: int) -> tuple[NDArray[np.int64], int]:
-    """Per key with a long tail, of m transactions, the first of 2 m nodes: hub + i leads to tails i, i + 1,
-    ...; hub + m + i to tails i, i - 1, .... So a reader in the tail itself can lead to all of it but
-    itself."""
+    """Allocate 2m auxiliary nodes for each long tail of m transactions. Return each key's first, and the node
+    count.
+
+    Node hub + i leads to the tail's members i, i + 1, ..., and node hub + m + i to i, i - 1, .... So a reader
+    within the tail can reach every member except itself.
+    """
     hubs = np.full(len(tail_first) - 1, -1, np.int64)
     for k in range(len(hubs)):
         count = tail_first[k + 1] - tail_first[k]
@@ -559,7 +574,7 @@ def last_seen(
     did: NDArray[np.bool_],
     i: int,
 ) -> int:
-    """The last element in a view that is of a transaction that happened: its append, or -1."""
+    """Return the last append in the view of read `i` whose transaction happened, or -1."""
     k = lists.key[i]
     for at in range(view[i] - 1, -1, -1):
         if seen[i] >= 0:

@@ -1,9 +1,9 @@
-"""Registers that transactions read and write: what each read proves by itself.
+"""The compiled analysis of rw-register: what each read proves directly.
 
-Every value is written once, so a read names the write that it saw: whoever wrote it is before the reader
-(wr). All else has to be inferred: `checkers.elle._inference`. A transaction happened if it is `ok`, or if its
-outcome is unknown and somebody read what it wrote; what is unknown and was never read is left out, since it
-may not have happened, and if so, nothing is different for anybody. Complexity: linear.
+Every value is written once, so a read identifies its write, which precedes it (wr). All other dependencies
+are inferred by `checkers.elle._inference`. A transaction *happened* if it is `ok`, or if it is indeterminate
+and one of its writes was read. Other indeterminate transactions are dropped, because omitting them changes no
+observation. Complexity: linear.
 """
 
 from __future__ import annotations
@@ -29,12 +29,11 @@ from splitbrain.checkers.elle._index import writer
 from splitbrain.harness.kernels.cache import njit
 
 NOTHING, NOWHERE, NOT_READ = -1, -2, -3
-"""What a read saw: nothing, as before the first write; a value that nobody wrote. Or it is none of an `ok`
-transaction."""
+"""Special results of `sources`: the initial state, a value that was never written, and not an `ok` read."""
 
 
 class Registers(NamedTuple):
-    """Columns of micro-operations, as `checkers.elle.transactions` has them, and what was made of them."""
+    """The micro-operation columns of `checkers.elle.transactions`, with the index of their writes."""
 
     of: NDArray[np.int32]
     """The transaction of each micro-operation."""
@@ -50,7 +49,7 @@ class Registers(NamedTuple):
 
 @njit(cache=True, nogil=True)
 def sources(registers: Registers, nil: int) -> NDArray[np.int64]:
-    """The write that each read of an `ok` transaction saw, or NOTHING, NOWHERE, NOT_READ."""
+    """Return the write that each read of an `ok` transaction saw, or NOTHING, NOWHERE or NOT_READ."""
     saw = np.full(len(registers.key), NOT_READ, np.int64)
     for i in range(len(registers.key)):
         if registers.reads[i] and registers.ok[registers.of[i]]:
@@ -65,7 +64,7 @@ def sources(registers: Registers, nil: int) -> NDArray[np.int64]:
 
 @njit(cache=True, nogil=True)
 def happened(registers: Registers, saw: NDArray[np.int64]) -> NDArray[np.bool_]:
-    """The `ok` transactions, and those of unknown outcome of which somebody read a value."""
+    """Return a mask of the `ok` transactions, and of the indeterminate ones whose writes were read."""
     did = registers.ok.copy()
     for i in range(len(saw)):
         if saw[i] >= 0 and not registers.failed[registers.of[saw[i]]]:
@@ -75,10 +74,11 @@ def happened(registers: Registers, saw: NDArray[np.int64]) -> NDArray[np.bool_]:
 
 @njit(cache=True, nogil=True)
 def direct(registers: Registers, saw: NDArray[np.int64], keys: int, findings: Findings) -> None:
-    """All that needs no cycle."""
+    """Record the anomalies that are not dependency cycles in `findings`."""
     count = len(saw)
-    reader = np.full(count + keys, -1, np.int64)  # of each value, and of nothing, who read it and then wrote
-    older = np.full(count, -1, np.int64)  # what was read by the transaction that wrote over it
+    # per version, the first read that its transaction then overwrote
+    reader = np.full(count + keys, -1, np.int64)
+    older = np.full(count, -1, np.int64)  # per write, the version that its transaction read before
     for i in range(count):
         if saw[i] == NOT_READ:
             continue
@@ -111,7 +111,7 @@ def direct(registers: Registers, saw: NDArray[np.int64], keys: int, findings: Fi
 
 @njit(cache=True, nogil=True)
 def _check_versions(older: NDArray[np.int64], findings: Findings) -> None:
-    """Values, each written by who had read the one before it, must not go in a circle."""
+    """Record cyclic-versions if writes that each overwrote a version they had read form a cycle."""
     visited = np.full(len(older), -1, np.int64)
     for start in range(len(older)):
         at = start
@@ -124,7 +124,7 @@ def _check_versions(older: NDArray[np.int64], findings: Findings) -> None:
 
 @njit(cache=True, nogil=True)
 def _says_nothing(registers: Registers, i: int) -> bool:
-    """Whether a read only finds what its transaction has written or read before."""
+    """Return whether a read only repeats what its transaction last wrote or read."""
     before = registers.previous[i]
     return bool(before >= 0 and registers.value[before] == registers.value[i])
 
@@ -138,8 +138,10 @@ def known_edges(
     target: NDArray[np.int32],
     edge: NDArray[np.int8],
 ) -> tuple[int, NDArray[np.int64]]:
-    """What reads name, without any inference: the number of edges; and the reads that inference starts from,
-    which are of nothing, or of what another transaction wrote."""
+    """Write the wr edges into the arrays. Return their number, and the reads from which the inference starts.
+
+    Those are the reads of the initial state or of another transaction's write.
+    """
     used = 0
     external = np.empty(len(saw), np.int64)
     count = 0

@@ -1,18 +1,18 @@
-"""Transactions out of the bytes of a history, JSON or EDN, at the speed of memory.
+"""A compiled scanner that parses transactions directly from the bytes of a JSON or EDN history.
 
-One grammar covers both: a comma or a colon after a key is as good as a space, `"type"` and `:type` are the
-same name. What the scanner does not know well enough to be sure of (a float, an escape in a string, a tagged
-value, an order of fields that contradicts itself) it does not guess: it says STRANGE, and the file goes
-through the general reader, which is slow, and exact, and names the line.
+One grammar covers both formats: commas, and colons after keys, count as white space, and `"type"` equals
+`:type`. The scanner never guesses. For a float, an escape in a string, a tagged value or contradictory
+fields, it returns STRANGE. The file then goes through the general reader, which is slow but exact and reports
+lines.
 
-Bytes become tokens (`_lex`), tokens become rows of the tape (`_parse`), some ten thousand at a time, so that
-they stay in the cache. Both are one long loop over local variables: every call that hands arrays down counts
-their references, which takes longer than to read what most tokens are.
+`_lex` turns bytes into tokens and `_parse` turns tokens into rows of the tape, in batches of about ten
+thousand that fit in the processor's cache. Both are single loops over local variables, because passing arrays
+to a function costs more in reference counting than parsing a typical token.
 
-The file comes in pieces: an event that is cut off by the end of a piece is MORE, and is scanned again with
-the next one. Arrays that are full are GROW; the caller makes them larger and goes on.
+The file is scanned in pieces. MORE means that an event is cut off by the end of the piece, and must be
+scanned again with the next. GROW means that an array is full, and the caller must enlarge it and continue.
 
-Complexity: linear in the bytes.
+Complexity: linear in the number of bytes.
 """
 
 from __future__ import annotations
@@ -27,22 +27,22 @@ from splitbrain.harness.kernels.cache import njit
 DONE, MORE, GROW, STRANGE = range(4)
 
 READ, WRITE, APPEND = range(3)
-"""What a micro-operation does. WRITE sets a register, APPEND adds to a list."""
+"""The kinds of micro-operations. WRITE sets a register, and APPEND adds to a list."""
 
 NIL = -(1 << 62)
-"""The value that is nothing: `nil`, `null`."""
+"""The code of `nil` and `null`."""
 ATOM = 1 << 62
-"""A value that is no integer is ATOM + its number among the atoms."""
+"""A value that is not an integer has the code ATOM + its index among the atoms."""
 
 NO_TRANSACTION = -1
-"""Count of micro-operations of an event whose value is nothing."""
+"""The micro-operation count of an event whose value is nil."""
 
-# Kinds of tokens. OTHER has a place and no meaning that anything here could use: a float, a symbol, a string
-# with an escape in it.
+# The kinds of tokens. _OTHER is a token that the scanner can only skip: a float, a symbol, or a string with
+# an escape.
 _INTEGER, _NAME, _NOTHING, _OTHER, _OPEN_VECTOR, _OPEN_MAP, _OPEN_SET, _CLOSE = range(8)
 
 _DEEPEST = 64
-"""Brackets within brackets; what is deeper is STRANGE."""
+"""The maximum nesting of brackets. Deeper input is STRANGE."""
 _LONGEST = 64
 """Characters of a number; a longer one is STRANGE, because the general reader enforces the limit."""
 
@@ -63,26 +63,27 @@ NOT_KNOWN, OPENED, CLOSED, BARE = range(4)
 
 
 class Tape(NamedTuple):
-    """What has been scanned: columns of events, of their micro-operations, and of the lists these read."""
+    """The scanner's output and state: columns of events, of their micro-operations, and of the lists they
+    read."""
 
     type: NDArray[np.int8]
-    """As `harness.history.History.type`."""
+    """The event's type, coded as in `harness.history.History.type`."""
     process: NDArray[np.int64]
-    """-1: not a client."""
+    """The event's process, or -1 if it is not a client."""
     f: NDArray[np.int64]
     time: NDArray[np.int64]
-    """-1: not told."""
+    """The event's time, or -1 if it has none."""
     micro: NDArray[np.int64]
     """The event's first micro-operation."""
     counts: NDArray[np.int32]
-    """How many it has, or NO_TRANSACTION."""
+    """The event's number of micro-operations, or NO_TRANSACTION."""
     offset: NDArray[np.int64]
-    """Where it stands in the file."""
+    """The event's byte offset in the file."""
     kind: NDArray[np.int8]
     key: NDArray[np.int64]
     value: NDArray[np.int64]
     low: NDArray[np.int64]
-    """A list that was read: its first element in `elements`; -1 if it is no list."""
+    """The position in `elements` of the list that was read, or -1 if the value is not a list."""
     high: NDArray[np.int64]
     elements: NDArray[np.int64]
     atom_end: NDArray[np.int64]
@@ -93,25 +94,25 @@ class Tape(NamedTuple):
     fields: NDArray[np.int64]
     """The names of the fields that the scanner skipped, as atoms. The caller decides whether they matter."""
     token: NDArray[np.int8]
-    """Kinds of tokens, of the events that are being scanned."""
+    """The kind of each token in the current batch."""
     number: NDArray[np.int64]
-    """An integer; of a name or a word its bytes, if they are at most eight, or 0; of an opening bracket the
-    token that closes it."""
+    """An integer's value, a name's packed bytes (0 if there are over eight), or an opening bracket's closing
+    token."""
     start: NDArray[np.int64]
-    """Where a name or a bracket begins in the piece, quotes and colons left out."""
+    """The offset in the piece at which a name or a bracket begins, after any quote or colon."""
     stop: NDArray[np.int64]
-    """Where a name ends."""
+    """The offset at which a name ends."""
     used: NDArray[np.int64]
-    """How much of each is in use; which of them is full; the last index and time seen; whether the events
-    stand in one vector or array."""
+    """Counters, indexed by EVENTS to FIELDS: the used lengths, the full array, the last index and time, and
+    so on."""
 
 
 @njit(cache=True, nogil=True)
 def scan(tape: Tape, data: NDArray[np.uint8], size: int, base: int, strict: bool) -> tuple[int, int]:
     """Scan the events in data[:size], which begins at byte `base` of the file.
 
-    Returns a status and how far it came: DONE at the end; else where to go on. `strict`: the file is our own,
-    with indices dense from 0 and times that never go back.
+    Return a status and the offset at which to continue. `strict` requires dense indices from 0 and times that
+    never decrease, as in splitbrain's own files.
     """
     at = 0
     while True:
@@ -141,10 +142,10 @@ def _lex(
     at: int,
     size: int,
 ) -> tuple[int, int, int]:
-    """The tokens of whole events from data[at] on.
+    """Tokenize complete events, starting at data[at].
 
-    Returns a status, how many tokens, and what follows the last whole event. GROW: there is no room for more
-    tokens. STRANGE: what follows is.
+    Return a status, the number of tokens, and the offset after the last complete event. GROW means that the
+    token arrays are full, and STRANGE that the next event is not supported.
     """
     opened = np.empty(_DEEPEST, np.int64)
     depth = 0
@@ -154,7 +155,7 @@ def _lex(
     room = len(token)
     while at < size:
         byte = int(np.int64(data[at]))
-        # White space and commas; but between lines these are damage, or EDN worth a second look.
+        # Skip white space and commas. A comma between top-level lines is left to the general reader.
         if (byte == 44 and (depth > 0 or used[ENCLOSED] != BARE)) or byte == 32 or 9 <= byte <= 13:
             at += 1
             continue
@@ -281,15 +282,15 @@ def _lex(
 
 @njit(cache=True, nogil=True)
 def _ends_atom(byte: int) -> bool:
-    """White space, comma, bracket, quote, semicolon."""
+    """Return whether the byte ends a word: white space, a comma, a bracket, a quote or a semicolon."""
     return byte <= 34 or byte == 44 or byte == 59 or byte in (40, 41, 91, 93, 123, 125)
 
 
 @njit(cache=True, nogil=True)
 def _parse(tape: Tape, data: NDArray[np.uint8], tokens: int, base: int, strict: bool) -> tuple[int, int]:
-    """The events that so many tokens are. Nothing of one is kept unless all of it is known.
+    """Parse the tokens into events on the tape. An event is stored completely or not at all.
 
-    Returns DONE; else a status and where in the piece that event begins.
+    Return DONE, or another status and the offset of the event that caused it.
     """
     token, number, used = tape.token, tape.number, tape.used
     kinds, keys, values, lows, highs = tape.kind, tape.key, tape.value, tape.low, tape.high
@@ -303,7 +304,7 @@ def _parse(tape: Tape, data: NDArray[np.uint8], tokens: int, base: int, strict: 
             used[FULL] = EVENTS
             return GROW, where
         type_ = -1
-        process = -2  # not told yet
+        process = -2  # not seen yet
         index = used[LAST_INDEX] + 1
         time = f = value_at = -1
         timed = False
@@ -344,7 +345,7 @@ def _parse(tape: Tape, data: NDArray[np.uint8], tokens: int, base: int, strict: 
             elif name == _F:
                 if kind != _NAME:
                     return STRANGE, where
-                if told == 0 or told != last_f:  # hardly ever: all transactions are called the same
+                if told == 0 or told != last_f:  # rare: transactions usually all have the same f
                     last_f, last_atom = told, _atom(tape, data, at)
                     if last_atom < 0:
                         return GROW, where
@@ -463,7 +464,7 @@ def _note_field(tape: Tape, data: NDArray[np.uint8], token: int) -> int:
 
 @njit(cache=True, nogil=True)
 def _type(name: int) -> int:
-    """0 invoke, 1 ok, 2 fail, 3 info; -1: none of them."""
+    """Return the code of a packed type name: 0 for invoke, 1 for ok, 2 for fail, 3 for info, or else -1."""
     if name == _INVOKE:
         return 0
     if name == _OK:
@@ -475,7 +476,7 @@ def _type(name: int) -> int:
 
 @njit(cache=True, nogil=True)
 def _function(name: int) -> int:
-    """READ, WRITE or APPEND, or -1."""
+    """Return READ, WRITE or APPEND for a packed function name, or else -1."""
     if name == _R:
         return READ
     if name == _W:
@@ -485,9 +486,9 @@ def _function(name: int) -> int:
 
 @njit(cache=True, nogil=True)
 def _atom(tape: Tape, data: NDArray[np.uint8], token: int) -> int:
-    """ATOM + the number of the name that a token is; -1 if there is no room for one more."""
+    """Intern a token's name, and return ATOM + its index, or -1 if the atom table is full."""
     begin, end = tape.start[token], tape.stop[token]
-    if begin > 0 and data[begin - 1] == 58:  # a keyword is another name than the string
+    if begin > 0 and data[begin - 1] == 58:  # keep the colon: a keyword differs from the string
         begin -= 1
     length = end - begin
     mixed = np.uint64(14695981039346656037)
@@ -524,10 +525,10 @@ def _atom(tape: Tape, data: NDArray[np.uint8], token: int) -> int:
 def pair(
     type_: NDArray[np.int8], process: NDArray[np.int64], f: NDArray[np.int64], processes: int
 ) -> tuple[int, NDArray[np.int64]]:
-    """The first event that breaks a rule of histories (-1: none does), and each invocation's completion, or
-    -1.
+    """Pair invocations with completions. Return the first malformed event (or -1), and each completion (or
+    -1).
 
-    `process`: dense codes, -1 for what is not a client.
+    `process` has dense codes, with -1 for events that are not a client's.
     """
     open_at = np.full(processes, -1, np.int64)
     dead = np.zeros(processes, np.bool_)
@@ -555,8 +556,7 @@ def pair(
 def agree(
     tape: Tape, invoke: NDArray[np.int64], complete: NDArray[np.int64], outcome: NDArray[np.int8]
 ) -> bool:
-    """Whether each `ok` completion is the transaction that began, but for what it read, and for writes that
-    began without a value."""
+    """Return whether each `ok` completion matches its invocation, except in read results and nil writes."""
     for i in range(len(invoke)):
         began, ended = invoke[i], complete[i]
         if outcome[i] != 1 or tape.counts[began] == NO_TRANSACTION:
@@ -574,7 +574,7 @@ def agree(
 
 @njit(cache=True, nogil=True)
 def refill(tape: Tape) -> None:
-    """Put every atom into the hash table, which is larger now and empty."""
+    """Insert all atoms into the hash table, after it was enlarged and cleared."""
     slots = tape.atom_slots
     for atom in range(tape.used[ATOMS]):
         mixed = np.uint64(14695981039346656037)

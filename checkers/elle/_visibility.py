@@ -1,17 +1,17 @@
-"""Which write has to be the older one, given what each transaction saw of others.
+"""Infers the commit order of writes from which transactions were visible to each reader.
 
 Theory
 ------
-A transaction R read x of W. If R saw another transaction V, which wrote x as well, then V's x is the
-older one: else R would have read it. So V is committed before W, in whatever order the model allows. What R
-saw is the model's own: see `checkers.elle.visibility`. It does not depend on the order that is inferred, so
-one pass finds all that has to be, and an order exists iff nothing goes in a circle (R. Biswas and C. Enea,
-"On the Complexity of Checking Transactional Consistency", OOPSLA 2019).
+Suppose that R read x from W, and also saw a transaction V that wrote x. Then V's x is the older one, because
+otherwise R would have read it, so V committed before W. Each model defines what R sees
+(`checkers.elle.visibility`). That does not depend on the inferred order, so one pass finds all constraints,
+and a commit order exists iff they are acyclic (R. Biswas and C. Enea, "On the Complexity of Checking
+Transactional Consistency", OOPSLA 2019).
 
-Of all of a client's transactions that R saw, the last one that wrote x is enough: the others are before it.
-Where R saw only those that it read of, the fewer of "keys that V wrote" and "keys that R read" are gone
-through, which together are O(n^1.5) for n reads and writes (L. Møldrup and A. Pavlogiannis, "AWDIT", PLDI
-2025, who also show that nothing is faster).
+Among one client's transactions that R saw, only the last that wrote x needs an edge. If R sees only the
+transactions that it read from, the algorithm iterates over the smaller of V's written keys and R's read keys.
+That takes O(n^1.5) for n reads and writes (L. Møldrup and A. Pavlogiannis, "AWDIT", PLDI 2025, who also show
+that this is optimal).
 """
 
 from __future__ import annotations
@@ -25,18 +25,19 @@ from splitbrain.checkers.elle._inference import Chains, Premises, Writers
 from splitbrain.harness.kernels.cache import njit
 
 NOTHING = -1
-"""The target of an edge of who must have been before the first write: that cannot be."""
+"""The edge target that stands for the initial state. No transaction can precede it, so such an edge is a
+violation."""
 
 
 class Older(NamedTuple):
-    """Transactions, each committed before another one, and the read from which that follows."""
+    """Commit-order edges from `source` to `target`, each with the read that requires it."""
 
     source: NDArray[np.int32]
     target: NDArray[np.int32]
     read: NDArray[np.int64]
-    """A row of the reads."""
+    """The row of the read in `Premises`."""
     used: NDArray[np.int64]
-    """Of one element: how many there are."""
+    """A one-element array with the number of edges."""
 
 
 @njit(cache=True, nogil=True)
@@ -48,7 +49,7 @@ def none_older(room: int) -> Older:
 
 @njit(cache=True, nogil=True)
 def _add(older: Older, source: int, target: int, read: int) -> Older:
-    """The same columns, or longer ones."""
+    """Append an edge, and return the columns, which are reallocated if they were full."""
     at = older.used[0]
     if at == len(older.source):
         more = none_older(2 * at + 16)
@@ -62,7 +63,11 @@ def _add(older: Older, source: int, target: int, read: int) -> Older:
 
 @njit(cache=True, nogil=True)
 def read_together(reads: Premises, writers: Writers, at_once: bool) -> Older:
-    """A transaction saw those that it read of: `at_once`, from its beginning on; else from that read on."""
+    """Return the edges for readers that see the transactions which they read from.
+
+    With `at_once`, a reader sees them from its start. Otherwise it sees each from the first read of it
+    onwards.
+    """
     older = none_older(len(reads.key) + 16)
     later = np.full(len(writers.segments) - 1, -1, np.int64)  # by key, the next read of the transaction
     keys = np.empty(len(reads.key), np.int64)
@@ -113,7 +118,8 @@ def _of_writer(
     later: NDArray[np.int64],
     keys: NDArray[np.int64],
 ) -> Older:
-    """What follows from having read of a transaction, for other reads of keys that it wrote."""
+    """Add the edges that follow from read `i` for the reader's other reads of keys that the same writer
+    wrote."""
     writer = reads.writer[i]
     written = writers.keys[writers.begin[writer] : writers.begin[writer + 1]]
     if len(written) <= len(keys):
@@ -130,7 +136,7 @@ def _of_writer(
 
 @njit(cache=True, nogil=True)
 def own_before(reads: Premises, writers: Writers, chains: Chains) -> Older:
-    """A transaction saw those that its client did before."""
+    """Return the edges for readers that see their own client's earlier transactions."""
     older = none_older(len(reads.key) + 16)
     for i in range(len(reads.key)):
         reader, k = reads.reader[i], reads.key[i]
@@ -144,8 +150,11 @@ def own_before(reads: Premises, writers: Writers, chains: Chains) -> Older:
 
 @njit(cache=True, nogil=True)
 def clocks_of_sessions(reads: Premises, chains: Chains, block: int, clock: NDArray[np.int32]) -> None:
-    """clock[t, c]: the last transaction of chain block + c of which t, or an earlier one of its chain, read
-    anything; or -1. Chains are clients, and transactions in the order in which they began."""
+    """Set clock[t, c] to the last position in chain `block + c` that t or its client read from before, or to
+    -1.
+
+    The chains are clients, and the transactions are in invocation order.
+    """
     width = clock.shape[1]
     known = np.full((chains.number, width), -1, np.int32)
     i = 0
@@ -166,7 +175,7 @@ def clocks_of_sessions(reads: Premises, chains: Chains, block: int, clock: NDArr
 def seen_until(
     older: Older, reads: Premises, writers: Writers, chains: Chains, block: int, clock: NDArray[np.int32]
 ) -> Older:
-    """A transaction saw, of each chain, those up to the one in its clock."""
+    """Add the edges for readers that see each chain up to the position in their clock."""
     for i in range(len(reads.key)):
         reader, k = reads.reader[i], reads.key[i]
         begin, end = writers.segments[k], writers.segments[k + 1]
@@ -183,7 +192,8 @@ def seen_until(
 
 @njit(cache=True, nogil=True)
 def _last_until(older: Older, reads: Premises, writers: Writers, i: int, s: int, until: int) -> Older:
-    """What follows from having seen a chain so far, for a read of a key that the chain's row s has."""
+    """Add the edge to the writer of read `i` from the last writer of its key in group `s`, up to position
+    `until`."""
     low, high = writers.first[s], writers.first[s + 1]
     at = low + np.searchsorted(writers.position[low:high], until, side="right") - 1
     if at >= low and writers.transaction[at] != reads.writer[i]:

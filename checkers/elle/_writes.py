@@ -25,7 +25,7 @@ class WriteIndex(NamedTuple):
     """The hash table of `_index.writes`."""
     previous: NDArray[np.int32]
     overwritten: NDArray[np.int32]
-    """This and `previous` are the results of `_index.neighbours`."""
+    """The next write of the same key in the same transaction, or -1. `previous` is the previous access."""
 
 
 def index_writes(transactions: Transactions) -> WriteIndex:

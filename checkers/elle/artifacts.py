@@ -1,7 +1,7 @@
-"""What an analysis leaves for others: Elle's JSON, and explanations and pictures in a folder.
+"""Writes the outputs of an analysis: Elle's JSON, and a directory of explanations and diagrams.
 
-The folder is laid out as Elle's: `<anomaly>.txt` says every case in words, `<anomaly>/0.svg` and so on draw
-the cycles.
+The directory has Elle's layout. `<anomaly>.txt` explains each case, and `<anomaly>/0.svg` and so on draw the
+cycles.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ UNSURE = "cycle-search-timeout"
 
 
 def as_elle(analysis: Analysis) -> dict[str, Any]:
-    """The analysis as elle-cli prints it, with our verdict beside it (JSON values only)."""
+    """Return the analysis as the JSON that elle-cli prints, with splitbrain's verdict under "verdict"."""
     valid: Any = {"valid": True, "invalid": False}.get(analysis.valid, "unknown")
     result: dict[str, Any] = {"valid?": valid}
     anomalies: dict[str, Any] = {
@@ -67,7 +67,7 @@ def _op(transactions: Transactions, transaction: int) -> dict[str, Any]:
 
 
 def write(analysis: Analysis, directory: Path, picture_bytes_max: int) -> None:
-    """Explanations and pictures of what breaks a promise. Raises OSError."""
+    """Write explanations and diagrams of the forbidden anomalies into `directory`. Raises OSError."""
     for name in analysis.broken:
         cases = analysis.cases[name]
         directory.mkdir(parents=True, exist_ok=True)
@@ -85,5 +85,5 @@ def write(analysis: Analysis, directory: Path, picture_bytes_max: int) -> None:
 
 
 def _told(case: Case) -> str:
-    """A sentence a line."""
+    """Return the summary of a case with one sentence per line."""
     return case.summary.replace("; ", ";\n").replace(". T", ".\nT").replace(". So each", ".\nSo each")

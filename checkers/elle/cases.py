@@ -1,7 +1,6 @@
-"""What is wrong, one case at a time, so that a person can check it by hand.
+"""Builds the examples ("cases") of anomalies, in a form that can be checked by hand.
 
-A case names its transactions: T1, T2, ... in the order in which they began. Those of a cycle come with its
-steps.
+A case names its transactions T1, T2, ... in invocation order. The case of a cycle also explains each edge.
 """
 
 from __future__ import annotations
@@ -22,19 +21,19 @@ from splitbrain.harness.verdict import Evidence
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Case:
-    """Equal only to itself: columns of arrays cannot be compared."""
+    """One example of an anomaly. Cases are compared by identity, because their columns are arrays."""
 
     columns: Transactions
-    """What the case's transactions are of."""
+    """The history's transactions, into which `transactions` indexes."""
     type: str
     summary: str
     transactions: tuple[int, ...]
-    """In the order of the cycle, if it is one."""
+    """The transactions involved, in cycle order if they form a cycle."""
     edges: tuple[str, ...] = ()
-    """The kind of the edge from each to the next one; the last one's leads to the first."""
+    """The kind of the edge from each transaction to the next. The last edge leads back to the first."""
     reasons: tuple[Reason, ...] = ()
     names: tuple[tuple[int, str], ...] = ()
-    """What the summary and the reasons call the cycle's transactions, and others that they mention."""
+    """The name, such as T1, of each transaction that the summary or the reasons mention."""
 
     def evidence(self) -> Evidence:
         columns = self.columns
@@ -61,7 +60,7 @@ class Case:
 
 
 class Explainer(Protocol):
-    """Why one transaction of a history comes before another."""
+    """The protocol for explaining why one transaction precedes another."""
 
     @property
     def transactions(self) -> Transactions: ...
@@ -70,7 +69,8 @@ class Explainer(Protocol):
 
 
 def of_cycle(explainer: Explainer, cycle: Cycle, preface: Callable[[Names], str] = lambda _: "") -> Case:
-    """`preface`: what to say first, given what the transactions are called."""
+    """Build the case for a cycle. `preface` returns the start of the summary, given the transactions'
+    names."""
     columns = explainer.transactions
     around = [step.transaction for step in cycle.steps]
     following = [*around[1:], around[0]]
@@ -105,11 +105,11 @@ def of_component(columns: Transactions, name: str, members: list[int]) -> Case:
     )
 
 
-# --- What needs no cycle -------------------------------------------------------------------------------
+# --- Anomalies that are not cycles ---------------------------------------------------------------------
 
 
 def of_findings(columns: Transactions, findings: _findings.Findings) -> dict[str, list[Case]]:
-    """The first few of each kind that was found."""
+    """Build the cases for the first few findings of each kind."""
     cases: dict[str, list[Case]] = {}
     for kind, name in enumerate(NAMES):
         shown = findings.shown[kind, : min(int(findings.counts[kind]), _findings.KEPT)].tolist()
@@ -119,7 +119,8 @@ def of_findings(columns: Transactions, findings: _findings.Findings) -> dict[str
 
 
 class _Found:
-    """A micro-operation, and the other thing that makes it wrong."""
+    """One finding to describe: a micro-operation, and the second operation or list position that it conflicts
+    with."""
 
     def __init__(self, columns: Transactions, name: str, micro: int, other: int) -> None:
         self.columns = columns
@@ -135,7 +136,7 @@ class _Found:
         return value_text(self.columns.micro_operations(transaction)[at][2])
 
     def element(self, at: int) -> str:
-        """Of the list that was read."""
+        """Format the element at position `at` of the list that was read."""
         return str(self.columns.name(int(self.columns.elements[self.columns.low[self.micro] + at])))
 
     @property
@@ -144,7 +145,7 @@ class _Found:
 
     @property
     def first(self) -> str:
-        """What the key held at first, if that is what was missed; else empty."""
+        """The key's initial value as text if the read lacked it, or ""."""
         columns, key = self.columns, int(self.columns.key[self.micro])
         if self.is_list:
             gone = columns.elements[columns.low[self.micro] + self.other] == GONE
@@ -157,7 +158,7 @@ class _Found:
         return self.read(self.micro)
 
     def read(self, micro: int) -> str:
-        """Who read what."""
+        """Describe a read: its process, event, key and value."""
         columns, transaction = self.columns, self.columns.of_micro(micro)
         who = f"process {columns.process[transaction]} (event {columns.event(transaction)})"
         return f"{who} read {self.key} = {self.value(micro)}"

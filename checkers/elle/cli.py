@@ -1,15 +1,15 @@
-"""The command `elle-py`: elle-cli's options and output, for the same histories.
+"""The `elle-py` command, which accepts the options and histories of elle-cli and prints the same output.
 
     elle-py -m MODEL [options] FILE...
 
-One line a file on standard output: the file's name, a tab, and `true`, `false` or `unknown`; why, on standard
-error. With --verbose (or --output=json) the whole analysis as JSON instead, in Elle's form, and beside it our
-own verdict.
+For each file, it prints the name, a tab, and `true`, `false` or `unknown`. The reason goes to standard error.
+With --verbose or --output=json, it prints the whole analysis as Elle's JSON instead, with splitbrain's
+verdict added.
 
-Exit codes: 0 if nothing is false (also if something is unknown), 1 if something is, or for wrong options; 255
-if a file is missing, broken or over a limit, and for any failure of elle-py itself.
+The exit code is 0 if no result is false, and 1 if one is or if the options are wrong. It is 255 if a file is
+missing, damaged or over a limit, or if elle-py itself fails.
 
-The format of a file is recognised by its content (docs/histories.md). --format requires a particular one.
+A file's format is detected from its content (docs/histories.md). --format requires a particular one.
 """
 
 from __future__ import annotations
@@ -45,11 +45,11 @@ _RESULTS = {"valid": "true", "invalid": "false", "unknown": "unknown"}
 
 @dataclass(frozen=True, slots=True)
 class Options:
-    """The command line, understood."""
+    """The parsed command line of elle-py."""
 
     model: str
     files: list[str]
-    """As they were given: so they are told."""
+    """The file names as given, which is how the output shows them."""
     format: str | None
     json: bool
     models: tuple[str, ...]
@@ -66,7 +66,7 @@ class Options:
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
-    """Run the command line; returns the exit code."""
+    """Run elle-py with these arguments, and return the exit code."""
     parser = _parser()
     parsed = parser.parse_args(arguments)
     if parsed.model is None or parsed.help:
@@ -208,7 +208,7 @@ def _understood(parser: argparse.ArgumentParser, parsed: argparse.Namespace) -> 
 
 
 def _names(text: str) -> tuple[str, ...]:
-    """Elle's keywords, with or without the colon."""
+    """Split a comma-separated list of Elle's keywords, and remove their colons."""
     return tuple(name.removeprefix(":") for name in text.split(",") if name)
 
 
@@ -216,7 +216,7 @@ def _names(text: str) -> tuple[str, ...]:
 
 
 def _judge(file: str, options: Options) -> int:
-    """Print what is to be said of the file; the exit code for it. Raises BrokenHistory, OSError."""
+    """Check one file, print the result, and return its exit code. Raises BrokenHistory, OSError."""
     if options.format is not None:
         _check_format(file, options.format)
     files.refuse_bomb(files.locate(Path(file)))  # before Numba is loaded, which takes as long
@@ -247,13 +247,13 @@ def _judge(file: str, options: Options) -> int:
 
 
 def _check_format(file: str, wanted: str) -> None:
-    """Raises BrokenHistory if the file is of another format than it must be."""
+    """Raise BrokenHistory if the file is not in the format `wanted`."""
     path = files.locate(Path(file))
     if not path.is_file():  # a pipe cannot be read twice
         return
     with files.opened(path) as opened:
         head = files.as_utf8(path, opened.read(1 << 16), is_whole=False)
-    is_empty = b"".join(head.split()) in (b"", b"[]")  # which is both
+    is_empty = b"".join(head.split()) in (b"", b"[]")  # an empty history is valid in both formats
     is_json = formats.detect(head, formats.ReadOptions()).name == "json"
     if not is_empty and is_json != (wanted == "json"):
         raise BrokenHistory(file, 1, f"not {wanted.upper()}: {head[:40]!r}")
@@ -261,7 +261,7 @@ def _check_format(file: str, wanted: str) -> None:
 
 def _result(model: str, verdict: Verdict) -> str:
     if model == "counter" and verdict.details.get("reads") == 0:
-        return "true"  # nothing contradicts it, says elle-cli; `splitbrain check` calls it unknown
+        return "true"  # elle-cli accepts a counter without reads; `splitbrain check` says unknown
     return _RESULTS[verdict.valid]
 
 
@@ -296,7 +296,7 @@ def _transactions(file: str, options: Options, warnings: list[str]) -> tuple[Ver
 def _in_any_order(
     history: History, workload: Workload, options: AnalysisOptions, found: Analysis
 ) -> Analysis:
-    """What is true of the history whatever came first of events at one time."""
+    """Return the analysis that holds for every order of simultaneous events, or an undecided one."""
     from splitbrain.checkers.coarse_clocks import UNDECIDED, settled
     from splitbrain.checkers.elle.analysis import analyse
     from splitbrain.checkers.elle.transactions import from_history
@@ -318,7 +318,7 @@ def _other(file: str, options: Options) -> tuple[Verdict, dict[str, Any]]:
     checker = CoarseClocks(_CHECKERS[options.model](options))
     try:
         verdict = checker.check(history)
-    except Exception as error:  # the other files are judged all the same
+    except Exception as error:  # continue with the other files
         summary = f"The checker itself failed: {type(error).__name__}: {error}"
         trace = {"traceback": traceback.format_exc()}
         verdict = Verdict(

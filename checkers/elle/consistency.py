@@ -1,22 +1,21 @@
-"""Which anomaly breaks which promise: the lattice of transactional consistency models, as data.
+"""The lattice of transactional consistency models, and the anomalies that each forbids.
 
 Rules
 -----
-1. A model that holds makes every weaker model hold; an anomaly that is found makes every anomaly that it
-   implies found too. So a model is ruled out by any anomaly that implies one that the model, or a weaker one,
-   forbids.
-2. The tables say what the literature says, with the reading that Elle gives it (elle.consistency-model), so
-   that both name the same models for the same history.
+1. If a model holds, so does every weaker model. If an anomaly is found, so is every anomaly that it implies.
+   A model is therefore ruled out by any anomaly that implies one which the model, or a weaker one, forbids.
+2. The tables follow the literature as Elle interprets it (elle.consistency-model), so that both tools name
+   the same models for the same history.
 
 Sources: Adya, "Weak Consistency" (1999); Adya, Liskov & O'Neil, "Generalized Isolation Level Definitions"
 (2000); Cerone, Bernardi & Gotsman, "A Framework for Transactional Consistency Models with Atomic Visibility"
 (2015); Cerone & Gotsman, "Analysing Snapshot Isolation" (2016); Bailis et al., "Highly Available
-Transactions" (2013); Daudjee & Salem, "Lazy Database Replication with Snapshot Isolation" (2006); Kingsbury
-& Alvaro, "Elle" (VLDB 2020).
+Transactions" (2013); Daudjee & Salem, "Lazy Database Replication with Snapshot Isolation" (2006); Kingsbury &
+Alvaro, "Elle" (VLDB 2020).
 
-Suffixes: a plain anomaly is a cycle of dependencies between transactions; "-process" means that the order of
-one client's transactions is needed as well, "-realtime" that one transaction was over before another began.
-"-item" says that no predicate is involved: none ever is, for lists and registers.
+An anomaly without a suffix is a cycle of data dependencies. With "-process", the cycle also needs the order
+of one client's transactions, and with "-realtime" the real-time order. "-item" means that no predicate is
+involved, which is always so for lists and registers.
 """
 
 from __future__ import annotations
@@ -49,9 +48,11 @@ SYNONYMS: Mapping[str, str] = {
     "sequential": "strong-session-serializable",
     "linearizable": "strict-serializable",
 }
-"""Other names of the models below. Whoever sees only what transactions return cannot tell a view-serializable
-or one-copy serializable history from a serializable one; and sequential consistency and linearizability speak
-of operations, which here are transactions."""
+"""Other names of the models.
+
+From the results of transactions alone, view serializability and one-copy serializability cannot be
+distinguished from serializability. Sequential consistency and linearizability apply to whole transactions.
+"""
 
 WEAKER: Mapping[str, tuple[str, ...]] = {
     "read-uncommitted": (),
@@ -98,7 +99,7 @@ WEAKER: Mapping[str, tuple[str, ...]] = {
     "monotonic-writes": (),
     "read-your-writes": (),
 }
-"""The models that each implies."""
+"""The models that each model directly implies."""
 
 FORBIDS: Mapping[str, tuple[str, ...]] = {
     "read-uncommitted": ("G0", "duplicate-elements", "cyclic-versions", "PL-1-cycle-exists"),
@@ -145,12 +146,14 @@ FORBIDS: Mapping[str, tuple[str, ...]] = {
     "monotonic-writes": ("non-monotonic-write",),
     "read-your-writes": ("missing-own-write",),
 }
-"""The anomalies that each forbids, beyond what its weaker models do."""
+"""The anomalies that each model forbids in addition to those of its weaker models."""
 
 
 def _with_suffixes(plain: Mapping[str, tuple[str, ...]]) -> dict[str, tuple[str, ...]]:
-    """The same implications among the variants; and each variant implies the next wider one, since a client
-    does one transaction after the other."""
+    """Extend implications between anomalies to their "-process" and "-realtime" variants.
+
+    Each variant also implies the next wider one, because process order is contained in real-time order.
+    """
     implied = {}
     for anomaly, others in plain.items():
         for suffix, wider in (("", "-process"), ("-process", "-realtime"), ("-realtime", None)):
@@ -184,7 +187,8 @@ ANOMALY_IMPLIES: Mapping[str, tuple[str, ...]] = {
     "lost-update": ("write-skew", "G2-item"),
     "write-skew": ("G2",),
 }
-"""The anomalies that each implies: whoever forbids those forbids it."""
+"""The anomalies that each anomaly directly implies. A model that forbids one of those also forbids this
+one."""
 # A cycle with one anti-dependency in the dependency graph is one in the start-ordered graph too (Adya).
 ANOMALY_IMPLIES = {**ANOMALY_IMPLIES, "G-single": (*ANOMALY_IMPLIES["G-single"], "GSIb")}
 
@@ -202,7 +206,7 @@ CYCLE_EXISTS: Mapping[tuple[str, str], str] = {
     ("G-nonadjacent", "-realtime"): "strong-snapshot-isolation-cycle-exists",
     ("G2", "-realtime"): "PL-SS-cycle-exists",
 }
-"""What is said where the kind of cycle is proven to exist, and the search for one to show ran out of time."""
+"""The anomaly that is reported if a kind of cycle provably exists but the search for an example timed out."""
 
 MODELS = tuple(WEAKER)
 _EVERY = {name for names in FORBIDS.values() for name in names}
@@ -210,11 +214,11 @@ ANOMALIES = tuple(sorted({*ANOMALY_IMPLIES, *_EVERY}))
 
 
 class UnknownName(ValueError):
-    """No such consistency model or anomaly. The message lists those there are."""
+    """The name of a consistency model or an anomaly is unknown. The message lists the valid names."""
 
 
 def model(name: str) -> str:
-    """The name by which the tables know the model. Raises UnknownName."""
+    """Return the canonical name of a model. Raises UnknownName."""
     known = SYNONYMS.get(name, name)
     if known not in WEAKER:
         names = ", ".join(sorted({*MODELS, *SYNONYMS}))
@@ -223,7 +227,7 @@ def model(name: str) -> str:
 
 
 def forbidden(models: Iterable[str], anomalies: Iterable[str] = ()) -> set[str]:
-    """Every anomaly that breaks one of the models, or is or implies one of the anomalies.
+    """Return all anomalies that violate one of the models, or that are or imply one of `anomalies`.
 
     Raises UnknownName.
     """
@@ -236,17 +240,18 @@ def forbidden(models: Iterable[str], anomalies: Iterable[str] = ()) -> set[str]:
 
 
 def weaker(name: str) -> set[str]:
-    """The models that one implies, and itself."""
+    """Return the model `name` and all models that it implies."""
     return _reach([name], WEAKER)
 
 
 def implied(anomalies: Iterable[str]) -> set[str]:
-    """The anomalies themselves, and all that are there as well if they are."""
+    """Return the anomalies and all that they imply."""
     return _reach(anomalies, ANOMALY_IMPLIES)
 
 
 def boundary(anomalies: Iterable[str]) -> tuple[list[str], list[str]]:
-    """The weakest models that the anomalies rule out, and the stronger ones that go with them."""
+    """Return the weakest models that the anomalies rule out, and all stronger ones: Elle's `not` and
+    `also-not`."""
     present = implied(anomalies)
     broken = {name for name, names in FORBIDS.items() if present.intersection(names)}
     impossible = _reach(broken, _STRONGER)

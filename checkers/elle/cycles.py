@@ -1,20 +1,20 @@
-"""Cycles of dependencies: which kinds there are, and the shortest to show.
+"""Finds and classifies dependency cycles, and selects short ones as examples.
 
-Kinds, the worst first, by how many anti-dependencies (rw) a cycle has: G0 none, and ww alone; G1c none;
-G-single one; G-nonadjacent several, but no two in a row; G2 others. With the edges of an order of
-transactions among the dependencies, a cycle that needs them has the order's suffix.
+Cycles are classified by their anti-dependencies (rw), from most to least severe. G0 has only ww edges, and
+G1c has no rw. G-single has one rw. G-nonadjacent has several, but no two in a row. G2 is any other cycle. A
+cycle that needs process or real-time edges has the corresponding suffix.
 
 Rules
 -----
-1. Whether a kind exists is decided exactly, by strongly connected components: of the ww edges, of the ww and
-   wr edges, of the graph in which no walk takes two rw in a row, of the whole. (G-single alone needs a
-   search.) What is proven and cannot be shown in time is told as "...-cycle-exists".
-2. Each component shows one cycle of each kind that is not implied by one that it has shown already, as Elle
-   does: after a G1c no G1c-realtime. (But one that is hard to follow is followed by an easier one.)
-3. An edge whose inference took something for granted makes the cycle at most that bad: see `_graph.NONE` ff.
+1. Strongly connected components decide exactly whether a kind exists. They are computed for the ww edges, for
+   the ww and wr edges, for the graph without two consecutive rw, and for the whole graph. Only G-single needs
+   a search. A kind that exists, but has no example in time, is reported as "...-cycle-exists".
+2. As in Elle, each component reports one cycle of each kind that is not implied by one already reported. So a
+   G1c is not followed by a G1c-realtime, unless that is easier to understand.
+3. A cycle is no more severe than the premises of its edges allow (see `_graph.NONE`).
 
-Complexity: linear, but for the search of shortest cycles, which is breadth-first from each candidate edge
-inside its component, until `timeout_ms` worth of steps are done.
+Complexity: linear, except for the search for shortest cycles. That is a breadth-first search from each
+candidate edge within its component, limited to `timeout_ms` worth of steps.
 """
 
 from __future__ import annotations
@@ -43,19 +43,17 @@ from splitbrain.checkers.elle.consistency import CYCLE_EXISTS, implied
 from splitbrain.checkers.elle.graph import LEVELS, Graph
 
 STEPS_PER_MS = 200_000
-"""Edges that a search looks at in a millisecond, about."""
+"""The approximate number of edges that a search examines in a millisecond."""
 COMPONENTS_MAX = 200
-"""So many are searched for cycles to show, the smallest first; of the others it is known what kinds they
-have."""
+"""The number of components, smallest first, that are searched for examples. The rest are only classified."""
 EACH_KIND_MAX = 5
-"""And so many more for each kind."""
+"""The number of further components that are searched for each kind of cycle."""
 
 EASY = 3
-"""A cycle that takes more effort to follow is not the last word: an easier one that needs more order is shown
-too."""
+"""If a cycle takes more effort than this to follow, an easier one at a higher level is reported too."""
 
 Known = dict[int, dict[str, int]]
-"""By transaction, the kinds of cycles that its component has shown, and what effort they took."""
+"""For each transaction, the kinds of cycles reported for its component, and the effort to follow each."""
 
 FAMILIES = ("G0", "G1c", "G-single", "G-nonadjacent", "G2")
 _ORDER = (PROCESS, REALTIME, LINK)
@@ -68,7 +66,7 @@ ALLOWED = {
     "G-nonadjacent": _PREMISE <= CONSISTENT_VIEW,
     "G2": _PREMISE <= SERIALIZABLE,
 }
-"""What a cycle of the family may be made of, beside the one edge that makes it one."""
+"""The edges that a cycle of each family may contain, in addition to the one that defines it."""
 _MAKES = {
     "G0": ALLOWED["G0"] & (_KIND == WW),
     "G1c": ALLOWED["G1c"] & ((_KIND == WR) | (_PREMISE == READ_COMMITTED)),
@@ -80,13 +78,13 @@ _MAKES = {
 
 
 def type_of(family: str, level: int) -> str:
-    """The anomaly's name: no list or register has predicates, so what has one kind for items is that one."""
+    """Return the anomaly's name for a family of cycles and a level, such as "G-single-item-realtime"."""
     item = "-item" if family in ("G-single", "G-nonadjacent", "G2") else ""
     return family + item + LEVELS[level]
 
 
 def inferable() -> list[str]:
-    """The anomalies that may follow from edges that were inferred: those have premises of their own."""
+    """Return the anomalies that inferred edges can cause."""
     return [type_of(family, level) for family in FAMILIES[2:] for level in range(len(LEVELS))]
 
 
@@ -95,7 +93,7 @@ class Step:
     """An edge of a cycle."""
 
     transaction: int
-    """That it leads from."""
+    """The source of the edge."""
     kind: int
     premise: int
 
@@ -105,21 +103,20 @@ class Cycle:
     type: str
     level: int
     steps: tuple[Step, ...]
-    """From the transaction that began first on."""
+    """The edges, starting at the transaction that began first."""
 
 
 @dataclass(slots=True)
 class Cycles:
-    """What one level's graph has."""
+    """The cycles in the graph of one level."""
 
     cycles: list[Cycle] = field(default_factory=list)
     proven: dict[str, list[int]] = field(default_factory=dict)
-    """Kinds that exist and of which no cycle could be shown, as "...-cycle-exists", with the transactions of
-    the smallest component that has one."""
+    """The "...-cycle-exists" anomalies, each with the transactions of the smallest component that has one."""
     unsure: list[str] = field(default_factory=list)
-    """Kinds of which the search, cut short, left open whether they exist."""
+    """The kinds that were neither found nor ruled out, because the search timed out."""
     components: int = 0
-    """How many sets of transactions depend on each other in a circle."""
+    """The number of strongly connected components with a cycle."""
     largest: int = 0
 
 
@@ -128,7 +125,7 @@ def is_acyclic(graph: Graph) -> bool:
 
 
 def members(graph: Graph) -> NDArray[np.int64]:
-    """The transactions that are on some cycle."""
+    """Return the transactions that lie on a cycle."""
     first, to, how = _graph.rows(graph.nodes, graph.source, graph.target, graph.edge)
     component, count = _graph.components(first, to, how, ALLOWED["G2"])
     if count == graph.nodes:
@@ -137,15 +134,16 @@ def members(graph: Graph) -> NDArray[np.int64]:
 
 
 def find(graph: Graph, level: int, timeout_ms: int, inferred_effort: int, known: Known) -> Cycles:
-    """The cycles of a level's graph. Adds to what lower levels have shown.
+    """Find the cycles in the graph of one level. `known` has those of lower levels, and is updated.
 
-    `inferred_effort`: how many plain edges one that was inferred is worth, to a reader.
+    `inferred_effort` is the number of direct edges that an inferred one counts as, when simple cycles are
+    preferred.
     """
     parts = _Parts(graph)
     found = Cycles(components=len(parts.bounds) - 1, largest=parts.largest)
     exists = {family: parts.existing(family) for family in FAMILIES if family != "G-single"}
     searched = set(range(min(len(parts.bounds) - 1, COMPONENTS_MAX)))
-    for having in exists.values():  # lest a kind that only larger ones have is never shown
+    for having in exists.values():  # also show the kinds that only larger components have
         searched.update((COMPONENTS_MAX + np.flatnonzero(having[COMPONENTS_MAX:])[:EACH_KIND_MAX]).tolist())
     for part in sorted(searched):
         members = parts.members(part)
@@ -163,7 +161,7 @@ def find(graph: Graph, level: int, timeout_ms: int, inferred_effort: int, known:
         if having.any() and not _as_bad_as(family, level, seen):
             name = CYCLE_EXISTS[family, LEVELS[level]]
             found.proven[name] = parts.members(int(having.argmax()))
-    # Where several anti-dependencies apart from each other exist, there may be a cycle with a single one.
+    # A component with a G-nonadjacent cycle that was not searched may also have a G-single.
     left = set(np.flatnonzero(exists["G-nonadjacent"]).tolist()) - searched
     if left and not _as_bad_as("G-single", level, seen):
         found.unsure.append(type_of("G-single", level))
@@ -171,8 +169,8 @@ def find(graph: Graph, level: int, timeout_ms: int, inferred_effort: int, known:
 
 
 def _as_bad_as(family: str, level: int, seen: set[str]) -> bool:
-    """Whether one of the family has been shown, or of a worse one: that is one of this family as well, to
-    those who ask whether there are any."""
+    """Return whether a cycle of this family or a more severe one was reported, at this level or a lower
+    one."""
     worse = FAMILIES[: FAMILIES.index(family) + 1]
     return bool(seen.intersection(type_of(one, at) for one in worse for at in range(level + 1)))
 
@@ -187,7 +185,7 @@ def _search(
     shown: dict[str, int],
     found: Cycles,
 ) -> None:
-    """The cycles of one component, the worst kind first: adds to `shown` and `found`."""
+    """Search one component for cycles, most severe kind first, and add them to `shown` and `found`."""
     here: set[str] = set()
     steps = steps_max
     for family in families:
@@ -209,18 +207,18 @@ def _search(
 
 
 def _needs(steps: tuple[Step, ...], level: int) -> bool:
-    """Whether the cycle takes a step of the level's order."""
+    """Return whether the cycle uses an edge of the level's order. Always true at level 0."""
     order = {1: PROCESS, 2: REALTIME}.get(level)
     return order is None or any(step.kind == order for step in steps)
 
 
 def _effort(steps: tuple[Step, ...], inferred: int) -> int:
-    """How hard the cycle is to follow."""
+    """Return a score for how hard the cycle is to follow: its length, with inferred edges weighted more."""
     return sum(1 if step.premise < CONSISTENT_VIEW else inferred for step in steps)
 
 
 class _Parts:
-    """The nontrivial components of a graph, the smallest first, each with consecutive numbers for its
+    """The strongly connected components of a graph that have cycles, smallest first, with renumbered
     nodes."""
 
     def __init__(self, graph: Graph) -> None:
@@ -231,7 +229,7 @@ class _Parts:
         order = np.lexsort((nodes, component[nodes], sizes[component[nodes]]))
         self.graph = graph
         self.nodes = nodes[order]
-        """Of the graph, by their new numbers."""
+        """The original node for each new number."""
         part = component[self.nodes]
         starts = np.flatnonzero(np.diff(part, prepend=-1)) if len(part) else np.empty(0, np.int64)
         self.bounds = np.append(starts, len(part))
@@ -246,12 +244,12 @@ class _Parts:
         self._components: dict[str, NDArray[np.int32]] = {}
 
     def members(self, part: int) -> list[int]:
-        """The transactions of a component."""
+        """Return the transactions of a component."""
         nodes = self.nodes[self.bounds[part] : self.bounds[part + 1]]
         return [int(node) for node in nodes if node < self.graph.transactions]
 
     def existing(self, family: str) -> NDArray[np.bool_]:
-        """Per component, whether it has cycles of the family or of a worse one."""
+        """Return, for each component, whether it has a cycle of this family or a more severe one."""
         rows = self.doubled if family == "G-nonadjacent" else self.plain
         component, count = _graph.components(rows.first, rows.to, rows.how, ALLOWED[family])
         self._components[family] = component
@@ -262,7 +260,7 @@ class _Parts:
         return np.logical_or.reduceat(cyclic, starts)
 
     def search(self, family: str, part: int, steps: int) -> tuple[tuple[Step, ...], int]:
-        """The shortest cycle of the family in a component, and how many steps are left."""
+        """Return the shortest cycle of the family in a component, and the remaining budget of steps."""
         doubled = family == "G-nonadjacent"
         rows = self.doubled if doubled else self.plain
         component = self._components[family if family != "G-single" else "G2"]
@@ -270,7 +268,7 @@ class _Parts:
         candidates = low + np.flatnonzero(_MAKES[family][rows.how[low:high]])
         candidates = candidates[np.argsort(rows.how[candidates] % KINDS != RW, kind="stable")]
         edges = np.empty(0, np.int64)
-        # What takes the least for granted is the easiest to understand.
+        # Try the weakest premises first, because such cycles are the easiest to understand.
         for premise in range(READ_COMMITTED, SERIALIZABLE + 1):
             allowed = ALLOWED[family] & (premise >= _PREMISE)
             edges, steps = _graph.shortest_cycle(rows, component, candidates, allowed, 2, steps)
@@ -279,7 +277,8 @@ class _Parts:
         return self._steps(rows, edges, doubled), steps
 
     def _steps(self, rows: _graph.Rows, edges: NDArray[np.int64], doubled: bool) -> tuple[Step, ...]:
-        """The cycle in terms of transactions: what leads through other nodes is one step."""
+        """Convert a cycle's edges to steps between transactions. A path through auxiliary nodes is one
+        step."""
         steps: list[Step] = []
         for at in edges.tolist():
             node = self.nodes[rows.origin[at] // (2 if doubled else 1)]
@@ -290,12 +289,12 @@ class _Parts:
 
 
 def around(steps: list[Step]) -> tuple[Step, ...]:
-    """A cycle's steps from the transaction that began first on, without detours."""
+    """Normalize a cycle: merge consecutive order edges, and start at the transaction that began first."""
     return tuple(_rotated(_without_detours(steps)))
 
 
 def _without_detours(steps: list[Step]) -> list[Step]:
-    """Two steps in a row that say "before" by the same order are one."""
+    """Merge consecutive process edges, and consecutive real-time edges, since both orders are transitive."""
     kept: list[Step] = []
     for step in steps:
         if kept and step.kind in (PROCESS, REALTIME) and kept[-1].kind == step.kind:

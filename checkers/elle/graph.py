@@ -1,6 +1,6 @@
-"""The dependency graph of transactions, with the order of each client's or of all transactions in it.
+"""The dependency graph of transactions, optionally with process or real-time edges.
 
-The kernels are in `checkers.elle._graph`; this is what they work on.
+`checkers.elle._graph` has the algorithms that work on it.
 """
 
 from __future__ import annotations
@@ -15,11 +15,12 @@ from splitbrain.checkers.elle.transactions import Transactions
 from splitbrain.harness.history import OK
 
 LEVELS = ("", "-process", "-realtime")
-"""The suffix of an anomaly: which order of transactions its cycle needs, beside what they read and wrote."""
+"""The anomaly suffix of each level of order: data dependencies only, with process order, with real-time
+order."""
 
 
 def highest_level(anomalies: Iterable[str]) -> int:
-    """The index in LEVELS of the most order that any of the anomalies needs."""
+    """Return the highest index in LEVELS that any of the anomalies needs."""
     names = list(anomalies)
     return max(
         level
@@ -33,7 +34,8 @@ KIND_NAMES = ("ww", "wr", "rw", "process", "realtime", "link")
 
 @dataclass(frozen=True, slots=True)
 class Graph:
-    """Edges as columns. Nodes below `transactions` are transactions, the others stand for many at once."""
+    """A graph as columns of edges. The nodes below `transactions` are transactions, and the rest are
+    auxiliary."""
 
     transactions: int
     nodes: int
@@ -42,12 +44,12 @@ class Graph:
     edge: NDArray[np.int8]
 
     def only(self, chosen: NDArray[np.bool_]) -> Graph:
-        """The edges that a mask selects."""
+        """Return the graph with only the edges that the mask selects."""
         edges = self.source[chosen], self.target[chosen], self.edge[chosen]
         return Graph(self.transactions, self.nodes, *edges)
 
     def with_edges(self, other: Graph) -> Graph:
-        """Both's edges; the other has the larger number of nodes."""
+        """Return the union of two graphs. `other` must have at least as many nodes."""
         return Graph(
             self.transactions,
             other.nodes,
@@ -58,7 +60,7 @@ class Graph:
 
 
 def with_order(graph: Graph, level: int, transactions: Transactions, happened: NDArray[np.bool_]) -> Graph:
-    """The graph with the edges of the level: none, of each process, of real time."""
+    """Return the graph with the order edges of a level: none (0), process (1) or real time (2)."""
     if level == 0:
         return graph
     from splitbrain.checkers.elle import _graph
@@ -75,6 +77,6 @@ def with_order(graph: Graph, level: int, transactions: Transactions, happened: N
         used = _graph.process_edges(process, happened, processes, source, target, edge)
     else:
         invoke = np.where(happened, transactions.invoke, -1)
-        complete = np.where(transactions.outcome == OK, transactions.complete, -1)  # others may come late
+        complete = np.where(transactions.outcome == OK, transactions.complete, -1)  # others may commit later
         used, nodes = _graph.order_edges(transactions.events, invoke, complete, nodes, source, target, edge)
     return graph.with_edges(Graph(count, nodes, source[:used], target[:used], edge[:used]))

@@ -1,27 +1,25 @@
-"""Session guarantees of the operations inside transactions.
+"""Checks session guarantees for the operations inside transactions.
 
 Rules
 -----
-1. Each key has its versions in one order, and had nothing first. Of lists the order is what was read; of
-   registers a client's own writes come in the order in which it made them.
-2. read-your-writes: what a client reads is no older than what it wrote before. monotonic-reads: nor than what
-   it read before. writes-follow-reads: what it writes is newer than what it read before.
-   monotonic-writes: and than what it wrote before.
-3. Writes of different keys have an order, too: monotonic-writes and writes-follow-reads speak of all that a
-   client wrote and read, wherever it was.
-4. A guarantee is broken iff its demands go in a circle; and several that are promised together, iff those of
-   all of them do: one order of versions has to keep them all.
-5. Each read may be of another server. Only whoever promises more of reads as well (one of the first two) has
-   them show what comes before a write that was seen, on other keys: all of PRAM's guarantees together are
-   PRAM, and all four causal consistency, of the same operations without their transactions (`across_keys`).
+1. Each key's versions have one order, which starts with the empty state. For lists, reads show the order. For
+   registers, a client's own writes are in the order in which it made them.
+2. A client's read is not older than its earlier writes (read-your-writes) or reads (monotonic-reads). Its
+   write is newer than its earlier reads (writes-follow-reads) and writes (monotonic-writes).
+3. monotonic-writes and writes-follow-reads also order the writes of different keys.
+4. A guarantee is violated iff its constraints form a cycle. Several guarantees are violated iff their
+   combined constraints do, because one order of versions must satisfy them all.
+5. Each read may go to a different server. So a read must reflect the predecessors of a write on other keys
+   only if a read guarantee is promised too. The guarantees then add up to PRAM or, with all four, to causal
+   consistency of the individual operations (`across_keys`).
 
-A client is a process; what it does inside one transaction counts as what it does from one to the next. Values
-of transactions that failed, or are not over, are versions like others: isolation is another promise.
+A client is a process, and its operations count equally within and across transactions. Values of failed or
+unfinished transactions are ordinary versions, because isolation is a separate property.
 
 Sources: D. Terry et al., "Session Guarantees for Weakly Consistent Replicated Data", PDIS 1994, section 3; P.
 Viotti and M. Vukolic, "Consistency in Non-Transactional Distributed Storage Systems", ACM Computing Surveys
 49(1), 2016, section 3.3; J. Brzezinski et al., "From Session Causality to Causal Consistency", PDP 2004.
-`checkers.versions.sessions` has them for operations on single keys, and in real time.
+`checkers.versions.sessions` checks the same guarantees for single-key operations, using real time.
 """
 
 from __future__ import annotations
@@ -75,7 +73,7 @@ OF_PRAM = OF_READS | {"monotonic-writes"}
 
 
 def find(history: History, models: Collection[str]) -> dict[str, list[Case]]:
-    """What breaks the guarantees, if all of them are promised: told as an anomaly of the first."""
+    """Return the violations of the combined guarantees in `models`, named as the anomaly of the first."""
     anomaly = GUARANTEES[next(iter(models))].anomaly
     transactions = history.transactions
     if not len(transactions.kind):
@@ -100,16 +98,16 @@ def find(history: History, models: Collection[str]) -> dict[str, list[Case]]:
 
 
 def stronger(models: Collection[str]) -> str:
-    """The model that they are together, or that at least proves them; empty: one order of versions is all
-    that they ask for."""
+    """Return the model that implies all these guarantees across keys, or "" if one order of versions
+    suffices."""
     if OF_READS.isdisjoint(models) or OF_READS.issuperset(models):
         return ""
     return "causal" if "writes-follow-reads" in models else "PRAM"
 
 
 def across_keys(history: History, models: Collection[str]) -> tuple[dict[str, list[Case]], str]:
-    """What breaks guarantees that no circle breaks, by what reads of several keys had to show; or why nobody
-    knows whether anything does."""
+    """Check the guarantees across keys (rule 5). Return the violations, and the reason if the result is
+    unknown."""
     from splitbrain.checkers.elle import visibility
 
     model = stronger(models)
@@ -129,7 +127,7 @@ def across_keys(history: History, models: Collection[str]) -> tuple[dict[str, li
 
 
 def unproven(models: Collection[str]) -> str:
-    """Why nobody knows whether they hold."""
+    """Return the explanation for guarantees that hold per key but cannot be decided across keys."""
     return (
         f"one order of versions keeps {', '.join(models)}; across keys only {stronger(models)} would prove "
         "that, and it does not hold"
@@ -137,10 +135,11 @@ def unproven(models: Collection[str]) -> str:
 
 
 def _omissions(transactions: Transactions, appends: NDArray[np.bool_], place: Micros) -> Iterator[Demands]:
-    """Reads of lists that lack an element which their client appended or read before.
+    """Yield a constraint for each read of a list that lacks an element which its client appended or read
+    before.
 
-    A list shows all its elements, so no order of versions is needed. Each omission demands the impossible: a
-    version that is older than nothing.
+    A list shows all its elements, so no order of versions is needed. Each constraint is unsatisfiable: it
+    makes a version older than the initial state.
     """
     reads = (transactions.kind == READ) & (transactions.outcome == OK)[transactions.writers]
     missed = _guarantees.omissions(
@@ -152,8 +151,11 @@ def _omissions(transactions: Transactions, appends: NDArray[np.bool_], place: Mi
 
 
 def _between_keys(history: History, observed: _guarantees.Observed, models: Collection[str]) -> list[Demands]:
-    """What a client's writes come after, whatever the keys. What it has read until then is a node of its own,
-    after the micro-operations and the keys: one for each read."""
+    """Return the constraints that order a client's writes across keys (rule 3).
+
+    Each read gets an auxiliary node for everything that its client has read so far. These nodes are numbered
+    after the micro-operations and the keys.
+    """
     transactions, happened = history.transactions, history.happened
     of = transactions.writers
     rows = np.flatnonzero(happened[of])
@@ -169,7 +171,8 @@ def _between_keys(history: History, observed: _guarantees.Observed, models: Coll
         for version in (observed.found, observed.left):
             read = rows[~writes & (version[rows] >= 0)]
             found.append(_demands(version[read], known[read], WRITES_FOLLOW_READS, read, read))
-        last = np.maximum.accumulate(np.where(writes, -1, np.arange(len(rows))))  # the read before, or at
+        # the latest read at or before each row
+        last = np.maximum.accumulate(np.where(writes, -1, np.arange(len(rows))))
         last = np.concatenate([[-1], last[:-1]])
         follows = np.flatnonzero((last >= 0) & (process[last] == process))
         to = np.where(writes, rows, known[rows])
@@ -193,7 +196,8 @@ def _joined(parts: Sequence[Demands]) -> Demands:
 
 
 def _with_known(made: Demands, observed: _guarantees.Observed, micros: int) -> Demands:
-    """And that lists were in the order in which they were read, and nothing was first."""
+    """Add the constraints that always hold: the order that lists show, and that the initial state comes
+    first."""
     nothing = np.flatnonzero(made.target >= micros)
     older, newer = observed.older, observed.newer
     return Demands(
@@ -236,7 +240,7 @@ def _case(transactions: Transactions, edges: Demands, steps: list[int], anomaly:
         why, after = int(edges.why[at]), int(edges.after[at])
         before = int(edges.before[at]) if why != LINK else before
         if edges.target[at] >= len(transactions.kind) + len(transactions.keys):
-            continue  # what the client had read until then: the next steps tell before what
+            continue  # an auxiliary node: the following steps name the write
         one, other = transactions.of_micro(before), transactions.of_micro(after)
         who |= {one, other}
         key = transactions.keys[transactions.key[after]]

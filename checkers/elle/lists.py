@@ -1,6 +1,6 @@
-"""list-append: the dependencies of transactions over lists, and what is wrong without any cycle.
+"""The list-append workload: the dependencies between transactions, and the anomalies that are not cycles.
 
-The theory is in `checkers.elle._lists`, which does the work.
+`checkers.elle._lists` has the theory and the compiled code.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ from splitbrain.harness.history import OK
 
 @dataclass(frozen=True)
 class ListAppend:
-    """One history's lists."""
+    """The analysis of one list-append history. Implements `_history.History`."""
 
     inferred_effort: ClassVar[int] = 1
     unfinished: ClassVar[bool] = False
@@ -36,16 +36,17 @@ class ListAppend:
     lists: _lists.Lists
     orders: _lists.Orders
     view: NDArray[np.int64]
-    """How many elements each read found there; see `_lists.views`."""
+    """The number of other transactions' elements that each read found. See `_lists.views`."""
     prefix: NDArray[np.int64]
-    """How many if they are a prefix of the key's order; see `_lists.read_prefixes`."""
+    """The same length if the view is a prefix of its key's order, and otherwise negative
+    (`_lists.read_prefixes`)."""
     happened: NDArray[np.bool_]
     findings: _findings.Findings
     dependencies: Graph
 
     @classmethod
     def of(cls, transactions: Transactions) -> ListAppend:
-        """Raises BrokenHistory if an element is appended twice."""
+        """Analyse the transactions. Raises BrokenHistory if an element is appended twice."""
         keys = len(transactions.keys)
         of, reads, failed, slots, previous, overwritten = index_writes(transactions)
         lists = _lists.Lists(
@@ -81,22 +82,23 @@ class ListAppend:
 
     @property
     def ordered(self) -> bool:
-        """Whether reads tell the order of all appends."""
+        """Whether the reads determine the order of all appends."""
         return not self.unordered()
 
     @property
     def disordered(self) -> str:
-        """Why nobody can say which state of a list is the newer one, if that is so."""
+        """The anomalies that leave the order of a list's versions undefined, or ""."""
         kinds = (_findings.INCOMPATIBLE, _findings.DUPLICATE, _findings.GARBAGE)
         return " and ".join(_findings.NAMES[kind] for kind in kinds if self.findings.counts[kind])
 
     def suspect(self, level: int) -> tuple[ListAppend, int] | None:
-        """None if the transactions have no cycle at the level, nor, then, at a lower one. Else the history in
-        which to look for cycles, and from which level on."""
+        """Return the history to search for cycles and the lowest level to search, or None if `level` is
+        acyclic."""
         return None if cycles.is_acyclic(self.graph(level)) else (self, 0)
 
     def unordered(self) -> list[list[Write]]:
-        """By key: what was appended, and read by nobody who tells where it came; a transaction's first."""
+        """Return, per key, the appends whose position no read shows. Only each transaction's first is
+        included."""
         tails: dict[tuple[int, int], Write] = {}
         lists = self.lists
         for micro in np.flatnonzero(~lists.reads & (self.orders.position < 0)).tolist():
@@ -126,21 +128,21 @@ class ListAppend:
         return ListReasons(self)
 
     def part(self, which: NDArray[np.bool_]) -> ListAppend:
-        """As if there had been no other transactions."""
+        """Return the analysis of only the selected transactions."""
         return ListAppend.of(self.transactions.take(which))
 
     def guide(self, level: int) -> Graph:
-        """What to go by for a first guess at the order of all writes."""
+        """Return the graph that guides the first guess at the order of all writes."""
         return self.graph(level)
 
     def graph(self, level: int) -> Graph:
-        """All edges that hold at the level."""
+        """Return the dependency graph with the order edges of `level`."""
         return with_order(self.dependencies, level, self.transactions, self.happened)
 
 
 @dataclass(frozen=True)
 class ListReasons:
-    """Why one transaction over lists comes before another. Implements `cases.Explainer`."""
+    """Explains the dependencies between list-append transactions. Implements `cases.Explainer`."""
 
     history: ListAppend
 
@@ -212,7 +214,7 @@ class ListReasons:
         raise AssertionError("an rw edge follows from a read and an append")
 
     def _micro(self, transaction: int, *, reads: bool) -> list[int]:
-        """Its reads, or its appends."""
+        """Return the transaction's reads, or its appends if `reads` is false."""
         begin = self.transactions.begin
         span = range(int(begin[transaction]), int(begin[transaction + 1]))
         return [micro for micro in span if bool(self.history.lists.reads[micro]) == reads]

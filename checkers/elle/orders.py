@@ -1,26 +1,25 @@
-"""Whether any order at all, of the writes whose order nobody saw, explains a short history.
+"""Searches for an order of the unordered writes that explains a short history.
 
-What reads prove, and what follows from it, leaves the order of some writes of a key open. Each order may be
-wrong for a reason of its own, without anything wrong in what holds whichever it was. So all are tried: two
-writes at a time, one first and then the other.
+Reads and inference can leave the order of some writes of a key open. Every such order may lead to a cycle,
+even though the known edges have none. So the search tries both orders for each pair of writes.
 
 Rules
 -----
-1. That A wrote a key before B says: A is before B (ww), and whoever read A's value is before B (rw).
-2. If that makes a cycle that the model forbids, then B was first. If that does as well, then what was
-   supposed on the way there is wrong; if nothing was, then so is the history.
-3. What neither is wrong of is supposed, and if need be, the opposite. A supposition that no cycle used need
-   not be turned round. The proof is its cycles, each with what it supposes.
-4. One order is tried first, whole (`checkers.elle.witness`).
+1. If A wrote a key before B, then A precedes B (ww), and every reader of A's value precedes B (rw).
+2. If that closes a forbidden cycle, B must be first. If that closes one too, an earlier assumption is wrong.
+   If there is no such assumption, the history is invalid.
+3. If neither order closes a cycle, the search assumes one, and backtracks to the other if necessary. An
+   assumption that no cycle used is not reversed. A refutation consists of its cycles and their assumptions.
+4. One complete order is tried first (`checkers.elle.witness`).
 
-So a history is explained; or refuted, a long one (TRANSACTIONS_MAX) by some of its transactions alone; or
-that takes too long (WORK_MAX), as it may: the question is NP-complete. Lists and registers that allow a
-family of cycles have an order for every key, whatever it is, so what is refuted breaks the model, and what is
-explained keeps it.
+The result is an explanation, a refutation, or TooLong after WORK_MAX steps; the problem is NP-complete. A
+history with more than TRANSACTIONS_MAX transactions can be refuted only by a part of it. Every execution has
+a total order of each key's writes, so a refuted history violates the model, and an explained one satisfies
+it.
 
-Source: polygraphs, C. Papadimitriou, "The serializability of concurrent database updates", JACM 1979, where
-the question is shown to be NP-complete; as it is asked here, C. Tan et al., "Cobra", OSDI 2020, and for
-snapshot isolation J. Zhang et al., "Viper", EuroSys 2023.
+Source: polygraphs and NP-completeness, C. Papadimitriou, "The serializability of concurrent database
+updates", JACM 1979. This formulation follows C. Tan et al., "Cobra", OSDI 2020, and for snapshot isolation J.
+Zhang et al., "Viper", EuroSys 2023.
 """
 
 from __future__ import annotations
@@ -47,24 +46,24 @@ from splitbrain.checkers.elle.words import Names, Reason, value_text
 
 TRANSACTIONS_MAX = 5000
 WORK_MAX = 500_000
-"""Rounds of inner loops: half a second."""
+"""The search's budget of inner-loop iterations, about half a second."""
 SUPPOSED = SERIALIZABLE + 1
-"""What an edge takes for granted that is there by a supposition: see `_graph.NONE`."""
+"""The premise of an edge that follows from an assumed order of writes (see `_graph.NONE`)."""
 DEPTH_MAX = 200
-"""So many suppositions on top of each other, but for those that follow."""
+"""The maximum number of nested assumptions, not counting forced ones."""
 CASES_MAX = 8
-"""So many cycles of a proof are told."""
+"""The maximum number of a refutation's cycles that are reported."""
 
 
 UNSEEN = "nobody saw the order of some writes"
 
 
 class TooLong(Exception):
-    """Not all orders were tried: says why."""
+    """The search gave up before it had tried all orders. The message says why."""
 
 
 def by_key(writes: dict[tuple[int, int], Write]) -> list[list[Write]]:
-    """Of each key, if there are several. `writes`: by key and transaction."""
+    """Group writes, indexed by (key, transaction), by key. Keys with a single write are dropped."""
     keys: dict[int, list[Write]] = {}
     for (key, _), write in writes.items():
         keys.setdefault(key, []).append(write)
@@ -73,12 +72,12 @@ def by_key(writes: dict[tuple[int, int], Write]) -> list[list[Write]]:
 
 @dataclass(slots=True, eq=False)
 class Supposition:
-    """That one write came before another one of the key. Equal only to itself: there is one of each."""
+    """The assumption that one write of a key preceded another. Compared by identity."""
 
     first: Write
     second: Write
     edges: tuple[_Edge, ...] = field(init=False)
-    """Rule 1."""
+    """The ww and rw edges that follow from the assumption (rule 1)."""
 
     def __post_init__(self) -> None:
         target = self.second.transaction
@@ -90,21 +89,21 @@ class Supposition:
 _Edge = tuple[int, int, int]
 """Source, target, kind."""
 _Pair = tuple[Supposition, Supposition]
-"""One of the two holds."""
+"""The two possible orders of a pair of writes."""
 
 
 @dataclass(frozen=True, slots=True)
 class Wrong:
-    """A cycle, and what it supposes."""
+    """A cycle, and the assumptions on which it depends."""
 
     cycle: Cycle
     supposed: dict[tuple[int, int, int], Supposition]
-    """By source, target and kind, the edges that hold only then."""
+    """The assumption behind each assumed edge, by (source, target, kind)."""
 
 
 @dataclass(frozen=True, slots=True)
 class _Proof:
-    """Cycles, one of which there is in any order that agrees with `uses`."""
+    """A refutation: every order that satisfies the assumptions in `uses` has one of the cycles in `wrong`."""
 
     wrong: tuple[Wrong, ...]
     uses: frozenset[Supposition]
@@ -114,17 +113,20 @@ class _Proof:
         return cls((wrong,), frozenset(wrong.supposed.values()))
 
     def or_else(self, other: _Proof, pair: _Pair) -> _Proof:
-        """The one proves it if one of the pair holds, the other if the other does."""
+        """Combine the refutations of the two orders in `pair` into one that assumes neither."""
         return _Proof(self.wrong + other.wrong, (self.uses | other.uses) - set(pair))
 
 
 def find(history: History, forbidden: Collection[str]) -> dict[str, list[Case]]:
-    """The anomaly that a history without any cycle of a forbidden kind has in whatever order its writes came:
-    the cycles, and by which order each. None, if some order explains it. Raises TooLong."""
+    """Return the forbidden anomaly that occurs in every order of the writes, with its cases, or {} if there
+    is none.
+
+    The known edges must have no forbidden cycle. Raises TooLong.
+    """
     found: dict[str, list[Case]] = {}
     explained: list[tuple[int, int]] = []
     for level in reversed(range(len(LEVELS))):
-        for family in FAMILIES[:-3:-1]:  # G2, and without two anti-dependencies in a row
+        for family in FAMILIES[:-3:-1]:  # G2 and G-nonadjacent
             name, rank = type_of(family, level), FAMILIES.index(family)
             if name not in forbidden or any(rank <= other and level <= at for other, at in explained):
                 continue
@@ -132,7 +134,7 @@ def find(history: History, forbidden: Collection[str]) -> dict[str, list[Case]]:
             try:
                 refuted = [] if attempt.explained else _refuted(history, family, level, attempt)
             except TooLong:
-                if found:  # with a worse one, perhaps: that is left open
+                if found:  # whether there is also a more severe anomaly stays open
                     return found
                 raise
             if refuted:
@@ -143,7 +145,7 @@ def find(history: History, forbidden: Collection[str]) -> dict[str, list[Case]]:
 
 
 def _refuted(history: History, family: str, level: int, attempt: witness.Attempt) -> list[Case]:
-    """What is wrong in whatever order; empty if some order explains the history. Raises TooLong."""
+    """Return the cases that refute every order, or [] if some order explains the history. Raises TooLong."""
     if len(history.transactions) <= TRANSACTIONS_MAX:
         return _cases(history, _refute_near(attempt.turn, history, family, level))
     if attempt.stuck is not None:
@@ -158,15 +160,15 @@ def _refute_near(turn: NDArray[np.int64], history: History, family: str, level: 
 
 
 def _in_turn(turn: NDArray[np.int64], history: History) -> list[list[Write]]:
-    """Each key's writes, so that what agrees with the turns is tried first."""
+    """Return each key's unordered writes sorted by `turn`, so that the guessed order is tried first."""
     return [sorted(writes, key=lambda write: turn[write.transaction]) for writes in history.unordered()]
 
 
 def refute(graph: Graph, family: str, level: int, keys: Sequence[Sequence[Write]]) -> tuple[Wrong, ...]:
-    """Cycles of the family, in a graph that has none, of which there must be one in whatever order the writes
-    of each key came; none if some order explains the history. Raises TooLong.
+    """Return cycles of the family such that every order of the writes has one, or () if some order has none.
 
-    `keys`: the writes of each, in the order that is tried first.
+    `graph` must have no such cycle itself. `keys` has each key's writes in the order to try first. Raises
+    TooLong.
     """
     search = _Search(graph, family, level)
     if not search.is_acyclic():
@@ -176,8 +178,10 @@ def refute(graph: Graph, family: str, level: int, keys: Sequence[Sequence[Write]
 
 
 def settle(turn: NDArray[np.int64], history: History, family: str, level: int) -> list[int] | None:
-    """The transactions in an order without cycles of the family, near to their turns. None if there is no
-    such order, or too many to try."""
+    """Return an order of the transactions, close to `turn`, that has no cycle of the family.
+
+    Return None if there is no such order, or if the search gives up.
+    """
     search = _Search(history.graph(level), family, level)
     if not search.is_acyclic():
         return None
@@ -189,37 +193,39 @@ def settle(turn: NDArray[np.int64], history: History, family: str, level: int) -
 
 
 class _Known(NamedTuple):
-    """A graph that has no cycle, without what was supposed, or with it."""
+    """The transitive closure of an acyclic graph, and the assumptions that were added to it."""
 
     reach: list[int]
-    """By node of the walks: the nodes that it leads to, and itself, as bits."""
+    """For each node, a bit set of itself and the nodes that it reaches."""
     supposed: tuple[Supposition, _Known] | None
 
 
 _Forced = tuple[_Pair, Supposition, Callable[[], Wrong]]
-"""Of two, the one that holds, and what is wrong with the other."""
+"""A pair of orders, the one that is forced, and a function that builds the cycle which refutes the other."""
 
 
 _EVERY = np.ones(KINDS * (SUPPOSED + 1), np.bool_)
 
 
 class _Search:
+    """A backtracking search for an order of writes without cycles of one family."""
+
     def __init__(self, graph: Graph, family: str, level: int) -> None:
         self._graph = graph
         self._family = family
         self._level = level
         self._twice = family == "G-nonadjacent"
-        """Whether a transaction is two nodes, the second one for who comes there by an anti-dependency."""
+        """Whether each transaction has a second node, for paths that enter it by an anti-dependency."""
         self._left = WORK_MAX
         self.explained: _Known | None = None
-        """With suppositions that make no cycle, once they are found."""
+        """The closure under a complete set of assumptions without a cycle, once one is found."""
         self._rows = self._walks(graph)
         first, to, how = self._rows
         ways = list(zip(to.tolist(), how.tolist(), strict=True))
         self._out = [ways[low:high] for low, high in pairwise(first.tolist())]
 
     def _walks(self, graph: Graph) -> tuple[NDArray[np.int64], NDArray[np.int32], NDArray[np.int8]]:
-        """The graph whose cycles are those of the family."""
+        """Return the adjacency arrays of a graph whose cycles are exactly those of the family."""
         kept = cycles.ALLOWED[self._family][graph.edge]
         edges = graph.source[kept], graph.target[kept], graph.edge[kept]
         if self._twice:
@@ -230,7 +236,7 @@ class _Search:
         return _graph.components(*self._rows, _EVERY)[1] == len(self._out)
 
     def known(self) -> _Known:
-        """What holds whatever the order."""
+        """Return the transitive closure of the graph without assumptions."""
         reach = [0] * len(self._out)
         component, _ = _graph.components(*self._rows, _EVERY)
         for node in np.argsort(component).tolist():
@@ -240,19 +246,21 @@ class _Search:
         return _Known(reach, None)
 
     def pairs(self, keys: Sequence[Sequence[Write]]) -> list[_Pair]:
-        """All that could be supposed. Raises TooLong."""
+        """Return the two possible orders for each pair of writes of a key. Raises TooLong."""
         self._work(sum(len(writes) ** 2 for writes in keys))
         pairs = (pair for writes in keys for pair in combinations(writes, 2))
         return [(Supposition(one, other), Supposition(other, one)) for one, other in pairs]
 
     def in_order(self, known: _Known) -> list[int]:
-        """The transactions: whoever leads to another one leads to more."""
+        """Return the transactions in topological order, by sorting on the number of nodes that each
+        reaches."""
         copies = 2 if self._twice else 1
         leads_to = [known.reach[copies * node].bit_count() for node in range(self._graph.transactions)]
         return sorted(range(self._graph.transactions), key=lambda node: -leads_to[node])
 
     def refute(self, known: _Known, undecided: Sequence[_Pair], depth: int) -> _Proof | None:
-        """None if some order of what is undecided makes no cycle. Raises TooLong."""
+        """Return a refutation of all orders of the undecided pairs, or None if one has no cycle. Raises
+        TooLong."""
         forced: list[_Forced] = []
         known, undecided, proof = self._follow(known, undecided, forced)
         if proof is None and undecided:
@@ -267,9 +275,11 @@ class _Search:
     def _follow(
         self, known: _Known, undecided: Sequence[_Pair], forced: list[_Forced]
     ) -> tuple[_Known, Sequence[_Pair], _Proof | None]:
-        """Rule 2, until nothing new comes of it: what is known then, what is undecided; or what is wrong.
+        """Add forced orders until none is left (rule 2), and record them in `forced`.
 
-        Adds to `forced` what follows, and what is wrong with the opposite."""
+        Return the new closure, the pairs that are still undecided, and a refutation if there is a
+        contradiction.
+        """
         news = True
         while news:
             news, left = False, undecided
@@ -296,7 +306,7 @@ class _Search:
         return known, undecided, None
 
     def _split(self, known: _Known, undecided: Sequence[_Pair], depth: int) -> _Proof | None:
-        """Rule 3."""
+        """Try both orders of the first undecided pair (rule 3). Return a refutation, or None."""
         if depth == DEPTH_MAX:
             raise TooLong(f"{UNSEEN}, and there are too many to try them all")
         pair, *rest = undecided
@@ -313,7 +323,7 @@ class _Search:
         return proofs[0].or_else(proofs[1], pair)
 
     def _cycle(self, known: _Known, supposition: Supposition) -> Callable[[], Wrong] | None:
-        """One that the supposition makes; None if it does not, or only by several of its edges."""
+        """Return a function that builds the cycle which a single edge of the assumption closes, or None."""
         for edge in supposition.edges:
             for source, target in self._nodes(edge):
                 self._work(1)
@@ -322,7 +332,8 @@ class _Search:
         return None
 
     def _suppose(self, known: _Known, supposition: Supposition) -> _Known | Wrong:
-        """The same if nothing is new."""
+        """Add an assumption to the closure, or return the cycle that it closes. Return `known` if nothing
+        changes."""
         after = known
         for edge in supposition.edges:
             for source, target in self._nodes(edge):
@@ -338,7 +349,7 @@ class _Search:
         return after
 
     def _nodes(self, edge: tuple[int, int, int]) -> tuple[tuple[int, int], ...]:
-        """The edge, as walks have it."""
+        """Translate an edge between transactions to edges between the nodes of the search graph."""
         source, target, kind = edge
         if not self._twice:
             return ((source, target),)
@@ -354,7 +365,7 @@ class _Search:
     def _shown(
         self, known: _Known, supposition: Supposition, edge: tuple[int, int, int], source: int, target: int
     ) -> Wrong:
-        """A shortest cycle that takes the edge of the supposition."""
+        """Return a shortest cycle through the given edge of the assumption."""
         why = {edge: supposition}
         out: dict[int, list[tuple[int, int]]] = {}
         at = _Known([], (supposition, known))
@@ -388,7 +399,7 @@ class _Search:
         return Wrong(Cycle(type_of(self._family, self._level), self._level, cycle), used)
 
 
-# --- In words ------------------------------------------------------------------------------------------
+# --- Cases ---------------------------------------------------------------------------------------------
 
 
 def _cases(history: History, wrong: Sequence[Wrong]) -> list[Case]:
@@ -414,7 +425,7 @@ def _case(explainer: Explainer, wrong: Wrong, number: int, cases: int) -> Case:
 
 @dataclass(frozen=True)
 class _Supposing:
-    """The explanation of a cycle that supposes something. Implements `cases.Explainer`."""
+    """Explains a cycle that contains assumed edges. Implements `cases.Explainer`."""
 
     explainer: Explainer
     supposed: dict[tuple[int, int, int], Supposition]

@@ -1,6 +1,7 @@
-"""The picture of a cycle: its transactions in a circle, an arrow from each to the next, and why below.
+"""Draws a dependency cycle as SVG: boxes for the transactions, arrows for the edges, and the reasons below.
 
-Plain SVG text, made by counting: no layout engine, no font files. It reads in light and in dark.
+The layout is computed from character counts, so it needs no layout engine or font files. It supports light
+and dark themes.
 """
 
 from __future__ import annotations
@@ -48,7 +49,7 @@ class _Box:
         return self.x + self.width / 2, self.y + self.height / 2
 
     def edge(self, towards: tuple[float, float]) -> tuple[float, float]:
-        """Where the line from the centre leaves the box."""
+        """Return the point at which a line from the centre to `towards` leaves the box."""
         x, y = self.centre
         dx, dy = towards[0] - x, towards[1] - y
         scale = min(
@@ -59,7 +60,7 @@ class _Box:
 
 
 def cycle_svg(case: Case) -> str:
-    """The picture as a file."""
+    """Return the diagram of a cycle as an SVG document."""
     transactions = case.columns
     names = dict(case.names)
     texts = [_lines(transactions, names[one], one) for one in case.transactions]
@@ -97,7 +98,7 @@ def cycle_svg(case: Case) -> str:
 
 
 def _lines(transactions: Transactions, name: str, transaction: int) -> list[str]:
-    """The transaction, a line a micro-operation."""
+    """Return the text of a transaction's box: a title, and one line per micro-operation."""
     process, event = transactions.process[transaction], transactions.event(transaction)
     lines = [f"{name}  process {process}, event {event}"]
     micro = [f"{f} {key} {value_text(value)}" for f, key, value in transactions.micro_operations(transaction)]
@@ -107,7 +108,7 @@ def _lines(transactions: Transactions, name: str, transaction: int) -> list[str]
 
 
 def _placed(texts: Sequence[list[str]]) -> list[_Box]:
-    """Two stand side by side, more on an ellipse, clockwise, wide enough that neighbours do not touch."""
+    """Lay out the boxes without overlap: two side by side, and more clockwise on an ellipse."""
     sizes = [(max(map(len, lines)) * _CHARACTER + 2 * _PAD, len(lines) * _LINE + 2 * _PAD) for lines in texts]
     if len(texts) == 2:
         left = _PAD
@@ -138,7 +139,7 @@ def _ends(boxes: list[_Box], number: int) -> tuple[tuple[float, float], tuple[fl
     one, other = boxes[number], boxes[(number + 1) % len(boxes)]
     if len(boxes) > 2:
         return one.edge(other.centre), other.edge(one.centre)
-    # Of two, the way there is above the way back.
+    # With two boxes, draw the forward arrow above the backward one.
     shift = (-1 if number == 0 else 1) * min(one.height, other.height) / 4
     (x1, y1), (x2, y2) = one.edge(other.centre), other.edge(one.centre)
     return (x1, y1 + shift), (x2, y2 + shift)

@@ -1,9 +1,9 @@
-"""Prefix consistency, decided as the serializability of another history.
+"""Checks prefix consistency by reducing it to serializability.
 
-Each transaction sees all that was committed before some moment, and commits then or later. So it is cut in
-two, its reads and its writes, each of which happens at one moment, the reads first: the history is prefix
-consistent iff some order explains the halves (R. Biswas and C. Enea, OOPSLA 2019). What keeps the halves in
-order is that each transaction gets a process of its own.
+Under prefix consistency, a transaction reads a prefix of the commit order and commits later. So each
+transaction is split into its reads and its writes, each of which is atomic. The history is prefix consistent
+iff the halves are serializable with the reads first (R. Biswas and C. Enea, OOPSLA 2019). Each transaction
+gets its own process, whose order keeps its halves in sequence.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ ANOMALY = "no-prefix"
 
 
 def find(history: History) -> tuple[dict[str, list[Case]], str]:
-    """What breaks prefix consistency; and if that is nothing, why nobody knows, if nobody does."""
+    """Return the violations of prefix consistency, and the reason if the result is unknown."""
     workload: Workload = "list-append" if (history.transactions.kind == APPEND).any() else "rw-register"
     options = Options(("strong-session-serializable",), ())
     found = analyse_with(DirectDecisions, _halves(history), workload, options)
@@ -32,7 +32,7 @@ def find(history: History) -> tuple[dict[str, list[Case]], str]:
 
 
 def _halves(history: History) -> Transactions:
-    """What each transaction found, and then what it wrote."""
+    """Split each transaction into one with its external reads and one with its writes."""
     transactions, seen = history.transactions, history.seen()
     chosen = np.concatenate([seen.reads.micro, np.flatnonzero(transactions.kind != READ)])
     half = 2 * (np.searchsorted(transactions.begin, chosen, side="right") - 1)
@@ -57,7 +57,7 @@ def _halves(history: History) -> Transactions:
 
 
 def _case(transactions: Transactions, of_halves: Case) -> Case:
-    """The case of halves, told of whole transactions."""
+    """Translate a case about split transactions back to the original ones."""
     chosen = sorted({half // 2 for half in of_halves.transactions})
     names = Names(transactions, chosen)
     who = "; ".join(f"{name}: {transaction_text(transactions, one)}" for one, name in names.items())

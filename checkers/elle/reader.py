@@ -1,9 +1,9 @@
-"""Transactions out of a file, whatever its format, as fast as its bytes can be looked at.
+"""Reads transactions from a history file in any format, with a fast path for JSON and EDN.
 
-JSON and EDN go through the scanner (`checkers.elle._scan`), piece by piece, and never become Python objects:
-a million transactions (300 MB) in two to three seconds of one core (`benchmarks/elle.py`). Whatever
-it does not know goes through `harness.history.formats`, which is exact and slow; so does whatever is broken,
-since the general reader says where and why, and so does any file under a megabyte.
+The scanner (`checkers.elle._scan`) parses JSON and EDN in pieces, without Python objects. It reads a million
+transactions (300 MB) in two to three seconds on one core (`benchmarks/elle.py`). Files under a megabyte,
+unsupported syntax and damaged files go through `harness.history.formats`, which is slower but reports the
+line and cause of an error.
 """
 
 from __future__ import annotations
@@ -57,10 +57,10 @@ def _is_worth_scanning(path: Path) -> bool:
 
 
 def _scan(path: Path, warn: Callable[[str], None] = lambda warning: None) -> Transactions | None:
-    """None if the scanner does not know what to make of it."""
+    """Read the file with the compiled scanner. Return None if it needs the general reader."""
     from splitbrain.checkers.elle import _scan
 
-    size = path.stat().st_size  # or less: it may be compressed
+    size = path.stat().st_size  # less than the content if the file is compressed
     tape = _new_tape()
     buffer = np.empty(PIECE_BYTES, np.uint8)
     kept = base = 0  # bytes in the buffer, and where they begin in the file
@@ -143,7 +143,8 @@ def _new_tape() -> Tape:
 
 
 def _grown(tape: Tape, share: float) -> Tape:
-    """Room for what is full: how far the file has come says how much the whole of it needs."""
+    """Enlarge the tape's full arrays. `share`, the file's size over the bytes read, estimates the final
+    size."""
     from splitbrain.checkers.elle import _scan
 
     full = int(tape.used[_scan.FULL])
@@ -170,7 +171,8 @@ def _grown(tape: Tape, share: float) -> Tape:
 
 
 def _transactions(path: Path, tape: Tape) -> Transactions | None:
-    """None if a rule of histories is broken, or an event is no transaction."""
+    """Build the transactions from the tape. Return None if the history is malformed or has other
+    operations."""
     from splitbrain.checkers.elle import _scan
     from splitbrain.checkers.linearizability._zones import intern
 
@@ -231,6 +233,6 @@ def _transactions(path: Path, tape: Tape) -> Transactions | None:
 
 
 def _line(path: Path, offsets: NDArray[np.int64], event: int) -> int:
-    """By where it begins in the file."""
+    """Return the line number of an event, by counting the newlines before its offset."""
     with files.opened(path) as file:
         return file.read(int(offsets[event])).count(b"\n") + 1

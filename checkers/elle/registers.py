@@ -1,7 +1,7 @@
-"""rw-register: the dependencies of transactions over registers, and what is wrong without any cycle.
+"""The rw-register workload: the dependencies between transactions, and the anomalies that are not cycles.
 
-The theory is in `checkers.elle._registers` (what a read says) and `checkers.elle._inference` (which value
-came first); this decides what is inferred from what.
+`checkers.elle._registers` explains what a read proves, and `checkers.elle._inference` how the order of writes
+is inferred. This module runs the rounds of inference and explains their results.
 """
 
 from __future__ import annotations
@@ -26,19 +26,19 @@ from splitbrain.harness.history import OK
 
 ROUNDS_MAX = 300
 WORK_MAX = 10_000_000_000
-"""Edges times chains that one inference may cost: some ten seconds."""
+"""The budget of one inference, in edges times chains: about ten seconds."""
 PART_MAX = 2000
-"""A history of so many transactions is looked at as a whole, to find out how bad its cycles are. Of a longer
-one it is the transactions on cycles and those around them."""
+"""Up to this many transactions, cycles are classified on the whole history. In a longer one, only the
+transactions on and around cycles are analysed."""
 NEIGHBOURS_MAX = 3
-"""So far around, if need be."""
+"""The maximum number of times that the neighbourhood of the cycles is widened."""
 SUMS_MAX = 256
-"""With more chains than that it is not kept which clocks have changed."""
+"""With more chains than this, the inference does not track which clocks changed."""
 
 
 @dataclass(frozen=True)
 class RwRegister:
-    """One history's registers."""
+    """The analysis of one rw-register history. Implements `_history.History`."""
 
     inferred_effort: ClassVar[int] = 4
     explained: ClassVar[bool] = False
@@ -53,19 +53,19 @@ class RwRegister:
     happened: NDArray[np.bool_]
     findings: _findings.Findings
     known: Graph
-    """What reads name: wr."""
+    """The wr edges, which need no inference."""
     inferences: dict[int, Inference] = field(default_factory=dict)
-    """By level, once it has been asked for."""
+    """The inference for each level that has been computed."""
     infers: bool = True
-    """Whether anybody asks for more than reads prove."""
+    """Whether to infer the order of writes, in addition to the wr edges."""
     guides: dict[int, Graph] = field(default_factory=dict)
-    """By level, what is known of the order if the transactions are serializable."""
+    """For each level, the graph that was inferred under the premise of serializability."""
     cut_short: list[int] = field(default_factory=list)
-    """The levels at which less was inferred than can be: see WORK_MAX, ROUNDS_MAX."""
+    """The levels at which the inference stopped at WORK_MAX or ROUNDS_MAX."""
 
     @classmethod
     def of(cls, transactions: Transactions, infers: bool = True) -> RwRegister:
-        """Raises BrokenHistory if a value is written twice."""
+        """Analyse the transactions. Raises BrokenHistory if a value is written twice."""
         keys = len(transactions.keys)
         of, is_read, failed, slots, previous, overwritten = index_writes(transactions)
         registers = _registers.Registers(
@@ -92,7 +92,8 @@ class RwRegister:
 
     @property
     def edges(self) -> int:
-        """The reads of what another transaction wrote, or of nothing where another one writes."""
+        """The number of reads that relate two transactions: of another's write, or of an empty key that
+        another writes."""
         registers, keys = self.registers, len(self.transactions.keys)
         writes = np.flatnonzero(~registers.reads & self.happened[registers.of])
         writer = registers.of[writes]
@@ -108,8 +109,8 @@ class RwRegister:
         return bool(self.cut_short)
 
     def suspect(self, level: int) -> tuple[RwRegister, int] | None:
-        """None if the transactions have no cycle at the level, nor, then, at a lower one. Else the part of
-        the history in which to look for cycles, and from which level on."""
+        """Return the part of the history to search for cycles and the lowest level, or None if `level` is
+        acyclic."""
         if not self.infers:
             return None if cycles.is_acyclic(self.graph(level)) else (self, 0)
         inference = Inference(self, level)
@@ -132,8 +133,8 @@ class RwRegister:
         return self, 0 if len(chosen) <= PART_MAX else level
 
     def _and_around(self, chosen: NDArray[np.bool_]) -> NDArray[np.bool_]:
-        """The transactions, those that they read of, those that read of them, and if these are not too many,
-        all that went on meanwhile."""
+        """Extend a set of transactions by their wr neighbours and, if there are not too many, by concurrent
+        ones."""
         transactions, registers = self.transactions, self.registers
         reads = self.reads[self.saw[self.reads] >= 0]
         reader, writer = registers.of[reads], registers.of[self.saw[reads]]
@@ -146,7 +147,7 @@ class RwRegister:
         return around | meanwhile if meanwhile.sum() <= PART_MAX else around
 
     def graph(self, level: int) -> Graph:
-        """All edges that hold at the level, as far as they can be inferred."""
+        """Return the graph of all dependencies that can be inferred at `level`."""
         if not self.infers:
             return with_order(self.known, level, self.transactions, self.happened)
         inference = self.inferences[level] = Inference(self, level)
@@ -157,11 +158,11 @@ class RwRegister:
         return inference.graph
 
     def part(self, which: NDArray[np.bool_]) -> RwRegister:
-        """As if there had been no other transactions."""
+        """Return the analysis of only the selected transactions."""
         return RwRegister.of(self.transactions.take(which))
 
     def guide(self, level: int) -> Graph:
-        """What to go by for a first guess at the order of all writes."""
+        """Return the graph that guides the first guess at the order of all writes."""
         return self.guides.get(level) or with_order(self.known, level, self.transactions, self.happened)
 
     def _note(self, inference: Inference) -> None:
@@ -169,12 +170,12 @@ class RwRegister:
             self.cut_short.append(inference.level)
 
     def final_writes(self) -> NDArray[np.int64]:
-        """What each transaction that happened left in each key that it wrote."""
+        """Return the last write of each key by each transaction that happened."""
         registers = self.registers
         return np.flatnonzero(~registers.reads & (registers.overwritten < 0) & self.happened[registers.of])
 
     def seen(self) -> Seen:
-        # All reads of what others left: also those that inference leaves out, of what was read before.
+        # Include every read of another transaction's write, also the repeated ones that the inference skips.
         writer = self.registers.of[np.maximum(self.saw, 0)]
         of_others = (self.saw >= 0) & self.happened[writer] & (writer != self.registers.of)
         reads = np.flatnonzero(of_others | (self.saw == NOTHING))
@@ -186,7 +187,7 @@ class RwRegister:
         return Observed(saw, saw, none, none, np.zeros_like(saw))
 
     def unordered(self) -> list[list[Write]]:
-        """By key: what each transaction left there."""
+        """Return, per key, the final write of each transaction."""
         registers = self.registers
         final = self.final_writes()
         readers: dict[tuple[int, int], list[int]] = {}
@@ -205,18 +206,18 @@ class RwRegister:
 
 @dataclass(frozen=True, slots=True)
 class Round:
-    """Edges that were inferred together, from those of all rounds before."""
+    """A batch of edges that were inferred from the edges of all earlier rounds."""
 
     first: int
-    """The edges of the graph from here on, up to the next round's."""
+    """The position of the round's first edge in the graph."""
     read: NDArray[np.int64]
-    """The micro-operation that each follows from."""
+    """The read from which each edge follows."""
     allowed: NDArray[np.bool_]
-    """The ways that count."""
+    """The edge bytes that paths could use in this round."""
 
 
 class Inference:
-    """What follows at one level."""
+    """The inference of dependencies at one level, and the graph that it has built so far."""
 
     def __init__(self, history: RwRegister, level: int) -> None:
         self.history = history
@@ -224,23 +225,24 @@ class Inference:
         self.graph = with_order(history.known, level, history.transactions, history.happened)
         self.rounds: list[Round] = []
         self.finished = True
-        """Whether everything was inferred that can be."""
+        """False if the inference stopped at a limit before it reached a fixed point."""
         self._work = WORK_MAX
         self._reads = _premises(history, history.reads)
         self._chains = _chains(history, level, self.graph)
         self._writers = _writers(history, self._chains)
 
     def close(self, premise: int) -> None:
-        """Infer until nothing new comes of it.
+        """Apply the rules under `premise` until no new edge follows.
 
-        CONSISTENT_VIEW: over ways without anti-dependencies, so those inferred lead nowhere: they come last.
+        Under CONSISTENT_VIEW, paths may not contain anti-dependencies. Inferred rw edges then imply nothing
+        further, so they are added last.
         """
         every = np.ones(_graph.KINDS * (SERIALIZABLE + 1), np.bool_)
         if premise == SERIALIZABLE:
             self._repeat(premise, every, (("overwriters", RW), ("overwritten", WW)))
             return
         plain = every & (np.arange(len(every)) % _graph.KINDS != RW)
-        # Once before as well: what is on a cycle then is left alone, but not what makes it one.
+        # Also infer rw edges first: later rounds skip the transactions that are already on a cycle.
         sums: _Sums = {}
         self._round(premise, plain, (("overwriters", RW),), sums)
         self._repeat(premise, plain, (("overwriters", WW), ("overwritten", WW)))
@@ -254,8 +256,10 @@ class Inference:
         self.finished = False
 
     def _round(self, premise: int, allowed: NDArray[np.bool_], rules: tuple[_Rule, ...], sums: _Sums) -> bool:
-        """Whether anything new came of it. `sums`: of clocks, by rule and block; see
-        `_inference.overwriters`."""
+        """Apply the rules once, and return whether an edge was added.
+
+        `sums` has the clock sums by rule and block (see `_inference.overwriters`).
+        """
         graph, chains = self.graph, self._chains
         self._work -= len(graph.edge) * chains.number * len(rules)
         if self._work < 0:
@@ -265,7 +269,7 @@ class Inference:
         component, count = _graph.components(*rows, allowed)
         lonely = (
             np.bincount(component, minlength=count)[component] == 1
-        )  # from what is on a cycle, anything follows
+        )  # skip nodes on a cycle, from which anything would follow
         walk = _inference.Walk(*rows, allowed, component, np.argsort(component, kind="stable"))
         room = 4 * len(self._reads.key) + 1024
         inferred = _inference.Inferred(
@@ -318,7 +322,7 @@ class Inference:
 
 _Sums = dict[tuple[str, int], NDArray[np.int64]]
 _Rule = tuple[Literal["overwriters", "overwritten"], int]
-"""One of the rules in `checkers.elle._inference`, and the kind of edge that it makes here."""
+"""A rule of `checkers.elle._inference`, and the kind of edge that it adds."""
 
 
 def _premises(history: RwRegister, reads: NDArray[np.int64]) -> _inference.Premises:
@@ -344,7 +348,7 @@ def _chains(history: RwRegister, level: int, graph: Graph) -> _inference.Chains:
 
         process = intern(np.zeros(len(transactions), np.int32), transactions.process)
         return _inference.by_process(process, history.happened, int(process.max(initial=-1)) + 1)
-    # A transaction of unknown outcome has happened by the time that somebody who read of it is over.
+    # An indeterminate transaction has committed by the time that one of its readers completes.
     over = np.where(transactions.outcome == OK, transactions.complete, transactions.events)
     np.minimum.at(over, history.known.source, transactions.complete[history.known.target])
     over = np.where(history.happened & (over < transactions.events), over, -1)
@@ -361,13 +365,13 @@ def _writers(history: RwRegister, chains: _inference.Chains) -> _inference.Write
 # --- Reasons -------------------------------------------------------------------------------------------
 
 NESTED_MAX = 2
-"""So deep goes the reason of a reason."""
+"""The maximum depth of nested explanations."""
 WAY_MAX = 6
-"""A longer way is told by its length."""
+"""A longer path is summarized by its length."""
 
 
 class RegisterReasons:
-    """Why one transaction over registers comes before another. Implements `cases.Explainer`."""
+    """Explains the dependencies between rw-register transactions. Implements `cases.Explainer`."""
 
     def __init__(self, history: RwRegister) -> None:
         self.history = history
@@ -394,7 +398,7 @@ class RegisterReasons:
         raise AssertionError("a wr edge follows from a read")
 
     def _inferred(self, names: Names, level: int, step: Step, to: int, depth: int) -> Reason:
-        """Why a reader is before another writer of the key (rw), or that one before the writer of what was
+        """Explain an inferred edge: from a reader to a later writer, or from an earlier writer to the one
         read."""
         read, number = self._origin(level, step, to)
         registers = self.history.registers
@@ -423,7 +427,7 @@ class RegisterReasons:
         return Reason(f"{read_it}, and {there}, so {saw} is later: {way}", key, value, saw)
 
     def _origin(self, level: int, step: Step, to: int) -> tuple[int, int]:
-        """The read that an inferred edge follows from, and the number of the round in which it did."""
+        """Return the read from which an inferred edge follows, and the number of the round that added it."""
         inference = self.history.inferences[level]
         graph = inference.graph
         edge = step.kind + _graph.KINDS * step.premise
@@ -438,7 +442,7 @@ class RegisterReasons:
         return int(inference.rounds[number].read[at - inference.rounds[number].first]), number
 
     def _way(self, names: Names, level: int, number: int, start: int, goal: int, depth: int) -> str:
-        """How one comes to be before the other, with what was known before the round."""
+        """Explain why `start` precedes `goal`, using only the edges known before round `number`."""
         inference = self.history.inferences[level]
         graph, made = inference.graph, inference.rounds[number]
         if (level, number) not in self._ways:
@@ -468,7 +472,7 @@ class RegisterReasons:
         return range(int(begin[transaction]), int(begin[transaction + 1]))
 
     def _written(self, transaction: int, key: int) -> Any:
-        """What the transaction left in the key."""
+        """Return the last value that the transaction wrote to the key."""
         registers = self.history.registers
         for micro in self._micro(transaction):
             final = not registers.reads[micro] and registers.overwritten[micro] < 0

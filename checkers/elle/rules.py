@@ -1,10 +1,10 @@
-"""How each consistency model is decided: the table that docs/checkers.md prints.
+"""The method that decides each consistency model. docs/checkers.md shows these tables.
 
 Rules
 -----
-1. A model is broken if an anomaly was found that it, or a weaker model, forbids (`consistency`).
-2. It holds only if its own rule says so, or if a stronger model is known to hold.
-3. Else nobody knows, and the reason is told.
+1. A model is violated if an anomaly was found that it, or a weaker model, forbids (`consistency`).
+2. A model holds only if its own method proves it, or if a stronger model is known to hold.
+3. Otherwise the result is unknown, and the reason is reported.
 """
 
 from __future__ import annotations
@@ -18,18 +18,20 @@ Name = Literal["order", "cycles", "sight", "guarantee", "halves", "neighbours"]
 
 
 class Method(NamedTuple):
+    """The manual's description of a method of deciding models."""
+
     looks: str
-    """At what, and what it says of that."""
+    """What the method checks."""
     unknown: str
-    """What it leaves undecided."""
+    """What the method leaves undecided."""
     cost: str
-    """For n reads and writes."""
+    """The method's complexity for n reads and writes."""
 
 
 class Rule(NamedTuple):
     method: Name
     promise: str
-    """In a few words."""
+    """A short statement of what the model guarantees."""
 
 
 METHODS: Mapping[Name, Method] = {
@@ -113,13 +115,15 @@ RULES: Mapping[str, Rule] = {
 
 
 BY_CYCLES_IF_ORDERED = ("consistent-view", "parallel-snapshot-isolation")
-"""Models that forbid cycles with one anti-dependency (G-single), which are all found where reads tell the
-order of all writes. (That parallel snapshot isolation is just that: A. Cerone, A. Gotsman and H. Yang,
-"Algebraic Laws for Weak Consistency", CONCUR 2017.)"""
+"""The models that hold if there is no G-single. If the reads order all writes, every G-single is found.
+
+For parallel snapshot isolation, see A. Cerone, A. Gotsman and H. Yang, "Algebraic Laws for Weak Consistency",
+CONCUR 2017.
+"""
 
 
 def weaker(model: str) -> Iterator[str]:
-    """The strongest models with a rule of their own that the model implies."""
+    """Yield the strongest models that `model` implies and that have their own method."""
     implied = {name for name in consistency.weaker(model) - {model} if RULES[name].method != "neighbours"}
     for name in sorted(implied):
         if not any(name in consistency.weaker(other) for other in implied - {name}):
@@ -127,7 +131,7 @@ def weaker(model: str) -> Iterator[str]:
 
 
 def stronger(model: str) -> Iterator[str]:
-    """Those with a rule of their own that imply the model, the weakest first."""
+    """Yield the models that imply `model` and have their own method, weakest first."""
     implying = {name for name in RULES if model in consistency.weaker(name)}
     for name in sorted(implying, key=lambda name: len(consistency.weaker(name))):
         if RULES[name].method != "neighbours":
@@ -135,7 +139,7 @@ def stronger(model: str) -> Iterator[str]:
 
 
 def page() -> str:
-    """The rules as docs/checkers.md has them."""
+    """Return the tables of methods and models as Markdown, for docs/checkers.md."""
     names: dict[str, list[str]] = {}
     for other, name in consistency.SYNONYMS.items():
         names.setdefault(name, []).append(other)

@@ -1,4 +1,4 @@
-"""What transactions saw of each other: the same for lists and registers, for whoever judges by that."""
+"""The reads-from relation between transactions, in one form for both lists and registers."""
 
 from __future__ import annotations
 
@@ -14,16 +14,18 @@ from splitbrain.checkers.elle.transactions import Transactions
 
 @dataclass(frozen=True, slots=True)
 class Seen:
+    """The reads and final writes of a history, from which visibility is checked."""
+
     reads: Premises
-    """Who read of whom, transaction by transaction, in the order in which each read."""
+    """The reads with their writers, sorted by reader and then in execution order."""
     length: NDArray[np.int64]
-    """How many elements each of them found in a list."""
+    """The length of the list that each read found."""
     written: NDArray[np.int64]
-    """The last micro-operation by which each transaction wrote each key that it wrote."""
+    """Each transaction's last write of each key."""
     proven: Graph
-    """The dependencies that reads prove, whatever the model: wr, and of lists ww."""
+    """The dependencies that the reads prove under every model: wr and, for lists, ww."""
 
     def writers(self, transactions: Transactions) -> tuple[NDArray[np.int32], NDArray[np.int64]]:
-        """Who wrote which key: a row for each of `written`."""
+        """Return the transaction and the key of each write in `written`."""
         of = np.searchsorted(transactions.begin, self.written, side="right") - 1
         return of.astype(np.int32), transactions.key[self.written]

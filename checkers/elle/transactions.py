@@ -1,14 +1,14 @@
-"""Transactions as columns: what each did, in what order, and how it ended.
+"""A history of transactions as columns: their micro-operations, order and outcomes.
 
 Rules
 -----
-1. A transaction is one operation of a client whose value is a list of micro-operations `[f, key, value]`:
-   "r" reads, "append" adds to a list, "w" sets a register.
-2. What an `ok` transaction did is its completion's value: only that says what it read. Of all others it is
-   the invocation's.
-3. Keys are dense codes, in order of first appearance. Values stay the integers that they are; what is no
-   integer (a string, a keyword) is a number from ATOM up, and has its text in `atoms`. Which of them are
-   equal is the business of `checkers._common.values`.
+1. A transaction is a client operation whose value is a list of micro-operations `[f, key, value]`. "r" reads,
+   "append" adds to a list, and "w" sets a register.
+2. An `ok` transaction's micro-operations come from its completion, which has the values read. Those of other
+   transactions come from the invocation.
+3. Keys are dense codes, in order of first appearance. Integer values are stored as they are. Other values,
+   such as strings and keywords, are codes from ATOM up, with their text in `atoms`.
+   `checkers._common.values` defines which values are equal.
 """
 
 from __future__ import annotations
@@ -28,18 +28,18 @@ Workload = Literal["list-append", "rw-register"]
 
 READ, WRITE, APPEND = range(3)
 NIL = -(1 << 62)
-"""The value that is nothing."""
+"""The code of nil."""
 ATOM = 1 << 62
-"""A value that is no integer is ATOM + its index in `atoms`."""
+"""A value that is not an integer has the code ATOM + its index in `atoms`."""
 GONE = NIL - 1
-"""In a list that was read: what was there at first, and should be."""
+"""Marks a list that was read without the initial elements that it should start with."""
 
 FUNCTIONS = {"r": READ, "w": WRITE, "append": APPEND}
 NAMES = ("r", "w", "append")
 
 
 class NotTransactions(Exception):
-    """The history is of another kind: an operation is no list of reads and appends (or writes)."""
+    """The history has an operation that is not a transaction of the expected workload."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,11 +48,11 @@ class Transactions:
 
     source: str
     time: NDArray[np.int64]
-    """Nanoseconds since the run began, per event of the history; -1: not told."""
+    """The time of each event of the history, in nanoseconds since the run began, or -1 if it has none."""
     invoke: NDArray[np.int64]
-    """The event that began each transaction."""
+    """The invocation index of each transaction."""
     complete: NDArray[np.int64]
-    """The event that ended it, or -1."""
+    """The completion index of each transaction, or -1."""
     outcome: NDArray[np.int8]
     """OK, FAIL, INFO or OPEN, as in `harness.history`."""
     process: NDArray[np.int64]
@@ -62,30 +62,30 @@ class Transactions:
     key: NDArray[np.int64]
     """Index into `keys`."""
     value: NDArray[np.int64]
-    """What was written, or what a register held when it was read."""
+    """The value written, or the value read from a register."""
     low: NDArray[np.int64]
     high: NDArray[np.int64]
-    """The list that was read is elements[low:high]; low is -1 if no list was."""
+    """A list that was read is elements[low:high]. `low` is -1 for other micro-operations."""
     elements: NDArray[np.int64]
     keys: list[int | str]
     atoms: list[str]
     line: Callable[[int], int]
-    """Where each event stands in the source, from 1."""
+    """Maps an event's index to its line number in the source, from 1."""
     by_time: bool = False
-    """As `History.by_time`."""
+    """Whether only the timestamps order the events. See `History.by_time`."""
     initial: Mapping[int, int] = field(default_factory=dict)
-    """By key, what a register held at first, if it was not nothing. Who read that has NIL as its value, and
-    who read nothing has that."""
+    """The initial value of each register that has one. In the reads of that key, this value and NIL are
+    swapped."""
     lists: Mapping[int, Sequence[int]] = field(default_factory=dict)
-    """By key, what a list held at first, if it was not empty. Reads are without it; if they lack it, they
-    have GONE in its place."""
+    """The initial elements of each list that has some. They are removed from reads, or replaced by GONE if
+    absent."""
 
     def __len__(self) -> int:
         return len(self.invoke)
 
     @property
     def events(self) -> int:
-        """Of the history, the nemesis's included."""
+        """The number of events in the history, including those of the nemesis."""
         return len(self.time)
 
     @property
@@ -94,7 +94,7 @@ class Transactions:
         return np.repeat(np.arange(len(self)), np.diff(self.begin))
 
     def take(self, which: NDArray[np.bool_]) -> Transactions:
-        """Those that a mask selects, as if there had been no others."""
+        """Return only the transactions that the mask selects."""
         chosen = np.flatnonzero(which)
         counts = np.diff(self.begin)[chosen]
         begin = np.concatenate([[0], np.cumsum(counts)])
@@ -104,33 +104,34 @@ class Transactions:
         return replace(self, begin=begin, **columns)
 
     def of_micro(self, micro: int) -> int:
-        """The transaction that a micro-operation belongs to."""
+        """Return the transaction to which a micro-operation belongs."""
         return int(np.searchsorted(self.begin, micro, side="right")) - 1
 
     def event(self, transaction: int) -> int:
-        """The event that tells what it did: its completion, if it has one."""
+        """Return the index of the transaction's completion, or of its invocation if it has none."""
         complete = int(self.complete[transaction])
         return complete if complete >= 0 else int(self.invoke[transaction])
 
     def name(self, value: int) -> Any:
-        """The value itself."""
+        """Decode a value code to the original value."""
         if value == NIL:
             return None
         return self.atoms[value - ATOM] if value >= ATOM else value
 
     def told(self, micro: int) -> Any:
-        """What a micro-operation read or wrote, as the client knows it."""
+        """Return the value that a micro-operation read or wrote, as it appears in the history."""
         value, first = int(self.value[micro]), self.initial.get(int(self.key[micro]), NIL)
         return self.name(first if value == NIL else NIL if value == first else value)
 
     def told_list(self, micro: int) -> list[Any]:
-        """The list that was read, as the client knows it."""
+        """Return the list that a micro-operation read, as it appears in the history."""
         elements = self.elements[self.low[micro] : self.high[micro]].tolist()
         first = self.lists.get(int(self.key[micro]), ())
         return [self.name(one) for one in (elements[1:] if elements[:1] == [GONE] else [*first, *elements])]
 
     def micro_operations(self, transaction: int) -> list[list[Any]]:
-        """As the history has them: [["r", "x", [1, 2]], ["append", "x", 3]]."""
+        """Return the transaction as it appears in the history, such as [["r", "x", [1, 2]], ["append", "x",
+        3]]."""
         found: list[list[Any]] = []
         for at in range(int(self.begin[transaction]), int(self.begin[transaction + 1])):
             value: Any = self.told(at)
@@ -142,18 +143,19 @@ class Transactions:
         return found
 
     def broken(self, event: int, why: str) -> BrokenHistory:
-        """The error that names the event's line."""
+        """Return a BrokenHistory error for the event's line."""
         return BrokenHistory(self.source, self.line(event), why)
 
 
 def from_history(history: History) -> Transactions:
-    """The transactions of a history in memory.
+    """Convert a history to transactions.
 
-    Raises NotTransactions; BrokenHistory if a completion contradicts its invocation.
+    Raises NotTransactions for another kind of operation, and BrokenHistory if a completion contradicts its
+    invocation.
     """
     operations = history.operations
     arguments, results = history.arguments(operations), history.results(operations)
-    # Who fails may have said only then what of.
+    # An unsuccessful transaction may have its micro-operations only in its completion.
     completed = operations.outcome == OK
     completed |= np.array(
         [told is None and isinstance(result, list) for told, result in zip(arguments, results, strict=True)],
@@ -195,13 +197,13 @@ def from_history(history: History) -> Transactions:
 
 
 def spoken(names: list[Any]) -> list[Any]:
-    """Keywords without their colon, if they can be told apart all the same."""
+    """Remove the colons from keywords, unless that would make two names equal."""
     plain = [name.removeprefix(":") if isinstance(name, str) else name for name in names]
     return plain if len(set(plain)) == len(names) else names
 
 
 def _agree(began: list[Any], completed: list[Any]) -> bool:
-    """Whether they are the same but for what was read, and for writes that began without a value."""
+    """Return whether a completion matches its invocation, except in read results and nil writes."""
     return len(began) == len(completed) and all(
         isinstance(one, list | tuple)
         and len(one) == len(other)
@@ -212,7 +214,7 @@ def _agree(began: list[Any], completed: list[Any]) -> bool:
 
 
 class _Columns:
-    """Micro-operations, as they are added."""
+    """A builder of the micro-operation columns."""
 
     def __init__(self, history: History) -> None:
         self.history = history
@@ -228,7 +230,7 @@ class _Columns:
         self.atom_names: list[str] = []
 
     def add(self, event: int, transaction: Any) -> int:
-        """Returns how many micro-operations the transaction has."""
+        """Append a transaction's micro-operations, and return their number. Raises NotTransactions."""
         if not isinstance(transaction, list | tuple):
             raise self._strange(event, transaction)
         for micro in transaction:
@@ -272,8 +274,10 @@ class _Columns:
 
 
 def of_workload(transactions: Transactions, workload: Workload) -> Transactions:
-    """The same, certain to be of that workload. Raises NotTransactions, and BrokenHistory for a write of
-    nothing."""
+    """Validate that the transactions belong to the workload, and return them.
+
+    Raises NotTransactions if they do not, and BrokenHistory for a write of nil or of a list.
+    """
     writes = APPEND if workload == "list-append" else WRITE
     for at in _positions((transactions.kind != READ) & (transactions.kind != writes)):
         f, key, value = _micro(transactions, at)
@@ -304,7 +308,7 @@ def of_workload(transactions: Transactions, workload: Workload) -> Transactions:
 
 
 def _positions(mask: NDArray[np.bool_]) -> Iterator[int]:
-    """The first position that is set, if any is."""
+    """Yield the first position at which the mask is true, if there is one."""
     if mask.any():
         yield int(mask.argmax())
 

@@ -1,25 +1,25 @@
-"""Models that say what a transaction sees of others, decided exactly and in polynomial time.
+"""Decides, exactly and in polynomial time, the models that are defined by which transactions are visible.
 
 Rules
 -----
-1. Transactions are committed in some order. Whoever is read of is committed before the reader; and what
-   stands later in a list that was read, later.
-2. A transaction *sees* others, which ones is the model's own:
-   - monotonic-atomic-view: from each read on, whom it read of;
-   - read-atomic: the same, from its beginning on;
-   - causal-cerone: those too that they saw, and so on;
-   - PRAM: what its own client did before; and whom it, or its client before it, read of, with all that
-     their clients had done before;
-   - causal: all of that, and what they saw, and so on.
-   With "strong-session-" a transaction sees what its client did before as well, and is committed after that.
-3. It reads of each key the newest write that it sees. So whoever else it sees that wrote the key was before
-   the one that it read of.
-4. A model is broken iff that goes in a circle.
+1. Transactions commit in some order. A writer commits before its readers, and the appends of a list that was
+   read commit in that list's order.
+2. Each model defines which transactions a transaction *sees*:
+   - monotonic-atomic-view: each one that it read from, from that read onwards;
+   - read-atomic: the same, from its start;
+   - causal-cerone: those, and transitively all that they saw;
+   - PRAM: its client's earlier transactions, those that it or they read from, and all earlier transactions of
+     those writers' clients;
+   - causal: all of these, and transitively all that they saw.
+   With "strong-session-", a transaction also sees its client's earlier transactions, and commits after them.
+3. A read returns the newest visible write of its key. So every other visible writer of the key committed
+   before the one that was read.
+4. A model is violated iff these constraints form a cycle.
 
-Sources: R. Biswas and C. Enea, OOPSLA 2019, whose axioms these are (their "read committed" and "read atomic"
-are here with "strong-session-": they count the order of sessions in); A. Cerone, G. Bernardi and A. Gotsman,
-CONCUR 2015; P. Bailis et al., "Highly Available Transactions", VLDB 2013, and "RAMP", SIGMOD 2014. The
-algorithm is that of AWDIT: see `checkers.elle._visibility`.
+Sources: the axioms are from R. Biswas and C. Enea, OOPSLA 2019. Their "read committed" and "read atomic"
+include session order, so they are the "strong-session-" models here. See also A. Cerone, G. Bernardi and A.
+Gotsman, CONCUR 2015; P. Bailis et al., "Highly Available Transactions", VLDB 2013, and "RAMP", SIGMOD 2014.
+The algorithm is AWDIT's (`checkers.elle._visibility`).
 """
 
 from __future__ import annotations
@@ -45,27 +45,27 @@ from splitbrain.checkers.elle.words import Names, Reason, value_text
 from splitbrain.checkers.linearizability._zones import intern
 
 WORK_MAX = 1_000_000_000
-"""Transactions times chains: some seconds."""
+"""The limit on transactions times chains, which takes a few seconds."""
 SEEN = _graph.SERIALIZABLE + 2
-"""What an edge takes for granted that follows from what a transaction saw: see `_graph.NONE`."""
+"""The premise of an edge that follows from visibility (see `_graph.NONE`)."""
 SHOWN_MAX = 3
 
 
 class TooMany(Exception):
-    """Not decided: says why."""
+    """The history is too large to decide the model. The message gives its size."""
 
 
 class Sight(NamedTuple):
-    """What a transaction sees."""
+    """A model's visibility rule, and the anomaly that violates it."""
 
     anomaly: str
     sessions: bool
-    """Whether what its client did before is among it."""
+    """Whether a transaction sees its client's earlier transactions."""
     older: Callable[[_Look], Older]
 
 
 def find(history: History, model: str) -> dict[str, list[Case]]:
-    """What breaks the model: one of SIGHTS. Raises TooMany."""
+    """Return the violations of a model in SIGHTS. Raises TooMany."""
     sight = SIGHTS[model]
     look = _Look(history, sight.sessions)
     older = sight.older(look)
@@ -80,7 +80,7 @@ def find(history: History, model: str) -> dict[str, list[Case]]:
 
 
 class _Look:
-    """One history, looked at from one model's point of view."""
+    """The reads-from and commit-order graphs of a history, with or without session order."""
 
     def __init__(self, history: History, sessions: bool) -> None:
         self.transactions = history.transactions
@@ -91,7 +91,7 @@ class _Look:
         self.reading = with_order(
             proven.only(proven.edge == WR), int(sessions), self.transactions, self.happened
         )
-        """How one transaction comes to see another: by reading, and in order if sessions count."""
+        """The edges along which transactions become visible: wr, and process order if sessions count."""
         self.order = with_order(proven, int(sessions), self.transactions, self.happened)
 
     def writers(self, chains: Chains) -> Writers:
@@ -103,7 +103,7 @@ class _Look:
         return _inference.by_process(process, self.happened, int(process.max(initial=-1)) + 1)
 
     def anybody(self) -> Chains:
-        """All transactions in a row, for who needs no chains."""
+        """Return one chain with all transactions, for rules that do not distinguish chains."""
         count = len(self.transactions)
         return Chains(np.zeros(count, np.int32), np.arange(count, dtype=np.int32), 1)
 
@@ -180,14 +180,14 @@ SIGHTS: Mapping[str, Sight] = {
     "PRAM": Sight("out-of-order-read-process", True, _of_sessions),
     "causal": Sight("causally-inconsistent-read-process", True, _causes),
 }
-"""What a transaction sees under each model."""
+"""The visibility rule of each model."""
 
 
-# --- Circles, and what to say of them ------------------------------------------------------------------
+# --- Cycles and their explanations ---------------------------------------------------------------------
 
 
 def _of_nothing(look: _Look, older: Older) -> list[tuple[Step, ...]]:
-    """Reads of nothing, by who saw a write of the key."""
+    """Return a cycle for each read of the initial state by a transaction that saw a write of that key."""
     found = []
     for at in np.flatnonzero(older.target == NOTHING)[:SHOWN_MAX].tolist():
         seen, reader = int(older.source[at]), int(look.seen.reads.reader[older.read[at]])
@@ -211,7 +211,7 @@ def _in_circles(look: _Look, older: Older) -> list[tuple[Step, ...]]:
         inside = (component[searchable.origin] == part) & (component[searchable.to] == part)
         follows = searchable.how // KINDS == SEEN
         candidates = np.flatnonzero(inside & follows)
-        if not len(candidates):  # reading alone goes in a circle
+        if not len(candidates):  # the cycle has only directly proven edges
             candidates = np.flatnonzero(inside)
         edges, _ = _graph.shortest_cycle(
             searchable, component, candidates, every, 2, cycles.STEPS_PER_MS * 1000
@@ -226,8 +226,7 @@ def _in_circles(look: _Look, older: Older) -> list[tuple[Step, ...]]:
 
 @dataclass(frozen=True)
 class _Sighted:
-    """The explanation of a cycle with edges that follow from what transactions saw. Implements
-    `cases.Explainer`."""
+    """Explains a cycle with edges that follow from visibility. Implements `cases.Explainer`."""
 
     explainer: Explainer
     look: _Look
@@ -267,19 +266,19 @@ class _Sighted:
         return Reason(why, key, first, self._wrote(to, key))
 
     def _wrote(self, transaction: int, key: Any) -> Any:
-        """What the transaction left in the key."""
+        """Return the last value that the transaction wrote to the key."""
         done = self.transactions.micro_operations(transaction)
         return [value for f, of, value in done if f != "r" and of == key][-1]
 
 
 def _way(look: _Look, start: int, goal: int) -> list[Step]:
-    """How one transaction came to be seen by another: as short as it can be told."""
+    """Return a short path along which `start` became visible to `goal`."""
     process, reads = look.transactions.process, look.seen.reads
     if look.sessions and process[start] == process[goal]:
         return [Step(start, PROCESS, 0)]
     told = (reads.writer == start) & (reads.reader == goal)
     if look.sessions and not told.any():
-        # By a read of its own client up to then, of something that the other's client did since.
+        # Look for a read by goal's client, up to goal, of a transaction of start's client, from start on.
         told = (process[reads.reader] == process[goal]) & (reads.reader <= goal)
         told &= (reads.writer >= start) & (process[reads.writer] == process[start])
     if told.any():

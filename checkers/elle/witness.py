@@ -1,12 +1,13 @@
-"""One order of all writes, tried out whole: if nothing goes in a circle, it explains the history.
+"""Guesses one complete order of the writes. If it leads to no cycle, it proves that the history is valid.
 
-Transactions are executed one after the other, each as soon as what has to be before it has been, and whoever
-read what it overwrites; those first whose writes nobody read, as they are in nobody's way, and of them those
-that were over first. What they leave is a guess at the order of each key's writes, and with that order given
-all dependencies are known. Where they go in a circle, the few transactions that had their turn about then are
-put into an order that is right for them alone, as near to the old one as can be, since what others read of
-them hangs on that; and it is tried again. Each try is linear, so that histories of any length can be shown to
-be right. That none succeeds proves nothing; that there is no order for those few does.
+The transactions are executed serially. Each runs once its predecessors, and the readers of what it
+overwrites, have run. Transactions whose writes are never read go first, and ties go to the earlier
+completion. This gives an order of each key's writes, which determines all dependencies. If those have a
+cycle, the few transactions around it are reordered by an exact search, with as little change as possible, and
+the check is repeated.
+
+Each attempt takes linear time, so histories of any length can be proven valid. Failed attempts prove nothing,
+unless the exact search finds that those few transactions have no valid order.
 """
 
 from __future__ import annotations
@@ -25,26 +26,27 @@ from splitbrain.checkers.elle._inference import Chains, Premises
 from splitbrain.checkers.elle.graph import Graph, with_order
 
 Settle = Callable[[NDArray[np.int64], History, str, int], list[int] | None]
-"""Puts a short history, of which the turns are given, into an order that explains it (`orders.settle`)."""
+"""A function that finds a valid order of a short history, close to the given one (`orders.settle`)."""
 
 TRIES = 5
 NEAR = 25
-"""Turns before and after a circle that belong to its neighbourhood; twice as many at each further try."""
+"""The number of positions before and after a cycle that form its neighbourhood. It doubles with each
+attempt."""
 PART_MAX = 1000
-"""A larger neighbourhood is left alone."""
+"""The size of the largest neighbourhood that is reordered."""
 
 _EVERY = np.ones(KINDS * (SERIALIZABLE + 1), np.bool_)
 
 
 def executed(history: History, graph: Graph) -> NDArray[np.int64]:
-    """The turn of each of the graph's nodes."""
+    """Return the position of each of the graph's nodes in a greedy serial execution."""
     transactions, seen = history.transactions, history.seen()
     count = len(transactions)
     rows = _graph.rows(graph.nodes, graph.source, graph.target, graph.edge)
     component, _ = _graph.components(*rows, _EVERY)
     row = Chains(np.zeros(count, np.int32), np.arange(count, dtype=np.int32), 1)
     writers = _inference.by_key(*seen.writers(transactions), len(transactions.keys), count, row)
-    over = np.full(graph.nodes, -1)  # what is no transaction takes no time
+    over = np.full(graph.nodes, -1)  # auxiliary nodes go first
     over[:count] = np.where(transactions.complete >= 0, transactions.complete, transactions.events)
     is_read = np.zeros(graph.nodes, np.bool_)
     is_read[seen.reads.writer[seen.reads.writer >= 0]] = True
@@ -56,16 +58,18 @@ def executed(history: History, graph: Graph) -> NDArray[np.int64]:
 
 
 class Attempt(NamedTuple):
+    """The result of guessing an order of the transactions."""
+
     explained: bool
-    """Whether there is no cycle in the last order that was tried."""
+    """Whether the last order that was tried has no cycle."""
     turn: NDArray[np.int64]
-    """That order: the turn of each transaction."""
+    """The position of each transaction in that order."""
     stuck: NDArray[np.bool_] | None = None
-    """The transactions for which, alone, no order was found."""
+    """A mask of the transactions for which, on their own, no order was found."""
 
 
 def explains(history: History, family: str, level: int, settle: Settle) -> Attempt:
-    """Looks for an order by which there is no cycle of the family."""
+    """Look for an order of the transactions that has no cycle of the family."""
     turn = executed(history, history.guide(level))
     for number in range(TRIES):
         circles = _circles(history, turn, family, level)
@@ -85,7 +89,7 @@ def explains(history: History, family: str, level: int, settle: Settle) -> Attem
 
 
 def _dependencies(history: History, turn: NDArray[np.int64], level: int) -> Graph:
-    """All of them, if writes came in that order."""
+    """Return the graph of all dependencies, given that the writes happened in the order `turn`."""
     transactions, seen = history.transactions, history.seen()
     count, reads = len(transactions), seen.reads
     of, key = seen.writers(transactions)
@@ -94,7 +98,7 @@ def _dependencies(history: History, turn: NDArray[np.int64], level: int) -> Grap
     of, key = of[order], key[order]
     place = key * (len(turn) + 1) + turn[of] + 1
     after = np.flatnonzero(key[1:] == key[:-1])
-    # Whoever read a value is before the next one's writer; who read nothing, before the first.
+    # A reader precedes the next writer of its key. A reader of the initial state precedes the first writer.
     saw = reads.key * (len(turn) + 1) + np.where(reads.writer >= 0, turn[reads.writer] + 1, 0)
     following = np.searchsorted(place, saw, side="right")
     there = np.flatnonzero(following < len(of))
@@ -108,7 +112,7 @@ def _dependencies(history: History, turn: NDArray[np.int64], level: int) -> Grap
 
 
 def _circles(history: History, turn: NDArray[np.int64], family: str, level: int) -> _Circles | None:
-    """What goes in a circle if writes came in that order; None if nothing does."""
+    """Return the cycles that result if the writes happened in the order `turn`, or None if there are none."""
     graph = _dependencies(history, turn, level)
     edges, nodes, copies = (graph.source, graph.target, graph.edge), graph.nodes, 1
     if family == "G-nonadjacent":
@@ -123,17 +127,17 @@ def _circles(history: History, turn: NDArray[np.int64], family: str, level: int)
 
 @dataclass(frozen=True, slots=True)
 class _Circles:
-    """Transactions that would each have to come before itself."""
+    """The cycles that a guessed order of writes causes."""
 
     reads: Premises
     happened: NDArray[np.bool_]
     circle: NDArray[np.int64]
-    """The number of each node's; -1: in none."""
+    """The strongly connected component of each node, or -1 if it is on no cycle."""
 
     def neighbourhoods(
         self, turn: NDArray[np.int64], near: int
     ) -> Iterator[tuple[NDArray[np.bool_], NDArray[np.bool_]]]:
-        """For each circle the transactions whose turn is about then, with those that they read of; and
+        """Yield two masks per cycle: the nearby transactions with the writers that they read from, and
         without."""
         count, reads = len(self.happened), self.reads
         done = np.zeros(count, np.bool_)

@@ -1,4 +1,4 @@
-"""Transactions and their dependencies in plain words."""
+"""Formats transactions and their dependencies for explanations."""
 
 from __future__ import annotations
 
@@ -11,14 +11,16 @@ from splitbrain.checkers.elle.transactions import Transactions
 from splitbrain.harness.history import FAIL, OK
 
 SHOWN_MAX = 8
-"""A longer list is shown by its beginning and its end."""
+"""A longer list is abbreviated to its first and last elements."""
 
 NAMED_MAX = 9
 
 
 class Names(dict[int, str]):
-    """What the transactions of one explanation are called: T1, T2, .... Whoever is mentioned gets the next
-    name, up to NAMED_MAX; after that an event stands for the transaction."""
+    """The names T1, T2, ... of the transactions in one explanation.
+
+    Looking up a new transaction assigns the next name. After NAMED_MAX names, it is identified by its event.
+    """
 
     def __init__(self, transactions: Transactions, first: Iterable[int]) -> None:
         super().__init__((transaction, f"T{number}") for number, transaction in enumerate(first, 1))
@@ -32,14 +34,14 @@ class Names(dict[int, str]):
 
 @dataclass(frozen=True, slots=True)
 class Reason:
-    """Why one transaction comes before another."""
+    """The explanation of one dependency between two transactions."""
 
     why: str
     key: Any = None
     value: Any = None
-    """What the first one read or wrote of the key."""
+    """The value of `key` that the first transaction read or wrote."""
     after: Any = None
-    """What the second one wrote or read."""
+    """The value of `key` that the second transaction wrote or read."""
 
 
 def value_text(value: Any) -> str:
@@ -52,7 +54,7 @@ def value_text(value: Any) -> str:
 
 
 def transaction_text(transactions: Transactions, transaction: int, *, short: bool = False) -> str:
-    """ "process 3 read x = 4, wrote y = 5"; short: "r x 4, w y 5"."""
+    """Describe a transaction as "process 3 read x = 4, wrote y = 5" or, if `short`, as "r x 4, w y 5"."""
     ok = transactions.outcome[transaction] == OK
     done = []
     for f, key, value in transactions.micro_operations(transaction):
@@ -71,13 +73,13 @@ def transaction_text(transactions: Transactions, transaction: int, *, short: boo
 
 
 def moment(transactions: Transactions, event: int) -> str:
-    """When an event happened: its time, or its place in a history without times."""
+    """Format an event's time, or its index if it has no time."""
     time = int(transactions.time[event])
     return f"at {time / 1e9:.6f} s" if time > 0 else f"at event {event}"
 
 
 def order_reason(transactions: Transactions, names: Names, one: int, other: int, kind: str) -> Reason:
-    """Why real time or their process puts one transaction before the other."""
+    """Explain a process or real-time edge between two transactions."""
     over, begun = int(transactions.complete[one]), int(transactions.invoke[other])
     if kind == "process":
         return Reason(f"process {transactions.process[one]} did {names[one]} before {names[other]}")

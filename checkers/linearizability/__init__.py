@@ -1,1 +1,2 @@
-"""Linearizability: of registers by zones, of other types by monitors, of anything by search."""
+"""Linearizability checking: zones for registers, monitors for other data types, and a search for any
+model."""

@@ -1,35 +1,34 @@
-"""The kernel of the search for a linearization: configurations, and the moves between them.
+"""The compiled core of the linearizability search: configurations, and the moves between them.
 
 Theory
 ------
-Completions are passed in their order. Before the next one not yet passed (the *frontier*), its operation must
-be linearized, after some of the other operations that are open there; nothing that begins later can come
-before. So a configuration is (frontier, state, which of the open operations are linearized, how many of the
-crashed ones are): its size depends on how many are open at once, not on how long the history is. One that was
-met before is not entered again.
+The search passes completions in order. The next completion to pass is the *frontier*. Its operation must be
+linearized first, possibly after some other operations that are open there; no operation that begins later can
+precede it. So a configuration consists of the frontier, the state, the open operations that are linearized,
+and the number of crashed operations that are linearized. Its size depends on the concurrency, not on the
+length of the history. No configuration is visited twice.
 
 Reductions, all exact:
-- A read-only operation that is legal now is linearized now: what follows is the same without it.
-- Of equal operations (same function, argument and result) that are open, the first to complete goes first;
-  the crashed ones, which never complete, go last, by their starts. So of a class of crashed operations, all
-  that matters is how many are linearized.
-- Crashed operations need not happen: a configuration that is like an earlier one, but has spent more of
-  them, is not entered either.
-- Of a register, a crashed write or cas is linearized only to make an open operation legal, directly or
-  through another crashed one: elsewhere it could come later, or never.
-- A value of a register that is written only once is not replaced before all who observe it have begun, nor by
-  another than the cas that must replace it.
-- A write to a register that is open, and that no operation can observe any more, happens just before the
-  next write (not a cas, which sees what was before): it is seen by nobody, and owes nothing any more.
+- A read-only operation is linearized as soon as it is legal, because it does not affect later operations.
+- Equal open operations (same function, argument and result) are linearized in completion order, and crashed
+  ones last, in invocation order. So for a class of equal crashed operations, only their count matters.
+- Crashed operations are optional. A configuration is skipped if an earlier one differs only by having used
+  fewer of them.
+- On a register, a crashed write or cas is linearized only to make an open operation legal, directly or
+  through another crashed one. Otherwise it could take effect later, or never.
+- A register value that is written only once is not overwritten until all its observers have begun, and only
+  by the cas that must replace it, if there is one.
+- An open register write that no operation can still observe is linearized just before the next write (not
+  before a cas, which would observe it).
 
 Layout
 ------
-`ops` has a row for each operation that completes, `crashed` one for each class of crashed ones. Times are
-frontiers. A configuration is a row of 64-bit words: frontier and state; a bit for each slot (an operation has
-one until it completes); and numbers of crashed operations, each in a field with a spare bit on top, so that
-two rows are compared a word at a time. `links` has its parent, the move that led to it, and the next older
-configuration of the same frontier, state and bits, whose latest is found through the hash table `index`.
-Moves not yet made are on a stack.
+`ops` has a row per completed operation, and `crashed` a row per class of crashed operations. Times are
+frontiers. A configuration is a row of 64-bit words with the frontier and the state, one bit per slot, and the
+counts of crashed operations. An operation occupies a slot until it completes. Each count has a guard bit on
+top, so that rows can be compared a word at a time. `links` has each configuration's parent, the move that led
+to it, and the next older configuration with the same frontier, state and bits. The hash table `index` finds
+the newest of those. Pending moves are on a stack.
 """
 
 from __future__ import annotations
@@ -42,37 +41,39 @@ from splitbrain.harness.kernels.cache import njit
 READ, WRITE, CAS, FAILED_CAS, TABLE, TABLE_READ_ONLY = range(6)
 
 KIND, OBSERVED, WRITTEN, CLASS, SLOT, RANK, BEGIN, LAST_USE, OP_FIELDS = range(9)
-"""Columns of `ops`. RANK: its place among the completions; BEGIN: the first frontier at which it is open;
-LAST_USE: of a write to a register, the last frontier at which anybody may observe that it happened."""
+"""The columns of `ops`. RANK is the position among the completions. BEGIN is the first frontier at which the
+operation is open. LAST_USE is the last frontier at which a register write can be observed."""
 
 FIRST, SIZE, WORD, SHIFT, BITS, CRASHED_FIELDS = range(4, 10)
-"""Columns of `crashed` after KIND to CLASS: its operations begin at begins_crashed[FIRST:FIRST+SIZE]; its
-number is so many bits of the word (of those that hold numbers), so many bits up."""
+"""The columns of `crashed` after KIND to CLASS. The class's operations begin at
+begins_crashed[FIRST:FIRST+SIZE]. Its count is BITS bits wide, at bit SHIFT of the count word WORD."""
 
 LAST_BEGIN, SUCCESSOR, VALUE_FIELDS = range(3)
-"""Columns of `values`. Of a value written once: the first frontier at which all who observe it have begun,
-and the cas that must replace it (-1: none). Of others: -1, -1."""
+"""The columns of `values`. For a value that is written once: the first frontier at which all its observers
+have begun, and the cas that must replace it (or -1). Both are -1 for other values."""
 
 PARENT, VIA, OLDER, PLACE, LINK_FIELDS = range(5)
-"""Columns of `links`; PLACE: in the index."""
+"""The columns of `links`. PLACE is the configuration's slot in `index`."""
 
 ENTER = -1
-"""The move that linearizes nothing. Others: the position of an operation, or -2 - the class of a crashed
-one."""
+"""The move that linearizes nothing. Any other move is an operation's position, or -2 - a crashed class."""
 
 RUNNING, LINEARIZABLE, EXHAUSTED, FULL, MISSING = range(5)
-"""What `run` returns: its budget is spent; a linearization is found; no move is left; an array is full; a
-step is not in the table."""
+"""The results of `run`: the budget is spent, a linearization was found, no move is left, an array is full, or
+a step is missing from the table."""
 
 (
     COUNT, STACKED, PARKED, SEEDS, ENTERED, FURTHEST, REACHED, LIMIT, FRONTIER, OPEN, STAMP, MISSING_STATE,
     MISSING_CLASS, REGISTERS,
 ) = range(14)  # fmt: skip
-"""Positions in `registers`, so that the search can stop and go on. COUNT: rows in use, of which SEEDS are
-there only to begin from; ENTERED: configurations met in stretches that are over. FURTHEST: the row whose
-frontier is the furthest, of all in use, and REACHED: the furthest of all. LIMIT: the frontier beyond which
-configurations are parked. FRONTIER: the one for which `window` has the OPEN operations, the first to complete
-first."""
+"""Positions in `registers`, the array that lets the search pause and resume.
+
+- COUNT: the rows in use. The first SEEDS of them are only starting points.
+- ENTERED: the configurations visited in earlier stretches.
+- FURTHEST: the row in use with the furthest frontier. REACHED: the furthest frontier so far.
+- LIMIT: the frontier beyond which configurations are parked.
+- FRONTIER: the frontier whose OPEN operations are in `window`, in completion order.
+"""
 
 _ILLEGAL, _UNKNOWN = -1, -2
 _EMPTY = -1
@@ -107,10 +108,13 @@ def run(
     stretch: int,
     budget: int,
 ) -> int:
-    """Make at most `budget` moves: depth first; or, with a `stretch`, through so many frontiers after the
-    other, each time from all configurations that the last stretch ended in.
+    """Make at most `budget` moves, and return the status of the search.
 
-    The arrays come one by one: in named tuples they made the search take 1.4 times as long, or twice."""
+    The search is depth-first. With a `stretch`, it advances that many frontiers at a time, starting from all
+    configurations in which the previous stretch ended.
+
+    The arrays are separate arguments because named tuples made the search 1.4 to 2 times slower.
+    """
     room = len(window) + len(crashed)
     for _ in range(budget):
         if registers[STACKED] == 0:
@@ -160,11 +164,13 @@ def _begin_stretch(
     registers: Ints,
     stretch: int,
 ) -> None:
-    """Go on from what is parked, and forget the rest. Those that have spent the fewest crashed operations go
-    first: they make others needless."""
+    """Restart the search from the parked configurations, and discard all others.
+
+    Those that used the fewest crashed operations go first, because they make others redundant.
+    """
     count = registers[PARKED]
     width = configurations.shape[1] - len(guards)
-    spent = np.zeros(count)  # of two that can be compared, the greater one has spent more
+    spent = np.zeros(count)  # of two comparable rows, the greater sum has used more
     frontier = 1 << 40
     for i in range(count):
         frontier = min(frontier, _frontier(configurations, parked[i]))
@@ -194,7 +200,7 @@ def _state(configurations: Words, row: int) -> int:
 
 @njit(cache=True, nogil=True)
 def _done(configurations: Words, row: int, slot: int) -> bool:
-    """Whether the open operation in the slot is linearized."""
+    """Return whether the open operation in the slot is linearized."""
     bits = configurations[row, 1 + (slot >> 6)] >> np.uint64(slot & 63)
     return bool(bits & np.uint64(1))
 
@@ -223,7 +229,10 @@ def _linearize(
     steps: Ints,
     registers: Ints,
 ) -> int:
-    """Write the configuration after the move into the row. 0, _ILLEGAL, or _UNKNOWN (nothing is changed)."""
+    """Write the configuration that results from the move `via` into `row`.
+
+    Return 0, _ILLEGAL, or _UNKNOWN if a step is missing from the table and the move must be retried.
+    """
     frontier, state = _frontier(configurations, parent), _state(configurations, parent)
     for word in range(configurations.shape[1]):
         configurations[row, word] = configurations[parent, word]
@@ -283,7 +292,7 @@ def _linearize(
 def _move_window(
     to: int, ops: Shorts, returns: Shorts, begins: Shorts, begun: Shorts, window: Shorts, registers: Ints
 ) -> None:
-    """Have the operations in `window` that are open at this frontier."""
+    """Update `window` to hold the operations that are open at the frontier `to`."""
     at, count = registers[FRONTIER], registers[OPEN]
     while at < to:
         for i in range(1, count):  # the first has completed
@@ -312,12 +321,12 @@ def _move_window(
     registers[FRONTIER], registers[OPEN] = at, count
 
 
-# --- What was met before -------------------------------------------------------------------------------
+# --- Visited configurations --------------------------------------------------------------------------
 
 
 @njit(cache=True, nogil=True)
 def _remember(row: int, configurations: Words, links: Shorts, index: Shorts, guards: Words) -> bool:
-    """Enter the row; False if one that is as good was met before."""
+    """Add the row to the index. Return False instead if an equal or better configuration was visited."""
     words = configurations.shape[1]
     width = words - len(guards)
     mixed = np.uint64(0)
@@ -372,8 +381,10 @@ def _push_moves(
     demanded: Shorts,
     registers: Ints,
 ) -> None:
-    """Put the moves from the row on the stack, the most promising on top: to linearize an operation that is
-    open, the first to complete first; then a crashed one."""
+    """Push the moves from the configuration in `row`, with the most promising on top.
+
+    Open operations come first, in completion order, and then crashed ones.
+    """
     frontier, state = registers[FRONTIER], _state(configurations, row)
     bottom = top = registers[STACKED]
     registers[STAMP] += 1
@@ -417,7 +428,7 @@ def _push_moves(
 
 @njit(cache=True, nogil=True)
 def _prefer(value: int, ops: Shorts, stack: Shorts, bottom: int, top: int) -> None:
-    """Have the first move that makes the value in front."""
+    """Move the first pending move that writes `value` to the front."""
     for at in range(bottom, top):
         op = stack[at, 1]
         if ops[op, WRITTEN] == value:
@@ -429,7 +440,7 @@ def _prefer(value: int, ops: Shorts, stack: Shorts, bottom: int, top: int) -> No
 
 @njit(cache=True, nogil=True)
 def _want(value: int, wanting: int, stamps: Ints, demanded: Shorts, registers: Ints) -> int:
-    """Add the value to those demanded, once; returns how many they are."""
+    """Add the value to `demanded` unless it is there already, and return the number of demanded values."""
     place = len(stamps) - len(demanded) + value
     if stamps[place] == registers[STAMP]:
         return wanting
@@ -455,7 +466,7 @@ def _push_crashed(
     demanded: Shorts,
     registers: Ints,
 ) -> int:
-    """Push the crashed operations that make something demanded, directly or through others; or all."""
+    """Push the crashed operations that lead to a demanded value, or all legal ones if `any_will_do`."""
     if any_will_do:
         for class_ in range(len(crashed)):
             legal = crashed[class_, KIND] != CAS or crashed[class_, OBSERVED] == _state(configurations, row)
@@ -494,7 +505,8 @@ def _available(
     stamps: Ints,
     registers: Ints,
 ) -> bool:
-    """Whether one of the class has begun and is not spent. An equal operation that is open goes first."""
+    """Return whether the class has an unused crashed operation that has begun, and no equal open
+    operation."""
     move = crashed[class_]
     if stamps[move[CLASS]] == registers[STAMP]:
         return False
@@ -508,7 +520,7 @@ def _available(
 
 @njit(cache=True, nogil=True)
 def _after(state: int, class_: int, steps: Ints, registers: Ints) -> int:
-    """The state after an operation of the class, _ILLEGAL, or _UNKNOWN."""
+    """Return the state after an operation of the class, or _ILLEGAL, or _UNKNOWN."""
     place = _step_place(steps, state, class_)
     if steps[place, 0] == _EMPTY:
         registers[MISSING_STATE], registers[MISSING_CLASS] = state, class_
@@ -530,14 +542,14 @@ def _step_place(steps: Ints, state: int, class_: int) -> int:
 
 @njit(cache=True, nogil=True)
 def add_step(steps: Ints, state: int, class_: int, after: int) -> None:
-    """Enter a step into the table, which has room."""
+    """Add a state transition to the table, which must have a free slot."""
     place = _step_place(steps, state, class_)
     steps[place, 0], steps[place, 1], steps[place, 2] = state, class_, after
 
 
 @njit(cache=True, nogil=True)
 def grown_steps(steps: Ints) -> Ints:
-    """The table with twice the room."""
+    """Return a copy of the transition table with twice the capacity."""
     larger = np.full((2 * len(steps), 3), _EMPTY, np.int64)
     for place in range(len(steps)):
         if steps[place, 0] != _EMPTY:
@@ -547,6 +559,6 @@ def grown_steps(steps: Ints) -> Ints:
 
 @njit(cache=True, nogil=True)
 def reindex(configurations: Words, links: Shorts, index: Shorts, guards: Words, registers: Ints) -> None:
-    """Enter the rows in use into an empty index."""
+    """Add the rows in use to an empty index."""
     for row in range(registers[SEEDS], registers[COUNT]):
         _remember(row, configurations, links, index, guards)

@@ -1,14 +1,14 @@
-"""What zones and versions find, in words that a tired engineer understands at once.
+"""Turns the violations that the zone and version algorithms find into evidence.
 
 Rules
 -----
-1. A violation has the name that people use for it: stale read, lost write, lost update, read of a failed
-   write, read from the future, read from nowhere.
-2. The evidence is the operations that the sentence names, and whatever wrote the values that these read or
-   expected: a person can check it by hand. One of them is accused: without it the others have an order, and
-   the picture shows that order.
-3. Whether a write is lost or a read merely stale, nobody can tell from a history of which the end is unknown;
-   it is called lost if nobody ever read it, nor anything that was written after it.
+1. A violation has its common name: stale read, lost write, lost update, read of a failed write, read from the
+   future, read from nowhere.
+2. The evidence has the operations that the summary names, and the writes of the values that they read or
+   expected, so that it can be checked by hand. One operation is accused: without it the others are
+   linearizable, and the diagram shows their order.
+3. A finite history cannot distinguish a lost write from a stale read. A write is called lost if no operation
+   observed its value or any value written after it.
 """
 
 from __future__ import annotations
@@ -29,11 +29,14 @@ from splitbrain.harness.history import FAIL, History, Op
 from splitbrain.harness.verdict import Evidence
 
 LINKS_MAX = 20
-"""More compare-and-sets in a row than this are not shown."""
+"""The longest chain of compare-and-sets that evidence includes."""
 
 
 class ByZones:
-    """The words for one key's violation, as `_zones.zones_of` shows it."""
+    """Builds the evidence for a violation that `_zones.zones_of` found on one key.
+
+    Operations are positions in `columns`.
+    """
 
     def __init__(
         self,
@@ -46,18 +49,18 @@ class ByZones:
     ) -> None:
         self.history = history
         self.writes_last = writes_last
-        """No write is called lost."""
+        """Whether writes are known to be durable, so that none is reported as lost."""
         self.texts = texts
-        """What the values are, by id; None: what the operations say."""
+        """The text of each value id, or None to take the values from the operations."""
         self.columns = columns
         self.key = key
         self.ends = ends
         self.mine = np.flatnonzero(columns.key == key)
         writers = self.mine[columns.written[self.mine] >= 0]
         self.writers = np.full(columns.values, -1, np.int64)
-        """By id of a value: who wrote it, or -1."""
+        """The operation that wrote each value id, or -1."""
         self.failed: list[int] = []
-        """Rows of writes that failed, and that the sentence names."""
+        """The rows of the failed writes that the summary names."""
         self.writers[columns.written[writers]] = writers
 
     def evidence(self, found: int, shown: list[int]) -> Evidence:
@@ -74,7 +77,7 @@ class ByZones:
             kind, summary, operations = self._order(*at)
         else:
             kind, summary, operations = self._conflict(*at)
-        # If it crashed, whoever saw that it happened is accused.
+        # If the operation crashed, accuse the one that observed its effect.
         accused = self._witness(operations[0])
         operations = [one for one in operations if one >= 0]
         operations += [self._witness(one) for one in operations]
@@ -108,8 +111,8 @@ class ByZones:
         )
 
     def _links(self, shown: Sequence[int]) -> list[int]:
-        """The cas between the values of a block that these operations saw or wrote, and those that made the
-        first of them from the initial value: without them nothing would tie the one to the other."""
+        """Return the compare-and-sets that connect the values of these operations to each other or to the
+        initial value."""
         columns = self.columns
         values = {int(value) for one in shown for value in (columns.observed[one], columns.written[one])} - {
             -1
@@ -126,8 +129,11 @@ class ByZones:
         return found if len(found) <= LINKS_MAX else []
 
     def _trusted(self, shown: Sequence[int]) -> list[int]:
-        """Rows of the cas whose expected value was written by somebody who is not shown. (What was written
-        twice is not in the columns.)"""
+        """Return the rows of the shown compare-and-sets whose expected value has no writer in the evidence.
+
+        This includes those that `_zones.restrict` turned into writes, because their expected value was
+        written twice.
+        """
         trusted = [
             one
             for one in shown
@@ -138,8 +144,11 @@ class ByZones:
         return [row for row in rows if self.history.fs[fs[row]] == "cas"]
 
     def _zone(self, first: int, last: int) -> dict[str, Any]:
-        """What a block is, and the interval between its first completion and its last beginning, in which it
-        holds the register for certain if the one is before the other."""
+        """Describe a block's zone as JSON: the interval between its first completion and its last invocation.
+
+        The zone is forward if the completion comes first. The block then certainly occupies the register
+        throughout.
+        """
         time = self.history.time
         over = int(time[self.ends[first]]) if first >= 0 else 0
         begun = int(time[self.columns.start[last]])
@@ -157,7 +166,7 @@ class ByZones:
         return said if witness == at else f"{said}, which happened, since {self._say(witness)}"
 
     def _observed(self, at: int) -> str:
-        """The value that the operation read or expected."""
+        """Format the value that the operation read or expected."""
         if self.texts is not None:
             return describe.value_text(self.texts[self.columns.observed[at]])
         return describe.value_text(_observed(self.history, int(self.columns.row[at])))
@@ -167,8 +176,8 @@ class ByZones:
             return describe.value_text(self.texts[self.columns.written[at]])
         return describe.value_text(_new(self.history.ops[int(self.columns.start[at])]))
 
-    # Each gives the kind of the violation, the sentence, and the operations that it names, the accused one
-    # first.
+    # Each method below returns the kind of violation, the summary, and the operations that the summary names,
+    # with the accused operation first.
 
     def _phantom(self, reader: int) -> tuple[str, str, list[int]]:
         operations = self.history.operations
@@ -222,7 +231,8 @@ class ByZones:
         return "Stale read", summary + ".", [started, *self._writer_of(started), *chain, finished]
 
     def _chain(self, later: int, earlier: int) -> list[int]:
-        """The last cas before `later` on the chain from what `earlier` observed, and the first one."""
+        """Return the first and the last cas on the chain from the value that `earlier` observed to
+        `later`."""
         columns = self.columns
         found: list[int] = []
         at = later
@@ -240,7 +250,7 @@ class ByZones:
         f_a, f_b = self._witness(f_a) if f_a >= 0 else f_a, self._witness(f_b)
         new_writer = self._root(f_b)
         s_a = self._first_late(s_a, f_b)
-        # The writes themselves make the plainest sentence, where they prove it.
+        # Prefer the writes themselves where they prove the violation: that gives the simplest summary.
         if columns.finish[new_writer] < columns.start[s_a]:
             f_b = new_writer
         old = self._observed(s_a)
@@ -269,8 +279,12 @@ class ByZones:
         return kind, summary, [s_a, *self._writer_of(s_a), f_a, new_writer, f_b, s_b]
 
     def _first_late(self, late: int, over: int) -> int:
-        """Of those that observed something of the same block when `over` had ended: of the earliest value,
-        the first to end. Others only go on from there."""
+        """Return the earliest stale observer of `late`'s block, among those that began after `over`
+        completed.
+
+        That is the first to complete of those that observed the block's oldest value. The others follow from
+        it.
+        """
         columns = self.columns
         root = columns.observed[late]
         while (writer := self.writers[root]) >= 0 and columns.kind[writer] == CAS:
@@ -285,42 +299,45 @@ class ByZones:
         return late
 
     def _witness(self, at: int) -> int:
-        """The operation whose completion proves that this one had happened: itself, or if it crashed, the
-        first to complete of those that observed its value, directly or through other crashed ones."""
+        """Return the operation whose completion proves that this one took effect.
+
+        That is the operation itself unless it crashed. Then it is the first to complete of those that
+        observed its value, directly or through other crashed operations.
+        """
         if self.columns.finish[at] == self.ends[at] or self.ends[at] >= self.columns.horizon:
             return at
         [witness] = self.mine[self.columns.finish[self.mine] == self.ends[at]].tolist()
         return int(witness)
 
     def _moved_on(self, writer: int) -> bool:
-        """Whether anybody observed a value that was written after this write had completed."""
+        """Return whether any operation observed a value that was written after this write completed."""
         columns = self.columns
         writes = columns.written[self.mine] >= 0
         later = self.mine[writes & (columns.start[self.mine] > columns.finish[writer])]
         return self._was_observed(columns.written[later])
 
     def _was_observed(self, values: Sequence[int] | NDArray[np.int64]) -> bool:
-        """Whether anybody observed one of these values."""
+        """Return whether any operation observed one of these values."""
         observed = self.columns.observed[self.mine]
         wanted = np.zeros(self.columns.values, np.bool_)
         wanted[values] = True
         return bool(wanted[observed[observed >= 0]].any())
 
     def _writer_of(self, observer: int) -> list[int]:
-        """Of the value that the operation observed: nobody, of the initial one."""
+        """Return a list with the writer of the value that the operation observed, or [] if it has none."""
         value = self.columns.observed[observer]
         writer = int(self.writers[value]) if value >= 0 else -1
         return [] if writer < 0 else [writer]
 
     def _root(self, at: int) -> int:
-        """The plain write at the head of the operation's block."""
+        """Return the plain write that starts the operation's block."""
         columns = self.columns
         while columns.kind[at] != WRITE:
             [at] = self._writer_of(at)
         return at
 
     def _block(self, first: int) -> list[int]:
-        """The values of a block: the first, and those that cas made of it."""
+        """Return the values of a block: `first`, followed by those that successive compare-and-sets wrote."""
         columns = self.columns
         values = [first]
         cas = self.mine[(columns.kind[self.mine] == CAS) & (self.ends[self.mine] < columns.horizon)]
@@ -332,7 +349,7 @@ class ByZones:
 
 
 def two_places(history: History, found: TwoPlaces) -> Evidence:
-    """The words for a piece of a string that was seen at two places."""
+    """Build the evidence for an appended string that was read at two different positions."""
     one, other = found.reads
     piece = describe.value_text(history.ops[int(history.operations.invoke[found.makers[0]])].value)
     first, second = (f"{describe.value_text(text) if text else 'nothing'}" for text in found.after)
@@ -360,7 +377,7 @@ def two_places(history: History, found: TwoPlaces) -> Evidence:
 
 
 class ByVersions:
-    """The words for one key's violation, as `_versioned.versions_of` shows it."""
+    """Builds the evidence for a violation that `_versioned.versions_of` found on one key."""
 
     def __init__(self, history: History, columns: Registers, key: int) -> None:
         self.history = history
@@ -382,7 +399,7 @@ class ByVersions:
         elif found == _versioned.BACKWARD:
             kind = "Versions against time"
             summary = f"{said[0]}, which was over before {said[1]}."
-            if accused in self._writer(shown[0]):  # it read what was not there yet
+            if accused in self._writer(shown[0]):  # it read a value that was not written yet
                 accused = shown[0]
         else:
             kind, summary = "Compare-and-set of another value", f"{said[0]}, but the version before it "
@@ -417,8 +434,10 @@ class ByVersions:
         )
 
     def _writer(self, read: int) -> list[int]:
-        """Who wrote what a read saw, if anybody needs to have: in its version, or in one that nobody was
-        told."""
+        """Return a list with the write of the value that a read returned, or [] if there is none.
+
+        The write has the read's version or, failing that, an unknown version.
+        """
         columns = self.columns
         value = int(columns.observed[read])
         if columns.kind[read] != READ or value == self.key:
@@ -440,12 +459,12 @@ class ByVersions:
 
 
 def _new(op: Op) -> Any:
-    """The value that a write or cas writes."""
+    """Return the value that a write or cas writes."""
     return op.value[1] if op.f == "cas" else op.value
 
 
 def _observed(history: History, row: int) -> Any:
-    """The value that an operation read or expected."""
+    """Return the value that an operation read or expected."""
     operations = history.operations
     op = history.ops[int(operations.invoke[row])]
     return op.value[0] if op.f == "cas" else history.ops[int(operations.complete[row])].value

@@ -1,20 +1,20 @@
-"""A violation as a picture: the operations that show it, the order that explains most of them, and the one
-that fits into none.
+"""Builds the diagram of a violation: its operations, the best partial linearization, and the one that is
+stuck.
 
-What is drawn is data (JSON values only), under "picture" in the details of an Evidence:
+The diagram is JSON data, under "picture" in the details of an Evidence:
 
     kind        "linearization"
-    operations  in the order of their starts, each with
-                event    index of its invocation in the history
-                process  who did it
+    operations  in invocation order, each with
+                event    the index of its invocation in the history
+                process  the process that ran it
                 text     "enqueue 5", "dequeue -> 5"
-                start    nanoseconds since the run began
-                finish   the same; null: its outcome is unknown
-    order       positions in `operations`: an order of all others that is legal and agrees with real time; or
-                as far as one gets: no other one passes a later completion
-    states      the object's state before the first of them, and after each
-    stuck       position of the operation that fits into no such order
-    why         the sentence
+                start    its invocation time, in nanoseconds since the run began
+                finish   its completion time, or null if it is indeterminate
+    order       positions in `operations`: a linearization of all but the stuck operation, or else a partial
+                linearization that passes as many completions as possible
+    states      the object's state before the first operation of `order`, and after each
+    stuck       the position of the operation that cannot be linearized
+    why         a sentence that explains the violation
 """
 
 from __future__ import annotations
@@ -30,15 +30,15 @@ from splitbrain.checkers.linearizability.models import IMPOSSIBLE, UNKNOWN, Call
 from splitbrain.harness.history import INFO, History
 
 OPERATIONS_MAX = 60
-"""Larger ones are no pictures."""
+"""The largest number of operations for which a diagram is built."""
 CONFIGURATIONS_MAX = 20_000
 
 _Configuration = tuple[int, Any, tuple[int, ...]]
-"""Which operations are linearized (bits), the state after them, and their order."""
+"""A bit set of the linearized operations, the state after them, and their order."""
 
 
 def calls_of(history: History, model: Model, rows: Sequence[int]) -> list[Call]:
-    """The operations as the model sees them."""
+    """Convert the operations at `rows` to the calls that the model takes."""
     operations = history.operations
     made = []
     for row in rows:
@@ -58,10 +58,11 @@ def picture(
     calls: Sequence[Call] | None = None,
     accused: int | None = None,
 ) -> dict[str, Any] | None:
-    """The picture of these operations, in the order of their starts; None if there is none to make.
+    """Build the diagram of the operations at `rows`, which are in invocation order. Return None if that
+    fails.
 
-    `calls`: what they are to the model, if not what `calls_of` says. `accused`: the position of the one
-    without which the others have an order; None: the one whose completion no order passes.
+    `calls` overrides `calls_of`. `accused` is the position of an operation without which the others are
+    linearizable. By default, the stuck operation is the one whose completion no order passes.
     """
     if len(rows) > OPERATIONS_MAX:
         return None
@@ -108,9 +109,10 @@ def _furthest(
     horizon: int,
     without: int | None,
 ) -> tuple[tuple[int, ...], int | None]:
-    """An order that passes as many completions as one can, and the operation that is next to complete.
+    """Return the order that passes the most completions, and the operation at which it is stuck.
 
-    An order of all `without` one, and that one, if it is given. No operation: there is nothing to accuse.
+    With `without`, return a linearization of all other operations, and `without`. The operation is None if
+    there is none to accuse.
     """
     others = [at for at in range(len(calls)) if at != without]
     returns = sorted((at for at in others if finish[at] < horizon), key=finish.__getitem__)
@@ -127,7 +129,7 @@ def _furthest(
         frontier = next((i for i, at in enumerate(returns) if not done >> at & 1), None)
         if frontier is None:
             return order, without
-        # Of orders that pass as many completions, the shortest: nothing in it that was not asked for.
+        # Among orders that pass equally many completions, prefer the shortest.
         best = max(best, (frontier, -len(order), order))
         for at in reversed(others):
             if not done >> at & 1 and start[at] < finish[returns[frontier]]:

@@ -1,9 +1,8 @@
-"""Which of many violations a person should see first.
+"""Ranks violations so that the most informative one is shown first.
 
-Those during a fault come before those after one, and these before any from the time when nothing was wrong
-yet: a read that is stale by a millisecond on a healthy cluster explains little of what a cut did. Of equals
-the plainest comes first: what lies openly in the history before what took a search, and the longer time ago
-the contradicted operation was over, the better.
+Violations during a fault come first, then those after a fault, and then those before any fault: a read that
+is a millisecond stale on a healthy cluster says little about a partition. Within each group, directly visible
+violations come before those that needed a search, and staler reads before less stale ones.
 """
 
 from __future__ import annotations
@@ -18,24 +17,25 @@ from splitbrain.harness.history import History
 from splitbrain.harness.verdict import Evidence
 
 PLAIN = -1
-"""For `Candidate.over`: since ever."""
+"""The `Candidate.over` of an observation that was never legal."""
 
 
 @dataclass(frozen=True, slots=True)
 class Candidate:
-    """What is wrong with one object."""
+    """A violation on one key, whose evidence is built only if it is shown."""
 
     key: int
     event: int
-    """Where the operation begins that shows it."""
+    """The invocation index of the operation that shows the violation."""
     evidence: Callable[[], Evidence]
-    """Puts it into words, which takes long."""
+    """Builds the evidence, which is slow."""
     over: int | None = None
-    """The event since when the operation could not rightly see what it saw; None: it took a search."""
+    """The event after which the operation's observation was illegal, or None if a search found the
+    violation."""
 
 
 def most_telling(history: History, found: Sequence[Candidate], count: int) -> Sequence[Candidate]:
-    """So many of them, the most telling one first."""
+    """Return the `count` most informative violations, best first."""
     if not count or len(found) <= 1:
         return found[:count]
     event = np.array([one.event for one in found])

@@ -1,4 +1,4 @@
-"""Violations of registers as pictures: `_picture` has their form."""
+"""Builds diagrams of register violations, in the format of `_picture`."""
 
 from __future__ import annotations
 
@@ -15,9 +15,9 @@ _FAILED = "failed cas"
 
 
 class _Observed(CasRegister):
-    """A register of which a failed cas tells that it held another value.
+    """A register model in which a failed cas observes that the value was not the expected one.
 
-    `granted`: values that a cas may expect at any time.
+    A cas that expects a value in `granted` succeeds in any state.
     """
 
     def __init__(self, initial: Hashable, granted: frozenset[Hashable]) -> None:
@@ -42,12 +42,12 @@ def register_picture(
     trusted: Sequence[int] = (),
     initial: Any = None,
 ) -> dict[str, Any]:
-    """The picture of operations on a register or on strings, as an entry of an evidence's details; none if
-    they are too many. If not from the start, with the value before that explains the most of them.
+    """Return {"picture": diagram} for operations on a register or a string, or {} if none can be built.
 
-    `accused`: the row that fits into no order of the others; None: whichever gets stuck, if `why` names it.
-    `initial`: what the register held at first. `trusted`: rows of cas that are taken at their word: who wrote
-    what they expect is not shown.
+    `accused` is the row that cannot be linearized. If it is None, the stuck operation is used, provided that
+    `why` names it. `initial` is the register's initial value. Without `from_start`, the diagram starts from
+    whichever value explains the most operations. `trusted` has the rows of compare-and-sets that are assumed
+    to be legal, because the write of their expected value is not shown.
     """
     rows = sorted(rows)
     operations = history.operations

@@ -1,8 +1,7 @@
-"""Stale reads of a value that was written more than once, or may have been: told plainly where no search is
-needed to see them.
+"""Explains stale reads of a value that may have been written more than once, where that needs no search.
 
-A read is stale if everybody who can have written its value was done before another value was written, and
-that was over before the read began.
+A read is stale if every possible write of its value completed before a write of another value began, and that
+write completed before the read began.
 """
 
 from __future__ import annotations
@@ -24,17 +23,17 @@ KIND = "Stale read"
 
 @dataclass(frozen=True, slots=True)
 class Stale:
-    """Operations of a problem, by position."""
+    """A stale read and the writes that prove it, as positions in a `Problem`."""
 
     read: int
     replaced: int
-    """The first write of another value that came too late for the read's value, and was over in time."""
+    """The first write that certainly overwrote the read's value before the read began."""
     writer: int
-    """The last that wrote the read's value; -1: it was the first value."""
+    """The last write of the read's value, or -1 if that is the initial value."""
 
 
 def stale(problem: Problem, read: int) -> Stale | None:
-    """Whether this operation is a read that is openly stale."""
+    """Return the proof that the operation is a stale read, or None if there is no direct proof."""
     if problem.kind[read] != READ:
         return None
     value, writes = problem.observed[read], np.isin(problem.kind, (WRITE, CAS))
@@ -49,7 +48,7 @@ def stale(problem: Problem, read: int) -> Stale | None:
 
 
 def evidence(history: History, key: int, rows: Ints, found: Stale, initial: Any) -> Evidence:
-    """The stale read in words. `rows`: the operations of the problem, in the history."""
+    """Build the evidence for a stale read. `rows` maps the problem's operations to `History.operations`."""
     read, replaced = int(rows[found.read]), int(rows[found.replaced])
     operations, time = history.operations, history.time
     gap = (time[operations.invoke[read]] - time[operations.complete[replaced]]) / 1e9

@@ -1,21 +1,21 @@
-"""Linearizability by search: any object with a sequential model, at a cost that grows with its concurrency.
+"""Checks linearizability by search. It works for any sequential model, at a cost that grows with concurrency.
 
 Sources: J. Wing, C. Gong, "Testing and Verifying Concurrent Objects", JPDC 17, 1993 (the search); G. Lowe,
-"Testing for Linearizability", CCPE 29(4), 2017 (just-in-time linearization, remembering configurations). The
-reductions are argued in `_configurations` and `_simplify`.
+"Testing for Linearizability", CCPE 29(4), 2017 (just-in-time linearization, memoized configurations).
+`_configurations` and `_simplify` justify the reductions.
 
-Two searches take turns once the first has gone on for long; whichever ends first has the answer. One goes in
-depth and remembers each configuration that it met: it finds an order soon where there are many. The other
-goes by stretches of the history: it finds all configurations in which a stretch can end, forgets those
-inside, and begins the next stretch from them: so its memory grows with what is open at once, not with the
-history, and where crashed operations leave much choice, those who have spent few make others needless early.
+There are two searches. The first is depth-first and memoizes every configuration, so it is fast if there are
+many linearizations. If it takes long, the second runs in turns with it, and the first to end decides. The
+second goes through the history in stretches. It finds all configurations in which a stretch can end, discards
+the intermediate ones, and starts the next stretch from them. Its memory therefore grows with the concurrency,
+not with the history. It also prunes early the configurations that used more crashed operations than needed.
 
-Complexity: exponential in the number of operations open at once; linear in the length of the history. Time
-and memory are bounded by the caller.
+Complexity: exponential in the number of concurrent operations, and linear in the length of the history. The
+caller limits time and memory.
 
-The state is an integer. Reads, writes and cas of a register are steps that the kernel knows; for any other
-model, operations are classes of equal operations, and a table gives the state after (state, class). The table
-is filled on demand: when an entry is missing, the kernel stops, and goes on once it has been added.
+The state is an integer. The compiled search implements a register's read, write and cas itself. For any other
+model, equal operations form a class, and a table maps (state, class) to the next state. The table is filled
+on demand: the search pauses at a missing entry, and resumes when Python has added it.
 """
 
 from __future__ import annotations
@@ -55,11 +55,11 @@ __all__ = [
 ]
 
 _MOVES = 20_000
-"""Between two looks at the clock."""
+"""The number of moves between two checks of the deadline."""
 _STRETCH = 8
-"""Completions in a stretch."""
+"""The number of completions in a stretch."""
 _PATIENCE = 2
-"""Configurations a completion that the search in depth meets before that by stretches begins."""
+"""The configurations per completion that the depth-first search visits before the second search starts."""
 
 Ints = NDArray[np.int64]
 Shorts = NDArray[np.int32]
@@ -67,16 +67,17 @@ Shorts = NDArray[np.int32]
 
 @dataclass(frozen=True, slots=True)
 class Problem:
-    """Operations on one object, columns of one length, in the order of their starts."""
+    """The input of a search: the operations on one object, as columns of equal length in invocation order."""
 
     kind: NDArray[np.int8]
     observed: Ints
-    """State that it needs (READ, CAS), or must not meet (FAILED_CAS); the class of a TABLE operation."""
+    """The state that a READ or CAS requires, the state that a FAILED_CAS excludes, or a TABLE operation's
+    class."""
     written: Ints
-    """State that it leaves (WRITE, CAS)."""
+    """The state after a WRITE or CAS."""
     start: Ints
     finish: Ints
-    """`horizon` or later: crashed, open for ever."""
+    """The completion index. It is `horizon` or more for a crashed operation, which stays open forever."""
     initial: int
     horizon: int
 
@@ -100,15 +101,14 @@ Verdict = Literal["linearizable", "not linearizable", "out of time", "out of mem
 
 @dataclass(frozen=True, slots=True)
 class Result:
-    """What a search found."""
+    """The outcome of a search."""
 
     verdict: Verdict
     configurations: int
     stuck: int = -1
-    """Unless linearizable: the position of the operation whose completion no configuration passed yet,
-    however one orders what came before. -1: it is not known."""
+    """The position of the operation whose completion no configuration has passed, or -1 if there is none."""
     passed: int = 0
-    """How many completions were passed, of all."""
+    """The number of completions that the search passed, out of `completions`."""
     completions: int = 0
 
 
@@ -119,9 +119,10 @@ def search(
     deadline: float,
     memory_bytes_max: int,
 ) -> Result:
-    """Search until decided, until `deadline` (of time.monotonic) or until the configurations fill the memory.
+    """Search for a linearization until the result is known, `deadline` passes or the memory limit is reached.
 
-    `step(state, class)` gives the state after a TABLE operation, or -1 if it is not legal there.
+    `deadline` is a `time.monotonic` value. `step(state, class)` returns the state after a TABLE operation, or
+    -1 if the operation is illegal in that state.
     """
     values = 1 + max(problem.initial, _largest(problem.observed), _largest(problem.written))
     plan = plan_of(
@@ -146,7 +147,7 @@ def _largest(numbers: Ints) -> int:
 
 @cache
 def load() -> None:
-    """Load the kernels from their cache, or compile them, so that no deadline pays for it."""
+    """Load or compile the search's kernels, so that this time does not count against a deadline."""
     nothing, start = np.array([-1, -1]), np.array([0, 2])
     for problem in (
         Problem(np.full(2, TABLE, np.int8), start, nothing, start, start + 1, initial=0, horizon=4),
@@ -158,8 +159,10 @@ def load() -> None:
 
 
 def _first_to_end(runs: list[_Run], patience: int, deadline: float, memory_bytes_max: int) -> int:
-    """Let the first run go on until it has met so many configurations, then all for the same time, until one
-    ends."""
+    """Run the searches until one ends, and return its status.
+
+    The first runs alone until it has visited the given number of configurations. Then all get equal time.
+    """
     spent = dict.fromkeys(runs, 0.0)
     while spent:
         began = time.monotonic()
@@ -177,7 +180,7 @@ def _first_to_end(runs: list[_Run], patience: int, deadline: float, memory_bytes
 
 
 class _Steps:
-    """The table of a model's steps, filled on demand."""
+    """A model's state transition table, filled on demand."""
 
     def __init__(self, plan: Plan, step: Callable[[int, int], int] | None) -> None:
         self.table = np.full((1 << 8, 3), -1, np.int64)
@@ -187,7 +190,7 @@ class _Steps:
         self._states: set[int] = set()
 
     def add(self, state: int, missing: int, window: Shorts) -> None:
-        """Enter the step that the kernel misses; from a new state, all that are open: it will miss them
+        """Add a missing transition. For a new state, add those of all open operations, which will be needed
         next."""
         assert self._step is not None, "an operation of a TABLE model, and no model"
         classes = {missing}
@@ -203,7 +206,7 @@ class _Steps:
 
 
 class _Run:
-    """One way through the configurations: the kernel's arrays, which grow as they must."""
+    """The state of one search: the arrays that the compiled code works on, which grow as needed."""
 
     def __init__(self, plan: Plan, initial: int, steps: _Steps, stretch: int) -> None:
         self._plan = plan
@@ -232,7 +235,7 @@ class _Run:
 
     @property
     def reached(self) -> int:
-        """The furthest frontier."""
+        """The furthest frontier that the search has reached."""
         return int(self._registers[kernel.REACHED])
 
     @property
@@ -241,7 +244,7 @@ class _Run:
         return int(registers[kernel.ENTERED] + registers[kernel.COUNT] - registers[kernel.SEEDS])
 
     def go_on(self, memory_bytes_max: int) -> int:
-        """Make so many moves: RUNNING; or fewer: LINEARIZABLE, EXHAUSTED, or FULL: it needs more memory."""
+        """Make up to `_MOVES` moves. Return RUNNING, LINEARIZABLE, EXHAUSTED, or FULL at the memory limit."""
         plan, registers = self._plan, self._registers
         while True:
             outcome: int = kernel.run(
@@ -261,7 +264,7 @@ class _Run:
                 return outcome
 
     def _grow(self, memory_bytes_max: int) -> bool:
-        """Make room where there is none; False if that takes more memory than there may be."""
+        """Enlarge the arrays that are full. Return False if that would exceed the memory limit."""
         count, stacked = int(self._registers[kernel.COUNT]), int(self._registers[kernel.STACKED])
         arrays = (self._configurations, self._links, self._index, self._stack, self._parked)
         if 2 * sum(array.nbytes for array in arrays) > memory_bytes_max:
@@ -287,5 +290,5 @@ _VERDICTS: Mapping[int, Verdict] = {
 
 
 def _larger(array: NDArray[Any]) -> NDArray[Any]:
-    """The array with twice the room."""
+    """Return a copy of the array with twice the length."""
     return np.concatenate([array, np.empty_like(array)])

@@ -1,13 +1,13 @@
-"""What the search is given: a problem as the kernel wants it, made smaller by exact simplifications.
+"""Prepares a problem for the search: simplifies it without changing the verdict, and lays it out in arrays.
 
-Of a register
--------------
-1. A crashed operation whose new value nobody observes is left out: taking effect, it would be seen by nobody.
-   (Not if a failed cas counts, which observes that the old value is gone.)
-2. The writer of a value that is written once finishes when the first who observes it does: it took effect
-   before. If it had crashed, it has happened.
-3. Values that nobody observes are one value.
-4. What is known of a value that is written once: see `_configurations`.
+Simplifications for registers
+-----------------------------
+1. A crashed operation whose new value is never observed is dropped. This does not apply if failed
+   compare-and-sets count, because they observe that the old value is gone.
+2. The write of a value that is written once completes no later than its first observer. If that write
+   crashed, it took effect.
+3. All values that are never observed are merged into one.
+4. `_configurations` describes the constraints on a value that is written once.
 
 Complexity: O(n).
 """
@@ -61,9 +61,14 @@ def simplify(
     initial: int,
     values: int,
 ) -> tuple[NDArray[np.bool_], Ints, Ints, Ints, NDArray[np.bool_]]:
-    """Which operations are kept; the values that they write now (`values`: one that nobody observes); when
-    they finish, and how many of those that finish at the same moment come after each; and which values are
-    written only once (the initial one at the start)."""
+    """Apply the register simplifications. Return five arrays:
+
+    - whether each operation is kept;
+    - the value that each writes, where the id `values` stands for all unobserved values;
+    - each operation's new finish;
+    - how many operations with the same finish must come after each;
+    - whether each value is written only once, counting the initial value as written.
+    """
     count = len(kind)
     keep = np.zeros(count, np.bool_)
     wanted = np.zeros(values + 1, np.bool_)
@@ -107,8 +112,9 @@ def _keep_crashed(
     keep: NDArray[np.bool_],
     wanted: NDArray[np.bool_],
 ) -> None:
-    """Keep the crashed operations that make a value that is wanted, and what those want in turn."""
-    latest = np.full(len(wanted), -1, np.int64)  # by value: crashed operations that make it, as a list
+    """Keep the crashed operations that write a wanted value, and mark the values that they expect as
+    wanted."""
+    latest = np.full(len(wanted), -1, np.int64)  # per value, the head of a list of its crashed writers
     older = np.full(len(kind), -1, np.int64)
     for i in range(len(kind)):
         if finish[i] >= horizon and written[i] >= 0:
@@ -149,10 +155,10 @@ def _bring_forward(
     writer: Ints,
     horizon: int,
 ) -> tuple[Ints, Ints]:
-    """When each operation finishes, by rule 2, and how many that finish at the same moment come after it."""
+    """Return each operation's finish under rule 2, and how many with the same finish must come after it."""
     ends = finish.copy()
     after = np.zeros(len(kind), np.int64)
-    first = np.full(len(writer), -1, np.int64)  # by value: the first to finish of those who observe it
+    first = np.full(len(writer), -1, np.int64)  # per value, the observer that finishes first
     for i in range(len(kind)):
         if keep[i] and finish[i] < horizon and kind[i] in (READ, CAS):
             value = observed[i]
@@ -163,7 +169,7 @@ def _bring_forward(
         while keep[j] and written[j] >= 0 and writer[written[j]] == j and first[written[j]] >= 0:
             observer = first[written[j]]
             if ends[observer] >= ends[j] or ends[observer] < start[j]:
-                break  # it finishes first anyway; or was observed before it began: the search will find it
+                break  # it already finishes first, or was observed before it began, which the search reports
             ends[j], after[j] = ends[observer], after[observer] + 1
             if kind[j] != CAS:
                 break
@@ -180,20 +186,22 @@ def _bring_forward(
 
 
 class Plan(NamedTuple):
-    """A problem as the kernel of the search wants it: see `_configurations`."""
+    """A problem in the array layout that `_configurations` describes."""
 
     position: Ints
-    """Of each row of `ops` in the problem; `returns` to `begun` speak of rows."""
+    """The position in the problem of each row of `ops`. The fields `returns` to `begun` refer to these
+    rows."""
     ops: Shorts
     returns: Shorts
     begins: Shorts
-    """In the order of their beginnings."""
+    """The rows of `ops` in invocation order."""
     begun: Shorts
-    """By frontier: how many of `begins` are open, or were."""
+    """For each frontier, the number of operations in `begins` that have begun."""
     crashed: Shorts
     begins_crashed: Shorts
     makers: Shorts
-    """Classes of crashed operations by the value that they make: makers[makers_from[v]:makers_from[v+1]]."""
+    """The classes of crashed operations that write the value v are
+    makers[makers_from[v]:makers_from[v+1]]."""
     makers_from: Shorts
     values: Shorts
     guards: NDArray[np.uint64]
@@ -212,7 +220,7 @@ def plan_of(
     initial: int,
     values: int,
 ) -> Plan:
-    """`values`: the number of values of a register, or of classes of TABLE operations."""
+    """Simplify a problem and lay it out for the search. `values` counts register values or TABLE classes."""
     count = len(kind)
     register = count == 0 or kind[0] < TABLE
     once = np.zeros(0, np.bool_)
@@ -228,7 +236,7 @@ def plan_of(
         keep = (kind != TABLE_READ_ONLY) | (finish < horizon)
         values = 0
     position = np.flatnonzero(keep & (finish < horizon))
-    # The writers of what an operation saw, which finish with it, come before it.
+    # A write that now finishes together with its observer sorts before it.
     returns = np.argsort(finish[position] * (after.max() + 1 if count else 1) - after[position])
     ends = finish[position][returns]
     ops = np.empty((len(position), OP_FIELDS), np.int32)
@@ -283,7 +291,7 @@ def plan_of(
 
 @njit(cache=True, nogil=True)
 def _fill_values(ops: Shorts, once: NDArray[np.bool_], table: Shorts) -> None:
-    """What is known of values that are written once: see `_configurations`."""
+    """Fill in LAST_BEGIN and SUCCESSOR for the values that are written only once."""
     for i in range(len(ops)):
         kind, value = ops[i, KIND], ops[i, OBSERVED]
         if kind in (READ, CAS) and once[value]:
@@ -294,21 +302,24 @@ def _fill_values(ops: Shorts, once: NDArray[np.bool_], table: Shorts) -> None:
 
 @njit(cache=True, nogil=True)
 def _fill_last_use(ops: Shorts, crashed: Shorts, values: int) -> None:
-    """When each write is observed for the last time, if at all. It cannot be by who begins after another
-    write that began after it had completed was itself over."""
+    """Fill in LAST_USE, the last frontier at which each write can be observed.
+
+    An operation cannot observe a write if it begins after a later, non-overlapping write has completed.
+    """
     count = len(ops)
-    over = np.full(count + 2, count, np.int64)  # by frontier: the first completion of writes from there on
+    # per frontier, the first completion of the writes that begin there or later
+    over = np.full(count + 2, count, np.int64)
     for i in range(count):
         if ops[i, WRITTEN] >= 0:
             over[ops[i, BEGIN]] = min(over[ops[i, BEGIN]], ops[i, RANK])
     for frontier in range(count, -1, -1):
         over[frontier] = min(over[frontier], over[frontier + 1])
-    expected = np.zeros(values, np.bool_)  # by a crashed cas
+    expected = np.zeros(values, np.bool_)  # whether a crashed cas expects the value
     for i in range(len(crashed)):
         if crashed[i, KIND] == CAS:
             expected[crashed[i, OBSERVED]] = True
-    # Those who observe, value by value (behind the last: failed cas, which observe any write), in the order
-    # of their beginnings; and the last completion up to each.
+    # Sort the observers by value and then by invocation, and compute the latest completion up to each. Failed
+    # compare-and-sets, which can observe any write, follow the last value.
     key = np.full(count, values + 1, np.int64)
     for i in range(count):
         if ops[i, KIND] in (READ, CAS):
@@ -342,8 +353,7 @@ def _fill_last_use(ops: Shorts, crashed: Shorts, values: int) -> None:
 
 @njit(cache=True, nogil=True)
 def _fill_slots(ops: Shorts, returns: Ints) -> int:
-    """Give each operation a slot from the frontier where it begins to its completion. Returns how many there
-    are."""
+    """Assign each operation a slot that it occupies while it is open. Return the number of slots."""
     free = np.empty(len(ops), np.int32)
     freed = used = passed = 0
     for i in range(len(ops)):
@@ -362,7 +372,7 @@ def _fill_slots(ops: Shorts, returns: Ints) -> int:
 
 @njit(cache=True, nogil=True)
 def _fields(crashed: Shorts) -> NDArray[np.uint64]:
-    """Give each class of crashed operations a field of bits for its number. Returns the spare bits."""
+    """Assign each class of crashed operations a bit field for its count. Return each word's guard bits."""
     guards = np.zeros(len(crashed), np.uint64)
     word, used = -1, 64
     for i in range(len(crashed)):
@@ -379,7 +389,7 @@ def _fields(crashed: Shorts) -> NDArray[np.uint64]:
 
 @njit(cache=True, nogil=True)
 def _classes_of(kind: NDArray[np.int8], observed: Ints, written: Ints) -> tuple[Ints, int]:
-    """Dense ids of equal (kind, observed, written), and their number."""
+    """Return a dense class id for each distinct (kind, observed, written), and the number of classes."""
     capacity = 16
     while capacity < 2 * len(kind):
         capacity *= 2

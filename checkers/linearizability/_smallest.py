@@ -1,13 +1,13 @@
-"""The smallest part of a history that no order explains, as far as a few seconds let one see.
+"""Shrinks a history that is not linearizable to a small counterexample, within a time limit.
 
-Only cuts are made that leave a history linearizable if it was: so a part that is not linearizable proves that
-the whole is not.
-- What comes after an event is cut: what is open there may then happen at any time, or never.
-- Of a register, what completes before an event is cut, if whatever the register may have held then does not
-  help; what is open at the event may then have happened before, and read-only operations that began before
-  say nothing.
-- Read-only operations are dropped, and those that write a value which nobody else observes. (Not if a failed
-  cas counts, which observes that another value is gone.)
+Every cut keeps a linearizable history linearizable, so a part that is not linearizable proves that the whole
+is not. The cuts are:
+
+- Drop everything after an event. Operations that are open there may then take effect at any time, or never.
+- For a register, drop what completes before an event, if the rest fails for every possible value at that
+  event. Operations that are open there may have taken effect already, and open reads are dropped.
+- Drop read-only operations, and writes of values that no remaining operation observes. Writes are kept if
+  failed compare-and-sets count, because those observe that a value is gone.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ SECONDS = 5.0
 _SEARCH_SECONDS = 1.0
 _SEARCH_BYTES = 256 << 20
 _VALUES_MAX = 40
-"""So many values that the register may have held at the beginning are tried."""
+"""The maximum number of starting values to try for a part that omits the start of the history."""
 
 Step = Callable[[int, int], int] | None
 Mask = NDArray[np.bool_]
@@ -33,22 +33,22 @@ Mask = NDArray[np.bool_]
 
 @dataclass(frozen=True, slots=True)
 class Part:
-    """Some operations of a problem, by position."""
+    """A counterexample: a subset of a problem's operations, by position."""
 
     operations: NDArray[np.int64]
     stuck: int
-    """The one that completes last: without its completion, they are linearizable."""
+    """The operation that completes last. Without its completion, the part is linearizable."""
     from_start: bool
-    """Whether the history's beginning is in it. If not, it holds whatever the object's state was before."""
+    """Whether the part includes the start of the history. If not, it fails from every starting state."""
 
 
 def smallest(problem: Problem, step: Step, stuck: int) -> Part:
-    """A part of a problem that is not linearizable, near the completion of `stuck`."""
+    """Return a small non-linearizable part of the problem, near the completion of `stuck`."""
     return _Shrinking(problem, step).part(stuck)
 
 
 class _Shrinking:
-    """One problem, and the time that is left for it. Cuts are between two events, from and to."""
+    """The state of shrinking one problem. A part is delimited by the events `begin` and `end`."""
 
     def __init__(self, problem: Problem, step: Step) -> None:
         self.problem = problem
@@ -68,10 +68,11 @@ class _Shrinking:
         return Part(np.flatnonzero(chosen), int(np.argmax(ending)), begin < 0)
 
     def _bounds(self, near: int) -> tuple[int, int]:
-        """The first and the last completion of a short stretch that is not linearizable."""
+        """Return the first and the last completion of a short interval that is not linearizable."""
         count = len(self.ends)
         if not self.register:
-            # The kernel looks ahead only for registers: here it is stuck where the violation is.
+            # The search looks ahead only for registers. For other models it is stuck exactly at the
+            # violation.
             return 0, near
         reach = 8
         while True:
@@ -80,7 +81,8 @@ class _Shrinking:
             if whole or self._broken_between(first, last):
                 break
             reach *= 4
-        low, high = first - 1, last  # up to `high` it is broken, up to `low` it is not
+        # invariant: the part up to `high` fails, and the part up to `low` does not
+        low, high = first - 1, last
         while high - low > 1 and self._time_left():
             middle = (low + high) // 2
             if self._broken_between(first, middle):
@@ -103,20 +105,20 @@ class _Shrinking:
         return self._broken(begin, end, self._within(begin, end))
 
     def _within(self, begin: int, end: int) -> Mask:
-        """The operations that tell something of the time between two events."""
+        """Return a mask of the operations that constrain the interval between two events."""
         problem = self.problem
         within = (problem.start <= end) & (problem.finish > begin)
         return within & ~(problem.read_only & ((problem.finish > end) | (problem.start < begin)))
 
     def _broken(self, begin: int, end: int, chosen: Mask) -> bool:
-        """Whether no order explains these operations, whatever came before."""
+        """Return whether the chosen operations are not linearizable from any possible starting state."""
         problem = self.problem
         optional = (problem.finish > end) | (problem.start < begin)
         part = replace(problem, finish=np.where(optional, problem.horizon, problem.finish)).take(chosen)
         if begin < 0:
             states = [problem.initial]
         else:
-            # Of the values that nobody observes, one stands for all.
+            # One fresh value stands for all values that are never observed.
             nobodys = 1 + max(int(problem.observed.max()), int(problem.written.max()), problem.initial)
             states = np.unique([*part.observed[part.observed >= 0], problem.initial, nobodys]).tolist()
         if len(states) > _VALUES_MAX:
@@ -133,8 +135,8 @@ class _Shrinking:
         return True
 
     def _dropped(self, begin: int, end: int, chosen: Mask) -> Mask:
-        """Fewer of the chosen operations, still not linearizable: drops halves, quarters, ... and single
-        ones."""
+        """Drop chosen operations while the rest stays non-linearizable: first halves, then quarters, and so
+        on."""
         size = len(chosen)
         while size and self._time_left():
             candidates = self._droppable(chosen)[::-1]

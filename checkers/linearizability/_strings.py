@@ -1,24 +1,24 @@
-"""Strings that are put, appended to and read, as registers: so that zones decide them.
+"""Reduces the `kv` model (get, put and append of strings) to registers, which `_zones` decides.
 
 Theory
 ------
-Let none of the strings that are put or appended under a key be the beginning of another. Then a string that
-was read can be taken apart in one way only: first what was put, or nothing; then what was appended, one piece
-after another. What was read makes a tree: a node for each string up to the end of a piece. Let nothing be put
-twice, nor be put and read as what was appended to nothing; then the object is in each node's state only once,
-and goes on from it to the next node, or to what nobody read.
+Call the strings that are put or appended under a key *pieces*, and assume that no piece is a prefix of
+another. Then a string that was read splits into pieces in only one way: an optional put, followed by appends.
+The reads form a tree, with a node for each prefix that ends at the end of a piece. Assume also that no piece
+is put twice, or is both put and read as an append to the empty string. Then the object is in each node's
+state only once, and moves from there to the next node or to a state that is never read.
 
-So who made a node is known if its piece was put or appended only once: a put is a write of the node's value,
-an append a compare-and-set from the node before. What made no node was seen by nobody: it came after all that
-was read before the next put, or at the end, and is a write of a value that nobody reads. The history is
-linearizable iff these registers are (`_zones`). Where several operations can have made a node, one
-of the ways to choose among them must give registers that are.
+If a piece was put or appended only once, the operation that created its node is known. A put is a write of
+the node, and an append is a compare-and-set from the parent node. An operation that created no node was never
+observed: it came after all reads before the next put, or at the end, and is a write of a value that is never
+read. The history is linearizable iff these registers are. If several operations may have created a node,
+some assignment of operations to nodes must give linearizable registers.
 
-Pieces that were seen at more places than there are operations to put them there came there twice, or in two
-orders: no string explains that.
+A piece that was read at more positions than it was written was applied twice, or in two different orders.
+That is a violation.
 
-Complexity: O(n + length of all strings read) for each of at most CHOICES_MAX ways to choose; where a read
-extends an earlier one, only the rest is read.
+Complexity: O(n + total length of the reads) for each of at most CHOICES_MAX assignments. If a read extends
+the previous one, only the new part is parsed.
 """
 
 from __future__ import annotations
@@ -43,47 +43,48 @@ Rows = NDArray[np.int64]
 
 @dataclass(frozen=True, slots=True)
 class TwoPlaces:
-    """A piece that was seen at too many places. Positions in `History.operations`."""
+    """A piece that was read at more positions than it was written. Operations are rows of
+    `History.operations`."""
 
     key: int
     makers: list[int]
-    """All that put or appended it."""
+    """All operations that put or appended the piece."""
     reads: tuple[int, int]
-    """Two that saw it; they may be one."""
+    """Two reads that saw the piece at different positions. They may be the same read."""
     after: tuple[str, str]
-    """What it came after, in each."""
+    """The text before the piece in each of the two reads."""
 
 
 @dataclass(frozen=True, slots=True)
 class Strings:
-    """The keys of a history."""
+    """The keys of a `kv` history, grouped by how they can be checked."""
 
     known: list[Registers]
-    """Those under which it is known who made what, as registers (at most one)."""
+    """At most one `Registers`, with all keys on which the creator of every node is known."""
     choices: dict[int, list[Registers]]
-    """Those under which there is a choice: a register for each way to choose."""
+    """For each key with several possible assignments, one register per assignment."""
     texts: list[str]
-    """By id of a value: what it is."""
+    """The string for each value id."""
     two_places: list[TwoPlaces]
     left: list[tuple[int, Rows]]
-    """Those under which strings cannot be taken apart, and the operations that count there."""
+    """The keys whose strings cannot be split, with their operations. They are left to the search."""
 
 
 @dataclass(frozen=True, slots=True)
 class _Calls:
-    """The operations under one key that count."""
+    """The relevant operations on one key."""
 
     rows: Rows
-    """In `History.operations`."""
+    """Positions in `History.operations`."""
     f: list[str]
     value: list[Any]
-    """What was put, appended, or read."""
+    """The string that each operation put, appended or read."""
     start: list[int]
     finish: list[int]
 
 
 def strings(history: History, by_key: Iterable[tuple[int, Rows]]) -> Strings:
-    """What can be said of these keys of a history of get, put and append, and the operations that count."""
+    """Translate each key's get, put and append operations to register operations, where possible."""
     found = Strings([], {}, [""] * len(history.keys), [], [])
     known: _Columns = []
     for key, mine in by_key:
@@ -100,7 +101,7 @@ def strings(history: History, by_key: Iterable[tuple[int, Rows]]) -> Strings:
 
 
 _Columns = list[tuple[int, int, int, int, int]]
-"""row, kind, key, observed, written"""
+"""Register operations as (row, kind, key, observed, written)."""
 
 
 def _registers(history: History, columns: _Columns, values: int) -> Registers:
@@ -132,8 +133,11 @@ def _calls(history: History, rows: Rows) -> _Calls:
 
 
 def _ways(key: int, calls: _Calls, found: Strings) -> list[_Columns] | None:
-    """The ways in which the operations under one key can have made what was read, as columns; none if a piece
-    is at too many places, which is noted; None if the strings cannot be taken apart, or in too many ways."""
+    """Return the register operations for each possible assignment of one key's operations to nodes.
+
+    Return [] if a piece is at too many positions, and record that in `found`. Return None if the strings
+    cannot be split, or if there are too many assignments.
+    """
     if not all(isinstance(value, str) for value in calls.value):
         return None
     makers: dict[str, list[int]] = {}
@@ -150,7 +154,7 @@ def _ways(key: int, calls: _Calls, found: Strings) -> list[_Columns] | None:
     for piece, places in tree.places.items():
         behind = [place for place in places if tree.before[place] != key]
         if piece in put and piece in appended and len(behind) < len(places):
-            return None  # it may have been there twice
+            return None  # the object may have been in that state twice
         if len(behind) > len(makers[piece]) - (piece in put) or len(places) > len(makers[piece]):
             places = (behind + places)[:2]
             found.two_places.append(_two_places(key, calls, tree, nodes, makers[piece], places))
@@ -182,7 +186,7 @@ def _ways(key: int, calls: _Calls, found: Strings) -> list[_Columns] | None:
 
 
 def _prefix_free(values: Iterable[str]) -> bool:
-    """Whether none of them is empty or the beginning of another."""
+    """Return whether no value is empty or a prefix of another."""
     ordered = sorted(values)
     return all(ordered) and not any(
         later.startswith(earlier) for earlier, later in itertools.pairwise(ordered)
@@ -205,24 +209,25 @@ def _two_places(
 
 
 class _Tree:
-    """What was read under one key. A node is the id of a value."""
+    """The prefix tree of the strings that were read under one key. A node is a value id."""
 
     def __init__(self, key: int, put: set[str], appended: set[str], texts: list[str]) -> None:
         self.key = key
         self.first = put | appended
-        """What a string can begin with."""
+        """The pieces with which a string can begin."""
         self.further = appended
         self.texts = texts
         self.lengths = sorted({len(piece) for piece in self.first})
         self.nodes: dict[str, int] = {"": key}
         self.before: dict[int, int] = {}
-        """The node before each; the initial one before what was put."""
+        """The parent of each node. The parent of a put is the initial node."""
         self.places: dict[str, list[int]] = {}
-        """By piece: the nodes that end with it."""
+        """For each piece, the nodes that end with it."""
         self.last = ""
 
     def node(self, text: str) -> int:
-        """The node of what was read; one that nobody can have made, if it cannot be taken apart."""
+        """Return the node of a string that was read. A string that cannot be split gets a node without a
+        writer."""
         if text in self.nodes:
             return self.nodes[text]
         at = len(self.last) if text.startswith(self.last) else 0
@@ -247,7 +252,7 @@ class _Tree:
         return node
 
     def path(self, node: int) -> Iterator[int]:
-        """The node, the one before it, and so on."""
+        """Yield the node and then its ancestors."""
         yield node
         while node in self.before:
             node = self.before[node]
@@ -256,7 +261,8 @@ class _Tree:
     def assignments(
         self, places: Sequence[int], makers: Sequence[int], calls: _Calls, nodes: Sequence[int]
     ) -> list[list[tuple[int, int]]]:
-        """The ways to say which maker made which place: as pairs (maker, place)."""
+        """Return the possible assignments of the operations `makers` to the nodes `places`, as (maker, place)
+        pairs."""
         ways = [
             list(zip(chosen, places, strict=True))
             for chosen in itertools.permutations(makers, len(places))
@@ -267,7 +273,8 @@ class _Tree:
         ]
         if len(ways) < 2:
             return ways
-        # A place was made after those who saw what came before had begun, and before those who saw it ended.
+        # A node was created after every read of an ancestor began, and before every read that includes it
+        # ended.
         window = {}
         for place in places:
             older = set(self.path(self.before[place]))

@@ -1,24 +1,27 @@
-"""Linearizability of registers whose versions are known, in the time that sorting takes.
+"""Checks linearizability of registers whose operations report versions, by sorting.
 
-Where each read tells which version it saw and each write which one it made (`history.Op.version`), the order
-of the writes is given. What is judged is then the register with its versions: a write makes a greater version
-than any before it, and a read shows version and value of the last write.
+If each read reports the version that it saw and each write the version that it created
+(`history.Op.version`), the order of the writes is known. The versions are then part of the model: a write
+creates a greater version than all earlier ones, and a read returns the version and value of the last write.
 
 Theory
 ------
-Put the operations in the order of their versions, the write of a version before its reads. That order is the
-only one, but for reads of one version, which are free. So the history is linearizable iff
-- no two writes make one version, all who tell of a version tell the same value, and a cas expects the value
-  of the version before its own;
-- no operation finishes before one of an earlier version starts, nor a read before the write of its version;
-- each version that was seen but that no completed write made, can be given a crashed write of that value
-  which starts before any operation of that or a later version finishes. The writes of one value are given out
-  by their starts to the versions in order: the limits only grow, so if any assignment is right, this one is.
-  The same goes for a value that a cas expects but that no version before it shows.
-Source: Gibbons & Korach 1997, theorem 4.13 (the order of writes is known); crashed writes as argued.
+Sort the operations by version, with each version's write before its reads. This is the only possible order,
+except that reads of one version may be permuted. So the history is linearizable iff:
 
-Not decided here, but by the search: keys with operations that tell no version, with failed cas that count,
-and with crashed cas that make a value for which a crashed write is sought.
+- no two writes create the same version, all operations on a version agree on its value, and each cas expects
+  the value of the preceding version;
+- no operation finishes before one of an earlier version starts, and no read finishes before the write of its
+  version starts;
+- each observed version without a completed write can be assigned a crashed write of its value that starts
+  before any operation of that or a later version finishes. The crashed writes of a value are assigned in
+  invocation order. The limits only grow, so this assignment works if any does. The same applies to a value
+  that a cas expects but that the preceding version does not have.
+
+Source: Gibbons & Korach 1997, theorem 4.13 (known write order). The treatment of crashed writes is ours.
+
+A key is left to the search if an operation reports no version, if failed compare-and-sets count, or if a
+crashed cas writes a value for which a crashed write is needed.
 
 Complexity: O(n log n).
 """
@@ -36,12 +39,14 @@ from splitbrain.harness.history import History
 from splitbrain.harness.kernels.cache import njit
 
 IN_ORDER, TWO_WRITES, TWO_VALUES, NO_WRITE, BACKWARD, NOT_EXPECTED, UNDECIDED = range(7)
-"""What is found of a key, with the operations that show it:
-TWO_WRITES: [write, write] of one version;
-TWO_VALUES: [one, other] that tell two values of one version;
-NO_WRITE: [observer] of a version that no write can have made;
-BACKWARD: [finished, started]: the first finished before the second started, but is of a later version;
-NOT_EXPECTED: [cas, before]: the version before the cas's own has another value than it expects."""
+"""The result for a key, with the operations that show it:
+
+- TWO_WRITES: [write, write] that created the same version;
+- TWO_VALUES: [one, other] that report different values for one version;
+- NO_WRITE: [observer] of a version that no write can have created;
+- BACKWARD: [finished, started], where the first finished before the second started but has a later version;
+- NOT_EXPECTED: [cas, before], where the preceding version does not have the value that the cas expects.
+"""
 
 Bytes = NDArray[np.int8]
 Shorts = NDArray[np.int32]
@@ -49,13 +54,16 @@ Ints = NDArray[np.int64]
 
 
 def versions_of(history: History, columns: Registers) -> tuple[Bytes, Shorts] | None:
-    """What is found of each key, and up to two operations that show it (-1: none); None if no versions are
-    told."""
+    """Return the result for each key, and up to two operations that show it (-1: none).
+
+    Return None if no operation reports a version.
+    """
     if not (history.version >= 0).any():
         return None
     complete = history.operations.complete[columns.row]
     version = np.where(columns.finish < columns.horizon, history.version[complete], -1)
-    # Who sees the initial value need not say that its version is 0; nor is it, if somebody had written it.
+    # A read of the initial value counts as version 0 if it reports none, or if the value predates the
+    # history.
     made = np.full(columns.keys, np.iinfo(np.int64).max)
     writes = (columns.written >= 0) & (version >= 0)
     np.minimum.at(made, columns.key[writes], version[writes])
@@ -67,20 +75,23 @@ def versions_of(history: History, columns: Registers) -> tuple[Bytes, Shorts] | 
 
 
 class Crashed(NamedTuple):
-    """Crashed operations that may have made a version."""
+    """The crashed operations that may have created a version."""
 
     unused: Shorts
-    """By value: the first crashed write of it that is not given out yet."""
+    """For each value, its first crashed write that is not yet assigned to a version."""
     later: Shorts
-    """By operation: the next one."""
+    """For each crashed write, the next one of the same value."""
     by_cas: NDArray[np.bool_]
-    """By value: whether a crashed cas may have made it."""
+    """For each value, whether a crashed cas may have written it."""
 
 
 @njit(cache=True, nogil=True)
 def _versions(operations: Arrays, version: Ints, order: Ints) -> tuple[Bytes, Shorts]:
-    """See `versions_of`. `order`: key by key; a version's write before its reads; crashed operations, which
-    have no version (-1), first."""
+    """Check every key, and return the arrays that `versions_of` describes.
+
+    `order` sorts the operations by key and version, with crashed operations (version -1) first and each
+    version's write before its reads.
+    """
     kind, key, written, finish = operations.kind, operations.key, operations.written, operations.finish
     keys, values, horizon = operations.keys, operations.values, operations.horizon
     found = np.zeros(keys, np.int8)
@@ -126,15 +137,16 @@ def _one_key(
         if finish[order[at]] < horizon:
             return UNDECIDED, -1, -1
         at += 1
-    holds, before, shows = initial, 0, -1  # the value, the version that made it, and an operation that tells
-    latest = -1  # the operation of all versions so far that starts last
+    # the current value, its version, and an operation that reports them
+    holds, before, shows = initial, 0, -1
+    latest = -1  # the operation that starts last among all versions so far
     while at < len(order):
         one = order[at]
         made = version[one]
         writes = kind[one] != READ
         if kind[one] > CAS or (writes and made == 0):
             return UNDECIDED, -1, -1
-        sought = -1  # a value that a crashed write must have made
+        sought = -1  # a value that a crashed write must have written
         if writes:
             value = written[one]
             if kind[one] == CAS and observed[one] != holds:
@@ -158,7 +170,7 @@ def _one_key(
             if latest < 0 or start[one] > start[latest]:
                 latest = one
             at += 1
-        # The version's reads: none before its write, and all of one value.
+        # The reads of this version must not precede its write, and must all return its value.
         last = latest
         while at < len(order) and version[order[at]] == made:
             op = order[at]

@@ -1,40 +1,39 @@
-"""Linearizability of registers with unique written values, in linear time: zones.
+"""Checks linearizability of registers with unique written values in linear time, using zones.
 
 Source: P. Gibbons, E. Korach, "Testing Shared Memories", SIAM J. Computing 26(4), 1997, section 4 (reads and
-writes, read mapping known). The extension to compare-and-set and the crash reduction are argued here.
+writes, with a known read mapping). The extension to compare-and-set and the crash reduction are proved here.
 
 Theory
 ------
-Let every value be written at most once. Then one knows for each read which write it read from;
-a write with its reads is a *cluster*, and in any linearization of a register a cluster's operations stand
-together, the write first. A successful cas reads one cluster's value and writes the next one's: it ties the
-two clusters together, with nothing between. Clusters tied by cas are a *block*: a plain write (or the initial
-value), its reads, a cas, its reads, and so on. A history of reads and writes alone has blocks of one cluster.
+Assume that every value is written at most once, so that each read identifies its write. A write and its reads
+form a *cluster*. In any linearization, a cluster's operations are adjacent, with the write first. A
+successful cas reads one cluster's value and writes the next one's, so these two clusters are adjacent too.
+Clusters linked by cas form a *block*: a plain write or the initial value, its reads, a cas, its reads, and so
+on. Without cas, every block is a single cluster.
 
-*Inside a block* the order is given but for reads of the same value, which are free. It agrees with real time
+*Inside a block* the order is fixed, except that reads of one value may be permuted. It agrees with real time
 iff no operation finishes before one of an earlier step starts.
 
-*Between blocks*, A must come before B iff some operation of A finishes before some operation of B starts,
-that is iff f(A) < s(B), with f the least finish and s the greatest start in a block. Two blocks that must
-each come before the other conflict. If no two conflict, there is no longer cycle either: let A have the least
-f on a shortest cycle, P before it and Q before P; f(A) <= f(P) < s(A), and f(A) <= f(Q) < s(P), so A must
-come before P, as P before A. Hence the blocks can be put in order, and the history is linearizable, iff every
-block is sound inside and no two conflict.
+*Between blocks*, let f be the earliest finish and s the latest start in a block. A must precede B iff some
+operation of A finishes before some operation of B starts, that is, iff f(A) < s(B). Two blocks conflict if
+each must precede the other. If no two conflict, there is no longer cycle either. To see this, let A have the
+least f on a shortest cycle, with P before A and Q before P. Then f(A) <= f(Q) < s(P), so A must precede P,
+and they conflict. So the history is linearizable iff every block is consistent inside and no two conflict.
 
-A block's *zone* is the interval between f and s: forward if f < s, else backward. Two blocks conflict iff
-both zones are forward and overlap, or one is backward and lies inside the other, forward one (Gibbons &
-Korach). The initial value's block begins with a write that finishes before everything.
+A block's *zone* is the interval between f and s. It is forward if f < s, and backward otherwise. Two blocks
+conflict iff their zones are both forward and overlap, or a backward zone lies inside a forward one (Gibbons &
+Korach). The initial value's block begins with a write that finishes before all events.
 
-*Crashed operations* (Rule: exact for unique values). A crashed write or cas whose new value nobody observes
-is dropped: taking effect, it would be seen by nobody, and what came before it would have stayed in place just
-as well. One whose value is observed took effect before its first observer finished, and finishes there. A
-crashed cas that is itself kept observes, so the rule is applied along chains of them.
+*Crashed operations* (exact for unique values). A crashed write or cas whose value is never observed is
+dropped, because omitting it changes no observation. If its value is observed, it took effect before the first
+observer finished, so it is treated as finishing there. A crashed cas that is kept is itself an observer, so
+the rule applies along chains of them.
 
-Of a key's contradictions the widest is shown: the one with the most events between an operation that was over
-and one that began as if it had not been.
+The widest violation on a key is reported: the one with the most events between the operation that completed
+and the operation that later ignored it.
 
-Complexity: O(n) time and memory for n operations on any number of keys: one hash table, and one sweep over
-the events instead of a sort, since all ends of zones are events.
+Complexity: O(n) time and memory for n operations on any number of keys. All zone boundaries are events, so
+one sweep over the events replaces a sort.
 """
 
 from __future__ import annotations
@@ -49,12 +48,14 @@ from splitbrain.checkers._common.register_kinds import CAS, FAILED_CAS, READ, WR
 from splitbrain.harness.kernels.cache import njit
 
 SOUND, PHANTOM, TWO_SUCCESSORS, CYCLE, ORDER, CONFLICT = range(6)
-"""What is found of a key, with the operations that show it (see `zones_of`):
-PHANTOM: [an observer] of a value that nobody wrote;
-TWO_SUCCESSORS: [cas, cas] that both replaced the one value;
-CYCLE: [cas]: each value of the chain was made from a later one;
-ORDER: [finished, started]: the first finished before the second started, but comes after it;
-CONFLICT: [f(A), s(A), f(B), s(B)]: operations of two blocks, each of which must come before the other."""
+"""The result for a key, with the operations that show it (see `zones_of`):
+
+- PHANTOM: [observer] of a value that was never written;
+- TWO_SUCCESSORS: [cas, cas] that both replaced the same value;
+- CYCLE: [cas] on a circular chain of compare-and-sets;
+- ORDER: [finished, started], where the first finished before the second started but must follow it;
+- CONFLICT: [f(A), s(A), f(B), s(B)] of two blocks that must each precede the other.
+"""
 
 
 Bytes = NDArray[np.int8]
@@ -64,7 +65,7 @@ Ints = NDArray[np.int64]
 
 @njit(cache=True, nogil=True)
 def intern(key: NDArray[np.int32], value: NDArray[np.int64]) -> NDArray[np.int64]:
-    """Dense ids of (key, value) pairs in order of first appearance."""
+    """Return a dense id for each (key, value) pair, numbered in order of first appearance."""
     capacity = 16
     while capacity < 2 * len(key):
         capacity *= 2
@@ -93,13 +94,16 @@ def intern(key: NDArray[np.int32], value: NDArray[np.int64]) -> NDArray[np.int64
 def restrict(
     kind: Bytes, key: Shorts, observed: Ints, written: Ints, keys: int, values: int
 ) -> tuple[NDArray[np.bool_], Bytes, Ints, Ints]:
-    """Keys of which zones tell only a part; and the operations (a copy, if there are such keys) without what
-    zones do not apply to: values written more than once, and failed cas. (-1, -1): nothing is left of it."""
+    """Remove what zones cannot check: values that are written more than once, and failed compare-and-sets.
+
+    Return a mask of the affected keys, which zones check only in part, and the new `kind`, `observed` and
+    `written` columns. A removed value becomes -1. The input is not modified.
+    """
     writers = np.zeros(values, np.int32)
-    writers[:keys] = 1  # the initial values were there
+    writers[:keys] = 1  # the initial values count as written
     for i in range(len(kind)):
         if written[i] >= 0:
-            # A cas of a value to itself makes it once more.
+            # A cas from a value to itself counts as a second write of that value.
             writers[written[i]] += 1 if observed[i] != written[i] else 2
     part = np.zeros(keys, np.bool_)
     for i in range(len(kind)):
@@ -123,9 +127,12 @@ def restrict(
 
 
 def zones_of(columns: Registers) -> tuple[Bytes, Shorts, Ints]:
-    """What is found of each key (SOUND to CONFLICT); up to four operations that show it (-1: none, or, in
-    f(A) of a CONFLICT, the initial value); and each operation's finish after the crash reduction (`horizon`:
-    it is dropped). Each value must be written at most once: see `restrict`."""
+    """Check every key. Each value must be written at most once (see `restrict`). Return three arrays:
+
+    - the result for each key, SOUND to CONFLICT;
+    - up to four operations that show it. -1 is no operation or, as f(A) of a CONFLICT, the initial value;
+    - each operation's finish after the crash reduction, or `horizon` if it is dropped.
+    """
     found: tuple[Bytes, Shorts, Ints] = _zones(
         columns.kind, columns.key, columns.observed, columns.written, columns.start, columns.finish,
         columns.keys, columns.values, columns.horizon,
@@ -134,8 +141,10 @@ def zones_of(columns: Registers) -> tuple[Bytes, Shorts, Ints]:
 
 
 def contradiction(found: int, shown: Sequence[int]) -> tuple[int, int]:
-    """Of what `zones_of` shows: an operation that was over, and one that began as if it had not been. (-1:
-    nothing has to be over for the second one to be wrong.)"""
+    """Return, for a result of `zones_of`, the operation that completed and the one that later ignored it.
+
+    The first is -1 if the second is illegal at any time.
+    """
     if found == CONFLICT:
         return shown[2], shown[1]
     return (shown[0], shown[1]) if found in (TWO_SUCCESSORS, ORDER) else (-1, shown[0])
@@ -153,7 +162,7 @@ def _zones(
     values: int,
     horizon: int,
 ) -> tuple[Bytes, Shorts, Ints]:
-    """See `zones_of`. Columns as in `Registers`."""
+    """Compute the result of `zones_of` from the columns of `Registers`."""
     found = np.zeros(keys, np.int8)
     shown = np.full((keys, 4), -1, np.int32)
     count = len(kind)

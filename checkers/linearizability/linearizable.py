@@ -1,33 +1,36 @@
-"""Linearizability: every operation seems to take effect at one moment between its invocation and completion.
+"""Checks linearizability: each operation appears to take effect atomically between invocation and completion.
 
 Verifies
-    that for each key there is one order of its operations which agrees with real time and which a single copy
-    of the object could have produced. Keys are independent objects: linearizability is local (Herlihy & Wing,
-    "Linearizability", TOPLAS 12(3), 1990, theorem 1), so each is judged alone.
+    that each key's operations have a total order that agrees with real time and with the model of the object.
+    Keys are checked independently, because linearizability is a local property (Herlihy & Wing,
+    "Linearizability", TOPLAS 12(3), 1990, theorem 1).
+
 Does not verify
-    anything across keys, liveness, durability beyond the end of the history, or operations that are not the
-    model's (those make the verdict unknown). What `fail` means is the client's word: a write that failed is
-    taken as never having happened.
+    anything across keys, liveness, or durability after the end of the history. Operations that the model
+    lacks make the verdict unknown. The client's `fail` is trusted: a failed write is taken not to have
+    happened.
+
 Algorithm and source
-    For values of registers that are written once: zones, with the crash reduction (`_zones`: Gibbons
-    & Korach 1997). For registers whose versions are told: their order (`_versioned`: the same). For
-    all else: a search with just-in-time linearization (`_search`: Wing & Gong 1993, Lowe 2017), key
-    by key on all cores, bounded in time and memory, and unknown if a bound is met.
+    Registers with unique written values are checked by zones (`_zones`), and registers with reported versions
+    by sorting (`_versioned`); both follow Gibbons & Korach 1997. Other data types use `monitors` where
+    possible. The rest is searched with just-in-time linearization (`_search`: Wing & Gong 1993, Lowe 2017),
+    with keys in parallel on all cores. The verdict is unknown if a search reaches its time or memory limit.
+
 Complexity
-    Zones: linear in the number of operations, whatever the number of keys, clients and crashes. Versions: as
-    sorting. Search: exponential in the number of operations that are open at once.
+    Zones: linear in the number of operations, for any number of keys, clients and crashes. Versions:
+    O(n log n). Search: exponential in the number of concurrent operations.
 
 Semantics
 ---------
-The initial value is None (of other objects: empty, free, 0), unless `initial` says another; FOUND_OUT:
-whatever the history shows (`checkers._common.initial_values`). `info` and unfinished operations may take
-effect at any time after their invocation, or never. `failed_cas`: "dropped": a cas that failed did not happen
-and says nothing (Jepsen's reading, the default); "observed": at some moment between its events, the register
-did not hold the value that it expected (Porcupine's reading). Where an operation tells a version
-(`history.Op.version`), it is part of what is judged: each write makes a greater one. `stale_reads`: a
-register's read may take effect at any time before its end.
+- A register is initially None, and other objects are empty, free or 0, unless `initial` is given. FOUND_OUT
+  infers the initial value from the history (`checkers._common.initial_values`).
+- `info` and unfinished operations may take effect at any time after their invocation, or never.
+- With `failed_cas="dropped"`, the default, a failed cas is ignored, as in Jepsen. With "observed", the
+  register must have differed from the expected value at some moment during the cas, as in Porcupine.
+- Reported versions (`history.Op.version`) are checked too: each write must create a greater one.
+- With `stale_reads`, a register's read may take effect at any time before it completes.
 
-Of many violations the most telling ones are shown (`checkers.linearizability._ranking`).
+If there are many violations, `checkers.linearizability._ranking` selects the ones to show.
 """
 
 from __future__ import annotations
@@ -73,32 +76,35 @@ from splitbrain.harness.verdict import Evidence, Validity, Verdict, worst
 if TYPE_CHECKING:
     from splitbrain.checkers.linearizability._search import Problem, Result
 
-# The kernels' modules are imported inside functions: numba alone takes about as long to import as a command
-# line should take to start.
+# Modules with kernels are imported inside functions, because importing Numba would slow every command's
+# start.
 
 STATE_BYTES = 200
-"""What a state of a model takes in the tables, beside itself."""
+"""The estimated memory overhead of one model state in the search's tables."""
 OPERATIONS_MAX = 100
-"""Operations shown of one violation: the last ones."""
+"""The maximum number of operations shown for one violation. The last ones are kept."""
 
 
 @dataclass(frozen=True, slots=True)
 class Linearizable:
-    """The checker. `model`: "register", "cas-register", or a name in `models.MODELS`."""
+    """Checker that a history is linearizable with respect to a model.
+
+    `model` is a name in `models.MODELS`, "semaphore:N", or "module:Class" for a custom `Model`.
+    """
 
     model: str = "cas-register"
     failed_cas: FailedCas = "dropped"
     time_limit: float = 60.0
-    """Seconds for all searches together; zones and versions need none."""
+    """The time limit in seconds for all searches together. The other algorithms are not limited."""
     memory_limit: int = 2 << 30
-    """Bytes of configurations that searches may remember at any time."""
+    """The limit in bytes on the configurations that all searches hold at one time."""
     evidence_max: int = 5
-    """Keys whose violation is shown; the rest is counted. 0: the verdict alone."""
+    """The maximum number of keys whose violation is shown. The rest are only counted."""
     stale_reads: bool = False
     writes_last: bool = False
-    """It is known that no write was lost: what looks like it is a stale read."""
+    """Whether writes are known to be durable. An apparently lost write is then reported as a stale read."""
     initial: Any = None
-    """What each object held at first, in the model's terms; of registers, a map gives each key's own."""
+    """The initial value of every object. For registers, it may be a map from key to initial value."""
 
     @property
     def name(self) -> str:
@@ -135,7 +141,7 @@ class Linearizable:
         return columns.stale() if self.stale_reads else columns
 
     def _found_out(self, history: History) -> Verdict:
-        """Judge registers of which nobody says what they held at first."""
+        """Check registers whose initial values must be inferred from the history."""
         columns = self._columns(history)
         initial = shown(history, columns)
         if initial:
@@ -145,7 +151,7 @@ class Linearizable:
         if initial is None or not (keys.violations or initial):
             return verdict
         left = keys.invalid - initial.keys()
-        if left and self.stale_reads:  # any read may be of the first value: too many to try
+        if left and self.stale_reads:  # any read may be of the initial value, which is too many to try
             columns = keys.contradicting(columns, left)
         if left and (more := self._tried(history, columns, left)):
             initial |= more
@@ -153,7 +159,8 @@ class Linearizable:
         return provided(verdict, {history.keys[key]: value for key, value in initial.items()})
 
     def _tried(self, history: History, columns: Registers, left: set[int]) -> dict[int, Any]:
-        """Initial values with which these keys are not invalid."""
+        """Return, for the keys in `left` that have one, an initial value with which the key is not
+        invalid."""
         found: dict[int, Any] = {}
         ways = others(history, columns, left)
         for values in zip_longest(*ways.values()):
@@ -175,7 +182,7 @@ def _unknown(summary: str) -> Verdict:
 
 @dataclass(frozen=True, slots=True)
 class _Object:
-    """What is left to the search: the operations on one object."""
+    """The operations on one object that are left to the search."""
 
     key: int
     rows: NDArray[Any]
@@ -183,17 +190,17 @@ class _Object:
     problem: Callable[[], Problem]
     table: _Table | None = None
     initial: Any = None
-    """What a register held at first."""
+    """The initial value, if the object is a register."""
 
 
 @dataclass(slots=True)
 class _Keys:
-    """One check: what is found of the keys as it comes in."""
+    """The state of one check, which collects the results for all keys."""
 
     checker: Linearizable
     history: History
     violations: list[Candidate] = field(default_factory=list)
-    """One of each key that is not linearizable."""
+    """One violation for each key that is not linearizable."""
     undecided: dict[str, str] = field(default_factory=dict)
     configurations: int = 0
     searched: int = 0
@@ -204,12 +211,12 @@ class _Keys:
         return {one.key for one in self.violations}
 
     def contradicting(self, columns: Registers, keys: Collection[int]) -> Registers:
-        """Operations of these keys that cannot all be true: more than these need not be explained."""
+        """Return only the operations that appear in the evidence against these keys."""
         events = [event for one in self.violations if one.key in keys for event in one.evidence().operations]
         return columns.only(np.isin(self.history.operations.invoke[columns.row], events))
 
     def registers(self, columns: Registers) -> Verdict:
-        """Zones for what they apply to, versions where they are told, and the search for the rest."""
+        """Check registers: by zones where they apply, then by reported versions, and the rest by search."""
         from splitbrain.checkers.linearizability import _versioned, _zones
 
         general, kind, observed, written = _zones.restrict(
@@ -235,7 +242,7 @@ class _Keys:
         return self._verdict(len(columns.row), int(np.count_nonzero(keys)))
 
     def _by_zones(self, columns: Registers, texts: Sequence[str] | None = None) -> NDArray[np.bool_]:
-        """Judge registers whose values are written once; which keys are sound."""
+        """Check registers with unique written values, and return a mask of the keys without a violation."""
         from splitbrain.checkers.linearizability import _zones
 
         found, shown, ends = _zones.zones_of(columns)
@@ -253,7 +260,7 @@ class _Keys:
         return sound
 
     def _choice(self, key: int, ways: Sequence[Registers], texts: Sequence[str]) -> None:
-        """Judge one key, which is linearizable if one of these is."""
+        """Check one key, which is linearizable if any of the registers in `ways` is."""
         from splitbrain.checkers.linearizability import _zones
 
         results = [_zones.zones_of(way) for way in ways]
@@ -275,7 +282,8 @@ class _Keys:
         self._add_invalid(key, 0, evidence)
 
     def objects(self, model: Model) -> Verdict:
-        """What is made for the model, and the search for what that leaves."""
+        """Check objects of a model with its specialized algorithm, and search whatever that leaves
+        undecided."""
         history, operations = self.history, self.history.operations
         strange = {history.fs[f] for f in np.unique(operations.f)} - model.functions
         if strange:
@@ -299,7 +307,7 @@ class _Keys:
         return self._verdict(len(rows), len(keys))
 
     def _monitored(self, model: Model, by_key: Sequence[tuple[int, Rows]]) -> list[tuple[int, Rows]]:
-        """Decide objects by what is made for their model; returns what is left to the search."""
+        """Check objects with the model's monitor. Return the keys and rows that are left to the search."""
         monitor = monitor_of(model)
         if monitor is None:
             return list(by_key)
@@ -318,7 +326,8 @@ class _Keys:
         return left
 
     def _strings(self, by_key: Sequence[tuple[int, Rows]]) -> list[tuple[int, Rows]]:
-        """Decide strings that can be taken apart, as registers; returns what is left to the search."""
+        """Check `kv` strings as registers where possible. Return the keys and rows that are left to the
+        search."""
         found = _kv.strings(self.history, by_key)
         for violation in found.two_places:
             begun = int(self.history.operations.invoke[violation.reads[0]])
@@ -330,7 +339,8 @@ class _Keys:
         return found.left
 
     def _search_all(self, objects: Sequence[_Object]) -> None:
-        """Decide these, the small ones first, each in its fair share of the time and memory that remain."""
+        """Search the objects, smallest first. Each gets a fair share of the remaining time and of the
+        memory."""
         if not objects:
             return
         from splitbrain.checkers.linearizability import _search
@@ -385,7 +395,7 @@ class _Keys:
     def _add_invalid(
         self, key: int, event: int, evidence: Callable[[], Evidence], over: int | None = None
     ) -> None:
-        """`event` and `over`: see `Candidate`."""
+        """Record a violation, at most one per key. `Candidate` describes `event` and `over`."""
         if not self.violations or self.violations[-1].key != key:  # else another part of the same object
             self.violations.append(Candidate(key, event, evidence, over))
 
@@ -433,7 +443,7 @@ class _Keys:
 
 
 def _left(columns: Registers, keys: NDArray[np.int64]) -> list[_Object]:
-    """The registers that these keys are, for the search."""
+    """Return the registers with these keys as objects for the search."""
     if not len(keys):
         return []
     order = np.argsort(columns.key, kind="stable")
@@ -447,7 +457,7 @@ def _left(columns: Registers, keys: NDArray[np.int64]) -> list[_Object]:
 
 
 def register_problem(columns: Registers, which: NDArray[Any], key: int) -> Problem:
-    """One key's operations for the search."""
+    """Return the search problem for one key, whose operations are at the positions `which`."""
     from splitbrain.checkers.linearizability._search import Problem
 
     return Problem(
@@ -462,11 +472,11 @@ def register_problem(columns: Registers, which: NDArray[Any], key: int) -> Probl
 
 
 class _StatesFull(Exception):
-    """A model's states fill the memory that a search may use."""
+    """A model's states have exceeded the search's memory limit."""
 
 
 class _Table:
-    """A model's states and its operations' classes as integers, for the search's table."""
+    """Numbers a model's states and classes of equal operations, and computes transitions for the search."""
 
     def __init__(
         self, model: Model, history: History, rows: NDArray[np.int64], memory_bytes_max: int
@@ -524,7 +534,7 @@ class _Table:
 
 
 def _search_evidence(history: History, one: _Object, problem: Problem, stuck_at: int) -> Evidence:
-    """A part of the object's history that no order explains, in words."""
+    """Shrink a violation that the search found, and build its evidence."""
     from splitbrain.checkers.linearizability._smallest import smallest
 
     part = smallest(problem, None if one.table is None else one.table.step, stuck_at)

@@ -1,35 +1,24 @@
-"""Sequential models of objects: what an object's operations do, one after another.
+"""Sequential models: specifications of how an object behaves when its operations run one at a time.
 
-A history is judged against a model by `linearizable`: by a near-linear algorithm of
-`monitors` if the model and the history have one, else by search.
+`linearizable` checks a history against a model. It uses a near-linear algorithm from `monitors` if one
+applies, and a search otherwise.
 
 Rules
 -----
-1. States are hashable, and equal if and only if no later operation can tell them apart.
-2. `step` is a pure function of (state, call). It gives the state after the call, or IMPOSSIBLE if the call
-   cannot happen in that state, or not with that result.
-3. An operation that failed has not happened, and is not asked about. One that crashed (`info`, or never
-   completed) may happen at any time after its invocation, or never: its result is UNKNOWN, and `step` says
-   what it does if it happens. A crashed operation in `read_only` is left out.
+1. States are hashable. Two states are equal if and only if no later operation can distinguish them.
+2. `step` is a pure function of (state, call). It returns the state after the call, or IMPOSSIBLE if the call
+   with its result is illegal in that state.
+3. A failed operation did not happen, and is never passed to `step`. A crashed operation (`info`, or never
+   completed) may take effect at any time after its invocation, or never. Its result is UNKNOWN, and `step`
+   returns the state if it does take effect. A crashed operation in `read_only` is dropped.
 4. Functions in `read_only` never change the state.
-5. Values are equal if their JSON is, but that 1 and 1.0 are one number: true is not 1.
-6. `holding`, if objects may hold something at first: the state then (`--initial`).
+5. Values are equal if their JSON is equal, except that 1 and 1.0 are the same number. true is not 1.
+6. To support `--initial`, a model overrides `holding`, which converts an initial value to a state.
 
-A model of one's own
---------------------
-A subclass of Model in a module that Python can import, named as `--model=module:Class`; what follows the
-class after one more colon is its argument (`--model=bounds:BoundedQueue:16`):
-
-    from splitbrain.checkers.linearizability.models import IMPOSSIBLE, Call, Model
-
-    class Ticket(Model):
-        '''Hands out 1, 2, 3, ...'''
-        functions = frozenset({"next"})
-        initial = 0
-
-        def step(self, state, call):
-            # A crashed call has no result to disagree with.
-            return state + 1 if call.gave(state + 1) else IMPOSSIBLE
+Custom models
+-------------
+Subclass `Model` in an importable module, and select it with `--model=module:Class`. Text after another colon
+is passed to the constructor, as in `--model=bounds:BoundedQueue:16`. `Model` has an example.
 """
 
 from __future__ import annotations
@@ -45,53 +34,80 @@ from splitbrain.checkers._common.values import hashable
 from splitbrain.harness.history import History
 
 IMPOSSIBLE: Final = object()
+"""The sentinel that `Model.step` returns for a call that is illegal in the given state."""
 UNKNOWN: Final = object()
+"""The sentinel in `Call.result` for a crashed operation, whose result is not known."""
 
 
 class UnknownModel(ValueError):
-    """There is no such model, or it is not one. The message says what there is, or what is wrong with it."""
+    """A model name is unknown, or names a class that is not a valid model. The message says what to
+    change."""
 
 
 class ModelFailed(Exception):
-    """A model broke the rules, or raised: the message says where. It is the model that wants a fix."""
+    """A model raised an exception, or cannot interpret an operation. The verdict is then unknown."""
 
 
 @dataclass(frozen=True, slots=True)
 class Call:
-    """One operation, as a model sees it."""
+    """One operation, as it is passed to `Model.step`."""
 
     f: str
+    """The name of the function, such as "read"."""
     argument: Any
-    """The value that it was invoked with."""
+    """The value of the operation's invocation."""
     result: Any
-    """The value that it completed with; UNKNOWN if it crashed."""
+    """The value of the operation's completion, or UNKNOWN if the operation crashed."""
     process: int = -1
-    """Who did it, if the model is `by_process`."""
+    """The process that ran the operation, if the model sets `by_process`. Otherwise -1."""
 
     def gave(self, value: Any) -> bool:
-        """Whether the result is this value, or unknown."""
+        """Return whether the call may have returned `value`: its result equals `value`, or is UNKNOWN."""
         return self.result is UNKNOWN or hashable(self.result) == hashable(value)
 
 
 class Model:
-    """An object's sequential behaviour."""
+    """The sequential specification of an object, against which linearizability is checked.
+
+    A subclass sets `functions` and `initial`, and implements `step`:
+
+        from splitbrain.checkers.linearizability.models import IMPOSSIBLE, Model
+
+        class Ticket(Model):
+            '''Hands out 1, 2, 3, ...'''
+
+            functions = frozenset({"next"})
+            initial = 0
+
+            def step(self, state, call):
+                return state + 1 if call.gave(state + 1) else IMPOSSIBLE
+
+    Select it with `--model=module:Ticket`. States must be hashable, and `step` must have no side effects.
+    Failed operations are never passed to `step`, and crashed ones have the result UNKNOWN.
+    """
 
     functions: ClassVar[frozenset[str]] = frozenset()
+    """The names of the object's operations. Any other function in the history makes the verdict unknown."""
     read_only: ClassVar[frozenset[str]] = frozenset()
+    """The subset of `functions` that never change the state. Declaring them speeds up the search."""
     by_process: ClassVar[bool] = False
-    """Whether it matters who does what."""
+    """Whether `step` depends on `Call.process`, as for a lock that only its holder may release."""
     initial: Hashable = None
+    """The state of the object before the first operation."""
 
     def step(self, state: Any, call: Call) -> Any:
-        """The state after the call, or IMPOSSIBLE."""
+        """Return the state after `call`, or IMPOSSIBLE if the call and its result are illegal in `state`."""
         raise NotImplementedError
 
     def holding(self, value: Any) -> Any:
-        """The state of an object that holds this, as JSON. Raises ValueError."""
+        """Convert an initial value, given as JSON by `--initial`, to a state.
+
+        Raises ValueError if the value is unsuitable. By default, a model accepts no initial value.
+        """
         raise ValueError("it says nothing of objects that hold something at first (`holding`)")
 
     def beginning(self, value: Any) -> Self:
-        """The same model, of objects that hold this at first. Raises ValueError."""
+        """Return a copy of the model whose initial state is `holding(value)`. Raises ValueError."""
         model = copy(self)
         object.__setattr__(model, "initial", self.holding(value))
         return model
@@ -101,9 +117,9 @@ class Model:
 
 
 class Register(Model):
-    """One value, at first null.
+    """A read/write register, initially null.
 
-    read -> the value; write VALUE. A crashed write may be applied late or never.
+    `read` returns the value, and `write VALUE` sets it. A crashed write may take effect late or never.
     """
 
     functions = frozenset({"read", "write"})
@@ -121,7 +137,7 @@ class Register(Model):
 class CasRegister(Register):
     """A register with compare-and-set.
 
-    cas [OLD, NEW] replaces OLD by NEW, and fails where the value is another.
+    `cas [OLD, NEW]` replaces OLD by NEW, and fails if the register holds another value.
     """
 
     functions = frozenset({"read", "write", "cas"})
@@ -135,12 +151,12 @@ class CasRegister(Register):
 
 @dataclass(frozen=True)
 class MultiRegister(Model):
-    """Several registers that are read and written together, as Knossos has them.
+    """Several registers that are read and written atomically, as in Knossos.
 
-    txn [["read", KEY, VALUE], ["write", KEY, VALUE], ...]: all in one moment, one after another; "r" and "w"
-    will do. What was read is in the completion's value; null is nothing, as of any register. What keys hold
-    at first may be told: one value, or a map by key; else it is what the first read of each shows. Of a
-    crashed txn the writes count, and its reads say nothing.
+    `txn [["read", KEY, VALUE], ["write", KEY, VALUE], ...]` runs its steps in order, at a single moment. "r"
+    and "w" are accepted too. The completion has the values read, with null for an empty register. The initial
+    value is one value for all keys, or a map by key. Without one, each key's first read determines it. The
+    writes of a crashed txn may take effect, and its reads are ignored.
     """
 
     functions = frozenset({"txn"})
@@ -152,7 +168,7 @@ class MultiRegister(Model):
         return tuple(sorted(((hashable(key), hashable(held)) for key, held in value.items()), key=repr))
 
     def keys(self, history: History) -> list[Any]:
-        """The keys that somebody read or wrote."""
+        """Return the keys that the history reads or writes."""
         operations = history.operations
         return [
             operation[1]
@@ -172,7 +188,7 @@ class MultiRegister(Model):
             elif f not in ("read", "r"):
                 raise ModelFailed(f"a multi-register has read and write, not {f!r}")
             elif call.result is not UNKNOWN:
-                # The key () stands for all that nobody has read or written.
+                # The key () holds the initial value of all keys that were not yet read or written.
                 held = values.setdefault(hashable(key), values.get((), hashable(value)))
                 if held != hashable(value):
                     return IMPOSSIBLE
@@ -180,9 +196,10 @@ class MultiRegister(Model):
 
 
 class Kv(Model):
-    """Strings under keys, as in the key-value service of MIT's 6.824 labs and Porcupine's tests.
+    """A string per key, as in the key-value service of MIT's 6.824 labs and in Porcupine's tests.
 
-    get -> the string, at first empty; put STRING; append STRING. Each key is an object of its own.
+    `get` returns the string, which is initially empty. `put STRING` replaces it, and `append STRING` extends
+    it.
     """
 
     functions = frozenset({"get", "put", "append"})
@@ -205,10 +222,10 @@ class Kv(Model):
 
 @dataclass(frozen=True)
 class Semaphore(Model):
-    """So many permits, whoever has them.
+    """A counting semaphore that does not track which process holds a permit.
 
-    acquire takes one, release gives one back; none may be given back that was not taken. A crashed acquire or
-    release may happen later, or never. `--model=semaphore:3` has three permits.
+    `acquire` takes a permit, and `release` returns one that was taken. A crashed acquire or release may take
+    effect late or never. `--model=semaphore:3` has three permits.
     """
 
     permits: int = 1
@@ -225,17 +242,18 @@ class Semaphore(Model):
 
 
 class Mutex(Semaphore):
-    """A lock, whoever holds it: acquire and release take turns. Knossos's mutex."""
+    """A lock that does not track its holder: acquires and releases must alternate. This is Knossos's
+    mutex."""
 
 
 @dataclass(frozen=True)
 class Lock(Model):
-    """A lock that knows its holder: the process that acquired it alone may release it.
+    """A lock that only its holder may release.
 
-    acquire -> with `fenced`, a fencing token, a number greater than that of every earlier holder (null: the
-    client did not look); release. With `reentrant`, the holder may acquire it again, gets the same token, and
-    must release it as often. A lock whose holder crashed stays held: a process does nothing after a crash.
-    (Where leases expire, that is not so: there, `checkers.locks` says what is safe.)
+    With `fenced`, `acquire` returns a fencing token that is greater than those of all earlier holders, or
+    null if the client did not record it. With `reentrant`, the holder may acquire the lock again, gets the
+    same token, and must release it as many times. A lock whose holder crashed stays held. For locks with
+    expiring leases, use `checkers.locks`.
     """
 
     reentrant: bool = False
@@ -275,9 +293,10 @@ class Lock(Model):
 
 
 class Counter(Model):
-    """A number, at first 0.
+    """A counter, initially 0.
 
-    add N (may be negative); read -> the number. A crashed add may be applied late or never.
+    `add N` adds a number, which may be negative. `read` returns the sum. A crashed add may take effect late
+    or never.
     """
 
     functions = frozenset({"add", "read"})
@@ -301,11 +320,11 @@ class Counter(Model):
 
 
 class Set(Model):
-    """A set, at first empty.
+    """A set, initially empty.
 
-    add X and remove X -> true or false: whether that changed anything; with any other result it may or may
-    not have. contains X -> true or false. read -> all elements. A crashed add or remove may happen late or
-    never.
+    `add X` and `remove X` may return true or false for whether they changed the set. Any other result leaves
+    that open. `contains X` returns true or false, and `read` returns all elements. A crashed add or remove
+    may take effect late or never.
     """
 
     functions = frozenset({"add", "remove", "contains", "read"})
@@ -333,11 +352,11 @@ class Set(Model):
 
 
 class Queue(Model):
-    """First in, first out. Knossos's fifo-queue.
+    """A FIFO queue. This is Knossos's fifo-queue.
 
-    enqueue X; dequeue -> the oldest, or null of an empty queue (a dequeue that *failed* says nothing);
-    peek -> the same, without taking it. A crashed enqueue may happen late or never; a crashed dequeue may
-    have taken whatever was the oldest at some later moment, or nothing.
+    `enqueue X` adds an element. `dequeue` removes and returns the oldest, or returns null if the queue is
+    empty. `peek` returns the same without removing it. A dequeue that ends as `fail` is ignored. A crashed
+    enqueue or dequeue may take effect late or never.
     """
 
     functions = frozenset({"enqueue", "dequeue", "peek"})
@@ -362,23 +381,23 @@ class Queue(Model):
         return self.rest(state) if call.f == self.takes else state
 
     def put(self, state: Any, element: Hashable) -> Any:
-        """The container with one more."""
+        """Return the state after adding an element."""
         return (*state, element)
 
     def next(self, state: Any) -> Any:
-        """What is taken next; null if it is empty."""
+        """Return the element that would be removed next, or None if the container is empty."""
         return state[0] if state else None
 
     def rest(self, state: Any) -> Any:
-        """The container without that."""
+        """Return the state after removing the next element."""
         return state[1:]
 
 
 class Stack(Queue):
-    """Last in, first out.
+    """A LIFO stack.
 
-    push X; pop -> the newest, or null of an empty stack; peek -> the same, without taking it. Crashes as in a
-    queue.
+    `push X` adds an element. `pop` removes and returns the newest, or returns null if the stack is empty.
+    `peek` returns the same without removing it. A crashed push or pop may take effect late or never.
     """
 
     functions = frozenset({"push", "pop", "peek"})
@@ -393,10 +412,11 @@ class Stack(Queue):
 
 
 class PriorityQueue(Queue):
-    """The least first.
+    """A priority queue that returns its least element first.
 
-    insert X, a number or a string; delete-min -> the least, or null of an empty queue; peek -> the same,
-    without taking it. Crashes as in a queue.
+    `insert X` adds a number or a string. `delete-min` removes and returns the least element, or returns null
+    if the queue is empty. `peek` returns the same without removing it. A crashed operation may take effect
+    late or never.
     """
 
     functions = frozenset({"insert", "delete-min", "peek"})
@@ -411,10 +431,10 @@ class PriorityQueue(Queue):
 
 
 class UnorderedQueue(Queue):
-    """Any element next: Knossos's unordered-queue.
+    """A queue that may return its elements in any order. This is Knossos's unordered-queue.
 
-    enqueue X; dequeue -> an element, or null of an empty queue. Crashes as in a queue; a crashed dequeue may
-    have taken any element, so a state is the set of all that the queue may hold.
+    `enqueue X` adds an element. `dequeue` removes and returns any element, or returns null if the queue is
+    empty. A crashed dequeue may have removed any element, so a state is the set of all possible contents.
     """
 
     functions = frozenset({"enqueue", "dequeue"})
@@ -441,10 +461,11 @@ def _less(held: tuple[Hashable, ...], element: Hashable) -> tuple[Hashable, ...]
 
 
 class Log(Model):
-    """A log that only grows: its records have offsets 0, 1, 2, ...
+    """An append-only log whose records have the offsets 0, 1, 2, ...
 
-    append X -> its offset (null: the client did not look); read OFFSET -> the record there, or null if there
-    is none yet; tail -> how many records there are. A crashed append may happen late or never.
+    `append X` returns the record's offset, or null if the client did not record it. `read OFFSET` returns the
+    record there, or null if there is none yet. `tail` returns the number of records. A crashed append may
+    take effect late or never.
     """
 
     functions = frozenset({"append", "read", "tail"})
@@ -489,11 +510,11 @@ MODELS: Mapping[str, Callable[..., Model]] = {
     "priority-queue": PriorityQueue,
     "log": Log,
 }
-"""By name, as on the command line; and `semaphore:N`, of N permits."""
+"""The built-in models by their command-line names. `model_named` also accepts `semaphore:N`."""
 
 
 def model_named(name: str) -> Model:
-    """The model of that name, or of a class given as `module:Class`. Raises UnknownModel."""
+    """Return a built-in model by name, or a custom one given as `module:Class`. Raises UnknownModel."""
     known, colon, argument = name.partition(":")
     if name in MODELS:
         return MODELS[name]()
@@ -510,7 +531,7 @@ def model_named(name: str) -> Model:
 
 
 def _own(name: str) -> Model:
-    """A model of somebody's own. Raises UnknownModel."""
+    """Import, construct and validate the custom model `module:Class`. Raises UnknownModel."""
     module, class_name, *arguments = name.split(":")
     try:
         class_ = getattr(importlib.import_module(module), class_name)

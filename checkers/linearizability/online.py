@@ -1,47 +1,51 @@
-"""Following a run as it goes: a promise found broken at the very event that breaks it.
+"""Online checkers ("followers"), which report a violation at the event that causes it, while the run
+continues.
 
 Rules
 -----
-1. A follower is given every event of one history, in order, the nemesis's too. It answers with a `Violation`
-   at the first event with which the history so far cannot be explained any more, whatever may still come;
-   nothing is asked of it after that.
-2. It agrees with the checker of the whole history on every prefix, and raises no false alarm: an operation
-   that is still open, or crashed, may have happened or not.
-3. It remembers what can still matter. One that can judge no more (of a key, or of all) says why in `gave_up`,
-   and is silent; the checker judges afterwards in any case.
+1. A follower receives every event of one history in order, including those of the nemesis. It returns a
+   `Violation` at the first event after which no continuation of the history can be valid. It is not called
+   again after that.
+2. It agrees with the offline checker on every prefix, and raises no false alarm: an open or crashed operation
+   may or may not have taken effect.
+3. It keeps only the state that can still matter. If it can no longer check a key, or any key, it sets
+   `gave_up` and reports nothing more about it. The offline checker always runs afterwards.
 
-`RegisterFollower` below follows registers, `checkers.online_set.SetFollower` growing sets.
+`RegisterFollower` checks registers, and `checkers.online_set.SetFollower` checks grow-only sets.
 
 Registers
 ---------
 Verifies
-    for each key what `linearizable` verifies with the models register and cas-register, failed cas
-    dropped, while written values are unique among those that can still be read. Where one is written a second
-    time before that, it gives the key up; and where null is written, which deletes it, it does so silently.
+    for each key, what `linearizable` verifies with the models register and cas-register, ignoring failed
+    compare-and-sets. Written values must be unique among those that can still be read; otherwise the follower
+    gives up on the key. It also gives up, silently, on a key that is deleted by writing null.
+
 Algorithm and source
-    The zones of `_zones` (Gibbons & Korach 1997), kept up to date. What follows is argued here.
+    An incremental version of `_zones` (Gibbons & Korach 1997), which is justified below.
+
 Complexity
-    O(log w) an event, amortised, where w is the number of values written since the oldest operation that is
-    still open began. Memory: that many values, those that crashed operations may yet bring, and one a key.
+    Amortised O(log w) per event, where w is the number of values written since the oldest open operation
+    began. Memory: those w values, the values of crashed writes, and one value per key.
 
-Theory. A *version* is a value that was written; a block is a plain write's version and those that cas made of
-it. A version happens when the first operation that wrote or observed it completes: that is when its crash
-reduction ends, and in the order of events no such end ever moves. A block begins, once and for all, with the
-first of these ends (`first`, f); the latest start of its operations so far is `last` (s), which grows. So
-nothing can go wrong when a block appears (f is now, later than every start). All that can go wrong is that
-an operation completes which began at t and observed a version of block B, when
+Theory. A *version* is a written value. A *block* is the version of a plain write, and those derived from it
+by cas. A version takes effect when the first operation that wrote or observed it completes, and that moment
+never changes afterwards. A block's earliest finish, f (`first`), is therefore fixed when the block appears.
+Its latest start, s (`last`), grows. A new block cannot cause a violation, because its f is later than every
+start. A violation arises only when an operation that began at t and observed a version of block B completes,
+and:
 
-- the version had been replaced by cas before t (`replaced`), or
-- some other block C with f(C) < t must come after B, that is f(B) < s(C): then B was over before t.
+- a cas had replaced the version before t (`replaced`), or
+- another block C with f(C) < t must follow B, that is, f(B) < s(C). Then B had ended before t.
 
-The second question is a look-up in the *stairs*: the blocks in order of f, without those that an earlier f
-with a later s dominates, so that s rises along them. The last stair C with f(C) < t has the greatest s. If
-that is B itself, a block hidden below its stair can end it: one with f(B) < s(C) <= s(B), and s(B) < f(C), or
-the two would be in conflict already. Zones of blocks that are not in conflict do not overlap, so such a C is
-hidden by B alone, and when it comes to be hidden its f is noted in `over` of B.
+The second test is a lookup in the *stairs*: the blocks sorted by f, without those that are hidden by a block
+with an earlier f and a later s. So s rises along the stairs, and the last stair with f < t has the greatest
+s. If that stair is B itself, a block C hidden by B can still end B. Then f(B) < s(C) <= s(B), and s(B) <
+f(C), because otherwise the two would already conflict. Zones that do not conflict do not overlap, so only B
+hides C. When C becomes hidden, its f is recorded in B's `over`.
 
-A version is forgotten once every operation still open began after it was over: whoever shows it then is
-wrong, be it as stale or as from nowhere. What a crashed cas would make of it goes with it.
+A version is discarded once every open operation began after the version was overwritten. A later read of it
+is a violation in any case, whether stale or from nowhere. The crashed compare-and-sets that expect it are
+discarded with it.
 """
 
 from __future__ import annotations
@@ -55,32 +59,32 @@ from splitbrain.harness.history import Op
 from splitbrain.harness.verdict import Violation
 
 NEVER: Final = 1 << 62
-"""Later than every event."""
+"""An event index that is later than every event."""
 
 _FORGET_AFTER = 1024
-"""Writes between two looks at what can be forgotten, at least."""
+"""The minimum number of writes between two passes that discard old versions."""
 
 
 class Follower(Protocol):
-    """Anything that follows a run."""
+    """The protocol of an online checker, which receives the events of a run as they happen."""
 
     @property
     def name(self) -> str:
-        """The checker's whose work it anticipates."""
+        """The name of the corresponding offline checker."""
         ...
 
     @property
     def gave_up(self) -> str | None:
-        """Why it can judge no more, or not all; None while it can."""
+        """The reason why some or all keys can no longer be checked, or None."""
         ...
 
     def event(self, op: Op) -> Violation | None:
-        """Take the next event; what it breaks, if it breaks something."""
+        """Process the next event, and return the violation that it causes, if any."""
         ...
 
 
 class _Block:
-    """A plain write's version and those that cas made of it, once it has happened."""
+    """The version of a plain write that took effect, and the versions derived from it by cas."""
 
     __slots__ = ("first", "last", "over")
 
@@ -88,11 +92,11 @@ class _Block:
         self.first = first
         self.last = last
         self.over = NEVER
-        """When a block that it hides on the stairs showed it to be over."""
+        """The event at which a block that this one hides on the stairs proved that this one had ended."""
 
 
 class _Version:
-    """A value that somebody writes, from the invocation on."""
+    """A written value, tracked from the invocation of its write."""
 
     __slots__ = ("block", "made_from", "open", "replaced", "start", "value")
 
@@ -100,20 +104,20 @@ class _Version:
         self.value = value
         self.start = start
         self.made_from = made_from
-        """The value that the cas expects; `_WRITE` of a plain write."""
+        """The value that the cas expects, or `_WRITE` for a plain write."""
         self.block: _Block | None = None
-        """None until it has happened."""
+        """The version's block, or None until the write is known to have taken effect."""
         self.replaced = NEVER
-        """When a cas had certainly made another value of it."""
+        """The event by which a cas had certainly replaced this version."""
         self.open = True
-        """The outcome is still to come."""
+        """Whether the write has not completed yet."""
 
 
 _WRITE: Final = object()
 
 
 class _Key:
-    """One register."""
+    """The state of one register."""
 
     __slots__ = ("firsts", "name", "stairs", "versions")
 
@@ -125,10 +129,10 @@ class _Key:
         self.versions: dict[Any, _Version] = {None: initial}
         self.stairs = [initial.block]
         self.firsts = [-1]
-        """Of the stairs, for bisect."""
+        """The `first` of each stair, for binary search."""
 
     def begin(self, block: _Block) -> None:
-        """A block has happened just now."""
+        """Add a block that has just taken effect."""
         under = bisect_left(self.firsts, block.last) - 1
         if under >= 0 and (cover := self.stairs[under]).last > block.last:
             cover.over = min(cover.over, block.first)
@@ -137,7 +141,7 @@ class _Key:
             self.firsts.append(block.first)
 
     def over_before(self, version: _Version, block: _Block, start: int) -> bool:
-        """Whether an operation that began at `start` came too late to observe the version."""
+        """Return whether the version had been overwritten before an operation that began at `start`."""
         if version.replaced < start or block.over < start:
             return True
         under = bisect_left(self.firsts, start) - 1
@@ -147,7 +151,7 @@ class _Key:
         return stair is not block and stair.last > block.first
 
     def stretch(self, block: _Block, start: int) -> None:
-        """An operation that began at `start`, later than the block's last, rightly observed it."""
+        """Extend the block's zone to `start`, the invocation of an operation that legally observed it."""
         block.last = start
         stairs, firsts = self.stairs, self.firsts
         under = bisect_left(firsts, start) - 1
@@ -169,7 +173,8 @@ class _Key:
         del stairs[at + 1 : above], firsts[at + 1 : above]
 
     def forget(self, horizon: int) -> None:
-        """Drop what only operations that began before `horizon` could rightly observe."""
+        """Discard the versions and stairs that only operations invoked before `horizon` could legally
+        observe."""
         for value, version in list(self.versions.items()):
             block = version.block
             if version.open:
@@ -186,22 +191,22 @@ class _Key:
 
 
 class RegisterFollower:
-    """Implements `Follower` for registers with read, write and cas."""
+    """An online linearizability checker for registers with read, write and cas. Implements `Follower`."""
 
     name = "linearizable"
 
     def __init__(self) -> None:
         self.gave_up: str | None = None
         self._keys: dict[int | str | None, _Key | None] = {}
-        """None: given up."""
+        """The state of each key, or None if the follower has given up on it."""
         self._open: dict[int | str, _Version | int] = {}
-        """By process: what it writes, or when its read began."""
+        """Each process's open operation: the version that it writes, or the invocation index of its read."""
         self._written = 0
         self._forget_at = _FORGET_AFTER
 
     @property
     def kept(self) -> int:
-        """How many values are remembered."""
+        """The number of versions held in memory."""
         return sum(len(key.versions) for key in self._keys.values() if key is not None)
 
     def event(self, op: Op) -> Violation | None:
@@ -248,7 +253,7 @@ class RegisterFollower:
         else:
             self._give_up(op, f"{op.f} is nothing that a register does")
             return
-        if value is None:  # deleted: the checker's search knows which absence was seen
+        if value is None:  # a deletion: only the offline search can tell which absence a read saw
             self._keys[op.key] = None
             return
         if value in key.versions or value == made_from:
@@ -282,7 +287,8 @@ class RegisterFollower:
         return None
 
     def _happened(self, key: _Key, version: _Version, op: Op) -> Violation | None:
-        """The event shows that the version has happened, and with a cas's what it was made from."""
+        """Record that the version, and any that its cas depends on, took effect. Return a resulting
+        violation."""
         chain = [version]
         while chain[-1].made_from is not _WRITE:
             before = key.versions.get(chain[-1].made_from)
@@ -322,7 +328,7 @@ class RegisterFollower:
         self.gave_up = self.gave_up or f"event {op.index}{where}: {why}"
 
     def _forget(self, now: int) -> None:
-        """Make room, after so many writes that a look at all that is kept costs each of them little."""
+        """Discard old versions, and schedule the next pass so that its cost per write stays constant."""
         starts = [
             begun if isinstance(begun, int) else begun.start
             for begun in self._open.values()

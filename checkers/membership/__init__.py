@@ -1,1 +1,1 @@
-"""What agents say of each other, and of the services that run."""
+"""Checkers of cluster membership, gossip and service discovery."""

@@ -1,7 +1,7 @@
-"""Which instances of services ran where and when: the ground of `discovery` and `failover`.
+"""The ground truth for `discovery` and `failover`: where and when each service instance ran.
 
-An operation `register` has an instance's name as its value, unique in the history, and the service as its
-key; the instance runs at the operation's node from then on. `deregister` ends that.
+A `register` operation has the service as its key, and the instance's unique name as its value. The instance
+runs on the operation's node until a `deregister`.
 """
 
 from __future__ import annotations
@@ -16,20 +16,23 @@ from splitbrain.harness.history import History, Op
 
 @dataclass(slots=True)
 class Instance:
+    """One instance of a service, and the times at which it was registered and deregistered."""
+
     name: Any
     service: int | str | None
     node: str
     begun: Op
-    """The operation that registers it."""
+    """The invocation of the instance's `register`."""
     runs_ns: float = inf
-    """From when on it certainly does."""
+    """The time from which the instance is certainly registered."""
     leaves_ns: float = inf
-    """From when on it may not."""
+    """The time from which the instance may be deregistered."""
     left_ns: float = inf
-    """From when on it certainly does not."""
+    """The time from which the instance is certainly deregistered."""
 
     def may_have_moved(self, membership: Membership, end_ns: int) -> bool:
-        """Whether somebody may have replaced its agent since it was registered."""
+        """Return whether a fault may have replaced the instance's agent between its registration and
+        `end_ns`."""
         return any(
             condition.vague
             and condition.end_ns >= self.begun.time
@@ -39,7 +42,7 @@ class Instance:
 
 
 def instances(history: History) -> dict[Any, Instance]:
-    """By name."""
+    """Return the instances that the history registers, by name."""
     found: dict[Any, Instance] = {}
     for invoke, completion in history.pairs():
         outcome = None if completion is None else completion.type
@@ -58,7 +61,7 @@ def instances(history: History) -> dict[Any, Instance]:
 
 
 def node_of(invoke: Op) -> str:
-    """Who was asked."""
+    """Return the node to which the operation was sent. Raises ValueError if it has none."""
     if invoke.node is None:
         raise ValueError(f"event {invoke.index}: {invoke.f} needs the node that it was asked of")
     return invoke.node

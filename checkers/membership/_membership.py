@@ -1,10 +1,9 @@
-"""What agents said of each other, and who ran and reached whom meanwhile: the ground of the gossip checkers.
+"""The input of the gossip checkers: the agents' membership views, and the true liveness and connectivity.
 
-An operation `members` is answered with what its node holds of every member: a map from name to a status
-("alive", "suspect", "failed", "left"), or to {"status": ..., "incarnation": ...} where that is known. A
-client's `leave` means that its node leaves in order, and has left once that succeeded; its `join`, that the
-node comes back, and is there once that succeeded; those of one node do not overlap. All else is the
-nemesis's doing (`harness.faults.timeline`).
+A `members` operation returns its node's view. That is a map from each member's name to a status ("alive",
+"suspect", "failed", "left"), or to {"status": ..., "incarnation": ...}. A `leave` makes its node leave
+gracefully, and a `join` makes it rejoin. Each has taken effect once it succeeds, and those of one node do not
+overlap. All other changes come from the nemesis (`harness.faults.timeline`).
 """
 
 from __future__ import annotations
@@ -19,19 +18,19 @@ from splitbrain.harness.faults.timeline import Condition, conditions
 from splitbrain.harness.history import History
 
 SEEN_ALIVE = frozenset({"alive", "suspect"})
-""" "suspect" is the question, not the answer."""
+"""The statuses that count as alive. A suspect member has not been declared failed yet."""
 
 
 class Sample(NamedTuple):
-    """One agent's view of all, taken some time between two events."""
+    """One agent's view of the membership, taken at some time between `begin_ns` and `end_ns`."""
 
     observer: str
     begin_ns: int
     end_ns: int
     view: dict[str, str]
-    """Name to status."""
+    """The status of each member."""
     incarnations: dict[str, int]
-    """Of those of which it is known."""
+    """The incarnation numbers of the members for which the view has one."""
     events: list[int]
 
     def status(self, target: str) -> str:
@@ -39,8 +38,8 @@ class Sample(NamedTuple):
 
 
 class Stretch(NamedTuple):
-    """A time in which something held, from the completion of what began it to the invocation of what ended
-    it."""
+    """An interval in which a condition held: from the completion of its cause to the invocation of its
+    end."""
 
     begin_ns: int
     end_ns: int
@@ -48,22 +47,22 @@ class Stretch(NamedTuple):
 
 @dataclass(frozen=True)
 class Membership:
-    """One history, as the checkers of membership see it."""
+    """The membership views in a history, and the true state of the cluster over time."""
 
     nodes: tuple[str, ...]
-    """Every agent."""
+    """The names of all agents."""
     samples: list[Sample]
-    """In the order in which they began."""
+    """The views, in invocation order."""
     injected: list[Condition]
-    """Who ran and reached whom, as far as the nemesis decided it."""
+    """The liveness and connectivity over time that the nemesis caused."""
     known: list[Condition]
-    """The same, departures included: see `_departed`."""
+    """The conditions in `injected`, combined with the graceful departures."""
     departures: list[Departure]
     end_ns: int
 
     @staticmethod
     def of(history: History, nodes: Sequence[str] = ()) -> Membership:
-        """`nodes`: by default, every node that was asked for its view."""
+        """Extract the membership from a history. `nodes` defaults to all nodes whose view was sampled."""
         found = sorted(_samples(history), key=lambda sample: sample.begin_ns)
         names = tuple(nodes) or tuple(sorted({sample.observer for sample in found}))
         departures = list(_departures(history))
@@ -82,7 +81,7 @@ class Membership:
         return {name: ([one.begin_ns for one in mine], mine) for name, mine in grouped.items()}
 
     def views(self, observer: str, begin_ns: int, end_ns: int) -> Iterator[Sample]:
-        """The observer's views that were taken within a time."""
+        """Yield the observer's views that were taken entirely within the interval."""
         begins, mine = self._by_observer.get(observer, ([], []))
         for at in range(bisect_left(begins, begin_ns), len(mine)):
             if mine[at].begin_ns > end_ns:
@@ -91,8 +90,11 @@ class Membership:
                 yield mine[at]
 
     def undisturbed(self) -> Iterator[tuple[Stretch, frozenset[str]]]:
-        """Each group of agents that reach each other and nobody else, no link or agent among them broken,
-        with the longest time that it stays so. A change elsewhere does not end it."""
+        """Yield each fully connected component of running agents, with each maximal interval in which it
+        lasts.
+
+        A change elsewhere in the cluster does not end the interval.
+        """
         open_since: dict[frozenset[str], int] = {}
         for condition, following in self._steps():
             for component in self._clean(condition):
@@ -103,7 +105,8 @@ class Membership:
                     yield Stretch(open_since.pop(component), condition.end_ns), component
 
     def unreachable(self, observer: str) -> Iterator[tuple[Stretch, str]]:
-        """Each agent, with every longest time in which the observer ran and nothing passed between them."""
+        """Yield each maximal interval in which the running observer was cut off from an agent, with that
+        agent."""
         open_since: dict[str, int] = {}
         for condition, following in self._steps():
             for target in self._cut_off(condition, observer):
@@ -114,7 +117,7 @@ class Membership:
                     yield Stretch(open_since.pop(target), condition.end_ns), target
 
     def lived_through(self, node: str, begin_ns: int, end_ns: int) -> bool:
-        """Whether its process certainly was the same all the time."""
+        """Return whether the node certainly did not restart or leave during the interval."""
         own = [one for one in self.departures if one.node == node]
         if any(one.leaving_ns <= end_ns and one.there_ns >= begin_ns for one in own):
             return False
@@ -129,12 +132,15 @@ class Membership:
         return True
 
     def same_lives(self, nodes: Iterable[str], first: Sample, last: Sample) -> bool:
-        """Whether these agents certainly were the same processes from one view to another."""
+        """Return whether none of the nodes can have restarted or left between the two views."""
         return all(self.lived_through(node, first.begin_ns, last.end_ns) for node in nodes)
 
     def told(self, departure: Departure) -> frozenset[str]:
-        """Those that reached the departing agent, undisturbed, before and while it left, and each other
-        after."""
+        """Return the agents that must have learned of a departure.
+
+        They were fully connected with the departing agent before and while it left, and with each other
+        afterwards.
+        """
         leaving_ns, left_ns = departure.leaving_ns, departure.left_ns
         if left_ns is None:
             return frozenset()
@@ -165,7 +171,7 @@ class Membership:
         for component in condition.components(self.nodes):
             if observer in component:
                 return [node for node in self.nodes if node not in component]
-        return []  # it does not run itself
+        return []  # the observer is not running
 
 
 def _samples(history: History) -> Iterator[Sample]:
@@ -190,14 +196,14 @@ def _samples(history: History) -> Iterator[Sample]:
 
 @dataclass(frozen=True, slots=True)
 class Departure:
-    """A node left in order; it is in doubt while it was leaving, and while it was coming back."""
+    """A node's graceful leave, and its rejoin. Its state is indeterminate during both operations."""
 
     node: str
     leaving_ns: int
     left_ns: int | None
-    """None: nobody knows."""
+    """The time at which the leave succeeded, or None if it is indeterminate."""
     back_ns: int
-    """When it began to come back; after the history if it did not."""
+    """The time at which the node began to rejoin, or a time after the history if it did not."""
     there_ns: int
     events: list[int]
 
@@ -226,10 +232,10 @@ def _departures(history: History) -> Iterator[Departure]:
 
 
 def _departed(known: list[Condition], departure: Departure) -> Iterator[Condition]:
-    """The conditions, with the node gone while it had left.
+    """Yield the conditions, split so that the node counts as dead while it has left.
 
-    While it leaves or comes back, nobody knows whether it runs, and what holds is what holds with it and
-    without it. So each condition of such a time stands there twice, with it and without it, as two moments.
+    While the node leaves or rejoins, it may or may not be running, so only what holds in both cases is
+    certain. Such a period becomes two conditions of zero length, one with the node and one without.
     """
     left_ns, back_ns, there_ns = departure.left_ns, departure.back_ns, departure.there_ns
     if left_ns is None:  # it was never certainly gone

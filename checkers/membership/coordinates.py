@@ -1,19 +1,20 @@
-"""Network coordinates: how far the distances that they give are from the real ones.
+"""Checks how accurately network coordinates predict round-trip times.
 
-An operation `coordinates` is answered with what its node believes of others: a map from name to {"estimate":
-seconds, "measured": seconds}, both round-trip times, the latter measured at about the same time by something
-else than the protocol.
+A `coordinates` operation returns a map from node name to {"estimate": seconds, "measured": seconds}. Both are
+round-trip times from the operation's node. The second is measured independently, at about the same time.
 
 Verifies
-    that `settle` seconds after the last change of the network, the relative error |estimate - measured| /
-    measured of all pairs has no median above `median`, and no 95th percentile above `p95`, if given.
+    the relative error |estimate - measured| / measured over all pairs, from `settle` seconds after the last
+    network change. Its median must be at most `median`, and its 95th percentile at most `p95`, if given.
+
 Does not verify
-    any single pair: coordinates in a space of few dimensions cannot fit networks that violate the triangle
-    inequality. Nor how fast they converge, but for `settle`.
+    any single pair, because coordinates with few dimensions cannot fit a network that violates the triangle
+    inequality. Nor the speed of convergence, beyond `settle`.
+
 Algorithm and source
     F. Dabek et al., "Vivaldi: A Decentralized Network Coordinate System", SIGCOMM 2004, section 5, measures
-    the same and finds a median of about 11 % on the real Internet; the bounds are whoever's that makes the
-    checker.
+    the same error and finds a median of about 11 % on the Internet. The caller chooses the bounds.
+
 Complexity
     O(samples x pairs).
 """
@@ -33,19 +34,19 @@ from splitbrain.harness.verdict import Evidence, Verdict
 
 EVIDENCE_MAX = 5
 LEAST_SECONDS = 1e-6
-"""Round trips are at least so long, as in Serf's coordinates (their zero threshold)."""
+"""The floor for measured round-trip times. It is the zero threshold of Serf's coordinates."""
 
 
 @dataclass(frozen=True, slots=True)
 class Coordinates:
-    """The checker. The bounds are relative errors: 0.2 is 20 %."""
+    """Checker of the accuracy of network coordinates. The bounds are relative errors: 0.2 is 20 %."""
 
     median: float | None
     p95: float | None = None
     settle: float = 0.0
-    """Seconds after a fault begins or ends until coordinates count again."""
+    """The seconds after a heal during which samples are ignored."""
     formula: str = ""
-    """Where the bounds come from, in words."""
+    """An explanation of how the bounds were derived, for the summary."""
 
     @property
     def name(self) -> str:
@@ -101,7 +102,7 @@ class Coordinates:
 
 
 class _Pair(NamedTuple):
-    """What one agent believed of the way to another."""
+    """One agent's estimate of its round-trip time to another, and the measured time."""
 
     observer: str
     target: str

@@ -1,27 +1,30 @@
-"""Whether clients find the services that run, and no others.
+"""Checks service discovery: clients find the instances that are running, and no others.
 
-An operation `register` has an instance's name as its value, unique in the history, and the service as its
-key; the instance runs at the operation's node from then on. `deregister` ends that. `discover` is answered
-with the names of all instances of a service that are well, perhaps after it has waited for a change.
+A `register` operation has the service as its key, and the instance's unique name as its value. The instance
+runs on the operation's node until a `deregister`. A `discover` returns the names of a service's healthy
+instances, possibly after blocking for a change.
 
 Verifies
-    of every look that began when nothing had changed for `bound` seconds, neither among the agents that reach
-    the one that was asked nor with the instance:
-    - *missing*: an instance that runs at one of these agents is found;
-    - *stale*: one that was deregistered is not, nor
-    - *dead*: one whose agent is dead, paused or cut off from all of them;
-    and of every look, that it finds nothing that nobody had registered (*unexpected*).
+    that no lookup returns an instance that was never registered (*unexpected*). If neither the queried
+    agent's component nor the instance has changed for `bound` seconds, a lookup also has none of these
+    errors:
+    - *missing*: it lacks an instance that runs in that component;
+    - *stale*: it returns an instance that was deregistered;
+    - *dead*: it returns an instance whose agent is dead, paused or cut off from the component.
+
 Does not verify
-    what is found sooner; instances whose agents may have been replaced or moved since, disks and all;
-    addresses, ports and tags; where answers may be stale, those given while a server is out of reach.
+    lookups sooner after a change; instances whose agents may have been replaced or moved; addresses, ports
+    and tags. If responses may be stale, lookups are ignored while any server is unreachable.
+
 Crashed operations
-    An instance whose registration crashed may run or not, and so may one whose deregistration did.
+    An instance whose registration or deregistration crashed may or may not be running.
+
 Algorithm and source
-    The ground truth is that of the gossip checkers (`_membership`). The bound follows from those of
-    failure detection and convergence, and from how often agents compare what they have with the catalog
-    (Consul: agent/ae).
+    `_membership` provides the ground truth. The bound follows from the bounds on failure detection and
+    convergence, and from the interval of anti-entropy (Consul: agent/ae).
+
 Complexity
-    O(looks x instances of a service).
+    O(lookups x instances of a service).
 """
 
 from __future__ import annotations
@@ -42,14 +45,17 @@ EVIDENCE_MAX = 5
 
 @dataclass(frozen=True, slots=True)
 class Discovery:
-    """The checker. `bound`: seconds without a change after which clients find what there is."""
+    """Checker that lookups return exactly the running instances, once nothing has changed for `bound`
+    seconds."""
 
     bound: float
     nodes: Sequence[str] = ()
-    """Every agent; by default, every node that was asked."""
+    """All agents. By default, every node that received an operation."""
     servers: Sequence[str] = ()
-    """Given if answers may be stale: a look is judged only where all of these are within reach. A majority
-    is not enough, because the system may have removed some of them from its configuration."""
+    """Set if responses may be stale: a lookup is then checked only while all these servers are reachable.
+
+    A majority is not enough, because the system may have removed some servers from its configuration.
+    """
 
     @property
     def name(self) -> str:
@@ -96,6 +102,8 @@ class Discovery:
 
 @dataclass(frozen=True, slots=True)
 class _Look:
+    """A successful `discover` operation, and the instances that it returned."""
+
     node: str
     service: int | str | None
     begin: Op
@@ -113,7 +121,7 @@ def _looks(history: History) -> list[_Look]:
 
 @dataclass(slots=True)
 class _Check:
-    """One check: what was found wrongly, and how fast the rest was."""
+    """The state of one check, which collects the violations and the times until dead instances vanished."""
 
     bound: float
     membership: Membership
@@ -130,7 +138,7 @@ class _Check:
                 self._found("unexpected", name, f"found {_text(name)}, which nobody had registered", look)
 
     def settled(self, stretch: Stretch, component: frozenset[str]) -> None:
-        """Judge what these agents were asked once nothing had changed among them for long enough."""
+        """Check the lookups in a component that began after it had been stable for `bound` seconds."""
         bound_ns = self.bound * 1e9
         inside = [
             look

@@ -1,28 +1,33 @@
-"""Whether a service that a datacenter has lost is found in another one, and at home again once it is back.
+"""Checks failover between datacenters: a service is found remotely when it is lost locally, and locally
+otherwise.
 
-An operation `nearest` asks for a service, its key. It is answered with [datacenter, names of instances]: the
-asker's own datacenter if that has any that are well, else another one that has; ["", []] if none has.
-`register` and `deregister` are those of `discovery`.
+A `nearest` operation has a service as its key, and returns [datacenter, instance names]. That is the client's
+own datacenter if it has healthy instances, or else another that has some, or else ["", []]. `register` and
+`deregister` are as in `discovery`.
 
 Verifies
-    of every answer that was asked for when nothing had changed for `bound` seconds, neither among the agents
-    that reach the one that was asked nor with any instance of the service:
-    - *away*: it is not from elsewhere, if an instance runs at home;
-    - *missing*: it is not empty, if one runs in another datacenter that has been within reach for
+    that no response names an instance that was never registered (*unexpected*). If neither the queried
+    agent's component nor any instance of the service has changed for `bound` seconds, a response also has
+    none of these errors:
+    - *away*: it is from another datacenter, although an instance runs locally;
+    - *missing*: it is empty, although an instance runs in a datacenter that has been reachable for
       `acquainted` seconds;
-    - *gone*: it names none that was deregistered, or whose agent is out of reach;
-    and of every answer that it names nothing that nobody had registered (*unexpected*).
-    How long anybody had to do without the service at most is told, and not judged.
+    - *gone*: it names an instance that was deregistered, or whose agent is unreachable.
+    The longest outage of the service is reported, but not checked.
+
 Does not verify
-    which of several other datacenters is taken: that is a matter of distances, and of `coordinates`.
+    which of several remote datacenters is chosen. That depends on distances (`coordinates`).
+
 Crashed operations
-    An instance whose registration crashed may run or not, and so may one whose deregistration did, or whose
-    agent may have been replaced: answers that depend on one are not judged.
+    An instance may or may not be running if its registration or deregistration crashed, or if its agent may
+    have been replaced. Responses that depend on such an instance are not checked.
+
 Algorithm and source
-    The ground truth is that of `discovery`. A datacenter is within reach if a majority of its servers is.
-    (Consul: agent/consul/prepared_query_endpoint.go, queryFailover.)
+    The ground truth is that of `discovery`. A datacenter is reachable if a majority of its servers is
+    (Consul: agent/consul/prepared_query_endpoint.go, queryFailover).
+
 Complexity
-    O(answers x instances of a service).
+    O(responses x instances of a service).
 """
 
 from __future__ import annotations
@@ -44,7 +49,7 @@ EVIDENCE_MAX = 5
 class Datacenter:
     nodes: tuple[str, ...]
     servers: int
-    """How many of them: the first ones."""
+    """The number of servers, which come first in `nodes`."""
 
     def is_reached(self, component: frozenset[str]) -> bool:
         there = sum(node in component for node in self.nodes[: self.servers])
@@ -53,8 +58,11 @@ class Datacenter:
 
 @dataclass(frozen=True, slots=True)
 class Failover:
-    """The checker. `bound`: seconds without a change after which answers have to be right. `acquainted`:
-    seconds after which datacenters that were cut off from each other have to know each other again."""
+    """Checker that queries fail over to another datacenter exactly when the local one has no instance.
+
+    Responses must be correct once nothing has changed for `bound` seconds. Datacenters that were partitioned
+    must know each other again `acquainted` seconds after the heal.
+    """
 
     bound: float
     acquainted: float
@@ -118,9 +126,9 @@ class _Check:
     at_home: int = 0
     elsewhere: int = 0
     after_a_loss: int = 0
-    """Of those from elsewhere."""
+    """The number of responses from another datacenter while some datacenter was unreachable."""
     without: float = 0.0
-    """Seconds that a datacenter's clients were without the service, at most."""
+    """The longest time, in seconds, for which a datacenter's clients found no instance."""
     evidence: list[Evidence] = field(default_factory=list)
 
     def unexpected(self, asked: Op, answered: Op) -> None:
@@ -131,7 +139,7 @@ class _Check:
                 )
 
     def outages(self, answers: Sequence[tuple[Op, Op]], stretch: Stretch, component: frozenset[str]) -> None:
-        """How long the clients of each datacenter that ran found nothing, from the stretch's beginning on."""
+        """Update the longest outage with the gaps between non-empty responses in each running datacenter."""
         for datacenter in self.checker.datacenters.values():
             if datacenter.is_reached(component):
                 found_ns = stretch.begin_ns
@@ -142,7 +150,8 @@ class _Check:
                         found_ns = answered.time
 
     def _acquainted(self, one: Datacenter, other: Datacenter, at_ns: int) -> bool:
-        """Whether both have run for long enough by then with all links between them."""
+        """Return whether both datacenters had been running and connected for `acquainted` seconds at
+        `at_ns`."""
         since_ns = at_ns - self.checker.acquainted * 1e9
         for condition in self.membership.known:
             if condition.begin_ns <= at_ns and condition.end_ns >= since_ns:
@@ -153,12 +162,13 @@ class _Check:
         return True
 
     def settled(self, asked: Op, answered: Op, stretch: Stretch, component: frozenset[str]) -> None:
-        """Judge an answer before which nothing had changed among these agents for long enough."""
+        """Check a response to a query that began after its component had been stable for `bound` seconds."""
         since_ns = asked.time - self.checker.bound * 1e9
         of_it = [one for one in self.instances.values() if one.service == asked.key]
 
         def runs(one: Instance) -> bool | None:
-            """None: nobody knows, or it has changed too lately."""
+            """Return whether the instance is running and reachable, or None if that is unknown or changed
+            recently."""
             if one.may_have_moved(self.membership, answered.time):
                 return None
             if one.node not in component or one.left_ns <= since_ns:
@@ -187,7 +197,8 @@ class _Check:
             self.at_home += 1
             known = [self.instances[name] for name in names if name in self.instances]
             strangers = [one for one in known if one.node not in datacenters[own].nodes]
-            if datacenter != own or strangers:  # whatever it says of itself
+            # the instances decide, whichever datacenter the response names
+            if datacenter != own or strangers:
                 to = strangers[0].node if datacenter == own else datacenter or "nowhere"
                 said = f"was sent to {to}, though {own} has the service"
                 self._found("away", said, asked, answered, *strangers[:1])
@@ -200,7 +211,7 @@ class _Check:
 
     def _found(self, kind: str, said: str, asked: Op, answered: Op, *others: Instance) -> None:
         if any(one.details["kind"] == kind for one in self.evidence):
-            return  # one of each tells enough
+            return  # one example of each kind is enough
         events = sorted({asked.index, answered.index, *(one.begun.index for one in others)})
         summary = f"At {answered.time / 1e9:.3f} s {asked.node} {said}."
         details: dict[str, Any] = {"kind": kind, "node": asked.node}
@@ -210,6 +221,6 @@ class _Check:
 
 
 def _any(runs: Callable[[Instance], bool | None], those: Sequence[Instance]) -> bool | None:
-    """Whether one of them runs; None if nobody knows."""
+    """Return whether any of the instances is running, or None if that is unknown."""
     found = [runs(one) for one in those]
     return True if True in found else None if None in found else False

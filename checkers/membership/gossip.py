@@ -1,36 +1,35 @@
-"""Membership by gossip: who is seen alive, and who failed or left, by each agent at each time.
+"""Checks gossip membership: each agent's view of which members are alive, have failed or have left.
 
 Verifies
-    from samples of every agent's view (`_membership` has their form) and from what the nemesis and
-    departing agents did:
-    - *completeness*: an agent that nothing reaches (killed, paused, gone, or cut off in both directions) for
-      longer than `detect` is not seen alive by any agent that runs. Seen alive again after it was seen gone,
-      it is a *resurrection*;
-    - *accuracy*: agents that run and reach each other, all of them, both ways, undisturbed for longer than
-      `converge`, do not see each other failed;
-    - *convergence*: `converge` after the last heal, which is also that an agent has come back, all agents see
-      all agents alive. (That is accuracy over the whole cluster, and one that was never looked at since is a
-      doubt.)
-    - *agreement*: agents that reach each other undisturbed hold the same of everybody. Of themselves and of
-      those out of their reach that is accuracy and completeness; and once that has lasted for `converge`,
-      within `converge` after one sees that an agent has left, no other sees it failed;
-    - *leaving*: an agent that left in order is seen to have left, and not failed, within `converge` by those
-      that it could tell;
-    - *incarnation*, where views tell it: while neither agent dies, none sees the other's incarnation fall,
-      nor, within the time `remember` that the dead are remembered, sees it alive in an incarnation in which
-      it was dead (*resurrection*).
+    these properties, from samples of the agents' views (`_membership`) and from the faults and departures:
+    - *completeness*: no running agent sees a member as alive that has been unreachable for longer than
+      `detect` (killed, paused, departed, or cut off in both directions). Seeing it alive again after seeing
+      it gone is a *resurrection*;
+    - *accuracy*: running agents that have been fully connected for longer than `converge` do not see each
+      other as failed;
+    - *convergence*: within `converge` of the last heal or rejoin, all agents see all agents as alive. The
+      verdict is unknown if some agent's view was not sampled after that;
+    - *agreement*: among agents that have been fully connected for `converge`, none sees a member as failed
+      more than `converge` after another saw that it left;
+    - *leaving*: within `converge` of a graceful leave, the agents that were connected to the member see it as
+      left rather than failed;
+    - *incarnation*, if views report it: unless either agent restarts, one never sees the other's incarnation
+      decrease. Within `remember`, it never sees the other alive in an incarnation in which it was dead
+      (*resurrection*).
+
 Does not verify
-    what views should be while a component is disturbed (somebody in it dies, pauses, or loses one link of
-    several: there a false suspicion and its refutation are part of the protocol), or while nobody knows what
-    is broken; how fast rumours spread below the bounds (`rumours` does); coordinates
-    (`coordinates`). "suspect" counts as alive: it is the question, not the answer. "missing" is
-    compatible with "failed" and "left": the dead are forgotten one day.
+    views while the faults are unknown, or while a component is disturbed by a crash, a pause or a partial
+    cut. False suspicions and their refutation are then part of the protocol. `rumours` checks the spread of
+    events, and `coordinates` checks coordinates. "suspect" counts as alive. "missing" is compatible with
+    "failed" and "left", because dead members are eventually removed.
+
 Algorithm and source
-    Interval arithmetic over what was done. Completeness and accuracy are those of A. Das, I. Gupta, A.
-    Motivala, "SWIM", DSN 2002, section 2, with time bounds from the protocol's parameters; incarnations are
-    those of its section 4.2; leaving is Serf's (serf.go, `handleNodeLeave`).
+    Interval arithmetic over the faults. Completeness and accuracy are from A. Das, I. Gupta, A. Motivala,
+    "SWIM", DSN 2002, section 2, with time bounds derived from the protocol's parameters. Incarnations are
+    from its section 4.2, and leaving is from Serf (serf.go, `handleNodeLeave`).
+
 Complexity
-    O(samples x nodes x changes) at worst; views are looked up by observer and time.
+    O(samples x nodes x changes) at worst. Views are indexed by observer and time.
 """
 
 from __future__ import annotations
@@ -51,19 +50,20 @@ EVIDENCE_MAX = 5
 
 @dataclass(frozen=True, slots=True)
 class Gossip:
-    """The checker, with the bounds that the protocol's parameters give, in seconds."""
+    """Checker of gossip membership views. The bounds are in seconds, and follow from the protocol's
+    parameters."""
 
     detect: float
-    """After an agent becomes unreachable, no running agent sees it alive after this."""
+    """The time within which every running agent must stop seeing an unreachable agent as alive."""
     converge: float
-    """After the last change among agents that reach each other, they see each other alive within this."""
+    """The time within which fully connected agents must see each other as alive."""
     formula: str = ""
-    """How the bounds were derived, in words."""
+    """An explanation of how the bounds were derived, for the summary."""
     nodes: Sequence[str] = ()
-    """Every agent; by default, every node that was asked for its view."""
+    """All agents. By default, every node whose view was sampled."""
     remember: float = 0.0
-    """How long an agent knows the incarnation of a member that it holds for dead (memberlist:
-    GossipToTheDeadTime). 0: not judged."""
+    """How long an agent keeps a dead member's incarnation (memberlist's GossipToTheDeadTime). 0: not
+    checked."""
 
     @property
     def name(self) -> str:
@@ -99,7 +99,7 @@ class Gossip:
     def _accuracy(
         self, membership: Membership, stretch: Stretch, component: frozenset[str], found: _Findings
     ) -> None:
-        """After `converge`, undisturbed agents see each other alive."""
+        """Check that agents which have been fully connected for `converge` see each other as alive."""
         for observer in sorted(component):
             reported: set[str] = set()
             for sample in membership.views(observer, stretch.begin_ns + _ns(self.converge), stretch.end_ns):
@@ -124,7 +124,7 @@ class Gossip:
     def _completeness(
         self, membership: Membership, stretch: Stretch, observer: str, target: str, found: _Findings
     ) -> None:
-        """After `detect`, whom nothing reaches is seen gone."""
+        """Check that the observer does not see a target as alive that has been unreachable for `detect`."""
         due = stretch.begin_ns + _ns(self.detect)
         detected: Sample | None = None
         for sample in membership.views(observer, *stretch):
@@ -155,8 +155,9 @@ class Gossip:
     def _agreement(
         self, membership: Membership, stretch: Stretch, component: frozenset[str], found: _Findings
     ) -> None:
-        """Within `converge`, undisturbed agents tell each other who has left."""
-        # What one saw before that may be old news, such as the other side of a partition keeps.
+        """Check that fully connected agents agree within `converge` that a member has left rather than
+        failed."""
+        # An earlier view may be outdated, for example if it dates from the other side of a partition.
         settled_ns = stretch.begin_ns + _ns(self.converge)
         outside = sorted(set(membership.nodes) - component)
         left: dict[str, Sample] = {}
@@ -170,7 +171,7 @@ class Gossip:
                     continue
                 found.agreed += 1
                 if sample.status(name) == "failed":
-                    del left[name]  # told once
+                    del left[name]  # report it only once
                     found.add(
                         "agreement",
                         f"{sample.observer} saw {name} failed at {_at(sample)}, although {known.observer} "
@@ -182,7 +183,7 @@ class Gossip:
                     )
 
     def _leaving(self, membership: Membership, departure: Departure, found: _Findings) -> None:
-        """Whoever could be told that an agent leaves sees it as one that has left."""
+        """Check that the agents which were connected to a departing member do not see it as failed."""
         if departure.left_ns is None:
             return
         since = departure.left_ns + _ns(self.converge)
@@ -203,7 +204,8 @@ class Gossip:
                     break
 
     def _incarnations(self, membership: Membership, observer: str, found: _Findings) -> None:
-        """What an agent knows of another's incarnation does not fall, nor do the dead come back in theirs."""
+        """Check that the observer sees no incarnation decrease, and no dead member revive in the same
+        incarnation."""
         last: dict[str, Sample] = {}
         alive: dict[str, Sample] = {}
         for sample in membership.views(observer, 0, membership.end_ns):
@@ -214,7 +216,7 @@ class Gossip:
                 if before is not None and apart and membership.same_lives((observer, target), before, sample):
                     known, status = before.incarnations[target], sample.status(target)
                     fell = incarnation < known
-                    seen = alive.get(target)  # then it had not died yet
+                    seen = alive.get(target)  # the last view in which the target was alive
                     again = (
                         incarnation == known
                         and status in SEEN_ALIVE
@@ -289,7 +291,10 @@ class Gossip:
 
 
 def _convergence(membership: Membership, heal: int | None) -> tuple[float | None, list[str]]:
-    """Seconds from the last heal until all agents saw all alive for good; and what stays in doubt."""
+    """Return the seconds from the last heal until all views were permanently all-alive.
+
+    Also return the reasons why that cannot be determined. If there are any, the seconds are None.
+    """
     if heal is None:
         return None, ["Convergence cannot be judged: the cluster was not whole at the end of the history"]
     away = [one for one in membership.departures if one.there_ns > membership.end_ns]

@@ -1,22 +1,25 @@
-"""Whether the index that comes with a service's instances counts their changes.
+"""Checks that the index returned with a service's instances increases with every change.
 
-An operation `discover` (`discovery`) may be answered with an index as well: its `version`. With
-{"index": i, "wait": seconds} as its value it asks for an answer once the index is past i, or when the wait is
-over (Consul's blocking queries). Whoever waits would never hear of a change that has a lower index.
+A `discover` operation (`discovery`) may report an index as its `version`. With the argument {"index": i,
+"wait": seconds}, it blocks until the index exceeds i or the wait expires (Consul's blocking queries). A
+blocked client would miss a change that has a lower index.
 
 Verifies
-    - *back*: no answer has a lower index than another that was over before it was asked for: anywhere if
-      answers are `fresh`, else from the same server since it was last killed;
-    - *two answers*: an index stands for one answer, whoever gives it.
-    So no answer is older than another whose index is lower.
+    - *back*: no response has a lower index than one that completed before it was requested. This applies
+      across all nodes if responses are `fresh`, and otherwise per server since its last restart;
+    - *two answers*: all responses with the same index have the same instances.
+    So a response with a higher index is never the older one.
+
 Does not verify
-    that who waits is woken in time (`checkers.versions.watch` does, for keys), or that an index stays while
-    nothing changes. Answers without an index say nothing.
+    that a blocked query wakes in time, which `checkers.versions.watch` checks for keys, or that the index
+    stays the same while nothing changes. Responses without an index are ignored.
+
 Algorithm and source
-    docs/proconsul.md, "Promises". Consul's own page on blocking queries lets an index go back, so there a
-    violation is `allowed`.
+    docs/proconsul.md, "Promises". Consul's documentation of blocking queries lets an index decrease, so for
+    Consul a violation is `allowed`.
+
 Complexity
-    O(n log n) for n answers.
+    O(n log n) for n responses.
 """
 
 from __future__ import annotations
@@ -38,14 +41,14 @@ EVIDENCE_MAX = 5
 
 @dataclass(frozen=True, slots=True)
 class Indexes:
-    """The checker."""
+    """Checker that the indexes of service lookups never decrease, and that each identifies one result."""
 
     fresh: bool = True
-    """Whether answers are as fresh as the leader's."""
+    """Whether responses must be as fresh as the leader's state."""
     nodes: Sequence[str] = ()
-    """If they are not: the nodes that answer for themselves; by default, all."""
+    """Without `fresh`, the nodes that serve reads from their own state. By default, all nodes."""
     required: bool = True
-    """Whether it is a doubt that the system tells no index at all."""
+    """Whether the verdict is unknown if the system reports no index at all."""
 
     @property
     def name(self) -> str:
@@ -75,7 +78,7 @@ class Indexes:
 
 
 class _Answers:
-    """Those with an index, by their positions in `History.operations`."""
+    """The lookups that reported an index, as positions in `History.operations`."""
 
     def __init__(self, history: History, rows: list[int]) -> None:
         operations = history.operations
@@ -83,7 +86,7 @@ class _Answers:
         self.rows = rows
         self.index = dict(zip(rows, history.version[operations.complete[rows]].tolist(), strict=True))
         self.of_index: dict[tuple[int, int], list[int]] = {}
-        """By service and index."""
+        """The lookups for each (service, index)."""
         for row in rows:
             self.of_index.setdefault((int(operations.key[row]), self.index[row]), []).append(row)
 

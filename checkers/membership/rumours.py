@@ -1,23 +1,27 @@
-"""How events spread by gossip: to everybody, in time, once.
+"""Checks user events that spread by gossip: every agent delivers each event in time, and only once.
 
-An operation `fire` has an event's name as its value, unique in the history, and is fired by the operation's
-node. An operation `events` is answered with the names of all events that its node has delivered so far, in
-the order in which it delivered them.
+A `fire` operation fires an event from its node. Its value is the event's unique name. An `events` operation
+returns the names of all events that its node has delivered, in delivery order.
 
 Verifies
-    - *lost*: an event that an agent fired is delivered by every agent that was undisturbed with it for `join`
-      before that, and for longer than `spread` after;
-    - *late*: and within that time, as far as anybody looked;
-    - *duplicated*: no agent delivers one twice, nor
-    - *unexpected*: one that nobody had fired;
-    - *forgotten*: an agent that lives does not forget what it delivered.
+    that none of these errors occurs:
+    - *lost*: an agent never delivers an event, although it was fully connected to the sender from `join`
+      before the event until more than `spread` after it;
+    - *late*: such an agent is seen to deliver the event only after `spread`;
+    - *duplicated*: an agent delivers an event twice;
+    - *unexpected*: an agent delivers an event that was never fired;
+    - *forgotten*: an agent that has not restarted no longer lists an event that it delivered.
+
 Does not verify
-    the order of events (gossip promises none), or spreading through disturbed components: an event may reach
-    them in part, or by a later exchange of states. Events that nobody looked for in time are a doubt.
+    the order of events, which gossip does not promise. Nor the spread through disturbed components, which an
+    event may reach in part or through a later state exchange. A delivery that was not sampled in time makes
+    the verdict unknown.
+
 Algorithm and source
-    The bound is that of a rumour's infection of the whole group, O(log n) rounds (SWIM, section 4.1;
-    memberlist's retransmit limit), and a push/pull exchange for those that all its copies missed; whoever
-    makes the checker derives it from the protocol's parameters and says so in `formula`.
+    An event infects the whole group in O(log n) rounds (SWIM, section 4.1; memberlist's retransmit limit). An
+    agent that misses all copies needs one more push/pull exchange. The caller derives the bound from the
+    protocol's parameters, and explains it in `formula`.
+
 Complexity
     O(events x agents + samples x events).
 """
@@ -40,15 +44,15 @@ EVIDENCE_MAX = 5
 
 @dataclass(frozen=True, slots=True)
 class Rumours:
-    """The checker. `spread`: seconds within which an event reaches every agent."""
+    """Checker that every user event reaches every connected agent once, within `spread` seconds."""
 
     spread: float
     formula: str = ""
-    """How the bound was derived, in words."""
+    """An explanation of how the bound was derived, for the summary."""
     nodes: Sequence[str] = ()
-    """Every agent; by default, every node that fired or was asked."""
+    """All agents. By default, every node that received an operation."""
     join: float = 0.0
-    """Seconds that an agent which comes back needs to be a member: earlier events do not reach it."""
+    """The seconds that a returning agent needs to rejoin. Events fired earlier need not reach it."""
 
     @property
     def name(self) -> str:
@@ -104,18 +108,18 @@ class Rumours:
 
 @dataclass(frozen=True, slots=True)
 class _Fired:
-    """An event, which some agent has fired by the end of the operation."""
+    """A user event that an agent fired, or may have fired."""
 
     name: Any
     node: str
     begin: Op
     end: Op | None
-    """None: nobody knows whether it was."""
+    """The successful completion of the `fire`, or None if it is indeterminate."""
 
 
 @dataclass(frozen=True, slots=True)
 class _Look:
-    """What one agent had delivered."""
+    """A sample of the events that one agent had delivered."""
 
     node: str
     begin: Op
@@ -150,7 +154,7 @@ def _node(op: Op) -> str:
 
 @dataclass(slots=True)
 class _Check:
-    """One check: what was delivered wrongly, and how fast the rest was."""
+    """The state of one check, which collects the violations and the delivery times."""
 
     checker: Rumours
     membership: Membership
@@ -161,7 +165,7 @@ class _Check:
     unseen: int = 0
 
     def deliveries(self) -> None:
-        """Each agent delivers what was fired, once, and does not forget it."""
+        """Check that agents deliver only fired events, deliver none twice, and forget none."""
         begun = {one.name: one for one in self.fired}
         last: dict[str, _Look] = {}
         told: set[tuple[str, Any]] = set()
@@ -187,7 +191,8 @@ class _Check:
                 self._found("forgotten", said, look, before.begin, before.end)
 
     def spreading(self) -> None:
-        """Whoever is undisturbed with the one that fired delivers it in time."""
+        """Check that every agent which was fully connected to an event's sender delivered the event in
+        time."""
         stretches = list(self.membership.undisturbed())
         by_node: dict[str, list[_Look]] = {}
         for look in self.looks:
@@ -204,7 +209,7 @@ class _Check:
     def _delivery(self, one: _Fired, end: Op, node: str, stretch: Stretch, looks: list[_Look]) -> None:
         due = end.time + int(self.checker.spread * 1e9)
         inside = [look for look in looks if look.end.time <= stretch.end_ns]
-        # What was delivered had been delivered by the end of the look that shows it.
+        # An event was delivered by the end of the first sample that lists it.
         first = next((look for look in inside if one.name in look.names), None)
         missed = next((look for look in inside if look is first or look.begin.time >= due), None)
         if missed is first or missed is None:

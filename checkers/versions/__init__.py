@@ -1,1 +1,2 @@
-"""What the order of versions says of reads that may be stale: sessions, servers, staleness, watches."""
+"""Checkers for reads that may be stale, based on the order of versions: sessions, servers, staleness,
+watches."""

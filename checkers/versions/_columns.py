@@ -11,16 +11,16 @@ Column = NDArray[np.int64]
 
 
 class Seen(NamedTuple):
-    """Columns of one length, that of `Registers`: what is known of the version that each operation observed,
-    and of the one that it wrote."""
+    """Facts about the version that each operation observed and the one that it wrote, parallel to
+    `Registers`."""
 
     session: Column
     place: Column
-    """(session, key)."""
+    """An id for the operation's (session, key)."""
     spot: Column
-    """(place, version observed)."""
+    """An id for the operation's (session, key, observed version)."""
     observes: NDArray[np.bool_]
-    """It is known to have observed something, of which something is known."""
+    """Whether the operation certainly observed a version whose order can be checked."""
     writes: NDArray[np.bool_]
     observed_by: Column
     observed_since: Column
@@ -29,12 +29,12 @@ class Seen(NamedTuple):
     written_since: Column
     written_number: Column
     over: Column
-    """Of the version observed, like `next_number`."""
+    """`Versions.over` of the observed version. `next_number` also refers to the observed version."""
     next_number: Column
 
 
 class Order(NamedTuple):
-    """What kernels take of `Versions`."""
+    """The columns of `Versions` that compiled functions need."""
 
     repeated: NDArray[np.bool_]
     key: NDArray[np.int64]

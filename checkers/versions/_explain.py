@@ -1,4 +1,4 @@
-"""Why one version is older than another, in words, with the operations that show it."""
+"""Explains why one version is older than another, and names the operations that prove it."""
 
 from __future__ import annotations
 
@@ -12,15 +12,18 @@ from splitbrain.harness.history import History
 
 
 class Words:
-    """Sentences about the versions of one history. Operations are positions in the columns of
-    `Registers`. `history`: the same events as the clients know them, if `known` is of a translation."""
+    """Formats the versions and operations of one history for evidence.
+
+    Operations are positions in the columns of `Registers`. If `known` was computed from a translated history,
+    `history` is the original one, which messages describe.
+    """
 
     def __init__(self, known: Versions, history: History | None = None) -> None:
         self.known = known
         self.history = history or known.history
 
     def value(self, version: int) -> str:
-        """What the clients call the version."""
+        """Format the value of a version."""
         if version < self.known.registers.keys:
             return "the initial value"
         return self._value(version)
@@ -30,7 +33,7 @@ class Words:
         history = self.known.history
         operations = history.operations
         writer = int(self.known.writer[version])
-        if writer < 0:  # nobody's, or one of several
+        if writer < 0:  # the value has no writer, or several
             reads = np.flatnonzero(columns.observed == version)
             if not len(reads):
                 writer = int(np.flatnonzero(columns.written == version)[0])
@@ -47,30 +50,31 @@ class Words:
         return self.history.keys[int(self.known.key[version])]
 
     def where(self, version: int) -> str:
-        """ " on key x", if there are keys."""
+        """Return " on key x" for the version's key, or "" if it has none."""
         key = self.key(version)
         return "" if key is None else f" on key {key}"
 
     def begun(self, operation: int) -> int:
-        """The event that began it: who is accused is named by that."""
+        """Return the index of the operation's invocation."""
         return int(self.history.operations.invoke[self.known.registers.row[operation]])
 
     def with_writers(self, operations: list[int], accused: int) -> list[int]:
-        """And who wrote what the others than the accused observed: else that would come from nowhere."""
+        """Return the operations, plus the writes of the values that all but the accused one observed."""
         observed = [int(self.known.registers.observed[one]) for one in operations if one not in (-1, accused)]
         return [*operations, *(self.writer(version) for version in observed if version >= 0)]
 
     def events(self, operations: list[int]) -> list[int]:
-        """The events of these operations, in order."""
+        """Return the sorted event indices of these operations."""
         rows = [int(self.known.registers.row[one]) for one in dict.fromkeys(operations) if one >= 0]
         return describe.events(self.history, rows)
 
     def described(self, operations: list[int]) -> list[str]:
-        """Each in words, in the order of their invocations."""
+        """Describe each operation, in invocation order."""
         return [self.say(one) for one in sorted(set(operations)) if one >= 0]
 
     def witness(self, version: int) -> int:
-        """The operation whose completion shows that the version had taken effect; -1 of an initial one."""
+        """Return the operation whose completion proves that the version took effect, or -1 for an initial
+        version."""
         columns = self.known.registers
         at = np.flatnonzero(columns.finish == self.known.by[version])
         return int(at[0]) if len(at) else -1
@@ -79,7 +83,7 @@ class Words:
         return int(self.known.writer[version])
 
     def older(self, earlier: int, later: int) -> tuple[str, list[int]]:
-        """Why `earlier` is older than `later`, and the operations that show it."""
+        """Return an explanation of why `earlier` is older than `later`, and the operations that prove it."""
         known = self.known
         numbers = int(known.number[earlier]), int(known.number[later])
         if earlier < known.registers.keys:
@@ -98,7 +102,8 @@ class Words:
         return f"{self.value(earlier)} had to come before {self.value(later)}", [self.writer(earlier), writer]
 
     def misnumbered(self, version: int, one: int, other: int) -> tuple[str, list[int]]:
-        """What the system said of a version, as two operations were told it."""
+        """Describe two operations whose reported version numbers conflict. Return the text and the
+        operations."""
         known, columns = self.known, self.known.registers
         if version in (columns.written[other], columns.observed[other]):
             said = (
@@ -115,9 +120,10 @@ class Words:
     def circle(
         self, circle: list[tuple[int, int]], demand: Callable[[int, int], tuple[str, list[int]]]
     ) -> tuple[str, list[int]]:
-        """Why there is no order in which each version of the circle comes before the next, and the operations
-        that show it. `demand`: why an operation (a label that is not -1) does not let a version be older than
-        the one before."""
+        """Explain a cycle of versions that must each precede the next. Return the text and the operations.
+
+        `demand(version, operation)` explains an edge that is labelled with an operation.
+        """
         steps: list[str] = []
         operations: list[int] = []
         for (earlier, _), (later, label) in zip([circle[-1], *circle], circle, strict=False):

@@ -1,13 +1,12 @@
-"""Whether demands on the order of versions contradict one another: kernels that make edges, and a search for
-cycles.
+"""A graph of constraints on the order of versions, and a search for cycles in it.
 
-A vertex is a version (ids as in `Registers`), or an auxiliary one that stands for a moment: in the time of a
-key, or in the life of a session at a key. An edge says that one is before the other; there is an order of
-versions that meets all demands iff there is no cycle. Moments keep the edges as few as the operations: what
-is before a moment is before all that comes after it.
+A vertex is a version, with the ids of `Registers`, or an auxiliary vertex for a moment in a key's timeline or
+in a session's use of a key. An edge means "precedes". The constraints can be satisfied iff there is no cycle.
+The auxiliary vertices keep the number of edges linear: everything before a moment precedes everything after
+it.
 
-An edge's label is the operation (position in the columns of `Registers`) that demands it; -1: time, a number
-or a cas does.
+An edge's label is the operation that requires it, as a position in the columns of `Registers`. The label is
+-1 if real time, a version number or a cas requires the edge.
 """
 
 from __future__ import annotations
@@ -24,13 +23,13 @@ from splitbrain.checkers.versions._versions import Versions
 from splitbrain.harness.kernels.cache import njit
 
 CYCLE_STARTS_MAX = 200
-"""Vertices from which a shortest cycle is looked for."""
+"""The maximum number of vertices from which the shortest cycle is searched."""
 
 Column = NDArray[np.int64]
 
 
 class Graph:
-    """Edges as they come together. The first `versions` vertices are versions."""
+    """A constraint graph that is built from batches of edges. The first `versions` vertices are versions."""
 
     def __init__(self, versions: int) -> None:
         self.versions = versions
@@ -38,7 +37,7 @@ class Graph:
         self._parts: list[tuple[Column, Column, Column]] = []
 
     def add(self, source: Column, target: Column, label: Column, vertices: int) -> None:
-        """Edges; `vertices`: how many there are now."""
+        """Add edges. `vertices` is the number of vertices, including any new ones."""
         self._parts.append((source, target, label))
         self.vertices = max(self.vertices, vertices)
 
@@ -49,8 +48,7 @@ class Graph:
         return other
 
     def cycle(self) -> list[tuple[int, int]]:
-        """The versions of a short cycle, each with the label of the edges that lead to it; nothing if there
-        is none."""
+        """Return a short cycle as (version, label of the incoming edge) pairs, or [] if there is none."""
         source, target, label = map(np.concatenate, zip(*self._parts, strict=True))
         left = in_or_between_cycles(source, target, self.vertices)
         inside = np.flatnonzero(left[source] & left[target])
@@ -67,7 +65,7 @@ class Graph:
 
 
 def order_told(known: Versions) -> Graph:
-    """What time, cas and numbers tell of the order of versions."""
+    """Build the graph of the constraints that follow from real time, compare-and-sets and version numbers."""
     columns = known.registers
     graph = Graph(columns.values)
     every = np.arange(columns.values)
@@ -92,7 +90,7 @@ def order_told(known: Versions) -> Graph:
 
 
 def _back_to(start: int, after: dict[int, list[tuple[int, int]]]) -> list[tuple[int, int]]:
-    """The shortest way from a vertex to itself: the vertices on it after the first, and their labels."""
+    """Return the shortest cycle through `start` as (vertex, label) pairs that end with `start`, or []."""
     came: dict[int, tuple[int, int]] = {}
     waiting = deque([start])
     while waiting:
@@ -113,8 +111,7 @@ def _back_to(start: int, after: dict[int, list[tuple[int, int]]]) -> list[tuple[
 
 @njit(cache=True, nogil=True)
 def in_or_between_cycles(source: Column, target: Column, vertices: int) -> NDArray[np.bool_]:
-    """What is left when one takes away, again and again, the vertices without predecessors, and then those
-    without successors."""
+    """Return a mask of the vertices that remain after repeatedly removing all sources, and then all sinks."""
     left = np.ones(vertices, np.bool_)
     for _ in range(2):
         waiting = np.zeros(vertices, np.int64)
@@ -153,7 +150,7 @@ def in_or_between_cycles(source: Column, target: Column, vertices: int) -> NDArr
 
 @njit(cache=True, nogil=True)
 def _pushed(array: Column, count: int, value: int) -> Column:
-    """The array with a value at `count`, twice as long if it was full."""
+    """Store `value` at index `count`, and return the array, which is reallocated if it was full."""
     if count == len(array):
         longer = np.empty(2 * count + 16, np.int64)
         longer[:count] = array
@@ -166,8 +163,11 @@ def _pushed(array: Column, count: int, value: int) -> Column:
 def time_edges(
     key: Column, version: Column, ends: NDArray[np.bool_], vertices: int
 ) -> tuple[Column, Column, Column, int]:
-    """What took effect before something began is before it. The columns: each time that a version began or
-    had taken effect (`ends`), sorted by key and time."""
+    """Build the real-time edges: a version that took effect before another's write began precedes it.
+
+    The input has a row for the start of each write and one for the moment by which it took effect (`ends`),
+    sorted by key and time. Return the sources, targets, labels and the new number of vertices.
+    """
     size = 2 * len(key)
     source, target = np.empty(size, np.int64), np.empty(size, np.int64)
     count, moment = 0, -1
@@ -192,10 +192,12 @@ def time_edges(
 def session_edges(
     rows: Column, place: Column, push: Column, check: Column, versions: int, vertices: int
 ) -> tuple[Column, Column, Column, int]:
-    """Each version that an operation checks is not before any that one earlier at its place pushed.
+    """Build the edges of a session guarantee. Return the sources, targets, labels and the new number of
+    vertices.
 
-    `rows`: operations sorted by place, then in the session's order, which is total. `push` and `check`: a
-    version or -1, per operation.
+    An operation's `check` version must not precede the `push` version of any earlier operation of the same
+    session and key. Either is -1 if the operation has none. `rows` sorts the operations by (session, key),
+    and then in session order.
     """
     source, target, label = np.empty(64, np.int64), np.empty(64, np.int64), np.empty(64, np.int64)
     count = 0
@@ -242,35 +244,35 @@ def session_edges(
 
 
 class Written(NamedTuple):
-    """Where each session wrote what."""
+    """An index of the writes by session and key."""
 
     session: Column
-    """Of each operation."""
+    """The session of each operation."""
     position: Column
-    """Of a write, its number in its session."""
+    """For each write, its position among the writes of its session."""
     place: Column
-    """(session, key); one for all of a session's that are no writes."""
+    """An id for each write's (session, key). All other operations of a session share one id."""
     place_rows: Column
     """The writes at each place, in order: place_rows[place_begin[p]:place_begin[p + 1]]."""
     place_begin: Column
     key_places: Column
-    """The places of each key, likewise."""
+    """The places of key k are key_places[key_begin[k]:key_begin[k + 1]]."""
     key_begin: Column
     kept: Column
-    """Of a version that some operation observes, a number of its own; else -1."""
+    """A dense id for each version that some operation observes, or -1."""
 
 
 @njit(cache=True, nogil=True)
 def past_edges(
     operations: Arrays, observes: NDArray[np.bool_], order: Order, writes: Written, causal: bool
 ) -> tuple[Column, Column, Column, Column]:
-    """What a session has seen of any session, it has seen all before: each version in the past of an
-    operation, of the key that it reads or writes, is before what it reads or writes.
+    """Build the edges of PRAM or causal consistency. Edges that real time already implies are omitted.
 
-    The past of an operation is what its session did and observed before, with all that those whose writes it
-    observed had done before these; and if `causal`, observed. Edges that time demands already are left out.
+    Each version of a key in an operation's past must precede the version of that key that it reads or writes.
+    The past contains the session's own earlier writes, the writes that it observed, and the earlier writes of
+    their sessions. With `causal`, it also contains the past of those writes.
 
-    Returns source, target, label, and the operation by which the session came to know of the source.
+    Return the sources, targets, labels, and the operation through which the session learned of each source.
     """
     key, observed, written = operations.key, operations.observed, operations.written
     start, finish, horizon = operations.start, operations.finish, operations.horizon
@@ -349,8 +351,8 @@ def _resolve(
     session: Column,
     position: Column,
 ) -> None:
-    """Complete the clock of a version that is observed for the first time: what cas made has in its past what
-    it was made from."""
+    """Complete the vector clock of an observed version: the result of a cas has the expected version in its
+    past."""
     chain = [version]
     while True:
         source = observed[writer[chain[-1]]] if writer[chain[-1]] >= 0 else -1

@@ -1,4 +1,4 @@
-"""Kernels of `_versions`: the order of versions. The rules and names are explained there."""
+"""The compiled functions that compute the order of versions. `_versions` explains the rules and the names."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ LAST_NUMBER = np.iinfo(np.int64).max
 def intervals(
     operations: Arrays,
 ) -> tuple[NDArray[np.int64], NDArray[np.int64], NDArray[np.int64], NDArray[np.bool_]]:
-    """Each version's writer, since and by; and the keys whose values repeat."""
+    """Return each version's `writer`, `since` and `by`, and a mask of the keys with repeated values."""
     key, observed, written, start, finish = (
         operations.key, operations.observed, operations.written, operations.start, operations.finish
     )  # fmt: skip
@@ -37,7 +37,7 @@ def intervals(
                 by[value] = min(by[value], finish[i])
         if observed[i] >= keys:
             by[observed[i]] = min(by[observed[i]], finish[i])
-    # Whoever shows what a cas made shows what it was made from.
+    # Observing the result of a cas also proves that the version it expected took effect.
     for value in range(keys, values):
         made = value
         while writer[made] >= 0:
@@ -53,8 +53,10 @@ def intervals(
 def overwritten(
     order: Order, observed: NDArray[np.int64], numbered: NDArray[np.int64], horizon: int
 ) -> tuple[NDArray[np.int64], NDArray[np.int64], NDArray[np.int64], NDArray[np.int64]]:
-    """Each version's over, over_by, next_number and maybe_over. `numbered`: versions with numbers, sorted by
-    key and number."""
+    """Return each version's `over`, `over_by`, `next_number` and `maybe_over`.
+
+    `numbered` has the versions that have numbers, sorted by key and number.
+    """
     repeated, key, writer, since, by, number = order
     keys, values = len(repeated), len(key)
     over = np.full(values, horizon, np.int64)
@@ -62,8 +64,8 @@ def overwritten(
     next_number = np.full(values, LAST_NUMBER, np.int64)
     maybe_over = np.full(values, horizon, np.int64)
 
-    # One sweep, backwards: of the versions that began later, the first that was there; of those that were not
-    # yet there when this one began, the first and second that began.
+    # Sweep backwards. Per key, track which of the versions that begin later takes effect first, and the two
+    # earliest starts of the versions that have not yet taken effect.
     begins = np.full(horizon, -1, np.int64)
     ends = np.full(horizon, -1, np.int64)  # a list of versions by event
     following = np.full(values, -1, np.int64)
@@ -101,7 +103,7 @@ def overwritten(
             over[k], over_by[k], next_number[k] = there[k], there_first[k], least_number[k]
             maybe_over[k] = began[k, 0]
 
-    for version in range(keys, values):  # what cas tie together
+    for version in range(keys, values):  # a cas overwrites the version that it expects
         if writer[version] >= 0 and not repeated[key[version]] and by[version] < horizon:
             source = observed[writer[version]]
             if source >= 0 and by[version] < over[source]:
@@ -109,7 +111,7 @@ def overwritten(
             if source >= 0 and 0 <= number[version] < next_number[source]:
                 next_number[source] = number[version]
 
-    first, first_at, k = horizon, -1, -1  # what numbers tell
+    first, first_at, k = horizon, -1, -1  # a greater number overwrites a smaller one
     for i in range(len(numbered) - 1, -1, -1):
         version = numbered[i]
         if key[version] != k:
@@ -125,7 +127,7 @@ def overwritten(
 
 @njit(cache=True, nogil=True)
 def _insert(pair: NDArray[np.int64], value: int) -> None:
-    """Keep the two least."""
+    """Insert a value into a sorted pair that keeps the two smallest values."""
     if value < pair[0]:
         pair[1] = pair[0]
         pair[0] = value
@@ -141,10 +143,10 @@ def behind(
     finish: NDArray[np.int64],
     horizon: int,
 ) -> tuple[NDArray[np.int64], NDArray[np.int64]]:
-    """How many versions each read was behind, at least and at most. `value`: the version that it observed.
+    """Return lower and upper bounds on how many versions each read was behind. `value` has the versions read.
 
-    One sweep. Each key's versions have ranks in the order in which they began; a Fenwick tree over the ranks
-    holds those that are certainly there.
+    The function makes one sweep. Each key's versions are ranked by the start of their writes, and a Fenwick
+    tree over the ranks holds those that have certainly taken effect.
     """
     repeated, key, writer, since, by, _ = order
     keys, versions = len(repeated), len(key)
@@ -178,7 +180,7 @@ def behind(
         if i >= 0 and by[value[i]] < event:
             k = key[value[i]]
             count, at = there[k], begun_by[value[i]]
-            while at > 0:  # less those that began no later than the value was there
+            while at > 0:  # subtract the versions that began before the value took effect
                 count -= tree[offset[k] + at - 1]
                 at -= at & -at
             least[i] = count

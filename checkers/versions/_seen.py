@@ -1,4 +1,4 @@
-"""What each session did and saw, as columns for the kernels of `_session_order`."""
+"""Builds the columns of what each session wrote and observed, for `_session_order`."""
 
 from __future__ import annotations
 
@@ -15,11 +15,11 @@ def seen_by(session: Column, known: Versions) -> Seen:
     observed, written = columns.observed, columns.written
     repeated = known.repeated[columns.key]
     number_of_row = known.number_of_row
-    # On a key whose values repeat the numbers that operations carry are all there is.
+    # On a key with repeated values, only the reported version numbers order the operations.
     lonely = repeated & (number_of_row < 0)
     happened = (columns.finish < horizon) | ((written >= 0) & ~repeated & known.happened[written])
     part = (session >= 0) & ~lonely & happened
-    # Nobody learned what a crashed cas observed.
+    # What a crashed cas observed is unknown.
     observes = (observed >= 0) & part & (columns.finish < horizon)
     writes = (written >= 0) & part
     of_read = np.where(repeated, np.where(written < 0, number_of_row, -1), known.number[observed])
@@ -52,7 +52,7 @@ def find_regressions(
 
 
 def ids(one: NDArray[np.integer], other: NDArray[np.integer]) -> Column:
-    """Equal ids for equal pairs, from 0."""
+    """Return a dense id for each pair of entries in the two arrays. Equal pairs get equal ids."""
     if not len(one):
         return np.empty(0, np.int64)
     low, span = other.min(), int(other.max()) - int(other.min()) + 1

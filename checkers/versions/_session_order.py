@@ -1,10 +1,10 @@
-"""Kernels of `sessions` and `servers`: what sessions saw against the order of versions.
+"""The compiled core of `sessions` and `servers`: compares what sessions observed with the order of versions.
 
-A *session* is anything whose operations have an order: one comes before another if it completed before the
-other was invoked. A process does one thing at a time; on a server many may overlap. Operations are named by
-their position in the columns of `Registers`; what the columns `by`, `since`, `number`, `over` mean is
-explained in `_versions`. `Seen` has them per operation: of the version that it observed, and of the
-one that it wrote; `horizon`, -1 and -1 where nothing is known.
+A *session* is a group of operations, in which one precedes another if it completed before the other was
+invoked. A process's operations never overlap, but a server's may. Operations are positions in the columns of
+`Registers`. `_versions` explains `by`, `since`, `number` and `over`. `Seen` has these per operation, for the
+version that it observed and the one that it wrote. Unknown values are `horizon` for `by`, and -1 for `since`
+and `number`.
 """
 
 from __future__ import annotations
@@ -24,12 +24,13 @@ RYW, MR, MW, WFR, PREFIX = range(5)
 def pairs(
     operations: Arrays, seen: Seen, one_sequence: bool
 ) -> tuple[NDArray[np.int64], NDArray[np.int64], NDArray[np.int64]]:
-    """Operations that go back behind an earlier one of their session. `one_sequence`: numbers are comparable
-    between keys.
+    """Find the operations that regress behind an earlier operation of their session.
 
-    Returns, by guarantee and operation, the earlier one (-1: none); by operation, an earlier read of the same
-    value with that of another one in between, if that is what is wrong; and by guarantee, how many operations
-    had an earlier one at all.
+    `one_sequence` means that version numbers are comparable across keys. Return three arrays:
+
+    - per guarantee and operation, the earlier operation that it contradicts, or -1;
+    - per operation, an earlier read of the same value if a read of another value came in between, or -1;
+    - per guarantee, the number of operations that had an earlier one to compare with.
     """
     start, finish, horizon = operations.start, operations.finish, operations.horizon
     (
@@ -47,13 +48,13 @@ def pairs(
         if finish[i] < horizon:
             closes[finish[i]] = i
     places, sessions, spots = place.max() + 1, session.max() + 1, spot.max() + 1
-    # Of what was written and of what was observed at a place: the operation whose version began last, and the
-    # one whose version has the greatest number. The same of what a session observed anywhere.
+    # Track the operation whose version began last, and the one whose version has the greatest number. The
+    # three rows are for the writes per place, the observations per place, and the observations per session.
     last = np.full((3, max(places, sessions)), -1, np.int64)
     greatest = np.full((3, max(places, sessions)), -1, np.int64)
-    # Of the reads that are over at a place, the one that began last, and the same among other values' reads.
+    # Per place, the completed read that began last, and the same among the reads of other values.
     best = np.full((places, 2), -1, np.int64)
-    first = np.full(spots, -1, np.int64)  # the first read of a value to be over
+    first = np.full(spots, -1, np.int64)  # the first read of each value to complete
 
     for event in range(horizon):
         i = opens[event]

@@ -1,20 +1,19 @@
-"""What a history tells of the order in which the values of registers followed one another.
+"""Infers the order of the values of registers from a history.
 
 Rules
 -----
-1. A *version* is a value of a key: the initial one, or one that somebody wrote. Every version is written at
-   most once, the initial one never; keys of which that is not true are `repeated`, and nothing is said of
-   them but what their numbers say.
-2. A write takes effect once, after its invocation (`since`), and before the first completion of an operation
-   that wrote or observed it (`by`): that is linearizability of the writes alone, which a system may promise
-   though its reads are stale. A version precedes another if its `by` is before the other's `since`.
-3. Where the system numbers its versions (`Op.version`), a greater number is a later version.
-4. The version that a cas makes is later than the one that it expects.
+1. A *version* is a value of a key: the initial value, or a written one. Each version is written at most once,
+   and the initial one never. Keys that violate this are `repeated`, and only version numbers order them.
+2. A write takes effect once, after its invocation (`since`) and before the first completion of an operation
+   that wrote or observed it (`by`). This is linearizability of the writes alone, which a system with stale
+   reads may still promise. A version precedes another if its `by` is before the other's `since`.
+3. If the system numbers its versions (`Op.version`), a greater number is a later version.
+4. The version that a cas writes is later than the one that it expects.
 
-From these follows the first event by which a version had certainly been overwritten (`over`), and the first
-at which it may have been (`maybe_over`).
+These rules give the first event by which a version had certainly been overwritten (`over`), and the first at
+which it may have been (`maybe_over`).
 
-Complexity: O(n log n) for n operations, in kernels; the logarithm is that of sorting numbers.
+Complexity: O(n log n) for n operations. The logarithm comes from sorting the version numbers.
 """
 
 from __future__ import annotations
@@ -33,39 +32,41 @@ from splitbrain.checkers.versions._columns import Order
 from splitbrain.harness.history import OK, History
 
 Writes = Literal["linearizable", "unordered"]
-"""Whether rule 2 holds. If not, numbers and cas alone order versions; the initial one is always first."""
+"""Whether rule 2 holds. If not, only numbers and compare-and-sets order the versions after the initial
+one."""
 
 
 @dataclass(frozen=True, slots=True)
 class Versions:
-    """Operations on registers, and columns of one length for their versions: ids as in `Registers`."""
+    """The operations on registers, and what is known about each version. Version ids are those of
+    `Registers`."""
 
     history: History
     registers: Registers
     number_of_row: NDArray[np.int64]
-    """Of each operation that succeeded: the number of the version that it wrote or observed; -1: not told."""
+    """For each operation, the version number that it reported, or -1."""
     repeated: NDArray[np.bool_]
-    """Per key."""
+    """For each key, whether a value was written more than once."""
     key: NDArray[np.int64]
     writer: NDArray[np.int64]
-    """The operation that wrote it, as a position in the columns of `registers`; -1 of an initial version, and
-    of one that nobody wrote."""
+    """The position in `registers` of the version's write, or -1 if it is initial or was never written."""
     since: NDArray[np.int64]
-    """-1 of an initial version."""
+    """The invocation of the version's write, or -1 for an initial version."""
     by: NDArray[np.int64]
-    """`horizon`: not known."""
+    """The event by which the version had taken effect, or `horizon` if that is unknown."""
     happened: NDArray[np.bool_]
-    """Somebody's operation shows that it took effect."""
+    """Whether some operation proves that the version took effect."""
     number: NDArray[np.int64]
     over: NDArray[np.int64]
-    """`horizon`: never, as far as one knows."""
+    """The event by which the version had certainly been overwritten, or `horizon`."""
     over_by: NDArray[np.int64]
-    """The version whose taking effect shows that; -1: none."""
+    """The version that had overwritten this one by the event `over`, or -1."""
     next_number: NDArray[np.int64]
-    """The least number of a version that overwrote it; a very great one if there is none."""
+    """The least number of a version that overwrote this one, or the largest int64 if there is none."""
     maybe_over: NDArray[np.int64]
     found_out: Mapping[int | str | None, Any]
-    """By the keys' names, what was there at first and nobody told: see `initial_values.provided`."""
+    """The initial values that were inferred from the history, by key (see
+    `checkers._common.initial_values`)."""
 
     @property
     def horizon(self) -> int:
@@ -76,7 +77,8 @@ class Versions:
         return Order(self.repeated, self.key, self.writer, self.since, self.by, self.number)
 
     def precede(self, earlier: NDArray[np.int64], later: NDArray[np.int64]) -> NDArray[np.bool_]:
-        """Whether versions are certainly older than others of their keys."""
+        """Return, for each pair of versions of one key, whether the one in `earlier` is certainly the
+        older."""
         in_time = self.by[earlier] < self.since[later]
         numbered = (self.number[earlier] >= 0) & (self.number[earlier] < self.number[later])
         writer = self.writer[later]
@@ -85,7 +87,8 @@ class Versions:
 
 
 def versions(history: History, writes: Writes = "linearizable", initial: Any = None) -> Versions:
-    """All that the rules give. `initial`: what registers held at first, or FOUND_OUT. Raises NotARegister."""
+    """Infer the order of versions. `initial` is the registers' initial value, or FOUND_OUT. Raises
+    NotARegister."""
     from splitbrain.checkers.versions import _order
 
     columns = registers(history, "dropped", told(history, initial))
@@ -118,7 +121,7 @@ def versions(history: History, writes: Writes = "linearizable", initial: Any = N
 def _numbers(
     columns: Registers, number_of_row: NDArray[np.int64], repeated: NDArray[np.bool_]
 ) -> NDArray[np.int64]:
-    """Each version's number, as the first operation to be told one has it."""
+    """Return each version's number, as the first operation to report it gave it, or -1."""
     number = np.full(columns.values, -1, np.int64)
     number[: columns.keys] = 0
     told = np.flatnonzero((number_of_row >= 0) & ~repeated[columns.key])[::-1]
@@ -128,8 +131,10 @@ def _numbers(
 
 
 def misnumbered(known: Versions) -> list[tuple[int, int, int]]:
-    """Where the system contradicts itself: a version, and two operations that were told different numbers for
-    it, or that were told its number for it and for another version."""
+    """Find versions that were reported with two numbers, and numbers that were reported for two versions.
+
+    Return each as (version, operation, other operation).
+    """
     columns, numbers = known.registers, known.number_of_row
     version = np.where(columns.written >= 0, columns.written, columns.observed)
     told = np.flatnonzero((numbers >= 0) & ~known.repeated[columns.key] & (version >= columns.keys))

@@ -1,14 +1,13 @@
-"""How many reads had to be stale: the chances that a run gave to a system whose reads may be.
+"""Counts the reads that a partition forced to be stale, which shows whether a run tested stale reads at all.
 
-A *chance* is a read that a node on the losing side of a cut answered, begun after a write of the same key was
-acknowledged on the winning side. That write began after the cut, so nothing of it can have reached the node:
-if the cut was one, the read is stale. A run without a chance says nothing of stale reads, whatever else was
-found.
+A *chance* is a read that a node on the minority side answered, and that began after a write of the same key
+was acknowledged on the majority side. The write began after the partition, so it cannot have reached that
+node, and the read must be stale. A run without a chance is no evidence about stale reads.
 
-The winning side is the group with a majority of the servers. Counted is only the time in which the history
-tells who heard whom (`harness.faults.timeline.Condition`), and of each cut alone: there may have been more.
+Only periods with known connectivity count (`harness.faults.timeline.Condition`), each on its own, so the
+result is a lower bound.
 
-Complexity: O(faults x operations while they last).
+Complexity: O(faults x operations during faults).
 """
 
 from __future__ import annotations
@@ -25,16 +24,16 @@ from splitbrain.harness.history import OK, History
 
 @dataclass(frozen=True, slots=True)
 class Chances:
-    """What was counted."""
+    """The reads that had to be stale in one history."""
 
     cut: bool
-    """Whether the servers were ever apart, with a majority on one side."""
+    """Whether a partition ever separated a majority of the servers from another running server."""
     reads: NDArray[np.int64]
-    """The chances: positions in `History.operations`."""
+    """The reads that had to be stale, as positions in `History.operations`."""
 
 
 def chances(history: History, servers: Sequence[str], nodes: Sequence[str]) -> Chances:
-    """The reads that had to be stale, in a history of reads, writes and compare-and-sets."""
+    """Find the reads that had to be stale, in a history of reads, writes and compare-and-sets."""
     found = [np.zeros(0, np.int64)]
     cut = False
     for condition in conditions(history):
@@ -45,7 +44,7 @@ def chances(history: History, servers: Sequence[str], nodes: Sequence[str]) -> C
 
 
 def _winning(condition: Condition, servers: Sequence[str], nodes: Sequence[str]) -> frozenset[str] | None:
-    """The nodes that are together with a majority of the servers, while another server runs apart."""
+    """Return the side with a majority of the servers, or None unless another server runs apart from it."""
     groups = list(condition.components(nodes))
     larger = [group for group in groups if 2 * len(group.intersection(servers)) > len(servers)]
     apart = any(group.intersection(servers) for group in groups if group not in larger)

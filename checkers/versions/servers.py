@@ -1,22 +1,25 @@
-"""What a server that answers from what it has, however old, still owes its readers.
+"""Checks the guarantees of a server that serves stale reads from its local state.
 
 Verifies
-    of every server, from its start to its death, that it shows the states of one log, and goes only forward:
-    - *monotonic-reads*: a read does not go back behind an earlier read of the same server;
-    - *prefix*: whoever has seen something of the log sees all that was in it before, on every key: no read
-      shows a value that had been overwritten before what the same server had shown earlier was written.
-    Reads that overlap have no order between them. A server that was killed may have forgotten what it had
-    applied, so it begins anew. Nothing is checked while servers may restart without an event in the history
+    that every server, between restarts, exposes successive states of a single log:
+    - *monotonic-reads*: a read does not return an older value than an earlier read from the same server;
+    - *prefix*: on any key, a read does not return a value that had been overwritten before the write of a
+      value that the same server returned earlier.
+    Concurrent reads are not ordered. A killed server may lose what it had applied, so each restart begins a
+    new session. Nothing is checked while servers may restart without an event in the history
     (`harness.faults.timeline.Restarts`).
+
 Does not verify
-    freshness, nor that what one session sees does not go back when it moves to another server. The order of
-    concurrent writes is known from versions that the system told, and else not at all: what some order
-    explains is no violation, and of several reads only pairs are looked at, and a read between two equal
-    ones.
+    freshness, or monotonicity for a client that moves to another server. Concurrent writes are ordered only
+    by reported versions, and whatever some order explains is not a violation. Only pairs of reads are
+    compared, and triples in which a value returns after another.
+
 Algorithm and source
-    What is known of the order of versions (`_versions`). Per server, what it showed that was written
-    last; a later read whose value was over before that began has gone back. Consul promises this of stale
-    reads, "any server, regardless of whether it is the leader": each applies one Raft log in order.
+    The order of versions (`_versions`). For each server, the checker tracks the most recently written value
+    that it has returned. A later read of a value that was overwritten before that write is a violation.
+    Consul promises this for stale reads from "any server, regardless of whether it is the leader", because
+    each applies one Raft log in order.
+
 Complexity
     O(n log n) for n operations.
 """
@@ -42,20 +45,20 @@ from splitbrain.harness.verdict import Evidence, Validity, Verdict, worst
 
 EVIDENCE_MAX = 5
 _MONOTONIC, _PREFIX = 1, 4
-"""Their codes in `_session_order`."""
+"""The codes of monotonic reads and consistent prefix in `_session_order`."""
 
 
 @dataclass(frozen=True, slots=True)
 class Servers:
-    """The checker."""
+    """Checker that each server's reads are monotonic and show a consistent prefix of the writes."""
 
     nodes: Sequence[str] = ()
-    """The nodes that answer for themselves; by default, every node that a client of the history talked to."""
+    """The nodes that serve reads from their own state. By default, every node that a client contacted."""
     one_sequence: bool = False
-    """Whether the versions that the system tells number the writes to all keys together (Consul's
-    ModifyIndex, etcd's revision), and not those to each key."""
+    """Whether version numbers form one sequence over all keys, like Consul's ModifyIndex and etcd's
+    revision."""
     initial: Any = None
-    """What registers held at first, as `sessions` has it."""
+    """The initial value of the registers, as in `Sessions.initial`."""
 
     @property
     def name(self) -> str:
@@ -114,15 +117,20 @@ class Servers:
 
 
 class Lives:
-    """From a server's start to its death: what was invoked before that was answered before, if at all."""
+    """Maps events to the incarnations ("lives") of servers. An incarnation lasts from a start to the next
+    kill.
+
+    An operation belongs to the incarnation in which it was invoked.
+    """
 
     def __init__(self, history: History, nodes: Sequence[str]) -> None:
-        """`nodes`: those that answer for themselves; by default, all."""
+        """Track the `nodes` that serve reads from their own state, or all nodes if there are none."""
         self._nodes = nodes
         self._restarts = Restarts(history)
 
     def of(self, node: str | None, event: int) -> tuple[str, int] | None:
-        """Return the node's life at the event; None if the node may be restarting then."""
+        """Return the node's incarnation at the event, or None if the node is not tracked or may be
+        restarting."""
         if node is None or (self._nodes and node not in self._nodes):
             return None
         life = self._restarts.life(node, event)
@@ -130,7 +138,8 @@ class Lives:
 
 
 def lives(known: Versions, nodes: Sequence[str]) -> tuple[NDArray[np.int64], list[str]]:
-    """The life of a server that each operation fell into, from 0 (-1: of none), and each life's node."""
+    """Return the id of the server incarnation that served each operation (or -1), and each incarnation's
+    node."""
     history, columns = known.history, known.registers
     of_servers = Lives(history, nodes)
     names: list[str] = []
@@ -149,7 +158,7 @@ def lives(known: Versions, nodes: Sequence[str]) -> tuple[NDArray[np.int64], lis
 
 
 class _Finding:
-    """Violations in words."""
+    """Builds the evidence for violations by servers."""
 
     def __init__(self, known: Versions, nodes: list[str]) -> None:
         self.known = known
@@ -157,7 +166,7 @@ class _Finding:
         self.nodes = nodes
 
     def back(self, at: int, before: int, same: int) -> Evidence:
-        """A read that goes back behind an earlier one of the same key."""
+        """Build the evidence for a read that is older than an earlier read of the same key."""
         words, observed = self.words, self.known.registers.observed
         version = int(observed[at])
         if same >= 0:
@@ -171,7 +180,8 @@ class _Finding:
         return self._evidence("monotonic-reads", at, said, [before, at, *shown])
 
     def torn(self, at: int, before: int) -> Evidence:
-        """A read of what was over before something was written that the server had shown before."""
+        """Build the evidence for a read of a value that was overwritten before a write that the server had
+        shown."""
         known, words = self.known, self.words
         version, newer = int(known.registers.observed[at]), int(known.registers.observed[before])
         writer = words.writer(newer)

@@ -1,36 +1,37 @@
-"""What a client may rely on from one operation to its next: session guarantees.
+"""Checks session guarantees: what a client can rely on from one of its operations to the next.
 
 Verifies
-    of each session, which is one process, and of the guarantees in `promised` (D. Terry et al., "Session
-    Guarantees for Weakly Consistent Replicated Data", PDIS 1994, section 3):
-    - *read-your-writes*: a read does not go back behind what the session itself wrote before;
-    - *monotonic-reads*: nor behind what it read before;
+    the guarantees in `promised` for each session, which is one process (D. Terry et al., "Session Guarantees
+    for Weakly Consistent Replicated Data", PDIS 1994, section 3):
+    - *read-your-writes*: a read is not older than the session's earlier writes;
+    - *monotonic-reads*: a read is not older than the session's earlier reads;
     - *monotonic-writes*: a session's writes take effect in the order in which it made them;
-    - *writes-follow-reads*: and after those that it had read before;
-    - *pram*: whoever saw something of a session has seen all that it wrote before, on other keys too;
-    - *causal*: and all that it had seen before it wrote that (the first four together, over all keys: J.
-      Brzezinski et al., "From Session Causality to Causal Consistency", PDP 2004).
-    The rest is measured all the same, and said, but breaks no promise. A read of what nobody wrote breaks
-    them all.
-Does not verify
-    freshness (a session that never sees anything new breaks nothing), transactions, or anything of keys on
-    which a value was written twice, unless the system numbers its versions (such keys are counted, and make
-    the verdict unknown). The order of concurrent writes without numbers is not known: what some order of them
-    would explain is no violation. Of one key alone, with linearizable writes, no history can show that
-    monotonic-writes or writes-follow-reads are broken, unless numbers or cas do: real time orders such writes
-    already. What one can see of them is across keys, in pram and causal.
-Algorithm and source
-    What is known of the order of versions (`_versions`), and edges for what the guarantees demand
-    of it (`_graph`): a guarantee can hold iff there is no cycle, which is exact on each key.
-    The past of an operation over all keys is kept in vector clocks, as checkers of causal consistency do
-    (A. Bouajjani et al., "On Verifying Causal Consistency", POPL 2017: the pattern CyclicCF, per key).
-Complexity
-    O(n log n) for n operations; pram and causal O(n (s + w log n)) for s sessions and w that write the same
-    key, and O(s^2) memory, causal O(n s), up to a limit.
+    - *writes-follow-reads*: a write takes effect after the writes that its session read before;
+    - *pram*: a session that sees a write also sees the writer's earlier writes, on all keys;
+    - *causal*: it also sees everything that the writer had seen. This is the first four together, over all
+      keys (J. Brzezinski et al., "From Session Causality to Causal Consistency", PDP 2004).
+    Guarantees that are not promised are checked and reported, but do not affect the verdict. A read of a
+    value that was never written violates all of them.
 
-Why a process, and not a client's thread, is a session: after an operation of unknown outcome the thread goes
-on as another process with a new connection, and systems promise things to connections. (A write whose outcome
-nobody knows is nothing that its session could rely on.)
+Does not verify
+    freshness or transactions. A key on which a value was written twice makes the verdict unknown, unless the
+    system reports versions. Concurrent writes without versions are unordered, and whatever some order
+    explains is not a violation. On a single key with linearizable writes, real time already implies
+    monotonic-writes and writes-follow-reads, so only versions or a cas can contradict them. Across keys, pram
+    and causal cover them.
+
+Algorithm and source
+    Each guarantee adds edges (`_graph`) to the known order of versions (`_versions`). It can hold iff there
+    is no cycle, which is exact for each key. Vector clocks track each operation's past across keys, as in A.
+    Bouajjani et al., "On Verifying Causal Consistency", POPL 2017 (the pattern CyclicCF, per key).
+
+Complexity
+    O(n log n) for n operations. For s sessions, of which w write the same key, pram and causal take
+    O(n (s + w log n)) time. pram needs O(s^2) memory and causal O(n s), up to a limit.
+
+A session is a process rather than a client thread. After an indeterminate operation, the thread continues as
+a new process with a new connection, and systems give their guarantees per connection. A session cannot rely
+on an indeterminate write.
 """
 
 from __future__ import annotations
@@ -56,24 +57,25 @@ if TYPE_CHECKING:
     from splitbrain.checkers.versions._graph import Graph
 
 SINGLE = ("read-your-writes", "monotonic-reads", "monotonic-writes", "writes-follow-reads")
-"""Guarantees about one key, in the order of the codes of `_session_order`."""
+"""The guarantees that concern a single key, in the order of their codes in `_session_order`."""
 GUARANTEES = (*SINGLE, "pram", "causal")
 
 EVIDENCE_MAX = 5
 CLOCK_ENTRIES_MAX = 1 << 27
-"""Of all vector clocks together; beyond, pram and causal are not judged."""
+"""The maximum total size of the vector clocks. Beyond it, pram and causal are not checked."""
 
 Column = NDArray[np.int64]
 
 
 @dataclass(frozen=True, slots=True)
 class Sessions:
-    """The checker. `promised`: names in GUARANTEES."""
+    """Checker of session guarantees. `promised` has the names, from `GUARANTEES`, that must hold."""
 
     promised: Sequence[str] = SINGLE
     writes: Writes = "linearizable"
     initial: Any = None
-    """What registers held at first, one value or a map by key; FOUND_OUT: what the history shows."""
+    """The registers' initial value, a map from key to initial value, or FOUND_OUT to infer it from the
+    history."""
 
     def __post_init__(self) -> None:
         unknown = set(self.promised) - set(GUARANTEES)
@@ -99,18 +101,18 @@ class Sessions:
 
 @dataclass(frozen=True, slots=True)
 class _Past:
-    """What pram or causal demands: each source is before its target."""
+    """The edges that pram or causal consistency requires. Each source version precedes its target."""
 
     source: Column
     target: Column
     label: Column
     """The operation that has the source in its past, and observes or writes the target."""
     via: Column
-    """The operation by which its session came to know of the source; -1: it is its own."""
+    """The operation through which the session learned of the source, or -1 if it wrote the source itself."""
 
 
 class _Check:
-    """One check: the violations of each guarantee."""
+    """The state of one check, which collects the violations of each guarantee."""
 
     def __init__(self, checker: Sessions, known: Versions) -> None:
         self.checker = checker
@@ -147,7 +149,7 @@ class _Check:
     # --- What the guarantees demand together ---------------------------------------------------------------
 
     def _contradictions(self) -> None:
-        """What no pair of operations shows, but a circle of them does."""
+        """Record the violations that no pair of operations shows, but a longer cycle does."""
         from splitbrain.checkers.versions._graph import order_told
 
         told = order_told(self.known)
@@ -164,7 +166,7 @@ class _Check:
             self._circle("guarantees together", self._demanding(told, open_).cycle())
 
     def _demanding(self, told: Graph, names: Sequence[str]) -> Graph:
-        """With what these guarantees demand."""
+        """Return a copy of the graph with the edges that the named guarantees require."""
         from splitbrain.checkers.versions._graph import session_edges
 
         known, columns, seen = self.known, self.known.registers, self.seen
@@ -193,7 +195,7 @@ class _Check:
 
     @cached_property
     def pasts(self) -> dict[str, _Past]:
-        """What pram and causal demand beyond the guarantees about one key."""
+        """The edges that pram and causal consistency require in addition to the single-key guarantees."""
         from splitbrain.checkers.versions._graph import Written, past_edges
 
         known, columns, seen = self.known, self.known.registers, self.seen
@@ -228,10 +230,11 @@ class _Check:
             for name in ("pram", "causal")
         }
 
-    # --- What it looks like --------------------------------------------------------------------------------
+    # --- Evidence ------------------------------------------------------------------------------------------
 
     def _impossible(self) -> list[Evidence]:
-        """Reads of what was not there to be read."""
+        """Return evidence of reads of values that were never or not yet written, and of conflicting version
+        numbers."""
         known, columns, words = self.known, self.known.registers, self.words
         seen = np.flatnonzero((columns.observed >= columns.keys) & (columns.finish < columns.horizon))
         value = columns.observed[seen]
@@ -248,7 +251,7 @@ class _Check:
         return found + self._misnumbered()
 
     def _misnumbered(self) -> list[Evidence]:
-        """Versions with two numbers, and numbers with two versions."""
+        """Return evidence of versions with two numbers, and of numbers with two versions."""
         words = self.words
         return [
             self._evidence(
@@ -258,7 +261,7 @@ class _Check:
         ]
 
     def _pair(self, name: str, at: int, before: int, same: int) -> Evidence:
-        """An operation that goes back behind an earlier one of its session."""
+        """Build the evidence for an operation that regresses behind an earlier one of its session."""
         columns, words = self.known.registers, self.words
         reads = name in ("read-your-writes", "monotonic-reads")
         version = int(columns.observed[at] if reads else columns.written[at])
@@ -275,7 +278,7 @@ class _Check:
         return self._evidence(name, version, said, [before, at, *shown], at)
 
     def _behind_past(self, name: str, past: _Past, edge: int) -> Evidence:
-        """An operation that goes back behind what its session had come to know of."""
+        """Build the evidence for an operation that regresses behind a write in its session's causal past."""
         words = self.words
         source, target = int(past.source[edge]), int(past.target[edge])
         operation, via = int(past.label[edge]), int(past.via[edge])
@@ -286,7 +289,7 @@ class _Check:
         return self._evidence(name, target, said, [writer, via, operation, *shown], operation)
 
     def _circle(self, name: str, circle: list[tuple[int, int]]) -> None:
-        """Demands that cannot all be met."""
+        """Record a cycle of constraints as a violation of the guarantee `name`."""
         words = self.words
 
         def demand(version: int, operation: int) -> tuple[str, list[int]]:
@@ -301,7 +304,7 @@ class _Check:
         self.evidence[name] = [self._evidence(name, circle[-1][0], said, operations, accused)]
 
     def _before(self, operation: int, version: int) -> int:
-        """The last operation of its session before this one that wrote or observed the version, or -1."""
+        """Return the session's last earlier operation that wrote or observed the version, or -1."""
         columns = self.known.registers
         own = (self.session == self.session[operation]) & (columns.start < columns.start[operation])
         found = np.flatnonzero(own & ((columns.observed == version) | (columns.written == version)))

@@ -1,19 +1,22 @@
-"""Registers whose reads may be stale: whether what is promised was kept, and whether they were stale at all.
+"""Checks registers whose reads may be stale, and reports whether any read was.
 
 Verifies
-    consistent prefix: that writes and compare-and-sets are linearizable, and that each read saw a value which
-    the register held at some moment before the read ended; with `seconds`, also that no read was certainly
-    staler. That is what a system promises whose nodes answer from what they have. `invalid` says that this
-    was broken; `allowed` that it was kept, and that the reads were stale: they are shown, and accuse nobody.
+    consistent prefix: writes and compare-and-sets are linearizable, and each read returns a value that the
+    register held at some moment before the read ended. With `seconds`, no read is certainly staler than that.
+    A system whose nodes serve reads from local state promises this. The verdict is `invalid` if the promise
+    was broken, and `allowed`, with evidence, if it was kept but some read was stale.
+
 Does not verify
-    that a client's reads never go back, or that it sees its own writes (`sessions`).
-    Without a stale read the verdict is `valid`, unless reads may be of any age and the servers were cut
-    apart: who runs a system in this mode to see stale reads has seen nothing then (`chances`).
+    monotonic reads or read-your-writes; `sessions` does. If no read was stale, the verdict is `valid`. The
+    exception is a run with a partition and no bound on staleness: it should have shown stale reads, so its
+    verdict is unknown (`chances`).
+
 Algorithm and source
-    `checkers.linearizability`, twice: as it is, and with reads that may take effect at any time before their
-    end. (D. Terry, "Replicated Data Consistency Explained Through Baseball", CACM 56(12), 2013.)
+    Runs `checkers.linearizability` twice: normally, and with reads that may take effect at any time before
+    they end. See D. Terry, "Replicated Data Consistency Explained Through Baseball", CACM 56(12), 2013.
+
 Complexity
-    As there.
+    That of `checkers.linearizability`.
 """
 
 from __future__ import annotations
@@ -37,13 +40,16 @@ MODEL = "consistent-prefix"
 
 @dataclass(frozen=True, slots=True)
 class StaleReads:
-    """The checker. `servers`: whose majority goes on in a cut; none: chances are not counted."""
+    """Checker of registers with linearizable writes, whose reads may be stale by at most `seconds`, if given.
+
+    `servers` are the nodes that form majorities. Without them, reads that had to be stale are not counted.
+    """
 
     seconds: float | None = None
     servers: Sequence[str] = ()
     nodes: Sequence[str] = ()
     initial: Any = None
-    """What registers held at first, as `Linearizable` has it."""
+    """The initial value of the registers, as in `Linearizable.initial`."""
 
     @property
     def name(self) -> str:
@@ -63,7 +69,7 @@ class StaleReads:
         if found.valid == "unknown":
             return found
         if found.valid == "invalid" and first != dict(found.details.get("initial", ())):
-            # Only where reads may be stale can a late one show what was there at first.
+            # Only with stale reads allowed can a late read reveal the initial value.
             found = Linearizable(writes_last=True, initial=first).check(history)
         had = chances(history, self.servers, self.nodes)
         fresh = found.valid == "valid"
@@ -84,7 +90,7 @@ class StaleReads:
 
 
 def _had(had: Chances) -> str:
-    """A sentence, if there was a chance."""
+    """Return a sentence with the number of reads that had to be stale, or "" if there were none."""
     count = len(had.reads)
     return f"Reads from isolated servers that had to be stale: {count:,}. " if count else ""
 

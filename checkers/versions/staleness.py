@@ -1,21 +1,22 @@
-"""How stale reads are: in time, and in versions.
+"""Measures how stale reads are, in seconds and in versions.
 
 Verifies
-    that no read is certainly staler than a bound, if one is given: in `seconds` since its value was
-    overwritten, in `versions` since then. Without a bound it measures.
-    Of each read, as far as the history tells:
-    - *at least*: from the moment by which its value had certainly been overwritten to the read's beginning;
-      and the versions that certainly came and were there in between;
-    - *at most*: from the first moment at which it may have been overwritten to the read's end; and the
-      versions that may have come in between.
+    that no read is certainly staler than `seconds` or `versions`. Without a bound, it only measures. Each
+    read gets a lower and an upper bound:
+    - *at least*: from the moment by which its value had certainly been overwritten to the start of the read,
+      and the versions that certainly took effect in between;
+    - *at most*: from the first moment at which its value may have been overwritten to the end of the read,
+      and the versions that may have taken effect in between.
+
 Does not verify
-    that a read whose staleness is only perhaps beyond the bound is within it (`at most` says how many are),
-    which of two reads that contradict each other is the stale one, reads of what nobody wrote, or keys on
-    which a value was written twice.
+    reads that only possibly exceed the bound, which the details count. Nor which of two contradictory reads
+    is the stale one, reads of values that were never written, or keys on which a value was written twice.
+
 Algorithm and source
-    What is known of the order of versions (`_versions`). The bounds in versions are those of
-    k-atomicity, in time those of delta-atomicity, taken read by read (W. Golab, X. Li, M. Shah, "Analyzing
-    Consistency Properties for Fun and Profit", PODC 2011): lower bounds of what the history as a whole needs.
+    The order of versions (`_versions`). The bounds in versions are those of k-atomicity, and the bounds in
+    time those of delta-atomicity, computed per read (W. Golab, X. Li, M. Shah, "Analyzing Consistency
+    Properties for Fun and Profit", PODC 2011). They are lower bounds for the history as a whole.
+
 Complexity
     O(n log n) for n operations.
 """
@@ -42,12 +43,12 @@ EVIDENCE_MAX = 5
 
 @dataclass(frozen=True, slots=True)
 class Staleness:
-    """The checker, with the bounds that hold for every read."""
+    """Checker that no read is staler than `seconds` or `versions`. A bound of None is not checked."""
 
     seconds: float | None = None
     versions: int | None = None
     initial: Any = None
-    """What registers held at first, as `sessions` has it."""
+    """The initial value of the registers, as in `Sessions.initial`."""
 
     @property
     def name(self) -> str:
@@ -122,7 +123,7 @@ class Staleness:
 
 @dataclass(frozen=True, slots=True)
 class _Measured:
-    """Reads, as positions in the columns of `Registers`, and how stale each was."""
+    """The lower and upper bounds on the staleness of reads. `read` has their positions in `Registers`."""
 
     read: NDArray[np.int64]
     seconds_least: NDArray[np.float64]
@@ -173,7 +174,8 @@ def _evidence(known: Versions, measured: _Measured, at: int) -> Evidence:
 
 
 def _by_node(known: Versions, measured: _Measured) -> dict[str, dict[str, float]]:
-    """Of each node's reads: how many, how many certainly stale, and the stalest."""
+    """Return, per node, the number of reads, the number that were certainly stale, and the worst
+    staleness."""
     node = known.history.node[known.registers.start[measured.read]]
     found: dict[str, dict[str, float]] = {}
     for code in np.unique(node).tolist():

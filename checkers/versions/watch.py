@@ -1,29 +1,32 @@
-"""Blocking queries: who waits for a change is woken by it, and nothing that was seen goes back.
+"""Checks blocking queries: a change wakes the waiting clients in time, and no response regresses.
 
-An operation `watch` on a key asks with {"index": i, "wait": seconds} for an answer once the key's index is
-past i, or when the wait is over; i = 0 asks for an answer at once. It is answered with {"index": j, "value":
-v}, the version that the key then had (Consul's blocking queries on KV; j is X-Consul-Index). Beside it there
-may be reads, writes and compare-and-sets.
+A `watch` on a key has the argument {"index": i, "wait": seconds}. It returns when the key's index exceeds i
+or the wait expires, or at once if i is 0. Its result {"index": j, "value": v} is the key's version at that
+time. These are Consul's blocking queries on KV, where j is X-Consul-Index. The history may also have reads,
+writes and compare-and-sets.
 
 Verifies
-    - *missed wake-up*: in a cluster that is whole, a watch is answered within `wake` seconds after a version
-      later than its index is known to be there;
-    - *overdue*: and within `wake` seconds after its wait and a sixteenth of it (Consul's jitter);
-    - *back*: no watch or read shows less than another that was over before it began: anywhere if reads are
-      `fresh`, else on the same server since it was last killed;
-    - *index*: each index of a key has one value and each written value one index, and their order is not
-      against real time.
-    Faults excuse a delay while they last and `settle` seconds longer, and no more than a delay.
+    - *missed wake-up*: in a healthy cluster, a watch returns within `wake` seconds after a version later than
+      its index is known to exist;
+    - *overdue*: a watch returns within `wake` seconds after its wait, plus a sixteenth for Consul's jitter;
+    - *back*: no watch or read returns an older version than one that completed before it began. This applies
+      across all nodes if reads are `fresh`, and otherwise per server since its last restart;
+    - *index*: each index of a key has one value, each written value has one index, and their order agrees
+      with real time.
+    A fault excuses only a delay, while it lasts and for `settle` seconds afterwards.
+
 Does not verify
-    that a watch is answered while something is broken, spurious wake-ups (an answer before the wait is over
-    with nothing new is allowed, and counted), which of several versions it shows, histories with deletions
-    (an index may fall when what it counted is forgotten), or watches on many keys.
+    that a watch returns during a fault, which of several versions it returns, or watches on several keys.
+    Spurious wake-ups are allowed, and counted. Histories with deletions are not supported, because the index
+    may decrease when a tombstone is removed.
+
 Algorithm and source
-    The rules are those of Consul's documentation, "Blocking Queries", and of its agent/blockingquery: clients
-    must cope with spurious wake-ups, and with an index that falls on a restore, which no test here makes. The
-    order of versions is that of `_versions`.
+    The rules come from Consul's documentation, "Blocking Queries", and from its agent/blockingquery. Clients
+    must tolerate spurious wake-ups, and an index that decreases after a restore, which no test here performs.
+    `_versions` gives the order of versions.
+
 Complexity
-    O(n log n) for n operations, and O(watches x faults).
+    O(n log n) for n operations, plus O(watches x faults).
 """
 
 from __future__ import annotations
@@ -53,16 +56,16 @@ JITTER = 1 / 16
 
 @dataclass(frozen=True, slots=True)
 class Watch:
-    """The checker, with its bounds in seconds."""
+    """Checker that blocking queries wake up in time and never regress. The bounds are in seconds."""
 
     wake: float
-    """From a change to the answer, in a cluster that is whole."""
+    """The maximum delay from a change to the watch's response, in a healthy cluster."""
     settle: float
-    """After the last heal, until the cluster counts as whole again."""
+    """The time after a heal until the cluster counts as healthy again."""
     fresh: bool = True
-    """Whether answers are as fresh as the leader's."""
+    """Whether responses must be as fresh as the leader's state."""
     nodes: Sequence[str] = ()
-    """The nodes that answer for themselves; by default, every node that a client talked to."""
+    """The nodes that serve reads from their own state. By default, every node that a client contacted."""
 
     @property
     def name(self) -> str:
@@ -107,11 +110,11 @@ class Watch:
 
 
 class _NotAWatch(ValueError):
-    """A watch does not have the form that it must have."""
+    """The argument or the result of a watch is malformed."""
 
 
 def _as_reads(history: History) -> History:
-    """The same history, in which a watch is a read of the version that it showed."""
+    """Return a copy of the history in which each watch is a read of the version that it returned."""
     return History([_as_read(op) if op.f == "watch" else op for op in history.ops], source=history.source)
 
 
@@ -126,7 +129,7 @@ def _as_read(op: Op) -> Op:
         raise _NotAWatch(
             f'event {op.index}: a watch gives {{"index": ..., "value": ...}}, not {op.value!r}'[:200]
         )
-    # The index of a missing key is the whole store's, and no version of the key.
+    # For a missing key, the index is that of the whole store, and not a version of the key.
     index = op.value["index"] if op.value["value"] is not None else 0
     return msgspec.structs.replace(op, f="read", value=op.value["value"], version=index)
 
@@ -137,21 +140,22 @@ def _is_map(value: Any, *names: str) -> bool:
 
 @dataclass(frozen=True, slots=True)
 class _Watches:
-    """The watches, columns of one length, in the order of their invocations."""
+    """The watch operations, as columns of equal length in invocation order."""
 
     row: NDArray[np.int64]
-    """Position in `History.operations`, of the history and of its reads alike."""
+    """The position in `History.operations`, which `_as_reads` does not change."""
     invoke: NDArray[np.int64]
     complete: NDArray[np.int64]
     outcome: NDArray[np.int8]
     index: NDArray[np.int64]
     wait: NDArray[np.float64]
     shown: NDArray[np.int64]
-    """The index of the answer; -1: none."""
+    """The index in the response, or -1 if there was none."""
     due: NDArray[np.int64]
-    """The first event by which a later version was known to be there; the number of events if none."""
+    """The first event by which a later version had certainly taken effect, or the number of events if none
+    did."""
     due_by: NDArray[np.int64]
-    """That version; -1: none."""
+    """The version that had taken effect by the event `due`, or -1."""
 
     @staticmethod
     def of(history: History, known: Versions) -> _Watches:
@@ -187,19 +191,20 @@ def _due(
     index: NDArray[np.int64],
     shown: NDArray[np.int64],
 ) -> tuple[NDArray[np.int64], NDArray[np.int64]]:
-    """For each watch, the first event by which a version later than its index was there, and which one.
+    """Return, for each watch, the first event by which a later version had taken effect, and that version.
 
-    Later is what has a greater number, and what had certainly overwritten the version of that index.
+    A version is later if it has a greater number than the watch's index, or certainly overwrote the version
+    with that index.
     """
     columns = known.registers
-    place = np.searchsorted(columns.row, row)  # those that were not answered have none
+    place = np.searchsorted(columns.row, row)  # meaningful only for watches that returned
     answered = np.flatnonzero(shown >= 0)
     at_index = {(int(key[at]), int(shown[at])): int(columns.observed[place[at]]) for at in answered.tolist()}
     numbered: dict[int, tuple[NDArray[np.int64], list[tuple[int, int]]]] = {}
     for k in np.unique(key).tolist():
         mine = np.flatnonzero((known.key == k) & (known.number > 0) & ~known.repeated[k])
         mine = mine[np.argsort(known.number[mine], kind="stable")]
-        # From the end: the first to be there of a version and all that have greater numbers.
+        # Suffix minima: the first to take effect among each version and all with greater numbers.
         first: list[tuple[int, int]] = [(known.horizon, -1)]
         for version in mine[::-1].tolist():
             first.append(min(first[-1], (int(known.by[version]), version)))
@@ -216,7 +221,7 @@ def _due(
 
 
 class _Check:
-    """One check: what is wrong, and how long things took."""
+    """The state of one check, which finds the violations and measures the delays."""
 
     def __init__(self, checker: Watch, history: History, known: Versions, watches: _Watches) -> None:
         self.checker = checker
@@ -234,7 +239,7 @@ class _Check:
     # --- Time --------------------------------------------------------------------------------------------
 
     def slow(self) -> Iterator[Evidence]:
-        """Watches that were answered too late, or not at all, with nothing to excuse it."""
+        """Yield evidence of watches that returned late or never, although the cluster was healthy."""
         for at in np.flatnonzero(self.watches.outcome != FAIL).tolist():
             began, ended, due = self._times(at)
             wait = float(self.watches.wait[at]) if self.watches.index[at] else 0.0
@@ -261,7 +266,7 @@ class _Check:
         return self._evidence(kind, at, said, [words.writer(version), witness])
 
     def _times(self, at: int) -> tuple[int, int, int | None]:
-        """When a watch began, when it ended, and when a change was due in between or before (ns)."""
+        """Return the times in nanoseconds at which a watch began, ended, and was due to wake (or None)."""
         watches, time = self.watches, self.history.time
         complete = int(watches.complete[at])
         ended = int(time[complete]) if complete >= 0 else self.end_ns
@@ -271,13 +276,15 @@ class _Check:
         return int(time[watches.invoke[at]]), ended, int(time[due]) if changes else None
 
     def _calm_seconds(self, begin: int, end: int) -> float:
-        """The longest time between two moments in which the cluster was whole."""
+        """Return the longest period, in seconds, between `begin` and `end` during which the cluster was
+        healthy."""
         return max((min(end, stop) - max(begin, start) for start, stop in self.calm), default=0) / 1e9
 
     # --- Order -------------------------------------------------------------------------------------------
 
     def back(self) -> Iterator[Evidence]:
-        """Answers that show less than what had been shown, or if answers are fresh, written."""
+        """Yield evidence of responses older than an earlier response or, if reads are fresh, an earlier
+        write."""
         known, words, columns = self.known, self.words, self.known.registers
         if self.checker.fresh:
             life = np.zeros(len(columns.row), np.int64)
@@ -298,7 +305,8 @@ class _Check:
                 yield self._about("back", int(columns.observed[at]), said, shown)
 
     def index(self) -> Iterator[Evidence]:
-        """Indices that contradict each other, or time."""
+        """Yield evidence of values that were never written, and of indices that contradict each other or real
+        time."""
         from splitbrain.checkers.versions._graph import order_told
 
         known, columns, words = self.known, self.known.registers, self.words
@@ -315,7 +323,7 @@ class _Check:
             said, shown = words.circle(circle, lambda version, label: ("", []))
             yield self._about("index", circle[-1][0], said, shown)
 
-    # --- Words and figures -------------------------------------------------------------------------------
+    # --- Evidence and metrics ----------------------------------------------------------------------------
 
     def _say(self, at: int) -> str:
         return describe.describe(self.history, int(self.watches.row[at]))

@@ -1,28 +1,29 @@
-"""Operations and histories: what clients and the nemesis did, in the order in which the harness saw it.
+"""Histories: the operations of clients and of the nemesis, in the order in which the harness saw them.
 
 Rules
 -----
-1. A history is a sequence of events. An `invoke` opens an operation; one `ok`, `fail` or `info` of the same
-   process completes it. `ok` has happened; `fail` has not; `info` is unknown: it may take effect at any later
-   time, or never.
-2. A client's process does one operation at a time, and none after an `info`: its worker goes on under a new
-   process number (process + concurrency), as Jepsen's does.
-3. The nemesis is the process "nemesis"; both its events are `info`.
-4. The order of events (their index) is the real-time order: one thread writes them, an `invoke` before the
-   request leaves and a completion after the answer is in. (Of others' histories it may be `by_time` alone.)
+1. A history is a sequence of events. An `invoke` opens an operation, and one `ok`, `fail` or `info` of the
+   same process completes it. An `ok` operation took effect, and a `fail` operation did not. An `info`
+   operation is indeterminate: it may take effect at any later time, or never.
+2. A client process runs one operation at a time, and none after an `info`. Its worker continues under a new
+   process number (process + concurrency), as in Jepsen.
+3. The nemesis is the process "nemesis". Both events of its operations are `info`.
+4. The order of the indices is the real-time order. One thread records an `invoke` before the request is sent,
+   and a completion after the response arrives. An imported history may be ordered only by its timestamps
+   (`History.by_time`).
 
 On disk
 -------
-`history.jsonl`: one event a line, written as it happens (`encode`). A run that was killed leaves a last
-line without its newline: that one is cut, with a note in `History.warnings`. Any other damage, and any breach
-of the rules above, raises `BrokenHistory` with file and line: a checker never sees half a history. Beside it
-`history.columns`, a copy that loads at once (`harness.history.sidecar`).
+`history.jsonl` has one event per line, written as it happens (`encode`). A killed run may leave an incomplete
+last line, which is dropped with a note in `History.warnings`. Any other damage, and any violation of the
+rules above, raises `BrokenHistory` with the file and line, so a checker never sees a partial history.
+`history.columns` is a cache that loads faster (`harness.history.sidecar`).
 
 In memory
 ---------
-Numpy columns for checkers: of events (`History.time`, `type`, `process`, `f`, `key`, ...; `values` where they
-are integers) and of clients' operations (`History.operations`). What repeats is a code, an index into
-`History.fs`, `keys` or `nodes`. Rows for people (`History.ops`), decoded when they are asked for.
+Checkers read numpy columns, with one entry per event (`History.time`, `type`, `process`, `f`, `key`, ...) or
+per client operation (`History.operations`). Functions, keys and nodes are stored as indices into
+`History.fs`, `keys` and `nodes`. `History.ops` has the events as `Op` objects, decoded on demand.
 """
 
 from __future__ import annotations
@@ -91,14 +92,14 @@ __all__ = [
 
 @dataclass(frozen=True, slots=True)
 class Operations:
-    """Clients' operations as columns, all of one length, in the order of their invocations."""
+    """The client operations of a history, as columns of equal length in invocation order."""
 
     invoke: NDArray[np.int64]
-    """Index of the event that opened it."""
+    """The index of each operation's invocation event."""
     complete: NDArray[np.int64]
-    """Index of the event that completed it, or -1."""
+    """The index of each operation's completion event, or -1 if it never completed."""
     outcome: NDArray[np.int8]
-    """OK, FAIL, INFO, or OPEN: no completion was recorded (to a checker the same as INFO)."""
+    """OK, FAIL, INFO, or OPEN if no completion was recorded. Checkers treat OPEN like INFO."""
     process: NDArray[np.int64]
     f: NDArray[np.int32]
     """Index into `History.fs`."""
@@ -109,15 +110,29 @@ class Operations:
         return len(self.invoke)
 
     def take(self, which: NDArray[Any]) -> Operations:
-        """Those that a mask or an array of positions selects."""
+        """Return the operations selected by a boolean mask or an array of positions."""
         return Operations(*(getattr(self, column.name)[which] for column in fields(self)))
 
 
 class History:
-    """A recorded run. Immutable by convention: checkers share it.
+    """The events of a run in real-time order: the input of every checker.
 
-    `ops` must obey the rules above; raises BrokenHistory if not. `source` names it in messages, and `lines`
-    gives each event's line in that file (default: one line an event). `by_time`: see there.
+    Load one with `History.read`, or build one from `Op` objects:
+
+        history = History([
+            Op(index=0, time=0, type="invoke", process=0, f="write", value=7),
+            Op(index=1, time=5, type="ok", process=0, f="write", value=7),
+        ])
+        for invocation, completion in history.pairs():
+            print(invocation.f, completion and completion.type)
+
+    `ops` and `pairs()` give the events as objects. `operations`, `time`, `type` and the other numpy columns
+    are faster for large histories. Do not modify a history: all checkers of a run share it.
+
+    `source` names the history in messages, and `lines` has each event's line number in that file (by default,
+    one event per line). `warnings` and `by_time` set the attributes of those names.
+
+    Raises BrokenHistory if the events violate the rules of `splitbrain.harness.history`.
     """
 
     def __init__(
@@ -134,35 +149,35 @@ class History:
             index = np.fromiter([op.index for op in rows], np.int64, len(rows))
             ops = Events(rows, columns_of(rows), index=index)
         self.ops: Sequence[Op] = ops.rows
-        """The events as rows."""
+        """The events as `Op` objects, in order."""
         self.source = str(source)
         self.lines = lines
-        """Each event's line in that file, if not one line an event."""
+        """Each event's line number in `source`, or None if there is one event per line."""
         self.by_time = by_time
-        """Whether its times alone say what came first: then nobody knows it of events at one time
-        (`harness.history.order`)."""
+        """Whether only the timestamps order the events. If so, the order of events with equal timestamps is
+        unknown (`harness.history.order`)."""
         self.warnings: list[str] = list(warnings)
-        """What a reader should know: a last line that was cut, times that went back in a foreign log."""
+        """What was assumed or skipped while reading, such as an incomplete last line."""
         columns = ops.columns
         self.time: NDArray[np.int64] = columns.time
-        """Nanoseconds since the run began, per event."""
+        """The time of each event, in nanoseconds since the run began."""
         self.type: NDArray[np.int8] = columns.type
-        """INVOKE, OK, FAIL or INFO, per event."""
+        """The type of each event: INVOKE, OK, FAIL or INFO."""
         self.process: NDArray[np.int64] = columns.process
-        """Per event; -1 is the nemesis."""
+        """The process of each event. The nemesis is -1."""
         self.f: NDArray[np.int32] = columns.f
-        """Index into `fs`, per event."""
+        """The function of each event, as an index into `fs`."""
         self.fs: list[str] = columns.fs
         self.key: NDArray[np.int32] = columns.key
-        """Index into `keys`, per event."""
+        """The key of each event, as an index into `keys`."""
         self.keys: list[int | str | None] = columns.keys
-        """May hold None: operations on no key in particular."""
+        """The distinct keys. Includes None if some event has no key."""
         self.node: NDArray[np.int32] = columns.node
-        """Index into `nodes`, per event."""
+        """The node of each event, as an index into `nodes`."""
         self.nodes: list[str | None] = columns.nodes
-        """May hold None."""
+        """The distinct node names. Includes None if some event has no node."""
         self.version: NDArray[np.int64] = columns.version
-        """`Op.version`, per event; -1: none."""
+        """The `Op.version` of each event, or -1 if it has none."""
         self._events = ops
         if ops.partner is not None:
             self._partner = ops.partner
@@ -182,10 +197,12 @@ class History:
         load: Callable[[Path], bytes] = Path.read_bytes,
         inspect: stored.Inspect | None = None,
     ) -> History:
-        """Read a store's `history.jsonl`. `keep` leaves a copy beside it that loads faster.
+        """Read the `history.jsonl` of a stored run. For other formats, use `harness.history.formats.read`.
 
-        `load` and `inspect` let `harness.history.formats.read` enforce its limits. Raises BrokenHistory, and
-        OSError if there is no such file.
+        With `keep`, save a cache beside the file that loads faster. `load` and `inspect` let
+        `harness.history.formats.read` enforce its limits.
+
+        Raises BrokenHistory if the file is damaged, and OSError if it cannot be read.
         """
         path = Path(path)
         warnings: list[str] = []
@@ -199,15 +216,17 @@ class History:
         return history
 
     def __len__(self) -> int:
-        """Number of events."""
+        """Return the number of events."""
         return len(self.time)
 
     def __repr__(self) -> str:
         return f"<History of {len(self)} events from {self.source}>"
 
     def in_order(self, order: NDArray[np.int64]) -> History:
-        """The same events in another order, in which a process may begin something before its last operation
-        is over."""
+        """Return a copy with the events rearranged: `order` lists their indices in the new order.
+
+        In the copy, a process may invoke an operation before its previous one has completed.
+        """
         place = np.empty_like(order)
         place[order] = np.arange(len(order))
         rows = [msgspec.structs.replace(self.ops[at], index=index) for index, at in enumerate(order.tolist())]
@@ -217,17 +236,17 @@ class History:
         return History(events, source=self.source, lines=lines, by_time=self.by_time)
 
     def line(self, event: int) -> int:
-        """Where the event stands in the source, from 1."""
+        """Return the line number, from 1, of the event with this index in `source`."""
         return event + 1 if self.lines is None else self.lines[event]
 
     @cached_property
     def values(self) -> Values:
-        """The events' values as integers, where they are."""
+        """The values of the events, as integer columns where possible."""
         return self._events.values or values_of([op.value for op in self.ops])
 
     @cached_property
     def operations(self) -> Operations:
-        """Clients' operations as columns."""
+        """The client operations, as numpy columns in invocation order."""
         clients = self.process >= 0
         invoke = np.flatnonzero(clients & (self.type == INVOKE))
         complete = self._partner[invoke]
@@ -235,15 +254,15 @@ class History:
         return Operations(invoke, complete, outcome, self.process[invoke], self.f[invoke], self.key[invoke])
 
     def arguments(self, operations: Operations) -> list[Any]:
-        """The value each was invoked with."""
+        """Return the value of each operation's invocation."""
         return self.values_at(operations.invoke)
 
     def results(self, operations: Operations) -> list[Any]:
-        """The value each completed with; None where there is no completion."""
+        """Return the value of each operation's completion, or None if it never completed."""
         return self.values_at(operations.complete)
 
     def values_at(self, events: NDArray[np.int64]) -> list[Any]:
-        """The values of these events; None of an event -1."""
+        """Return the values of the events with these indices. The index -1 gives None."""
         if isinstance(self.ops, list):
             ops = self.ops
             return [ops[i].value if i >= 0 else None for i in events.tolist()]
@@ -261,25 +280,29 @@ class History:
         return found
 
     def pairs(self) -> Iterator[tuple[Op, Op | None]]:
-        """Each client's operation as rows: its invocation and its completion, in the order of invocations."""
+        """Yield the invocation and the completion of each client operation, in invocation order.
+
+        The completion is None if the operation never completed.
+        """
         operations = self.operations
         for invoke, complete in zip(operations.invoke.tolist(), operations.complete.tolist(), strict=True):
             yield self.ops[invoke], self.ops[complete] if complete >= 0 else None
 
     @cached_property
     def nemesis(self) -> list[tuple[Op, Op | None]]:
-        """What the nemesis did: each order and its completion, paired by alternation as Jepsen pairs them."""
+        """The invocation and completion of each nemesis operation. Consecutive events are paired, as in
+        Jepsen."""
         events = [self.ops[i] for i in np.flatnonzero(self.process < 0).tolist()]
         return [(events[i], events[i + 1] if i + 1 < len(events) else None) for i in range(0, len(events), 2)]
 
     def _pair(self) -> tuple[NDArray[np.int64], NDArray[np.int64]]:
-        """Clients' events sorted by process, and for each event the index of the other half of its operation.
+        """Return the client events sorted by process, and the index of each event's partner (or -1).
 
-        A process does one operation at a time: within its events, an invocation's completion is the next one.
+        A process runs one operation at a time, so its next event after an invocation is the completion.
         """
         clients = np.flatnonzero(self.process >= 0)
         processes = self.process[clients]
-        # The narrowest type that holds them: numpy sorts 16 bits by radix.
+        # Use the narrowest integer type: numpy uses radix sort for up to 16 bits.
         narrow = processes.astype(np.min_scalar_type(int(processes.max(initial=0))))
         order = clients[np.argsort(narrow, kind="stable")]
         partner = np.full(len(self), -1, np.int64)
@@ -294,7 +317,10 @@ class History:
         return order, partner
 
     def _breach(self, order: NDArray[np.int64], index: NDArray[np.int64] | None) -> tuple[int, str] | None:
-        """Position and explanation of the first event that breaks a rule. `order`: as `_pair` gives it."""
+        """Return the position and description of the first event that violates a rule, or None.
+
+        `order` has the client events sorted by process.
+        """
         count = len(self)
         if not count:
             return None

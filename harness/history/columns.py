@@ -1,7 +1,7 @@
 """A history's events as numpy columns.
 
-What repeats (f, key, node) is a code, an index into a list beside the columns. Values are integers where they
-can be: that is what most clients read and write, and it spares a checker a Python object an event.
+Functions, keys and nodes are stored as codes: indices into a list of the distinct values. Values are stored
+as integers where possible. Most clients read and write integers, so checkers need no Python object per event.
 """
 
 from __future__ import annotations
@@ -17,20 +17,22 @@ from numpy.typing import NDArray
 from splitbrain.harness.history.op import NEMESIS, TYPE_CODES, Op
 
 PLAIN, PAIR, OTHER = range(3)
-"""Kinds of values: an integer or None; a list of two such; any other."""
+"""The kinds of values: an integer or None (PLAIN), a list of two plain values (PAIR), or anything else."""
 
 NOTHING = int(np.iinfo(np.int64).min)
-"""None among integers. The integer of that value, and those beyond 64 bits, are of the kind OTHER."""
+"""Stands for None in an integer column. This integer itself, and those beyond 64 bits, have the kind
+OTHER."""
 
 NEMESIS_CODE, STRANGER = -1, -2
-"""In `Columns.process`; a stranger is neither a client, a number from 0 up, nor the nemesis."""
+"""The codes in `Columns.process` for the nemesis, and for a process that is neither a client nor the
+nemesis."""
 
 _Value = TypeVar("_Value")
 
 
 @dataclass(frozen=True, slots=True)
 class Columns:
-    """The events, columns of one length."""
+    """The fields of the events, except their values, as columns of equal length."""
 
     time: NDArray[np.int64]
     type: NDArray[np.int8]
@@ -39,7 +41,7 @@ class Columns:
     key: NDArray[np.int32]
     node: NDArray[np.int32]
     version: NDArray[np.int64]
-    """-1: none."""
+    """-1 if the event has no version."""
     fs: list[str]
     keys: list[int | str | None]
     nodes: list[str | None]
@@ -50,21 +52,21 @@ class Columns:
 
 @dataclass(frozen=True, slots=True)
 class Values:
-    """The events' values, columns of one length."""
+    """The values of the events, as columns of equal length."""
 
     kind: NDArray[np.int8]
-    """PLAIN, PAIR, or OTHER: to be had from the row alone."""
+    """PLAIN, PAIR or OTHER. An OTHER value must be read from the event's `Op`."""
     first: NDArray[np.int64]
-    """The integer, or the first of the pair; NOTHING: None."""
+    """A plain value, or the first element of a pair. NOTHING stands for None."""
     second: NDArray[np.int64]
-    """The second of the pair."""
+    """The second element of a pair."""
 
     def __len__(self) -> int:
         return len(self.kind)
 
 
 def columns_of(ops: Sequence[Op]) -> Columns:
-    """The columns of rows."""
+    """Convert events to columns."""
     count = len(ops)
     fs: Codes[str] = Codes()
     keys: Codes[int | str | None] = Codes()
@@ -88,14 +90,14 @@ def columns_of(ops: Sequence[Op]) -> Columns:
 
 
 def process_code(process: int | str) -> int:
-    """The process as a number."""
+    """Return the code of a process in `Columns.process`."""
     if isinstance(process, str):
         return NEMESIS_CODE if process == NEMESIS else STRANGER
     return process if process >= 0 else STRANGER
 
 
 def values_of(values: Sequence[Any]) -> Values:
-    """Values as columns."""
+    """Convert the values of events to columns."""
     count = len(values)
     kind = np.full(count, PLAIN, np.int8)
     second = np.zeros(count, np.int64)
@@ -104,7 +106,7 @@ def values_of(values: Sequence[Any]) -> Values:
         try:
             first = np.fromiter([NOTHING if v is None else v for v in values], np.int64, count)
         except OverflowError:
-            pass  # beyond 64 bits: one by one
+            pass  # some value exceeds 64 bits: use the loop below
         else:
             nothing = np.fromiter([v is None for v in values], np.bool_, count)
             kind[(first == NOTHING) & ~nothing] = OTHER
@@ -126,12 +128,12 @@ def _is_plain(value: Any) -> bool:
 
 
 def no_versions(count: int) -> NDArray[np.int64]:
-    """The column of a history that tells none: as good as no memory."""
+    """Return a read-only version column for a history without versions. It takes almost no memory."""
     return np.broadcast_to(np.int64(-1), count)
 
 
 class Codes(dict[_Value, int]):
-    """Codes of values in order of first appearance: a dict whose look-up of a new value adds it."""
+    """A dict that numbers its keys in order of first lookup. Looking up a new key adds it."""
 
     def __missing__(self, value: _Value) -> int:
         self[value] = code = len(self)

@@ -54,9 +54,10 @@ class Pairs(list[Any]):
 
 
 _DEPTH_MAX = 200
-"""The default. `dumps` recurses, so deeper values could exhaust Python's stack."""
+"""The default nesting limit. `dumps` recurses, so deeper values could exhaust Python's stack."""
 _DIGITS_MAX = 3500
-"""The default. Python converts no integer of over 4,300 decimal digits, or about 3,570 hexadecimal ones."""
+"""The default limit on a number's length. Python converts at most 4,300 decimal, or about 3,570 hex,
+digits."""
 
 _WORD = r"""[^\s,;()\[\]{}"\\]"""
 _TOKEN = re.compile(

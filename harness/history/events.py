@@ -187,7 +187,7 @@ def _types(fields: Fields) -> list[str]:
 
 
 def _number_processes(table: Table) -> None:
-    """Apply rule 3."""
+    """Give every client process a number, and identify the nemesis (rule 3)."""
     process = table.process
     if set(map(type, process)) != {int} or min(process) < 0:
         if not set(map(type, process)) <= {int, str, type(None)}:
@@ -262,7 +262,7 @@ def _request(f: str | None, key: Any, value: Any) -> str:
 
 
 def _add_invocations(table: Table) -> None:
-    """Apply rule 4."""
+    """Add invocations to a history that has only completions (rule 4)."""
     if "invoke" in table.type or set(table.process) == {NEMESIS}:
         return
     following: dict[int, list[int]] = {}  # the events that are invoked after each event; -1: before all
@@ -301,7 +301,7 @@ def _invocations(table: Table) -> list[int]:
 
 
 def _renumber_after_info(table: Table) -> None:
-    """Apply rule 7."""
+    """Give a new number to each process that continues after an `info` (rule 7)."""
     crashed = set(compress(table.process, map("info".__eq__, table.type))) - {NEMESIS}
     if not crashed:
         return
@@ -326,7 +326,7 @@ def _renumber_after_info(table: Table) -> None:
 
 
 def _fill_in(table: Table, invocation: list[int], options: ReadOptions) -> None:
-    """Apply rule 5, and name the functions as the model does."""
+    """Fill in omitted functions and keys (rule 5), and rename functions to the model's names."""
     for column in (table.f, table.key):
         if 0 < column.count(None) < len(column):
             for at, begun in enumerate(invocation):
@@ -352,7 +352,10 @@ def _as_tuple(f: str, value: Any) -> tuple[Any, Any] | None:
 
 
 def _has_tuples(table: Table, clients: list[bool]) -> bool:
-    """Apply rule 6. If only some writes have tuples, `_split_tuples` refuses the others."""
+    """Return whether the values are `[key value]` tuples (rule 6).
+
+    If only some writes have tuples, `_split_tuples` rejects the others.
+    """
     has_reads = False
     for at in compress(range(len(table)), map(READS.__contains__, table.f)):
         if table.type[at] == "invoke":
@@ -403,7 +406,7 @@ def _is_bare_result(table: Table, completion: int, invocation: int) -> bool:
 
 
 def _read_refusals(table: Table, invocation: list[int]) -> None:
-    """Apply rule 8."""
+    """Change `ok` with the value `false` to `fail` or `info`, depending on the function (rule 8)."""
     if bool not in set(map(type, table.value)):
         return
     changed: Counter[str] = Counter()

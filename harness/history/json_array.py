@@ -1,4 +1,4 @@
-"""A history as elle-cli reads it: one JSON array, an event a line."""
+"""Writes a history in the format that elle-cli reads: a JSON array with one event per line."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from splitbrain.harness.history import History, encode
 
 
 def write_json(history: History, path: str | Path) -> None:
-    """Write it. Keyed operations' values become [key, value], as jepsen.independent has them."""
+    """Write the history as a JSON array. A keyed value becomes [key, value], as in jepsen.independent."""
     with Path(path).open("wb") as file:
         for number, op in enumerate(history.ops):
             plain = op if op.key is None else msgspec.structs.replace(op, key=None, value=[op.key, op.value])

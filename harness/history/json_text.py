@@ -52,7 +52,7 @@ def check_limits(path: Path, data: bytes, first_line: int = 1) -> None:
 
 
 def _outline(path: Path, data: bytes, first_line: int = 1) -> _Outline:
-    """Raises LimitExceeded."""
+    """Return the bracket structure of JSON text. Raises LimitExceeded."""
     if b"\\" in data:
         data = data.replace(b"\\\\", b"").replace(b'\\"', b"")
     if b"0" * (limits.NUMBER.default + 1) in data.translate(_DIGITS_AS_ZEROS):

@@ -1,15 +1,16 @@
-"""JSON lines to columns without a Python object a line: the kernel behind `History.read` of large files.
+"""The compiled scanner that `History.read` uses for large files. It parses JSON lines directly into columns.
 
 Rules
 -----
-1. It understands what `encode` writes, and every line of JSON like it: an object of the fields of `Op`, in
-   any order. It leaves any other line to the decoder of `Op`, and marks it in `plain`: one with unknown or
-   repeated fields, escapes, text beyond ASCII, numbers of over 18 digits, over 60 levels of nesting, or
-   damage. So it accepts no line that the decoder refuses, and where both understand a line, they agree.
-2. `f`, `key` and `node` are told apart by their bytes.
-3. A value is an integer or null, a pair of such, or any other, which stays in its line until someone asks.
+1. The scanner parses what `encode` writes, and similar lines: a JSON object with the fields of `Op` in any
+   order. It leaves every other line to the decoder of `Op`, and marks it in `plain`. These are lines with
+   unknown or repeated fields, escapes, non-ASCII text, numbers of over 18 digits, over 60 levels of nesting,
+   or damage. So it accepts no line that the decoder rejects, and the two agree on lines that both accept.
+2. `f`, `key` and `node` are compared by their bytes.
+3. A value that is an integer, null, or a pair of those is stored in the columns. Any other value is decoded
+   from its line on demand.
 
-Complexity: one pass, about 200 MB a second.
+Complexity: one pass, at about 200 MB per second.
 """
 
 from __future__ import annotations
@@ -27,21 +28,21 @@ Bytes = NDArray[np.uint8]
 
 
 class Scanned(NamedTuple):
-    """What the lines hold, columns of one length."""
+    """The fields of the scanned lines, as columns with one entry per line."""
 
     start: NDArray[np.int64]
-    """Where each line begins; one more than there are lines: the last is where the data ends."""
+    """The offset of each line, followed by the length of the data."""
     plain: NDArray[np.bool_]
-    """False: the line is to be decoded, and the columns say nothing of it."""
+    """Whether the scanner parsed the line. If not, its entries in the other columns are meaningless."""
     number: NDArray[np.int64]
-    """The event's own."""
+    """The event's `index` field."""
     time: NDArray[np.int64]
     type: NDArray[np.int8]
     process: NDArray[np.int64]
     f: NDArray[np.int32]
-    """Code of a name."""
+    """The code of the function."""
     key: NDArray[np.int32]
-    """The same; -1: none."""
+    """The code of the key, or -1 if there is none."""
     node: NDArray[np.int32]
     version: NDArray[np.int64]
     kind: NDArray[np.int8]
@@ -50,7 +51,7 @@ class Scanned(NamedTuple):
 
 
 def scan(data: bytes) -> tuple[Scanned, tuple[list[Any], list[Any], list[Any]]]:
-    """The columns of all lines, and the names that are coded: `f`, `key`, `node`. All lines end with a
+    """Return the columns of all lines, and the functions, keys and nodes by code. `data` ends with a
     newline."""
     count = data.count(b"\n")
     scanned = Scanned(
@@ -68,7 +69,7 @@ def scan(data: bytes) -> tuple[Scanned, tuple[list[Any], list[Any], list[Any]]]:
         first=np.empty(count, np.int64),
         second=np.empty(count, np.int64),
     )
-    # As large as it can ever be: the system gives memory for what is touched alone.
+    # Allocate for the worst case: the operating system commits only the pages that are touched.
     tables = np.zeros((3, (1 << max(4, (2 * count).bit_length())) + 1, 4), np.int64)
     _scan(np.frombuffer(data, np.uint8), scanned, *tables)
     fs, keys, nodes = (_names(data, table) for table in tables)
@@ -76,7 +77,7 @@ def scan(data: bytes) -> tuple[Scanned, tuple[list[Any], list[Any], list[Any]]]:
 
 
 def _names(data: bytes, table: NDArray[np.int64]) -> list[Any]:
-    """What the table's bytes say, by code."""
+    """Decode the names in a hash table, in the order of their codes."""
     count = int(table[-1, _CODE])
     used = table[table[:count, _PLACE]]
     spans = (data[start:end] for start, end in used[:, :_CODE].tolist())
@@ -84,8 +85,9 @@ def _names(data: bytes, table: NDArray[np.int64]) -> list[Any]:
 
 
 _START, _END, _CODE, _PLACE = range(4)
-"""Of a table of names, a hash table: where the name first stood, and its code (in the last row: their
-number); and by code, the name's place in the table."""
+"""The columns of a hash table of names. _START and _END delimit a name's first occurrence, and _CODE is its
+code; the last row's _CODE is the number of names. `table[code, _PLACE]` is the slot of the name with that
+code."""
 
 _NEWLINE, _SPACE, _QUOTE, _BACKSLASH, _COMMA, _COLON, _MINUS, _ZERO, _POINT, _EXPONENT = b'\n "\\,:-0.e'
 _OPEN, _CLOSE, _OPEN_LIST, _CLOSE_LIST, _N = b"{}[]n"
@@ -117,7 +119,7 @@ def _scan(
         seen = 0
         end = _blank(data, at + 1) if data[at] == _OPEN else -1
         while end >= 0 and data[end] != _CLOSE:
-            # A field: where its name and its value are.
+            # Locate the name and the value of the next field.
             begin = end
             name_end = _string_end(data, begin)
             value = _after(data, name_end, _COLON)
@@ -158,7 +160,7 @@ def _scan(
             else:
                 end = _string_end(data, value)
             seen |= 1 << field
-            # What stands behind it: another field, or the end.
+            # Another field or the closing brace must follow.
             if end >= 0:
                 end = _blank(data, end)
                 if data[end] != _CLOSE:
@@ -178,7 +180,7 @@ def _scan(
 
 @njit(cache=True, nogil=True)
 def _number(data: Bytes, at: int, field: int) -> tuple[int, int]:
-    """The end of a field that is a number, or -1; and what it says."""
+    """Parse a numeric field. Return its end offset (-1 if it is malformed) and its value."""
     if field == _PROCESS and data[at] == _QUOTE:
         return _matches(data, at, _NEMESIS, len(_NEMESIS)), NEMESIS_CODE
     if field == _VERSION and data[at] == _N:
@@ -196,7 +198,7 @@ def _number(data: Bytes, at: int, field: int) -> tuple[int, int]:
 
 @njit(cache=True, nogil=True)
 def _type(data: Bytes, at: int) -> tuple[int, int]:
-    """The end of the type of an event, or -1; and its code."""
+    """Parse an event's type. Return its end offset (-1 if it is malformed) and its code."""
     for code in range(len(_TYPES)):
         end = _matches(data, at, _TYPE_BYTES[code], _TYPE_LENGTHS[code])
         if end >= 0:
@@ -206,7 +208,8 @@ def _type(data: Bytes, at: int) -> tuple[int, int]:
 
 @njit(cache=True, nogil=True)
 def _value(data: Bytes, at: int) -> tuple[int, int, int, int]:
-    """The end of a value, or -1; its kind, and its integers."""
+    """Parse an event's value. Return its end offset (-1 if it is malformed), its kind and its two
+    integers."""
     end = _plain_end(data, at)
     if end >= 0:
         return end, PLAIN, _integer(data, at, end), 0
@@ -224,11 +227,11 @@ def _value(data: Bytes, at: int) -> tuple[int, int, int, int]:
 
 @njit(cache=True, nogil=True)
 def _plain_end(data: Bytes, at: int) -> int:
-    """The end of an integer or null that begins here, or -1."""
+    """Return the end offset of the integer or null at `at`, or -1."""
     return _matches(data, at, _LITERALS[0], 4) if data[at] == _N else _integer_end(data, at)
 
 
-# Every line ends with a newline, which is part of no token: so each of these stops within the data.
+# Every line ends with a newline, which belongs to no token, so the functions below never read past the data.
 
 
 @njit(cache=True, nogil=True)
@@ -240,7 +243,7 @@ def _blank(data: Bytes, at: int) -> int:
 
 @njit(cache=True, nogil=True)
 def _after(data: Bytes, at: int, byte: int) -> int:
-    """What comes after this byte, if it stands here (or behind blanks), or -1."""
+    """Skip `byte` and the spaces around it. Return the next offset, or -1 if another byte comes first."""
     if at < 0:
         return -1
     at = _blank(data, at)
@@ -249,7 +252,7 @@ def _after(data: Bytes, at: int, byte: int) -> int:
 
 @njit(cache=True, nogil=True)
 def _matches(data: Bytes, at: int, word: Bytes, length: int) -> int:
-    """The end of the word if it stands there, or -1."""
+    """Return the end offset of `word` if it occurs at `at`, or -1."""
     for i in range(length):
         if data[at + i] != word[i]:
             return -1
@@ -258,7 +261,7 @@ def _matches(data: Bytes, at: int, word: Bytes, length: int) -> int:
 
 @njit(cache=True, nogil=True)
 def _field(data: Bytes, start: int, end: int) -> int:
-    """Which of the fields has this name."""
+    """Return the code of the field whose name is `data[start:end]`, or _UNKNOWN."""
     for field in range(len(_NAMES)):
         length = _NAME_LENGTHS[field]
         if end - start == length and _matches(data, start, _NAME_BYTES[field], length) >= 0:
@@ -268,7 +271,7 @@ def _field(data: Bytes, start: int, end: int) -> int:
 
 @njit(cache=True, nogil=True)
 def _string_end(data: Bytes, at: int) -> int:
-    """The end of a string of printable ASCII without escapes that begins here, or -1."""
+    """Return the end offset of the string at `at`, or -1 unless it is printable ASCII without escapes."""
     if data[at] != _QUOTE:
         return -1
     at += 1
@@ -286,7 +289,7 @@ def _digit(byte: int) -> bool:
 
 @njit(cache=True, nogil=True)
 def _integer_end(data: Bytes, at: int) -> int:
-    """The end of an integer of at most 18 digits that begins here, or -1."""
+    """Return the end offset of the integer at `at`, or -1 unless it has 1 to 18 digits."""
     first = at + 1 if data[at] == _MINUS else at
     end = first
     while _digit(data[end]):
@@ -309,7 +312,8 @@ def _integer(data: Bytes, at: int, end: int) -> int:
 
 @njit(cache=True, nogil=True)
 def _number_end(data: Bytes, at: int) -> int:
-    """The end of a number of at most 18 digits before and behind its point that begins here, or -1."""
+    """Return the end offset of the number at `at`, or -1 unless it has at most 18 digits on each side of the
+    point."""
     first = at + 1 if data[at] == _MINUS else at
     end = first
     while _digit(data[end]):
@@ -327,11 +331,12 @@ def _number_end(data: Bytes, at: int) -> int:
 
 @njit(cache=True, nogil=True)
 def _value_end(data: Bytes, at: int) -> int:
-    """The end of the JSON value that begins here, or -1: if it is none, has escapes, or is nested deeply."""
-    inside = np.uint64(0)  # by depth: 1 in an object
+    """Return the end offset of the JSON value at `at`, or -1 if it is malformed, has escapes or nests too
+    deeply."""
+    inside = np.uint64(0)  # one bit per depth: 1 in an object, 0 in an array
     depth = 0
     while True:
-        # A value is due.
+        # A value must start here.
         byte = data[at]
         if byte in (_OPEN, _OPEN_LIST):
             if depth == 60:
@@ -361,7 +366,7 @@ def _value_end(data: Bytes, at: int) -> int:
                 at = max(at, _matches(data, literal, _LITERALS[i], _LITERAL_LENGTHS[i]))
         if at < 0:
             return -1
-        # A value is over.
+        # A value has ended.
         while depth > 0:
             at = _blank(data, at)
             in_object = inside & np.uint64(1) == np.uint64(1)
@@ -383,7 +388,7 @@ def _value_end(data: Bytes, at: int) -> int:
 
 @njit(cache=True, nogil=True)
 def _intern(data: Bytes, start: int, end: int, table: NDArray[np.int64]) -> int:
-    """The code of these bytes."""
+    """Return the code of the name `data[start:end]`, and add the name to the table if it is new."""
     mixed = np.uint64(end - start)
     for i in range(start, end):
         mixed = (mixed ^ np.uint64(data[i])) * np.uint64(0x100000001B3)

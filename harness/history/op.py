@@ -1,4 +1,4 @@
-"""One event of a history, and how it is written down."""
+"""The events of a history, and their JSON encoding."""
 
 from __future__ import annotations
 
@@ -10,50 +10,63 @@ import msgspec
 OpType = Literal["invoke", "ok", "fail", "info"]
 NEMESIS = "nemesis"
 UNSUPPORTED = "the system has no such operation"
-"""The error of an operation that the workload can do without. It is not tested, and the run says so."""
+"""The error of an optional operation that the system lacks. The run reports the operation as untested."""
 
 COMPARE = "compare-copies"
-"""What the nemesis's process does last, without any damage: it asks every node for all that it has."""
+"""The function of the nemesis's last operation, which is not a fault: it reads all data from every node."""
 
 
 Int64 = Annotated[int, msgspec.Meta(ge=-(2**63), le=2**63 - 1)]
-"""As the columns of a history hold them."""
+"""An integer that fits the 64-bit columns of a history."""
 
 
 class Op(msgspec.Struct, gc=False, omit_defaults=True):
-    """One event of a history, one line of `history.jsonl`."""
+    """One event of a history: the invocation or the completion of an operation.
+
+    As in Jepsen, an operation is two events of the same process. This read returned 7:
+
+        Op(index=0, time=0, type="invoke", process=0, f="read")
+        Op(index=1, time=5, type="ok", process=0, f="read", value=7)
+
+    Each event is one line of `history.jsonl`.
+    """
 
     index: Int64
-    """Position in the history, dense from 0."""
+    """The event's position in the history: 0, 1, 2, ..."""
     time: Int64
     """Nanoseconds since the run began."""
     type: OpType
+    """"invoke" starts an operation. It ends as "ok" (it took effect), "fail" (it did not) or "info"
+    (unknown)."""
     process: Int64 | str
-    """A client's process, 0 and up, or "nemesis"."""
+    """The number of the client process, from 0, or "nemesis"."""
     f: str
     """The function: "read", "write", "cas", "add", "members", "start-partition", ..."""
     key: int | str | None = None
-    """The independent object operated on (Jepsen's `[k v]` tuples), if there are several."""
+    """The object that the operation acts on, if there are several independent ones (Jepsen's `[k v]`
+    tuples)."""
     value: Any = None
-    """Argument and result: None in the invoke of a read, what was read in its `ok`; [old, new] of a cas."""
+    """The argument in an invocation, and the result in a completion. A read is invoked with None, and a cas
+    with [old, new]."""
     error: str | None = None
-    """Why it failed or is unknown."""
+    """The reason why the operation ended as "fail" or "info"."""
     node: str | None = None
-    """The node that the client talked to."""
+    """The node to which the client sent the request."""
     version: Int64 | None = None
-    """Of an `ok`: the version of the object that it made or showed, where the system tells (Consul's
-    ModifyIndex, etcd's mod_revision). Each write makes a greater one; 0: nothing was written yet."""
+    """The version of the object that an "ok" operation wrote or read, if the system reports one (Consul's
+    ModifyIndex, etcd's mod_revision). Every write increases it, and 0 means that the object was never
+    written."""
 
 
 class Versioned(NamedTuple):
-    """What a client's `invoke` returns where it knows the version as well: see `Op.version`."""
+    """A result together with the object's version. A client's `invoke` returns it to set `Op.version`."""
 
     value: Any
     version: int
 
 
 INVOKE, OK, FAIL, INFO, OPEN = range(5)
-"""Codes of `History.type` and, without INVOKE, of `Operations.outcome`; OPEN: no completion was recorded."""
+"""The codes in `History.type` and `Operations.outcome`. OPEN means that no completion was recorded."""
 
 TYPE_CODES: dict[str, int] = {"invoke": INVOKE, "ok": OK, "fail": FAIL, "info": INFO}
 
@@ -62,12 +75,12 @@ _decoder = msgspec.json.Decoder(Op)
 
 
 def encode(op: Op) -> bytes:
-    """One line of `history.jsonl`, newline included."""
+    """Encode an event as one line of `history.jsonl`, including the newline."""
     return _encoder.encode(op) + b"\n"
 
 
 def decode(line: bytes) -> Op:
-    """The event of a line. Raises `NotAnEvent`."""
+    """Decode one line of `history.jsonl`. Raises NotAnEvent."""
     try:
         return _decoder.decode(line)
     except (msgspec.MsgspecError, UnicodeDecodeError) as error:
@@ -76,7 +89,7 @@ def decode(line: bytes) -> Op:
 
 
 def decode_lines(lines: bytes) -> list[Op]:
-    """The events of lines. Raises `NotAnEvent`, which does not say in which line."""
+    """Decode several lines of `history.jsonl`. Raises NotAnEvent, without a line number."""
     try:
         return _decoder.decode_lines(lines)
     except (msgspec.MsgspecError, UnicodeDecodeError) as error:
@@ -84,18 +97,18 @@ def decode_lines(lines: bytes) -> list[Op]:
 
 
 class NotAnEvent(ValueError):
-    """A line that is no event."""
+    """A line is not the JSON encoding of an `Op`."""
 
 
 class BrokenHistory(Exception):
-    """The history cannot be trusted: a line cannot be read, or events contradict each other.
+    """A history is damaged: a line cannot be parsed, or its events contradict each other.
 
-    Nothing can be concluded from it; the message says in which line, and why.
+    No verdict can be based on such a history. `file`, `line` and `why` locate and describe the damage.
     """
 
     def __init__(self, file: str | Path, line: int, why: str) -> None:
         super().__init__(f"{file}:{line}: {why}")
         self.file = str(file)
         self.line = line
-        """From 1. Of a history made in memory: the event's position, from 1."""
+        """The line number, from 1. For a history built in memory, the event's position from 1."""
         self.why = why

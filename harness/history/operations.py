@@ -131,7 +131,7 @@ def _translate_etcd(record: dict[Any, Any]) -> None:
 
 
 def _etcd_value(value: Any) -> Any:
-    """etcd's tests replace a long value by its hash."""
+    """Return a value in etcd's tests, or its hash, which those tests store in place of a long value."""
     return value.get("Hash") or value.get("Value") if isinstance(value, dict) else value
 
 
@@ -215,7 +215,7 @@ def _decode_functions(fields: Fields, f: list[Any], warnings: list[str]) -> list
 def _outcomes(
     fields: Fields, f: list[Any], end: list[Any], error: list[Any], warnings: list[str]
 ) -> list[str]:
-    """Apply rules 2 and 3."""
+    """Return the outcome of each operation: "ok", "fail" or "info" (rules 2 and 3)."""
     ok, unknown = typed(fields, "ok"), typed(fields, "unknown")
     reports_ok = {one for one, succeeded in zip(f, ok, strict=True) if succeeded}
     if not any(name.startswith("output.") for name in fields.names("ok")):
@@ -281,7 +281,8 @@ def _values(fields: Fields, f: list[Any]) -> tuple[list[Any], list[Any]]:
 
 
 def _processes(fields: Fields, start: list[int], end: list[int], warnings: list[str]) -> list[Any]:
-    """Apply rule 4."""
+    """Return the process of each operation. Overlapping operations of a client get separate processes (rule
+    4)."""
     process: list[Any] = [NEMESIS if word(one) == NEMESIS else one for one in typed(fields, "process")]
     clients: dict[str, list[int]] = {}
     for at in sorted(range(len(process)), key=lambda at: (start[at], end[at])):

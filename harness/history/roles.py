@@ -56,7 +56,7 @@ OPERATION = _COMMON | {
     "found": r"output\.found|(?:output\.)?exists",
     "unknown": r"output\.unknown",
 }
-"""The same for a record of a whole operation."""
+"""The roles of the fields in a record of a whole operation, with a pattern of their customary names."""
 
 ROLES = ("type", *dict.fromkeys([*EVENT, *OPERATION]), "events")
 """What `--field` accepts. `events` names the array inside an object."""

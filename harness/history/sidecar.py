@@ -1,14 +1,14 @@
-"""`history.columns`: a copy of a `history.jsonl` that a program can load at once.
+"""`history.columns`: a binary cache of `history.jsonl` that loads quickly.
 
 Rules
 -----
-1. The JSON lines are the history. The copy can be deleted at any time; it is made at the end of a run, and by
-   `splitbrain check`, of a history that is free of contradictions and whose folder can be written.
-2. It is believed only if it is of this version, whole (it has a checksum of its own), and made of these very
-   lines (it has their length and checksum). Anything else is told in a warning, and never an error.
+1. The JSON lines are the history, and the cache can be deleted at any time. It is written at the end of a run
+   and by `splitbrain check`, if the history is well-formed and its directory is writable.
+2. The cache is used only if it has the current version, its own checksum matches, and it records the length
+   and checksum of the JSON lines. Any other cache causes a warning, never an error.
 
-Format: a line with name and version; a line of JSON (`_Head`); the arrays, one after another, little-endian,
-each in the narrowest type that holds it. Times and the lines' bounds are stored as differences.
+Format: a line with the name and version, a line of JSON (`_Head`), and then the arrays. Each array is
+little-endian, in the narrowest integer type that fits. Times and line offsets are stored as differences.
 """
 
 from __future__ import annotations
@@ -34,24 +34,25 @@ class _Head(msgspec.Struct):
     lines: tuple[int, int]
     """Length and CRC-32 of history.jsonl."""
     arrays: list[tuple[str, str, int]]
-    """Name, numpy's name of the type, number of elements."""
+    """The name, numpy type and length of each array."""
     fs: list[str]
     keys: list[int | str | None]
     nodes: list[str | None]
 
 
 def path_of(history: Path) -> Path:
-    """Where the copy of this file of JSON lines is."""
+    """Return the path of the cache for a `history.jsonl`."""
     return history.with_suffix(".columns")
 
 
 def checksum(data: bytes) -> tuple[int, int]:
-    """Length and CRC-32."""
+    """Return the length and the CRC-32 of the data."""
     return len(data), zlib.crc32(data)
 
 
 def load(history: Path, warnings: list[str]) -> Events | None:
-    """Return the events if there is a valid copy. Raises OSError if it has no history beside it."""
+    """Return the cached events, or None if there is no valid cache. Raises OSError if the history is
+    missing."""
     path = path_of(history)
     try:
         data = path.read_bytes()
@@ -72,18 +73,19 @@ def load(history: Path, warnings: list[str]) -> Events | None:
 
 
 def save(history: Path, lines: tuple[int, int], events: Events) -> None:
-    """Leave a copy beside the history, if its folder can be written. `lines`: its `checksum`."""
+    """Write the cache beside the history, if the directory is writable. `lines` is the history's
+    `checksum`."""
     path = path_of(history)
     temporary = path.with_name(f".{path.name}.{os.getpid()}")
     try:
         temporary.write_bytes(_encoded(lines, events))
         temporary.replace(path)
     except OSError:
-        pass  # the next reader takes longer: no more than that
+        pass  # without the cache, the next read is only slower
 
 
 class _Unbelievable(Exception):
-    """The copy is not of these lines, not whole, or not ours."""
+    """The cache is damaged, has another format, or belongs to a different history."""
 
 
 def _checksum_of(path: Path) -> tuple[int, int]:
@@ -157,7 +159,7 @@ def _decoded(data: bytes, lines: tuple[int, int], history: Path) -> Events:
 
 
 def _narrow(array: NDArray[Any]) -> NDArray[Any]:
-    """The same numbers in the narrowest type; its least number stands for NOTHING."""
+    """Convert an array to the narrowest integer type that fits. The type's minimum stands for NOTHING."""
     numbers = array[array != NOTHING]
     low, high = int(numbers.min(initial=0)), int(numbers.max(initial=0))
     for kind in (np.int8, np.int16, np.int32):

@@ -1,8 +1,7 @@
-"""Reading a `history.jsonl`: as rows if it is small, as columns with rows on demand if it is large.
+"""Reads `history.jsonl`: a small file as `Op` objects, a large one as columns with `Op` objects on demand.
 
-A last line that is cut short (the run was killed while it wrote it) is left out with a warning; any other
-line that is no event is a `BrokenHistory`. A history that was read before has its columns beside it
-(`harness.history.sidecar`).
+An incomplete last line, left by a killed run, is dropped with a warning. Any other line that is not an event
+raises `BrokenHistory`. `harness.history.sidecar` caches the columns of a history that was read before.
 """
 
 from __future__ import annotations
@@ -19,34 +18,37 @@ from splitbrain.harness.history.columns import Codes, Columns, Values, columns_o
 from splitbrain.harness.history.op import TYPE_CODES, BrokenHistory, NotAnEvent, Op, decode, decode_lines
 
 _SCAN_BYTES = 4 << 20
-"""From this size on the kernel is worth its loading time."""
+"""The file size from which the compiled scanner saves more time than it takes to load."""
 _PATIENCE = 2000
-"""So many rows are decoded one by one before all are."""
+"""The number of rows that are decoded individually before the whole file is decoded."""
 
 Inspect = Callable[[bytes, int], None]
-"""Is given lines, and the number of the first, before they are decoded. It raises to refuse them.
+"""A callback that receives lines and the first one's number before they are decoded. It raises to reject
+them.
 
-It does not see the lines that `harness.history.lines` understands."""
+It does not see the lines that `harness.history.lines` parses.
+"""
 
 
 @dataclass(frozen=True, slots=True)
 class Events:
-    """What a `History` is made of."""
+    """The rows and columns from which a `History` is built."""
 
     rows: Sequence[Op]
     columns: Columns
     start: NDArray[np.int64] | None = None
-    """Of a file: where each line begins, and where the last one ends."""
+    """The file offset of each line, followed by the end of the last. None if the events are not from a
+    file."""
     values: Values | None = None
-    """None: to be had from the rows."""
+    """The value columns, or None if they must be computed from `rows`."""
     index: NDArray[np.int64] | None = None
-    """What the lines say; None: that each is the previous one's plus 1."""
+    """The `index` field of each event, or None if the indices are known to be consecutive."""
     partner: NDArray[np.int64] | None = None
-    """As `History` pairs the events; None: not yet paired, nor checked for breaches of the rules."""
+    """The index of the other event of each operation. None if the events are not yet paired and validated."""
 
 
 class Rows(Sequence[Op]):
-    """The events of a file of JSON lines, decoded when they are asked for."""
+    """The events in a file of JSON lines, decoded on demand."""
 
     def __init__(self, path: Path, start: NDArray[np.int64]) -> None:
         self._path = path
@@ -120,7 +122,7 @@ def parse(path: Path, data: bytes, warnings: list[str], inspect: Inspect | None 
 
 
 def cut_short(path: Path, line: int, size: int) -> str:
-    """The warning of a torn last line."""
+    """Return the warning about an incomplete last line."""
     return (
         f"{path}:{line}: the last line is cut short ({size} bytes): the run was killed while writing it, and "
         f"the history ends before it"
@@ -128,7 +130,7 @@ def cut_short(path: Path, line: int, size: int) -> str:
 
 
 def _decoded(path: Path, body: bytes) -> list[Op]:
-    """All events, decoded in one pass; line by line only to find the one that is at fault."""
+    """Decode all events in one pass. On an error, decode line by line to locate it. Raises BrokenHistory."""
     try:
         rows = decode_lines(body)
         if len(rows) == body.count(b"\n"):
@@ -150,7 +152,7 @@ def _event(path: Path, number: int, line: bytes) -> Op:
 
 
 def _scanned(path: Path, body: bytes, inspect: Inspect | None = None) -> Events | None:
-    """The events without their rows; None if too many lines are of a kind that the kernel leaves alone."""
+    """Parse the lines with the compiled scanner. Return None if it leaves too many lines to the decoder."""
     from splitbrain.harness.history import (
         lines,  # numba takes longer to import than a small history to decode
     )

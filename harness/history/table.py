@@ -55,7 +55,7 @@ class Table:
     version: list[Any]
     warnings: list[str] = field(default_factory=list)
     by_time: bool = False
-    """As `History.by_time`."""
+    """Whether only the timestamps order the events. See `History.by_time`."""
 
     def __len__(self) -> int:
         return len(self.line)

@@ -130,7 +130,7 @@ def _check_points(times: Sequence[Any], broken: Callable[[int, str], BrokenHisto
 
 
 def _parse(time: Any) -> tuple[str, int | Decimal]:
-    """Raises ValueError, OverflowError."""
+    """Return a timestamp's kind and its numeric value. Raises ValueError, OverflowError."""
     if type(time) is int:
         return "a number", time
     if type(time) is float and math.isfinite(time):

@@ -1,18 +1,18 @@
-"""Kernels are compiled when they are first called on a machine, which takes from seconds to minutes: whoever
-waits is told so, and no deadline pays for it.
+"""The on-disk cache of kernels, the functions that Numba compiles.
 
-What was compiled is kept for every later process of this user, whatever clone it runs from.
+A kernel is compiled at its first call on a machine, which takes seconds to minutes. The user is notified, and
+that time does not count against any deadline. The result is cached for all later processes of the user, from
+any clone of the repository.
 
 Rules
 -----
-1. A kernel that was compiled from other sources is never used. Numba looks only at the file that a function
-   is in, though constants and kernels of other files are compiled into it. Here, whatever that file imports
-   counts as well (`harness.kernels.sources`), as it was loaded: a kernel that was defined after any source
-   was edited is compiled for this process alone. So an edited file costs the kernels that depend on it, and
-   no others.
-2. Processes compile at the same time without disturbing each other: each signature of a kernel is a file of
-   its own, which appears whole or not at all.
-3. A folder that cannot be written is no trouble: kernels are compiled again then.
+1. A kernel that was compiled from other sources is never used. Numba checks only the file that defines a
+   function, although it inlines constants and kernels from other files. This cache also checks everything
+   that the file imports (`harness.kernels.sources`). A kernel that is defined after a source file was edited
+   is not cached. So an edit recompiles only the kernels that depend on the edited file.
+2. Processes can compile concurrently: each signature of a kernel has its own file, which is written
+   atomically.
+3. An unwritable cache directory is not an error. The kernels are then compiled again.
 """
 
 from __future__ import annotations
@@ -44,25 +44,26 @@ _Function = TypeVar("_Function", bound=Callable[..., Any])
 TOLD = "compiling kernels, once on this machine: a minute or so"
 
 _STATES_KEPT = 8
-"""Kernels of so many states of the sources are kept, of branches, versions, Pythons: those used last."""
+"""The number of cache directories to keep, most recently used first. Each is for one `_STATE`."""
 
 _TOOLCHAIN = (sys.version, numba.__version__, llvmlite.__version__)
 """Compiled code depends on the binary interfaces of Python and Numba, so it is valid only for these."""
 
 _STATE = hashlib.sha256(repr((*_TOOLCHAIN, sources.digest())).encode()).hexdigest()
-"""Of Python, Numba and the sources of all kernels."""
+"""The digest of the toolchain and of the sources of all kernels."""
 
 
 @functools.cache
 def folder() -> Path:
-    """Where kernels of these sources are kept, by this Python and Numba."""
+    """Return the cache directory for the current sources and toolchain."""
     ours: Any = AppDirs(appname="splitbrain", appauthor=False)  # type: ignore[no-untyped-call]
     base = numba.config.CACHE_DIR or ours.user_cache_dir  # type: ignore[attr-defined]
     return Path(base) / "kernels" / _STATE[:32]
 
 
 def _prepare(directory: Path) -> None:
-    """Make the folder; the first of a new state of the sources makes room for it. May raise OSError."""
+    """Create a cache directory if it is missing, and then evict the least recently used ones. Raises
+    OSError."""
     if directory.is_dir():
         return
     directory.mkdir(parents=True, exist_ok=True)
@@ -72,7 +73,7 @@ def _prepare(directory: Path) -> None:
 
 
 def keeps() -> bool:
-    """Whether anything that is compiled now will be there later."""
+    """Return whether the cache directory is writable, so that compiled kernels persist."""
     try:
         _prepare(folder())
     except OSError:
@@ -81,12 +82,12 @@ def keeps() -> bool:
 
 
 def done() -> int:
-    """How many kernels are compiled, by whatever process; by this one, if none can be kept."""
+    """Return the number of cached kernels, or the number that this process compiled if that is larger."""
     return max(sum(1 for _ in folder().glob("*.*.*")), HEARD.kernels)
 
 
 class _Kept(_Cache):
-    """What Numba asks for a function's compiled code, and gives it to."""
+    """The Numba cache of one function. Numba calls it to load and save compiled code."""
 
     def __init__(self, function: Callable[..., Any]) -> None:
         self._module = function.__module__
@@ -99,20 +100,20 @@ class _Kept(_Cache):
 
     def load_overload(self, signature: Any, target: Any) -> Any:
         target.refresh()
-        with contextlib.suppress(OSError):  # not there, or not ours to write
-            os.utime(folder())  # `_prepare` removes those that nobody uses
+        with contextlib.suppress(OSError):  # missing or read-only
+            os.utime(folder())  # mark it as used, so that `_prepare` does not evict it
         file = self._file(signature, target.codegen())
         if not file.exists():
             _take_over(file)
         try:
             payload = pickle.loads(file.read_bytes())
             return compiler.CompileResult._rebuild(target, *payload)  # type: ignore[no-untyped-call]
-        except Exception:  # not there, or damaged: either way it is compiled, and kept anew
+        except Exception:  # missing or damaged: Numba compiles the kernel and saves it again
             return None
 
     def save_overload(self, signature: Any, result: Any) -> None:
         if result.library.has_dynamic_globals:
-            return  # addresses of this process are in it
+            return  # the code contains addresses that are valid only in this process
         code: bytes = serialize.dumps(result._reduce())  # type: ignore[no-untyped-call]
         file = self._file(signature, result.codegen)
         try:
@@ -125,12 +126,12 @@ class _Kept(_Cache):
                 except OSError:
                     os.unlink(temporary.name)
         except OSError:
-            pass  # read-only, full: the next process compiles it again
+            pass  # read-only or full: the next process compiles the kernel again
 
     def _file(self, signature: Any, codegen: Any) -> Path:
         values = [cell.cell_contents for cell in self._closure]
         closed_over: bytes = serialize.dumps(values)  # type: ignore[no-untyped-call]
-        # What a kernel closes over, or is given to call, may come from a file that its own does not import.
+        # A closure or a function argument may come from a file that the kernel's module does not import.
         alone = not values and "Dispatcher" not in str(signature)
         sources_digest = sources.digest(self._module if alone else None)
         target = (*_TOOLCHAIN, codegen.magic_tuple())
@@ -145,9 +146,9 @@ class _Kept(_Cache):
 
 
 def _take_over(file: Path) -> None:
-    """Have the kernel that was compiled in another state of the sources, if its own were the same."""
+    """Hard-link a kernel from another cache directory, if one there was compiled from the same sources."""
     for other in file.parent.parent.glob(f"*/{file.name}"):
-        with contextlib.suppress(OSError):  # removed a moment ago, or another process was quicker
+        with contextlib.suppress(OSError):  # just evicted, or another process linked it first
             _prepare(file.parent)
             os.link(other, file)
             return
@@ -155,12 +156,12 @@ def _take_over(file: Path) -> None:
 
 @functools.cache
 def _is_as_filed(module: str) -> bool:
-    """Whether a module that defines kernels now, and what it has imported, are what `folder` stands for."""
+    """Return whether the sources were unchanged when `module` first defined a kernel."""
     return sources.unchanged()
 
 
 def njit(*, cache: bool, nogil: bool) -> Callable[[_Function], _Function]:
-    """Numba's `njit`, its `cache` kept by the rules above."""
+    """Return Numba's `njit` decorator, with this module's cache in place of Numba's."""
 
     def decorate(function: _Function) -> _Function:
         kernel: Any = numba.njit(nogil=nogil)(function)
@@ -172,27 +173,31 @@ def njit(*, cache: bool, nogil: bool) -> Callable[[_Function], _Function]:
 
 
 class Compilation(event.Listener):
-    """Hears whenever something is compiled, in this process or, as it is told, in one that it waits for."""
+    """A Numba listener that tracks the time spent compiling.
+
+    A caller that waits for a compiling child process calls `on_start` and `on_end` itself.
+    """
 
     def __init__(self) -> None:
         self.kernels = 0
-        """So many has this process compiled."""
+        """The number of kernels that this process has compiled."""
         self.tell: Callable[[str], None] = lambda line: None
-        """Called once, in whatever thread that is."""
+        """The callback that notifies the user. It is called once, in the thread that first compiles."""
         self._told = False
         self._lock = threading.Lock()
         self._nested = 0
-        """A kernel that calls others compiles them on the way."""
+        """The number of compilations in progress. Compiling a kernel also compiles the kernels that it
+        calls."""
         self._began = 0.0
         self._seconds = 0.0
 
     def seconds(self) -> float:
-        """How long has been compiled so far."""
+        """Return the seconds spent compiling so far."""
         with self._lock:
             return self._seconds + (time.monotonic() - self._began if self._nested else 0.0)
 
     def waits(self) -> bool:
-        """Whether somebody waits for a kernel now."""
+        """Return whether a compilation is in progress."""
         return self._nested > 0
 
     def on_start(self, _: object = None) -> None:
@@ -202,7 +207,7 @@ class Compilation(event.Listener):
                 self._began = time.monotonic()
             told, self._told = self._told, True
         if not told:
-            with contextlib.suppress(OSError, ValueError):  # whoever is to be told may be gone
+            with contextlib.suppress(OSError, ValueError):  # the output stream may be closed
                 self.tell(TOLD)
 
     def on_end(self, event: object = None) -> None:
@@ -214,6 +219,6 @@ class Compilation(event.Listener):
 
 
 HEARD = Compilation()
-"""The one of this process."""
+"""The compilation listener of this process."""
 
 event.register("numba:compile", HEARD)  # type: ignore[no-untyped-call]

@@ -1,8 +1,8 @@
-"""The files that kernels are compiled from, as they were when this process loaded them.
+"""Digests of the source files from which kernels are compiled.
 
-Python does not tell which text of a file it has loaded. So the files are looked at before the first of them
-is loaded, which is why the package `harness` imports this, and again whenever a module defines kernels. If
-nothing was written in between, the module and all that it imports are as the files say.
+Python does not record which version of a file it loaded. So this module stats the files before the first of
+them is imported, which is why the `harness` package imports it, and again whenever a module defines kernels.
+If no file changed in between, the loaded modules match the files.
 """
 
 from __future__ import annotations
@@ -17,24 +17,24 @@ SOURCES = (
     *("checkers", "harness/history", "harness/kernels/cache.py", "harness/verdict.py"),
     *("harness/faults/timeline.py", "harness/faults/kinds.py", "harness/limits.py", "harness/terminal.py"),
 )
-"""Files, and folders of files, that a kernel may get anything from."""
+"""The files and directories that a kernel may depend on."""
 
 _ROOT = Path(__file__).parents[2]
 
 
 def _files() -> list[Path]:
-    """Those that can be imported: editors put locks and copies beside them."""
+    """Return the Python files under `SOURCES`, without the hidden lock and backup files of editors."""
     paths = (_ROOT / source for source in SOURCES)
     found = (path.rglob("*.py") if path.is_dir() else [path] for path in paths)
     return sorted(file for files in found for file in files if not file.name.startswith("."))
 
 
 def _stamp(file: Path) -> tuple[int, int, int] | None:
-    """Another one whenever the file is written or replaced."""
+    """Return a file's modification time, size and inode, or None if it is missing."""
     try:
         status = file.stat()
     except OSError:
-        return None  # deleted a moment ago
+        return None  # deleted since it was listed
     return status.st_mtime_ns, status.st_size, status.st_ino
 
 
@@ -46,7 +46,7 @@ _AT_FIRST = _stamps()
 
 
 def unchanged() -> bool:
-    """Whether nothing was written since this process began to load the files."""
+    """Return whether no source file has changed since this module was imported."""
     return _stamps() == _AT_FIRST
 
 
@@ -56,10 +56,10 @@ _IMPORT = re.compile(r"^ *from splitbrain\.([\w.]+) import (\((?:[^()#]|#.*\n)*\
 
 @cache
 def digest(module: str | None = None) -> str:
-    """Of what the files say that define kernels, and whatever these import, directly or not. That is what is
-    loaded, as long as all files are `unchanged`.
+    """Return a digest of the files that define kernels, and of everything that they import.
 
-    `module`: of this one alone, "splitbrain.checkers.online", and what it imports, if it is among the files.
+    If `module` names a source file, such as "splitbrain.checkers.linearizability.online", only that file and
+    its imports count. The digest describes the loaded code as long as `unchanged()` is true.
     """
     texts = _texts()
     path = "" if module is None else module.removeprefix("splitbrain.").replace(".", "/")
@@ -77,7 +77,8 @@ def _texts() -> Mapping[str, str]:
 
 
 def needed(texts: Mapping[str, str], first: Sequence[str] = ()) -> set[str]:
-    """Which of these files are the first ones, or else have kernels, and whatever they import."""
+    """Return the files in `first` and their transitive imports. `first` defaults to all files with
+    kernels."""
     found: set[str] = set()
     left = [*first] or [name for name, text in texts.items() if _KERNEL.search(text)]
     while left:

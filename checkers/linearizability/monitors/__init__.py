@@ -1,18 +1,17 @@
-"""Near-linear linearizability of data types: one monitor each, for the histories that it can decide.
+"""Monitors: near-linear linearizability algorithms for specific data types.
 
 Rules
 -----
-1. A monitor decides one object's history: it finds a violation, or None if there is an order. It never
-   guesses: what it cannot decide raises Ambiguous, with the parts that are left to the general search.
-2. What a monitor decides is what the model in `models` says: tests compare the two on small
-   histories of every kind.
-3. Crashed operations are decided too, not assumed away; each monitor's docstring says how.
-4. A violation shows operations that suffice: alone, with whatever was open at its end still open, they are
-   not linearizable either.
+1. A monitor checks one object's history. It returns a violation, or None if the history is linearizable. If
+   it cannot decide, it raises Ambiguous with the parts that are left to the general search.
+2. A monitor agrees with its model in `models`. Tests compare the two on small histories of every kind.
+3. Monitors handle crashed operations exactly. Each module's docstring explains how.
+4. The operations of a violation are sufficient: on their own, with those that were open at the end left open,
+   they are not linearizable either.
 
 Sources: Z. H. Lee, U. Mathur, "Efficient Decrease-and-Conquer Linearizability Monitoring", OOPSLA 2025; P.
-Abdulla et al., "Efficient Linearizability Monitoring", PLDI 2025. Both take complete histories; the treatment
-of crashed operations, and the rest that is not theirs, is argued in each module.
+Abdulla et al., "Efficient Linearizability Monitoring", PLDI 2025. Both assume complete histories. Each module
+justifies its treatment of crashed operations and its other additions.
 """
 
 from __future__ import annotations
@@ -36,8 +35,8 @@ __all__ = ["Ambiguous", "Calls", "Monitor", "Rows", "Violation", "monitor_of"]
 
 
 def monitor_of(model: Model) -> Monitor | None:
-    """What decides histories of that model, if anything but the search does."""
-    # The kernels' modules are imported when they are wanted: numba takes long to import.
+    """Return the monitor for a model, or None if only the search can check it."""
+    # Imported here because these modules import Numba, which is slow.
     from splitbrain.checkers.linearizability.monitors import (
         counter,
         lock,
@@ -61,5 +60,6 @@ def monitor_of(model: Model) -> Monitor | None:
         Log: log.monitor,
         PriorityQueue: priority_queue.monitor,
     }
-    # A subclass of one's own may have rules of its own. What an object held at first is left to the search.
+    # A subclass may behave differently, so it has no monitor. A custom initial state is also left to the
+    # search.
     return monitors.get(type(model)) if model.initial == type(model).initial else None

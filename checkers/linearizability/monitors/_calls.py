@@ -20,41 +20,41 @@ Rows = NDArray[np.int64]
 
 
 class Ambiguous(Exception):
-    """A monitor cannot decide this history, or only some of it: the search must, for each of `parts`."""
+    """A monitor cannot decide some or all of a history. The general search must check each of `parts`."""
 
     def __init__(self, why: str, parts: list[Rows] | None = None) -> None:
         super().__init__(why)
         self.parts = parts
-        """Independent of each other; None: all of it."""
+        """The independent parts that are undecided, or None for the whole history."""
 
 
 @dataclass(frozen=True, slots=True)
 class Violation:
-    """Operations that fit in no order."""
+    """A set of operations that is not linearizable, with an explanation."""
 
     kind: str
-    """What people call it: "Out of order", "Lost element", ..."""
+    """The name of the anomaly: "Out of order", "Lost element", ..."""
     summary: str
     rows: list[int]
-    """The operations that show it."""
+    """The operations that show the violation, as positions in `History.operations`."""
     stuck: int
-    """The one of them that the sentence is about."""
+    """The row of the operation that the summary blames."""
 
 
 @dataclass(frozen=True, slots=True)
 class Calls:
-    """One object's operations that count, as columns of one length in the order of their invocations."""
+    """A monitor's input: the relevant operations on one object, as columns in invocation order."""
 
     history: History
     model: Model
     rows: Rows
     operations: Operations
     start: NDArray[np.int64]
-    """The moment of the invocation: its place among this object's events."""
+    """The position of the invocation among this object's events."""
     finish: NDArray[np.int64]
-    """The moment of the completion; `horizon` if it crashed."""
+    """The position of the completion, or `horizon` if the operation crashed."""
     horizon: int
-    """Later than all events."""
+    """A position after all events."""
 
     @classmethod
     def of(cls, history: History, model: Model, rows: Rows) -> Calls:
@@ -62,7 +62,8 @@ class Calls:
         start, complete = operations.invoke.astype(np.int64), operations.complete.astype(np.int64)
         crashed = operations.outcome >= INFO
         horizon = len(history)
-        if 4 * len(rows) < horizon:  # one object of many: kernels walk along all events
+        # renumber the events of one object among many, because the monitors scan all positions
+        if 4 * len(rows) < horizon:
             events = np.sort(np.concatenate([start, complete[~crashed]]))
             start, complete = np.searchsorted(events, start), np.searchsorted(events, complete)
             horizon = len(events)
@@ -78,7 +79,7 @@ class Calls:
         return crashed
 
     def are(self, f: str) -> NDArray[np.bool_]:
-        """Which have that function."""
+        """Return a mask of the operations with the function `f`."""
         named = np.array([name == f for name in self.history.fs], np.bool_)
         return named[self.operations.f]
 
@@ -89,14 +90,14 @@ class Calls:
         return self.history.results(self.operations.take(which))
 
     def describe(self, at: int) -> str:
-        """The operation at that position, in words."""
+        """Describe the operation at this position for a message."""
         return describe.describe(self.history, int(self.rows[at]))
 
     def violation(self, kind: str, summary: str, positions: Iterable[int], stuck: int) -> Violation:
-        """What operations at these positions show."""
+        """Build a violation from the operations at these positions."""
         rows = sorted({int(self.rows[at]) for at in positions})
         return Violation(kind, summary, rows, int(self.rows[stuck]))
 
 
 Monitor = Callable[[Calls], Violation | None]
-"""Raises Ambiguous, or `models.ModelFailed` of operations that the model does not have."""
+"""A function that checks one object. Raises Ambiguous, or `models.ModelFailed` for a malformed operation."""

@@ -1,24 +1,23 @@
-"""What queues, stacks and priority queues have in common: elements that are put in once and taken out once.
+"""The checks that queues, stacks and priority queues share. Each element is put in once and taken out once.
 
 Theory
 ------
-Let every element be put in once. Then one knows for each take which put it undoes. From the moment when its
-put finishes to the moment when its take starts an element is *certainly inside*.
+Assume that every element is put in once, so that each take identifies its put. An element is *certainly
+inside* from the finish of its put to the start of its take.
 
-*Emptiness.* An operation that found the container empty needs a moment at which nothing is certainly inside.
-That suffices, for all of them together: in any order of the rest, whatever is inside at such a moment can
-have its take moved before it or its put moved behind it, without a change to the order of the others. (For
-queues, stacks and priority queues alike: those taken earlier come out in the order in which they would have
-come, with fewer above or before them.)
+*Emptiness.* An operation that found the container empty needs a moment at which no element is certainly
+inside. That is also sufficient, for all such operations together. In any linearization of the rest, each
+element that is inside at such a moment can have its take moved before the moment, or its put after it,
+without reordering the others. This holds for queues, stacks and priority queues alike.
 
-*Crashed puts* (exact). One whose element nobody is known to have taken is dropped, and with it a crashed take
-that may have taken it: an element that leaves no trace changes no other's fate. One whose element was taken
-took effect before that take finished, and finishes there.
+*Crashed puts* (exact). A crashed put whose element is not known to be taken is dropped, together with any
+crashed take that may have taken it, because an unobserved element affects no other. If the element was taken,
+the put took effect before that take finished, and is treated as finishing there.
 
-*Crashed takes*. Each may have taken one of the elements that are *missing*: put in for certain, and taken by
-nobody who tells. Which it was, each container has to find out. For emptiness it is enough to count: at a
-moment when the container is to be empty, no more elements may be missing than takes had begun that crashed.
-A crashed take that found nothing, or never happened, is dropped.
+*Crashed takes.* An element is *missing* if it was certainly put in and no completed take returned it. Each
+crashed take may have taken one missing element, and each container's monitor decides which. For emptiness,
+counting suffices: when the container is empty, at least as many crashed takes must have begun as elements are
+missing. A crashed take that found nothing, or never happened, is dropped.
 """
 
 from __future__ import annotations
@@ -43,25 +42,25 @@ Positions = NDArray[np.int64]
 """Positions in Calls."""
 
 NEVER = np.iinfo(np.int64).max
-"""When the take of a missing element finishes."""
+"""The `take_finish` of a missing element."""
 SMALLEST_SECONDS = 2.0
 SHOWN_MAX = 30
-"""Of many missing elements and crashed takes, so many are shown."""
+"""The maximum number of elements that a message lists."""
 
 
 @dataclass(frozen=True, slots=True)
 class Elements:
-    """Elements in the order of their puts, as columns of one length."""
+    """The elements of a container, as columns of equal length in the order of their puts."""
 
     put: Positions
     take: Positions
-    """-1: it is missing."""
+    """-1 for a missing element."""
     put_start: Moments
     put_finish: Moments
     take_start: Moments
-    """`horizon`: it is missing."""
+    """`horizon` for a missing element."""
     take_finish: Moments
-    """After `horizon`: it is missing."""
+    """`NEVER` for a missing element."""
 
     def __len__(self) -> int:
         return len(self.put)
@@ -72,7 +71,7 @@ class Elements:
 
     @property
     def solid(self) -> NDArray[np.bool_]:
-        """Those that are certainly inside for a time."""
+        """A mask of the elements that are certainly inside for some time."""
         return self.put_finish < self.take_start
 
     def only(self, which: NDArray[Any]) -> Elements:
@@ -81,16 +80,16 @@ class Elements:
 
 @dataclass(frozen=True, slots=True)
 class Container:
-    """A history of a container."""
+    """The history of a queue, stack or priority queue, arranged by element."""
 
     calls: Calls
     elements: Elements
     values: list[Any]
-    """Of the elements, as the client sees them."""
+    """The value of each element."""
     empty: Positions
-    """Those that found it empty."""
+    """The operations that found the container empty."""
     crashed: Positions
-    """Takes that crashed, in the order of their starts."""
+    """The crashed takes, in invocation order."""
     crashed_start: Moments
 
     def put_of(self, element: int) -> str:
@@ -103,12 +102,12 @@ class Container:
         return describe.value_text(self.values[element])
 
     def operations_of(self, elements: Iterable[int]) -> list[int]:
-        """Positions of their puts and takes."""
+        """Return the positions of the puts and takes of these elements."""
         both = [at for one in elements for at in (self.elements.put[one], self.elements.take[one])]
         return [int(at) for at in both if at >= 0]
 
     def missing_text(self, missing: Sequence[int], crashed: Sequence[int]) -> str:
-        """That so many elements are missing, and why no crashed take explains it."""
+        """Describe the missing elements, and how many of them the crashed takes can explain."""
         names = ", ".join(self.name(element) for element in missing[:SHOWN_MAX])
         more = len(missing) - SHOWN_MAX
         said = f"nobody took {names}" + (f" and {more} more" if more > 0 else "")
@@ -117,7 +116,7 @@ class Container:
         return f"{said} ({self.put_of(missing[0])})" if len(missing) == 1 else said
 
     def crowd_text(self, inside: Sequence[int], missing: Sequence[int], crashed: Sequence[int]) -> str:
-        """What was inside, of `crowd`."""
+        """Describe the elements that kept the container from being empty."""
         said = []
         for one in inside[:3]:
             until = "" if self.elements.take[one] < 0 else f", until {self.take_of(one)}"
@@ -129,7 +128,7 @@ class Container:
         return "; ".join(said)
 
     def crashed_before(self, moment: int) -> list[int]:
-        """Positions of the crashed takes that had begun by then."""
+        """Return the positions of the crashed takes that had begun by `moment`."""
         begun = int(np.searchsorted(self.crashed_start, moment, side="right"))
         return [int(at) for at in self.crashed[:begun]]
 
@@ -147,7 +146,7 @@ def check_container(calls: Calls) -> tuple[Container, NDArray[np.bool_]] | Viola
 
 
 def container(calls: Calls) -> Container | Violation:
-    """The history by elements, unless these alone show a violation. Raises Ambiguous."""
+    """Match the takes to the puts. Return a violation if that fails. Raises Ambiguous."""
     model = calls.model
     assert isinstance(model, Queue)
     puts = np.flatnonzero(calls.are(model.puts))
@@ -162,7 +161,7 @@ def container(calls: Calls) -> Container | Violation:
     ids = ids_of(arguments + [result for result in results if result is not None])
     count = int(ids.max(initial=-1)) + 1
     put_id, taken_id = ids[: len(puts)], ids[len(puts) :]
-    # A peek takes nothing, but sees what was put.
+    # A peek removes nothing, but must also return an element that was put in.
     wrong = _strange(calls, puts, put_id, taken, taken_id, takes[taken])
     if wrong is not None:
         return wrong
@@ -202,7 +201,7 @@ def _strange(
     taken_id: NDArray[np.int64],
     takes: NDArray[np.bool_],
 ) -> Violation | None:
-    """An element that came from nowhere, or was taken more often than it was put in."""
+    """Return a violation if an element was never put in, or was taken more often than it was put in."""
     model = calls.model
     assert isinstance(model, Queue)
     count = 1 + max(int(put_id.max(initial=-1)), int(taken_id.max(initial=-1)))
@@ -235,7 +234,7 @@ def _strange(
 
 
 def empty_moments(box: Container) -> NDArray[np.bool_]:
-    """For each moment (from one event to the next) whether the container can be empty in it."""
+    """Return, for each interval between two consecutive events, whether the container can be empty in it."""
     elements, horizon = box.elements, box.calls.horizon
     inside = elements.only(elements.solid & ~elements.missing)
     missing = elements.only(elements.missing)
@@ -250,7 +249,7 @@ def empty_moments(box: Container) -> NDArray[np.bool_]:
 
 
 def first_within(allowed: NDArray[np.bool_], start: Moments, finish: Moments) -> Moments:
-    """The first allowed moment in each operation; -1: none."""
+    """Return the first allowed moment within each operation, or -1 if it has none."""
     horizon = len(allowed)
     if not len(start):
         return np.empty(0, np.int64)
@@ -261,7 +260,7 @@ def first_within(allowed: NDArray[np.bool_], start: Moments, finish: Moments) ->
 
 
 def emptiness(box: Container, allowed: NDArray[np.bool_]) -> Violation | None:
-    """One that found the container empty when it cannot have been."""
+    """Return a violation if an operation found the container empty when it cannot have been."""
     calls = box.calls
     start, finish = calls.start[box.empty], calls.finish[box.empty]
     wrong = np.flatnonzero(first_within(allowed, start, finish) < 0)
@@ -279,8 +278,11 @@ def emptiness(box: Container, allowed: NDArray[np.bool_]) -> Violation | None:
 def crowd(
     box: Container, which: NDArray[np.int64], begin: int, end: int
 ) -> tuple[list[int], list[int], list[int]]:
-    """Of these elements, a few that suffice to have one inside at every moment from `begin` to `end`: those
-    certainly inside, those missing, and the crashed takes that do not explain these."""
+    """Select from `which` a few elements that keep the container non-empty from `begin` to `end`.
+
+    Return the elements that are certainly inside, the missing ones, and the crashed takes, which are too few
+    to explain the missing ones.
+    """
     elements = box.elements
     certain = which[~elements.missing[which]] if len(box.crashed) else which
     chosen, gaps = cover(elements.only(certain), begin, end)
@@ -293,8 +295,8 @@ def crowd(
 
 
 def cover(elements: Elements, begin: int, end: int) -> tuple[list[int], list[int]]:
-    """The fewest elements that are certainly inside from `begin` to `end`, one after another, and the moments
-    at which none is."""
+    """Return the fewest certainly-inside elements that cover `begin` to `end`, and the moments left
+    uncovered."""
     order = np.argsort(elements.put_finish, kind="stable")
     order = order[elements.solid[order]]
     put_finish, leaves = elements.put_finish[order], elements.take_start[order]
@@ -317,8 +319,10 @@ def cover(elements: Elements, begin: int, end: int) -> tuple[list[int], list[int
 def smallest(
     box: Container, elements: list[int], kept: list[int], wrong: Callable[[Calls], bool]
 ) -> list[int]:
-    """Fewer of the elements that, with the operations at the `kept` positions, still are `wrong`: halves are
-    dropped, quarters, ... and single ones. (If a history is a container's, it is so without any element.)"""
+    """Drop elements while they and the operations `kept` still form a violation: halves, quarters, and so on.
+
+    This is sound because a linearizable container history stays linearizable without any one element.
+    """
     calls = box.calls
     deadline = time.monotonic() + SMALLEST_SECONDS
     size = len(elements) // 2

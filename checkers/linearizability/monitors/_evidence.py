@@ -1,4 +1,4 @@
-"""What a monitor found, as evidence."""
+"""Converts a monitor's violation to evidence."""
 
 from __future__ import annotations
 
@@ -10,11 +10,11 @@ from splitbrain.harness.history import History
 from splitbrain.harness.verdict import Evidence
 
 SHOWN_MAX = 100
-"""Of a violation that takes more operations to show, the last ones are."""
+"""The maximum number of operations shown for one violation. The last ones are kept."""
 
 
 def evidence_of(history: History, model: Model, violation: Violation, key: int | str | None) -> Evidence:
-    """The violation of one object, in words and as a picture."""
+    """Build the evidence, including the diagram, for a violation on one key."""
     where = "" if key is None else f" on key {key}"
     shown = violation.rows[-SHOWN_MAX:]
     drawn = picture(history, model, violation.rows, violation.summary)

@@ -1,24 +1,23 @@
-"""Objects that go up and down by ones within bounds: locks, semaphores, the presence of an element in a set.
+"""Checks objects whose state is a bounded count that changes by one: locks, semaphores and set membership.
 
 Theory
 ------
-All *ups* of an object are alike, and so are all *downs*; the count stays within 0 and its capacity. Go
-through the events in their order and do nothing before one must: at the completion of an operation that has
-not taken effect yet. If the count does not allow it there and then, one of the open opposite ones goes first:
-the one that completes first; those that crashed, which never must, last. If there is none, the history has no
-order.
+An operation is an *up* or a *down*, and the count must stay between 0 and the capacity. The algorithm scans
+the events, and linearizes an operation only when it must: at its completion. If the count does not allow
+that, it first linearizes an open operation of the opposite kind, the *helper*. It picks the one that
+completes first, and a crashed one only as a last resort. If there is none, the history is not linearizable.
 
-That is exact. Let some order begin as ours did, up to a completion at which ours lets x take effect, be it
-the one that must or its helper. All that the other order has between there and that completion is open then,
-so it can be put into that one moment. There it begins with an operation of x's kind too, since the count
-allows no other, or else has x, which must, with nothing between that could not be moved behind it; exchange
-the two: the kinds stay in their order, and where x was, later, the other still is open, for it completes no
-earlier.
+This is exact, by an exchange argument. Suppose that some linearization agrees with ours up to a completion at
+which ours linearizes x, either the completing operation or its helper. All operations that the other order
+has between that point and that completion are open there, so they can be moved to that moment. Either the
+first of them has x's kind, because the count allows no other, or x is the completing operation and those
+before it can be moved after it. Exchange that operation with x. The sequence of kinds is unchanged, and the
+exchanged operation is still open at x's old position, because it completes no earlier than x.
 
-*Watchers* (of objects of capacity 1) need a moment at which the object was up, or down. One that has not
-had one at its completion makes the object change, in the same way.
+An *observer* of an object with capacity 1 needs a moment at which the object was up, or down. If it has had
+none by its completion, a helper is linearized in the same way.
 
-Complexity: O(n) time for n operations, and O(operations open at once) for each helper.
+Complexity: O(n) time for n operations, plus O(concurrent operations) for each helper.
 """
 
 from __future__ import annotations
@@ -42,7 +41,8 @@ def first_stuck(
     capacity: int,
     horizon: int,
 ) -> int:
-    """The first operation to complete that cannot have taken effect, or -1. `owner`: the object of each."""
+    """Return the first operation to complete that cannot be linearized, or -1. `owner` has each one's
+    object."""
     count = len(kind)
     starting, finishing = np.full(horizon, -1, np.int64), np.full(horizon, -1, np.int64)
     for op in range(count):
@@ -52,7 +52,8 @@ def first_stuck(
     held = np.zeros(objects, np.int64)
     left = np.full((2, objects), -1, np.int64)  # when the count last left its upper, its lower bound
     spare = np.zeros((2, objects), np.int64)  # ups and downs that crashed, and may yet happen
-    first_open = np.full((2, objects), -1, np.int64)  # lists of those that are open and have not happened
+    # linked lists of the open ups and downs that are not yet linearized
+    first_open = np.full((2, objects), -1, np.int64)
     following, preceding = np.full(count, -1, np.int64), np.full(count, -1, np.int64)
     done = np.zeros(count, np.bool_)
     for event in range(horizon):
@@ -71,7 +72,7 @@ def first_stuck(
         if op < 0 or done[op]:
             continue
         side, one = kind[op], owner[op]
-        # What must happen first, if anything: an up, a down.
+        # Decide whether an up or a down must be linearized first.
         helper = -1
         if held[one] == 0 and (side == DOWN or (side == SEES_UP and left[0, one] < start[op])):
             helper = UP
@@ -120,7 +121,7 @@ def _close(
     following: NDArray[np.int64],
     preceding: NDArray[np.int64],
 ) -> None:
-    """Take the operation out of its list."""
+    """Unlink the operation from its list of open operations."""
     before, after = preceding[op], following[op]
     if before >= 0:
         following[before] = after

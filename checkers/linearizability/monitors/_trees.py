@@ -1,7 +1,7 @@
-"""Segment trees as arrays, for the kernels: the greatest of a range, and how often a range is covered.
+"""Array-based segment trees for compiled code: range maximum, and cover counts of ranges.
 
-Both have their leaves in the second half of the array, 2**k of them, and the children of node i at 2 i and
-2 i + 1. Every operation is O(log n).
+A tree has 2**k leaves, in the second half of the array. The children of node i are 2i and 2i + 1. Every
+update and query takes O(log n).
 """
 
 from __future__ import annotations
@@ -14,14 +14,15 @@ from splitbrain.harness.kernels.cache import njit
 Tree = NDArray[np.int64]
 
 NONE = np.iinfo(np.int64).min
-"""Less than every value in a tree of greatest values: nothing there."""
+"""Marks an empty leaf in a maximum tree. It is less than every value."""
 GONE = 1 << 40
-"""How often a place is covered that is not to be found again."""
+"""The cover count that is added to a position to exclude it from later queries."""
 
 
 @njit(cache=True, nogil=True)
 def tree_of(values: NDArray[np.int64], absent: int, greatest: bool) -> Tree:
-    """A tree over the values, of the greatest or the least; places beyond them hold `absent`."""
+    """Build a maximum tree of the values, or a minimum tree if not `greatest`. Unused leaves hold
+    `absent`."""
     leaves = 1
     while leaves < len(values):
         leaves *= 2
@@ -35,7 +36,7 @@ def tree_of(values: NDArray[np.int64], absent: int, greatest: bool) -> Tree:
 
 @njit(cache=True, nogil=True)
 def set_value(tree: Tree, place: int, value: int) -> None:
-    """Change one value of a tree of greatest values."""
+    """Change one value in a maximum tree."""
     node = place + len(tree) // 2
     tree[node] = value
     node //= 2
@@ -49,7 +50,7 @@ def set_value(tree: Tree, place: int, value: int) -> None:
 
 @njit(cache=True, nogil=True)
 def greatest(tree: Tree, first: int, end: int) -> int:
-    """The place of the greatest value in [first, end), or -1 if there is none but NONE."""
+    """Return the position of the greatest value in [first, end), or -1 if all are NONE."""
     leaves = len(tree) // 2
     best, best_node = NONE, -1
     left, right = first + leaves, end + leaves
@@ -75,8 +76,10 @@ def greatest(tree: Tree, first: int, end: int) -> int:
 
 @njit(cache=True, nogil=True)
 def uncover(least: Tree, added: Tree, first: int, end: int) -> None:
-    """Cover [first, end) once less. A node of `least` has the least of its leaves, without what was `added`
-    to its ancestors."""
+    """Decrement the cover count of every position in [first, end).
+
+    Each node of `least` has the minimum of its leaves, excluding what was `added` to its ancestors.
+    """
     leaves = len(least) // 2
     left, right = first + leaves, end + leaves
     while left < right:
@@ -99,7 +102,7 @@ def uncover(least: Tree, added: Tree, first: int, end: int) -> None:
 
 @njit(cache=True, nogil=True)
 def take_uncovered(least: Tree, added: Tree, first: int, end: int) -> int:
-    """The first place in [first, end) that nothing covers; -1: there is none. It is not found again."""
+    """Return the first position in [first, end) with cover count 0, or -1. Later calls skip that position."""
     if first >= end:  # `first` may then be past the last leaf, and Numba does not check bounds
         return -1
     leaves = len(least) // 2

@@ -1,4 +1,4 @@
-"""Clients' values as small integers: equal ones for values whose JSON is equal."""
+"""Maps values to small integer ids. Values with equal JSON get the same id."""
 
 from __future__ import annotations
 
@@ -12,12 +12,12 @@ from splitbrain.harness.kernels.cache import njit
 
 
 def ids_of(values: list[Any]) -> NDArray[np.int64]:
-    """Dense ids of the values, in the order of their first appearances."""
+    """Return a dense id for each value, numbered in order of first appearance."""
     if set(map(type, values)) == {int}:
         try:
             return _dense(np.fromiter(values, np.int64, len(values)))
         except OverflowError:
-            pass  # beyond 64 bits: like any other value
+            pass  # a value exceeds 64 bits: use the general path
     known: dict[Any, int] = {}
     ids = [known.setdefault(hashable(value), len(known)) for value in values]
     return np.array(ids, np.int64)
@@ -25,7 +25,7 @@ def ids_of(values: list[Any]) -> NDArray[np.int64]:
 
 @njit(cache=True, nogil=True)
 def _dense(values: NDArray[np.int64]) -> NDArray[np.int64]:
-    """By a hash table of the values met so far."""
+    """Return a dense id for each integer, using an open-addressing hash table."""
     capacity = 16
     while capacity < 2 * len(values):
         capacity *= 2

@@ -1,19 +1,18 @@
-"""Linearizability of a counter: in log-linear time if all adds add the same.
+"""Checks linearizability of a counter, in log-linear time if all adds have the same amount.
 
 Theory
 ------
-Let every add add 1 (or all the same amount). All adds are alike, and the count only grows. Go through the
-events in their order and do nothing before one must: at the completion of an add that has not taken effect,
-it does. A read that completes needs a moment since its start at which the count was what it read. If the
-count is still less, open adds take effect first, those that complete first before the others, and those that
-crashed, which never must, last. If there are too few, or if the count was greater already when the read
-began, the history has no order. That is exact, by the exchange argued in `_switches`: of two orders that
-begin alike, up to a completion, either may have any of the adds that are open there first; and the count, as
-low as it can be, rules out nothing that a greater one allows.
+Assume that every add has the same amount, so that adds are interchangeable and the count only grows. The
+algorithm scans the events, and linearizes an add only when it must, at the latest at its completion. A read
+that completes needs a moment since its start at which the count had the value that it returned. If the count
+is still lower, open adds are linearized in completion order, with crashed ones last. If there are too few, or
+if the count was already higher when the read began, the history is not linearizable. This is exact by the
+exchange argument in `_switches`: open adds are interchangeable, and the lowest possible count excludes
+nothing that a higher one allows.
 
-Whatever the amounts, a read must be within its *bounds*: what was certainly added before it began, and all
-that can have been added until it ended. With different amounts it is a knapsack whether it can be, so if
-these bounds hold, the history is left to the search.
+For any amounts, a read must lie between what was certainly added before it began and what may have been added
+before it ended. With different amounts the exact question is a knapsack problem, so a history that satisfies
+these bounds is left to the search.
 
 Complexity: O(n log n) time and O(n) memory for n operations.
 """
@@ -30,11 +29,11 @@ from splitbrain.checkers.linearizability.monitors._calls import Ambiguous, Calls
 from splitbrain.harness.kernels.cache import njit
 
 SHOWN_MAX = 30
-"""Adds are counted, and shown if they are no more than this."""
+"""The maximum number of adds that evidence lists. If there are more, they are only counted."""
 
 
 def monitor(calls: Calls) -> Violation | None:
-    """What is wrong with a counter's history. Raises Ambiguous."""
+    """Return a violation in a counter's history, or None. Raises Ambiguous."""
     are_adds = calls.are("add")
     adds, reads = np.flatnonzero(are_adds), np.flatnonzero(~are_adds)
     amounts, counts = calls.arguments(adds), calls.results(reads)
@@ -63,7 +62,7 @@ def _out_of_bounds(
     reads: NDArray[np.int64],
     counts: NDArray[np.int64],
 ) -> Violation | None:
-    """A read of less than was certainly added before it, or of more than can have been."""
+    """Return a violation if a read is below what was certainly added, or above what may have been added."""
     by_finish = np.argsort(calls.finish[adds], kind="stable")
     certain = np.searchsorted(calls.finish[adds][by_finish], calls.start[reads])
     possible = np.searchsorted(calls.start[adds], calls.finish[reads])
@@ -93,7 +92,7 @@ def _shown(adds: NDArray[np.int64]) -> list[int]:
 def _misread(
     calls: Calls, are_adds: NDArray[np.bool_], goal: NDArray[np.int64], stuck: int, higher: int
 ) -> Violation:
-    """A read that is within its bounds, but not together with those before it."""
+    """Build the violation for a read that is within its bounds but contradicts earlier reads."""
     begun = calls.start < calls.finish[stuck]
     adds = np.flatnonzero(begun & are_adds)
     if higher < 0:
@@ -121,8 +120,10 @@ def first_misread(
     finish: NDArray[np.int64],
     horizon: int,
 ) -> tuple[int, int]:
-    """The first read to complete that cannot have read so many adds (its `goal`), and the read before it for
-    which there had to be more; -1: there is none."""
+    """Return the first read to complete that cannot have seen its `goal` number of adds, or -1.
+
+    Also return the earlier read that forced the count higher, or -1.
+    """
     starting, finishing = np.full(horizon, -1, np.int64), np.full(horizon, -1, np.int64)
     for op in range(len(goal)):
         starting[start[op]] = op
@@ -131,7 +132,7 @@ def first_misread(
     count, higher = 0, -1
     before = np.zeros(len(goal), np.int64)  # the count when it began
     done = np.zeros(len(goal), np.bool_)
-    waiting = [np.int64(0) for _ in range(0)]  # adds that are open, by their finishes: a heap
+    waiting = [np.int64(0) for _ in range(0)]  # a heap of the open adds, by finish
     for event in range(horizon):
         op = starting[event]
         if op >= 0:

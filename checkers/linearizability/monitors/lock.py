@@ -1,18 +1,17 @@
-"""Linearizability of a lock that knows its holder, with fencing tokens or without, reentrant or not.
+"""Checks linearizability of a lock that tracks its holder, optionally reentrant or with fencing tokens.
 
 Theory
 ------
-A process does one thing at a time, so one knows which release ended which hold: a *hold* lasts at least from
-the moment when its acquire finished to the moment when its (last) release began. There is an order if and
-only if each process releases only what it holds, and no two holds overlap in what they last at least: then
-the holds' order is that of their acquires' finishes, and each lock can be handed over in between. Fencing
-tokens must grow in that order.
+A process runs one operation at a time, so each release identifies its acquire. A *hold* lasts at least from
+the finish of its acquire to the start of its last release. The history is linearizable iff each process
+releases only what it holds, and no two of these minimal intervals overlap. The holds are then ordered by the
+finish of their acquires, and fencing tokens must increase in that order.
 
-*Crashed operations* (exact). After a crash a process does nothing more. A crashed acquire is dropped: it
-could only keep others out. A crashed release may be the end of its hold, at any time from then on; but not if
-the process had acquired the lock once more than that.
+*Crashed operations* (exact). A process does nothing after a crash. A crashed acquire is dropped, because it
+could only block others. A crashed release may end its hold at any later time, unless the process still holds
+the lock from another, reentrant acquire.
 
-Complexity: O(n log n) time (to sort by finish) and O(n) memory for n operations.
+Complexity: O(n log n) time, for sorting, and O(n) memory for n operations.
 """
 
 from __future__ import annotations
@@ -28,7 +27,7 @@ SOUND, NOT_HELD, HELD_ALREADY = range(3)
 
 
 def monitor(calls: Calls) -> Violation | None:
-    """What is wrong with a lock's history."""
+    """Return a violation in a lock's history, or None."""
     model = calls.model
     assert isinstance(model, Lock)
     acquires = calls.are("acquire")
@@ -59,12 +58,12 @@ def _overlap(calls: Calls, one: list[int], other: list[int]) -> Violation:
 def _fences(
     calls: Calls, holds: NDArray[np.int64], hold_of: NDArray[np.int64], order: NDArray[np.int64]
 ) -> Violation | None:
-    """A token that differs from the other of its hold, or is not greater than that of an earlier one."""
+    """Return a violation if a token changes within a hold, or is not greater than an earlier hold's token."""
     acquired = np.flatnonzero(hold_of >= 0)
     place = np.empty(len(order), np.int64)
     place[order] = np.arange(len(order))
     acquired = acquired[np.argsort(place[hold_of[acquired]], kind="stable")]
-    before = -1  # the last one with a token
+    before = -1  # the previous acquire that returned a token
     newest = None
     for at, token in zip(acquired.tolist(), calls.results(acquired), strict=True):
         if token is None:
@@ -92,9 +91,11 @@ def held(
     crashed: NDArray[np.bool_],
     reentrant: bool,
 ) -> tuple[int, int, int, NDArray[np.int64], NDArray[np.int64]]:
-    """Who held the lock: of each acquire, in which hold it was (-1: in none), and of each hold its first
-    acquire and its last release (-1: none). Or, before these, what is wrong, with two operations that show
-    it."""
+    """Group acquires and releases into holds.
+
+    Return a status, two operations that show a violation, the hold of each acquire (or -1), and each hold's
+    first acquire and last release (or -1).
+    """
     count = len(acquires)
     processes = process.max() + 1 if count else 0
     depth, current = np.zeros(processes, np.int64), np.full(processes, -1, np.int64)

@@ -1,20 +1,20 @@
-"""Linearizability of a log whose appends tell their offsets, in linear time.
+"""Checks linearizability of a log whose appends return their offsets, in linear time.
 
 Theory
 ------
-Offsets give the order of the appends; they are dense from 0. A record that was read stands behind its append;
-one that was not there yet, before it; a tail of n, between the appends n - 1 and n. So every append and every
-observation has its place in one order, and there is a history with this order if and only if, put as early as
-the starts of all before them allow, none comes after its own completion.
+The offsets are dense from 0, and give the order of the appends. A read of a record follows that record's
+append, and a read that found nothing precedes the append at its offset. A tail of n lies between the appends
+n - 1 and n. So all operations have a fixed order. The history is linearizable iff no operation comes after
+its own completion when each is placed as early as the starts of all its predecessors allow.
 
-*Crashed appends* (exact). One whose record was read has its offset from there. Offsets that nobody tells of
-are filled with the others, the earliest to begin first: they are alike but for their start, and only starts
-move anything. The rest never happened.
+*Crashed appends* (exact). A crashed append whose record was read gets the offset of that read. Unreported
+offsets are filled with the other crashed appends in invocation order, because only their starts matter. The
+remaining ones never happened.
 
-Histories with appends that completed and tell no offset, or in which crashed appends of equal records compete
-for one offset, are left to the search.
+A history is left to the search if a completed append reports no offset, or if crashed appends of equal
+records compete for one offset.
 
-Complexity: O(n) time and memory for n operations, and sorting what crashed.
+Complexity: O(n) time and memory for n operations, plus sorting the crashed appends.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ Positions = NDArray[np.int64]
 
 
 def monitor(calls: Calls) -> Violation | None:
-    """What is wrong with a log's history. Raises Ambiguous."""
+    """Return a violation in a log's history, or None. Raises Ambiguous."""
     records = _records(calls)
     if isinstance(records, Violation):
         return records
@@ -43,23 +43,23 @@ def monitor(calls: Calls) -> Violation | None:
 
 @dataclass(frozen=True, slots=True)
 class _Records:
-    """The history by offsets."""
+    """The history of a log, arranged by offset."""
 
     calls: Calls
     append: Positions
-    """By offset: which append it was."""
+    """The append at each offset."""
     seen: Positions
-    """Observations that are behind an append,"""
+    """The reads and tails that must follow an append."""
     behind: NDArray[np.int64]
-    """and its offset."""
+    """For each of `seen`, the offset of the append that it follows."""
     unseen: Positions
-    """Observations that are before an append,"""
+    """The reads and tails that must precede an append."""
     before: NDArray[np.int64]
-    """and its offset."""
+    """For each of `unseen`, the offset of the append that it precedes."""
 
 
 def _records(calls: Calls) -> _Records | Violation:
-    """Raises Ambiguous."""
+    """Assign an append to every offset. Return a violation if that fails. Raises Ambiguous."""
     appends = calls.are("append")
     told = np.flatnonzero(appends & ~calls.crashed)
     reads, tails = np.flatnonzero(calls.are("read")), np.flatnonzero(calls.are("tail"))
@@ -104,7 +104,7 @@ def _records(calls: Calls) -> _Records | Violation:
 
 
 def _offsets(values: list[Any], what: str, optional: bool = False) -> NDArray[np.int64]:
-    """As numbers; -1 for those that are not told."""
+    """Convert offsets to an array, with -1 for None if `optional`. Raises ModelFailed for other values."""
     for value in values:
         if not (type(value) is int and 0 <= value < 1 << 62) and not (optional and value is None):
             raise ModelFailed(f"{what} a number from 0 up, not {value!r}"[:200])
@@ -114,15 +114,17 @@ def _offsets(values: list[Any], what: str, optional: bool = False) -> NDArray[np
 def _place_crashed(
     calls: Calls, append: Positions, reads: Positions, places: NDArray[np.int64], appends: Positions
 ) -> Violation | None:
-    """Put crashed appends to the offsets at which their records were read, unless a read shows what cannot be
-    there. Raises Ambiguous."""
+    """Assign crashed appends to the offsets at which their records were read.
+
+    Return a violation if a read shows a record that cannot be at its offset. Raises Ambiguous.
+    """
     codes = ids_of(calls.arguments(appends) + calls.results(reads))
     code_of = np.full(len(calls), -1, np.int64)
     code_of[appends], code_of[reads] = codes[: len(appends)], codes[len(appends) :]
     candidates: dict[int, list[int]] = {}
     for at in appends[calls.crashed[appends]].tolist():
         candidates.setdefault(int(code_of[at]), []).append(at)
-    witness: dict[int, int] = {}  # who saw the record of a crashed append, by offset
+    witness: dict[int, int] = {}  # per offset, the read that saw a crashed append's record
     untold = append[places] < 0
     for at, offset in zip(reads[untold].tolist(), places[untold].tolist(), strict=True):
         if append[offset] < 0:
@@ -149,7 +151,7 @@ def _place_crashed(
 
 
 def _out_of_order(records: _Records) -> Violation | None:
-    """Whether the one possible order agrees with real time."""
+    """Return a violation if the order of the offsets contradicts real time."""
     calls, append = records.calls, records.append
     if not len(append):
         return None

@@ -1,24 +1,23 @@
-"""Linearizability of a priority queue, the least first, in log-linear time.
+"""Checks linearizability of a min-priority queue, in log-linear time.
 
-Source: Lee & Mathur 2025, for the greatest element as the one that may be removed. The formulation as one
-condition for each element, and the treatment of crashed takes, are argued here; the rest in `_containers`.
+Source: Lee & Mathur 2025, for removing the greatest element first. The formulation as one condition per
+element, and the treatment of crashed takes, are justified here. `_containers` has the rest.
 
 Theory
 ------
-An element is taken when no lesser one is inside. So let an element v be the greatest of all: it disturbs no
-other, and its take needs a moment at which nothing else is certainly inside. That suffices: at such a moment
-the queue of the others may be taken to be empty (`_containers`). Remove it, and go on with the next. Hence a
-history is a priority queue's iff each take that found an element has a moment at which none of the lesser
-ones is certainly inside: one condition for each element, with no choice that would matter to another.
+An element can be taken only when no smaller one is inside. The greatest element obstructs no other, and its
+take needs a moment at which no other element is certainly inside. That is sufficient, because the queue of
+the others can be empty at such a moment (`_containers`). Remove it and repeat. So a history is linearizable
+iff every successful take has a moment at which no smaller element is certainly inside. These conditions are
+independent of each other.
 
-*Crashed takes.* A missing element may have been taken by any crashed one that had begun in time. So a take
-needs a moment at which nothing less is certainly inside but missing elements, and no more of those than
-crashed takes had begun. If every take has one, each is put to its first; that is by when the lesser missing
-ones must have left; each of these is given a crashed take, the most urgent first, and the whole is judged
-again without anything unknown: if that is a priority queue's history, so is this one. What remains is left to
-the search.
+*Crashed takes.* A missing element may have been taken by any crashed take that began in time. So a take needs
+a moment at which the only smaller elements inside are missing ones, and at least as many crashed takes have
+begun. If every take has such a moment, it is placed at its first one, which is the deadline for the smaller
+missing elements. Each missing element is assigned a crashed take, earliest deadline first, and the resulting
+complete history is checked again. If that is linearizable, so is the original. Otherwise the search decides.
 
-Complexity: O(n log n) time (to sort the elements) and O(n) memory for n operations.
+Complexity: O(n log n) time, for sorting, and O(n) memory for n operations.
 """
 
 from __future__ import annotations
@@ -43,7 +42,7 @@ from splitbrain.harness.kernels.cache import njit
 
 
 def monitor(calls: Calls) -> Violation | None:
-    """What is wrong with a priority queue's history. Raises Ambiguous."""
+    """Return a violation in a priority queue's history, or None. Raises Ambiguous."""
     checked = check_container(calls)
     if isinstance(checked, Violation):
         return checked
@@ -60,13 +59,13 @@ def monitor(calls: Calls) -> Violation | None:
 
 
 def _ascending(values: list[Any]) -> NDArray[np.int64]:
-    """The order of the values; raises ModelFailed if they have none."""
+    """Return the indices that sort the values. Raises ModelFailed if they are not comparable."""
     types = set(map(type, values))
     if types <= {int}:
         try:
             return np.argsort(np.fromiter(values, np.int64, len(values)), kind="stable")
         except OverflowError:
-            pass  # beyond 64 bits: as Python sorts them
+            pass  # a value exceeds 64 bits: sort in Python
     if not types <= {int, float} and types != {str}:
         raise ModelFailed("the elements of a priority queue are all numbers or all strings")
     return np.array(sorted(range(len(values)), key=values.__getitem__), np.int64)
@@ -93,7 +92,7 @@ def _lesser_inside(box: Container, order: NDArray[np.int64], element: int) -> Vi
 
 
 def _explained(box: Container, order: NDArray[np.int64], moment: Moments, allowed: NDArray[np.bool_]) -> None:
-    """Give each missing element a crashed take. Raises Ambiguous if that does not work out."""
+    """Assign a crashed take to each missing element. Raises Ambiguous if the result is not linearizable."""
     elements, calls = box.elements, box.calls
     found_empty = first_within(allowed, calls.start[box.empty], calls.finish[box.empty])
     deadline = deadlines(order, elements.put_finish, elements.missing, moment, found_empty, calls.horizon)
@@ -119,15 +118,15 @@ def first_moments(
     crashed_start: Moments,
     horizon: int,
 ) -> Moments:
-    """The first moment at which each element, taken at the `earliest` from then on, can have been taken with
-    nothing less inside; -1: there is none; horizon: it is missing.
+    """Return, for each element, the first moment from `earliest` on at which it can have been taken.
 
-    That is the first with nothing less certainly inside but missing elements, and no more of those than takes
-    that crashed had begun.
+    At that moment, the only smaller elements inside are missing ones, and at least as many crashed takes have
+    begun. The result is -1 if there is no such moment, and `horizon` for a missing element.
     """
-    following = np.arange(horizon + 1)  # from each moment on, the next with nothing inside: halving paths
+    following = np.arange(horizon + 1)  # union-find with path halving: the next moment with nothing inside
     moment = np.full(len(order), horizon, np.int64)
-    counts = np.zeros(horizon + 1, np.int64)  # a Fenwick tree of the missing, by when they were put in
+    # a Fenwick tree of the missing elements, by the finish of their puts
+    counts = np.zeros(horizon + 1, np.int64)
     for element in order:
         begin, end = put_finish[element], take_start[element]
         if end == horizon and len(crashed_start):
@@ -161,7 +160,7 @@ def first_moments(
 
 @njit(cache=True, nogil=True)
 def _next(following: Moments, at: int) -> int:
-    """The first moment from `at` on that leads to itself."""
+    """Return the root of `at` in the union-find array `following`."""
     while following[at] != at:
         following[at] = following[following[at]]
         at = following[at]
@@ -177,9 +176,11 @@ def deadlines(
     found_empty: Moments,
     horizon: int,
 ) -> Moments:
-    """For each missing element the first moment after its put at which it must not be inside: when a greater
-    one is taken, or the queue found empty. `horizon`: there is none."""
-    events = np.zeros(horizon + 1, np.int64)  # how many such there are at each moment
+    """Return, for each missing element, the moment by which it must have left, or `horizon` if there is none.
+
+    That is the first moment after its put at which a greater element is taken or the queue is found empty.
+    """
+    events = np.zeros(horizon + 1, np.int64)  # the number of takes and empty results at each moment
     for at in found_empty:
         events[at] += 1
     for element in order:

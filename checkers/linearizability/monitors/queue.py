@@ -1,26 +1,27 @@
-"""Linearizability of a queue, first in, first out, in linear time; and of one without an order.
+"""Checks linearizability of a FIFO queue or an unordered queue, in linear time.
 
 Source: T. Henzinger, A. Sezgin, V. Vafeiadis, "Aspect-Oriented Linearizability Proofs", CONCUR 2013 (the four
 violations of a queue with unique elements); Lee & Mathur 2025 for a log-linear algorithm. The treatment of
-crashed dequeues is argued here; the rest of what is needed in `_containers`.
+crashed dequeues is justified here. `_containers` has the rest.
 
 Theory
 ------
-With unique elements and no crashes, a history is a queue's iff every dequeued element was enqueued, once, and
-not later; every dequeue that found nothing had a moment with nothing certainly inside; and no element
-*overtook* another: a and b are in no wrong order if not (a's enqueue finished before b's began, and b's
-dequeue finished before a's began, or a stayed inside).
+With unique elements and no crashes, a history is linearizable iff:
 
-*Crashed dequeues* (exact). A missing element a must have been taken by a crashed dequeue that had begun
-before any b that was certainly enqueued after a was dequeued, and before any moment at which the queue is
-found empty with a certainly in it. Each such event asks that of all elements whose enqueues finished before a
-certain moment: of those missing, in the order of their enqueues' finishes, it asks for the first so many. So
-the i-th missing element may be given the i-th crashed dequeue, and each event may be looked at alone: as many
-crashed dequeues must have begun before it ends as it asks for.
+- every dequeued element was enqueued, not after its dequeue, and is dequeued only once;
+- every empty dequeue has a moment at which no element is certainly inside;
+- no element *overtakes* another. b overtakes a if a's enqueue finished before b's began, and b's dequeue
+  finished before a's began or a was never dequeued.
 
-Without an order (Knossos's unordered-queue) nothing overtakes, and the rest is the same.
+*Crashed dequeues* (exact). A missing element a needs a crashed dequeue that began before any element enqueued
+after a was dequeued, and before the queue was found empty after a's enqueue. Each such event constrains all
+missing elements whose enqueues finished before some moment, which is a prefix in the order of those finishes.
+So the i-th missing element can be assigned the i-th crashed dequeue, and each event can be checked alone:
+enough crashed dequeues must have begun before it ends.
 
-Complexity: O(n) time and memory for n operations, but for one hash table.
+An unordered queue (Knossos's unordered-queue) is checked in the same way, without the rule on overtaking.
+
+Complexity: O(n) time and memory for n operations, using one hash table.
 """
 
 from __future__ import annotations
@@ -41,7 +42,7 @@ from splitbrain.harness.kernels.cache import njit
 
 
 def monitor(calls: Calls) -> Violation | None:
-    """What is wrong with a queue's history. Raises Ambiguous."""
+    """Return a violation in a queue's history, or None. Raises Ambiguous."""
     box = container(calls)
     if isinstance(box, Violation):
         return box
@@ -86,8 +87,11 @@ def overtaken(
     takers: NDArray[np.int64],
     horizon: int,
 ) -> tuple[int, int]:
-    """The element that was overtaken, and the one that overtook it; -1 for the former: missing ones were, by
-    one for which there were only so many `takers`; -1 for the latter: there is none."""
+    """Return an element that was overtaken and the element that overtook it, or (-1, -1) if there are none.
+
+    The first is -1 if the second overtook more missing elements than its `takers`, the crashed dequeues that
+    had begun.
+    """
     finishing = np.full(horizon, -1, np.int64)
     for element in range(len(put_start)):
         finishing[put_finish[element]] = element

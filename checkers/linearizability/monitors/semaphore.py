@@ -1,9 +1,9 @@
-"""Linearizability of a semaphore, and of a mutex, whoever holds it: in linear time.
+"""Checks linearizability of a semaphore, or of a mutex that does not track its holder, in linear time.
 
-Source: argued in `_switches`. Crashed acquires and releases are decided exactly: they may happen late or
+`_switches` has the algorithm. Crashed acquires and releases are handled exactly: they may take effect late or
 never.
 
-Complexity: O(n) time and memory for n operations, and O(operations open at once) for each helper.
+Complexity: O(n) time and memory for n operations, plus O(concurrent operations) for each helper.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from splitbrain.checkers.linearizability.monitors._switches import DOWN, UP, fir
 
 
 def monitor(calls: Calls) -> Violation | None:
-    """What is wrong with a semaphore's history."""
+    """Return a violation in a semaphore's history, or None."""
     model = calls.model
     assert isinstance(model, Semaphore)
     kind = np.where(calls.are("acquire"), UP, DOWN).astype(np.int8)
@@ -41,13 +41,15 @@ def monitor(calls: Calls) -> Violation | None:
 
 
 def _window(calls: Calls, kind: NDArray[np.int8], stuck: int, permits: int) -> tuple[list[int], list[int]]:
-    """The shortest time before the completion of `stuck` in which more operations of its kind happened than
-    the opposite ones that were open then, and the permits, allow: both."""
+    """Find the shortest interval, ending at the completion of `stuck`, with too many operations of its kind.
+
+    Return those operations, and the ones of the opposite kind that overlap the interval.
+    """
     end = int(calls.finish[stuck])
     side = kind[stuck]
     same = np.flatnonzero((kind == side) & (calls.finish <= end))
     opposite = np.flatnonzero((kind != side) & (calls.start < end))
-    # By the moment at which the time begins, the latest first.
+    # The candidate starts of the interval, latest first.
     begins = np.sort(calls.start[same])[::-1]
     within = np.arange(1, len(begins) + 1)
     finishes = np.sort(calls.finish[opposite])

@@ -1,28 +1,30 @@
-"""Linearizability of a set: element by element in linear time, or by whole reads of a set that only grows.
+"""Checks linearizability of a set in linear time: per element, or by whole reads if the set only grows.
 
 Theory
 ------
-*By element.* An add, a remove or a contains concerns one element, and elements are objects of their own
-(Herlihy & Wing 1990: linearizability is local). If each completed add and remove tells whether it changed
-anything, an element's presence goes up and down by turns (`_switches`); an add or remove that changed nothing
-is one that watched. An add or remove of which nobody knows that (a *blind* one), but the only one of its
-element, is decided by hand: with an add at x and a remove at y > x, what saw the element needs a moment
-between x and y, and what did not, one outside. So x is as late as those that saw it allow, y as early, and
-the others are looked at then. So are several blind adds of an element that is never removed. What else there
-is (several blind adds and removes of one element) is left to the search, element by element.
+*By element.* An add, remove or contains concerns one element, so each element is an independent object
+(Herlihy & Wing 1990). If every completed add and remove reports whether it changed the set, the element's
+presence alternates between up and down (`_switches`). An add or remove that changed nothing is an observer.
 
-*By whole reads.* If nothing is removed, every two reads are of sets of which one contains the other. That
-gives the order: what was read first by the smallest reads, then the adds of what the next ones have more,
-and so on. The history is a set's if and only if, put as early as the starts of all before them allow, none
-comes after its own completion. Whole reads together with removes are left to the search.
+An add or remove that does not report this is *blind*. An element with at most one add and one remove is
+decided directly. With the add at x and the remove at y > x, an operation that saw the element needs a moment
+between x and y, and one that did not needs a moment outside. So x is placed as late and y as early as the
+former allow, and then the latter are checked. Several blind adds of an element that is never removed are
+decided in the same way. Other elements with blind operations are left to the search.
 
-*Crashed operations* (exact). A crashed add or remove that changed nothing leaves no trace; so it either
-changed something, or is dropped. A crashed add of an element in a whole read has no completion to meet.
+*By whole reads.* If nothing is removed, the sets that were read must be totally ordered by inclusion. That
+fixes the order: the adds of the smallest read's elements, that read, the adds of the next read's new
+elements, and so on. The history is linearizable iff no operation comes after its own completion when each is
+placed as early as the starts of all its predecessors allow. Whole reads combined with removes are left to the
+search.
 
-Sources: Abdulla et al. 2025 have linear time for sets of complete histories whose operations tell what they
-changed; the rest is argued here.
+*Crashed operations* (exact). A crashed add or remove either changed the set or can be dropped. A crashed add
+of an element that was read has no completion to constrain it.
 
-Complexity: O(n) time and memory for n operations, and of whole reads the elements that they show.
+Sources: Abdulla et al. 2025 give a linear algorithm for complete histories whose operations report what they
+changed. The rest is justified here.
+
+Complexity: O(n) time and memory for n operations, plus the total size of the whole reads.
 """
 
 from __future__ import annotations
@@ -44,13 +46,13 @@ Moments = NDArray[np.int64]
 Positions = NDArray[np.int64]
 
 WATCHERS_MAX = 40
-"""Of so many it is tried whether a violation needs them."""
+"""The maximum number of observers for which a violation is shrunk by dropping them one by one."""
 KINDS = ("Added twice", "Removed twice", "Seen, but not there", "Not seen, but there")
-"""What a violation is called, by the kind of the operation that is stuck."""
+"""The name of a violation, indexed by the kind of the stuck operation."""
 
 
 def monitor(calls: Calls) -> Violation | None:
-    """What is wrong with a set's history. Raises Ambiguous."""
+    """Return a violation in a set's history, or None. Raises Ambiguous."""
     reads = np.flatnonzero(calls.are("read"))
     if not len(reads):
         return _by_element(calls)
@@ -65,12 +67,12 @@ def monitor(calls: Calls) -> Violation | None:
 
 @dataclass(frozen=True, slots=True)
 class _Presence:
-    """Operations on elements, as columns of one length."""
+    """Operations on single elements, as columns of equal length."""
 
     kind: NDArray[np.int8]
-    """UP: it was put in; DOWN: it was taken out; SEES_UP: it was inside; SEES_DOWN: it was not."""
+    """UP (added), DOWN (removed), SEES_UP (observed present) or SEES_DOWN (observed absent)."""
     blind: NDArray[np.bool_]
-    """Of an UP, a DOWN: it may have been inside, or not, before."""
+    """Whether an UP or DOWN does not report if it changed the set."""
     element: NDArray[np.int64]
     start: Moments
     finish: Moments
@@ -79,7 +81,8 @@ class _Presence:
         return _Presence(*(getattr(self, name)[which] for name in _Presence.__slots__))
 
     def wrong(self, horizon: int) -> tuple[int, NDArray[np.bool_]]:
-        """An operation that fits in no order, or -1; and the elements that are left to the search."""
+        """Return an operation that cannot be linearized (or -1), and a mask of the elements left to the
+        search."""
         elements = int(self.element.max(initial=-1)) + 1
 
         def count(which: NDArray[np.bool_]) -> NDArray[np.int64]:
@@ -111,7 +114,7 @@ def _by_element(calls: Calls) -> Violation | None:
     told[calls.crashed] = -1
     if (told[contains] < 0).any():
         raise ModelFailed("contains gives true or false, and nothing else")
-    inside = np.where(contains, told == 1, adds == (told == 0))  # an add that changed nothing: inside
+    inside = np.where(contains, told == 1, adds == (told == 0))  # an add that changed nothing saw the element
     watches = contains | (told == 0)
     kind = np.where(watches, np.where(inside, SEES_UP, SEES_DOWN), np.where(adds, UP, DOWN)).astype(np.int8)
     presence = _Presence(kind, (told < 0) & ~calls.crashed, element, calls.start, calls.finish)
@@ -127,7 +130,8 @@ def _by_element(calls: Calls) -> Violation | None:
 
 
 def _element_violation(calls: Calls, presence: _Presence, stuck: int) -> Violation:
-    """The operations on one element, without those that only watch and are not needed."""
+    """Build the violation from the operations on the stuck operation's element, without unneeded
+    observers."""
     mine = np.flatnonzero(presence.element == presence.element[stuck])
     if not presence.blind[mine].any():
         mine = mine[presence.start[mine] < presence.finish[stuck]]
@@ -155,12 +159,14 @@ def first_misplaced(
     elements: int,
     horizon: int,
 ) -> int:
-    """An operation that fits in no order, or -1. Each element is put in and taken out at most once, or only
-    put in, and that blindly."""
+    """Return an operation that cannot be linearized, or -1.
+
+    Each element must have at most one add and one remove, or only blind adds.
+    """
     taken = np.full(elements, -1, np.int64)
-    # The first of several blind adds puts it in; none of them can have finished before.
+    # The first of several blind adds inserts the element, so none of them can finish before that.
     put_start, put_finish = np.full(elements, horizon, np.int64), np.full(elements, horizon, np.int64)
-    # Of those that saw it, and of those that did not: the last start, and the first finish.
+    # The last start and the first finish of the observers that saw the element, and of those that did not.
     last = np.full((2, elements), -1, np.int64)
     first = np.full((2, elements), horizon, np.int64)
     for op in range(len(kind)):
@@ -178,19 +184,19 @@ def first_misplaced(
     fits = np.zeros(elements, np.bool_)
     for one in range(elements):
         take = taken[one]
-        latest = min(put_finish[one], first[0, one])  # it was put in before this
-        # Never inside: what would have put it there crashed, what would have taken it out did nothing.
+        latest = min(put_finish[one], first[0, one])  # the element was added before this
+        # The element was never present: its add crashed, and its remove had no effect.
         if latest == horizon and (take < 0 or blind[take] or finish[take] == horizon):
             fits[one] = True
         elif put_start[one] < horizon:
             lower = max(put_start[one], last[1, one])
-            # Never taken out: what would have done so crashed, or came before.
+            # The element was never removed: its remove crashed, or came before the add.
             if take < 0 or finish[take] == horizon:
                 fits[one] = lower < latest
             elif blind[take]:
                 fits[one] = max(lower, start[take]) < latest
             if take >= 0 and not fits[one] and put_start[one] < min(latest, finish[take]):
-                earliest = max(start[take], last[0, one])  # it was taken out then, or later
+                earliest = max(start[take], last[0, one])  # the element was removed at this moment or later
                 if earliest < finish[take]:
                     fits[one] = True
                     entered[one], left[one] = latest - 1, earliest
@@ -230,7 +236,7 @@ def _by_reads(calls: Calls, adds: Positions, reads: Positions) -> Violation | No
     start, finish = calls.start, calls.finish
     first_add = np.full(elements, calls.horizon, np.int64)
     np.minimum.at(first_add, added, start[adds])
-    # By turns: what is put in for a level, and the reads of it. The starts of a turn, and of all before it.
+    # Turns alternate between a level's adds and its reads. Compute the latest start up to each turn.
     turn = np.full(2 * len(steps), -1, np.int64)
     in_some = level < len(steps)
     np.maximum.at(turn, 2 * level[in_some], first_add[in_some])
@@ -254,7 +260,10 @@ def _by_reads(calls: Calls, adds: Positions, reads: Positions) -> Violation | No
 
 
 def _late(calls: Calls, one: int, cause: int, read: int) -> Violation:
-    """The first was over before the second began, which must come before it; the read says why, of an add."""
+    """Build the violation in which `one` completed before `cause` began, although `cause` must come first.
+
+    If both are adds, `read` is the read that proves their order.
+    """
     said = f"{calls.describe(one)}, and only then began {calls.describe(cause)}"
     first_is_add, cause_is_add = calls.are("add")[[one, cause]].tolist()
     if first_is_add and cause_is_add:
@@ -275,7 +284,7 @@ def _strange_views(
     reader: NDArray[np.int64],
     elements: int,
 ) -> Violation | None:
-    """A read that shows an element that nobody added, or one twice."""
+    """Return a violation if a read has an element that was never added, or has an element twice."""
     strange = np.flatnonzero(np.bincount(added, minlength=elements)[shown] == 0)
     if len(strange):
         at = int(reads[reader[strange[0]]])
@@ -299,7 +308,7 @@ def _disagreement(
     wrong: int,
     level: NDArray[np.int64],
 ) -> Violation:
-    """Two reads of which neither shows all that the other does."""
+    """Build the violation for two reads of which neither is a subset of the other."""
     larger = int(np.argmax(level_of_read == wrong))
     mine = shown[reader == larger]
     outside = np.setdiff1d(np.flatnonzero(level <= wrong), mine)

@@ -1,29 +1,27 @@
-"""Linearizability of a stack, last in, first out, in log-linear time.
+"""Checks linearizability of a stack, in log-linear time.
 
-Source: Lee & Mathur 2025 and Abdulla et al. 2025 (removing an outermost element; where a stack may be empty),
-in a formulation of our own: by stretches. The treatment of crashed pops is argued here, the rest of what is
-needed in `_containers`.
+Source: Lee & Mathur 2025 and Abdulla et al. 2025 (removing an outermost element; the moments at which a stack
+may be empty). The formulation by stretches and the treatment of crashed pops are justified here.
+`_containers` has the rest.
 
 Theory
 ------
-An element whose push and pop overlap can be pushed and popped in one moment, which disturbs nothing: only
-*solid* elements matter, which are certainly inside for a time. At a moment when no element is certainly
-inside, the stack may be taken to be empty (`_containers`), so the *stretches* between such moments are judged
-one by one. Throughout a stretch the stack is not empty, so the element at its bottom is the same: one whose
-push began before the first push of the stretch had finished, and whose pop finished after the last pop began.
-If there is none, there is no order. If there is one, it may be removed: any order of the rest can have its
-pushes moved behind and its pops before those moments, and the element put around it. What remains falls into
-shorter stretches, and so on.
+An element whose push and pop overlap can be pushed and popped at one moment, which affects no other. So only
+*solid* elements matter, those that are certainly inside for some time. The stack can be empty whenever no
+element is certainly inside (`_containers`), so the *stretches* between such moments are independent. The
+stack is non-empty throughout a stretch, so it has the same bottom element. That element's push began before
+the stretch's first push finished, and its pop finished after the last pop began. If there is no such element,
+the history is not linearizable. If there is one, it can be removed, because any linearization of the rest can
+be nested inside its push and pop. The rest splits into shorter stretches, and so on.
 
-*Crashed pops.* A missing element may have been popped by any crashed pop that had begun in time, and helps
-most if it left as early as possible. So a history is not a stack's if it is not even without the missing
-elements. If it is, then the deepest stretch in which a missing element was certainly pushed tells until when
-it must have left: before the bottom elements of all stretches around it did (the last of those that could be
-the bottom, to be fair). If of the elements that had to leave by some moment there are more than crashed pops
-that had begun by then, it is not a stack's either; likewise for moments at which it was found empty. If there
-are enough, each missing element is given a crashed pop, the most urgent first, and the whole is judged again
-without anything unknown: if that is a stack's history, so is this one. What remains (none were ever seen in a
-history of a real stack) is left to the search.
+*Crashed pops.* A missing element may have been popped by any crashed pop that began in time, and it is best
+popped as early as possible. So the history must be linearizable without the missing elements. If it is, each
+missing element has a deadline: it must leave before the bottom of every stretch within which it was certainly
+pushed, choosing the bottom that leaves last. The history is not linearizable if more elements must leave by
+some moment than crashed pops have begun, and likewise for moments at which the stack was found empty.
+Otherwise each missing element is assigned a crashed pop, earliest deadline first, and the resulting complete
+history is checked again. If that is linearizable, so is the original. Otherwise the search decides; this has
+not been seen in a history of a real stack.
 
 Complexity: O(n log n) time and O(n) memory for n operations.
 """
@@ -64,7 +62,7 @@ from splitbrain.harness.kernels.cache import njit
 
 
 def monitor(calls: Calls) -> Violation | None:
-    """What is wrong with a stack's history. Raises Ambiguous."""
+    """Return a violation in a stack's history, or None. Raises Ambiguous."""
     checked = check_container(calls)
     if isinstance(checked, Violation):
         return checked
@@ -78,7 +76,7 @@ def monitor(calls: Calls) -> Violation | None:
 
 
 def _wrong(calls: Calls) -> bool:
-    """The same without words."""
+    """Return whether the history is certainly not linearizable, without building an explanation."""
     try:
         box = container(calls)
     except Ambiguous:
@@ -91,29 +89,29 @@ def _wrong(calls: Calls) -> bool:
 
 @dataclass(frozen=True, slots=True)
 class _Nest:
-    """Some of a container's elements, and how removing outermost ones went."""
+    """The result of repeatedly removing the bottom elements of a stack's stretches, one per turn."""
 
     elements: Elements
     which: NDArray[np.int64]
-    """Which of the container's elements they are, in the order of their pushes' finishes."""
+    """The elements that take part, sorted by the finish of their pushes."""
     removed: NDArray[np.int64]
-    """In which turn each was removed; -1: it was not."""
+    """The turn in which each element was removed, or -1."""
     first: NDArray[np.int64]
-    """By turn: the moment at which the stretch began."""
+    """The moment at which each turn's stretch begins."""
     last: NDArray[np.int64]
-    """By turn: the moment at which it ended."""
+    """The moment at which each turn's stretch ends."""
     stuck: int
-    """The turn in which none could be removed, or -1."""
+    """The turn whose stretch has no possible bottom, or -1."""
     late: NDArray[np.int64]
     """The missing elements, in the order of their pushes' finishes."""
     deadline: Moments
-    """By missing element: before when it must have left."""
+    """For each missing element, the moment before which it must have left."""
     reason: NDArray[np.int64]
-    """By missing element: the turn whose stretch says so, or -1."""
+    """For each missing element, the turn whose stretch sets its deadline, or -1."""
 
     @classmethod
     def of_certain(cls, box: Container) -> _Nest:
-        """Of those that are certainly inside for a time, and if takes crashed, are not missing."""
+        """Run the removal on the solid elements. Missing elements are excluded if any pop crashed."""
         elements = box.elements
         return cls.of(elements, elements.solid & ~(elements.missing & (len(box.crashed) > 0)))
 
@@ -132,14 +130,14 @@ class _Nest:
         return cls(elements, which, removed, first, last, int(stuck), late, deadline, reason)
 
     def stretch(self, turn: int) -> list[int]:
-        """The fewest elements that were there in that turn and cover its stretch."""
+        """Return the fewest elements that remained in this turn and cover its stretch."""
         there = self.which[(self.removed < 0) | (self.removed >= turn)]
         chosen, _ = cover(self.elements.only(there), int(self.first[turn]), int(self.last[turn]))
         return [int(one) for one in there[chosen]]
 
 
 def _tangle(box: Container, nest: _Nest) -> Violation:
-    """A stretch without a bottom."""
+    """Build the violation for a stretch that has no possible bottom element."""
     elements = box.elements
     chosen = smallest(box, nest.stretch(nest.stuck), [], _wrong)
     stuck = int(elements.take[chosen[0]])
@@ -170,8 +168,10 @@ def _fate(box: Container, element: int) -> str:
 
 
 def _too_urgent(box: Container, nest: _Nest) -> NDArray[np.int64]:
-    """Late elements, the most urgent first, that left in time though there were too few crashed pops for it;
-    or none."""
+    """Return missing elements, earliest deadline first, that outnumber the crashed pops begun in time.
+
+    The result is empty if there are enough crashed pops.
+    """
     urgent = np.argsort(nest.deadline, kind="stable")
     takers = np.searchsorted(box.crashed_start, nest.deadline[urgent])
     short = np.flatnonzero((takers <= np.arange(len(urgent))) & (nest.deadline[urgent] < NEVER))
@@ -179,7 +179,7 @@ def _too_urgent(box: Container, nest: _Nest) -> NDArray[np.int64]:
 
 
 def _lost(box: Container, nest: _Nest) -> Violation | None:
-    """More elements that left in time than crashed pops can have taken."""
+    """Return a violation if more missing elements must have left than crashed pops can have taken."""
     elements = box.elements
     urgent = _too_urgent(box, nest)
     if not len(urgent):
@@ -197,11 +197,10 @@ def _lost(box: Container, nest: _Nest) -> Violation | None:
 
 
 def _explained(box: Container, nest: _Nest, allowed: NDArray[np.bool_]) -> Violation | None:
-    """None, if crashed pops explain all missing elements: each is given one. Raises Ambiguous if that does
-    not work out."""
+    """Assign a crashed pop to each missing element. Raises Ambiguous if the result is not linearizable."""
     elements, calls = box.elements, box.calls
     chosen = first_within(allowed, calls.start[box.empty], calls.finish[box.empty])
-    chosen = np.append(np.unique(chosen) + 1, NEVER)  # a take at the latest in that moment began before this
+    chosen = np.append(np.unique(chosen) + 1, NEVER)  # a pop at or before that moment began before this
     pushed = elements.put_finish[nest.late]
     deadline = np.minimum(nest.deadline, chosen[np.searchsorted(chosen, pushed, side="right")])
     urgent = np.argsort(deadline, kind="stable")
@@ -228,12 +227,13 @@ def unnest(
     late_finish: Moments,
     never: int,
 ) -> tuple[NDArray[np.int64], Moments, Moments, int, Moments, NDArray[np.int64]]:
-    """Remove outermost elements until there are none, or none can be. The columns of `_Nest` after `which`,
-    but for `late`.
+    """Remove bottom elements until none is left or a stretch has no bottom.
 
-    Elements and late ones come in the order of their puts' finishes. `order` sorts the ends of the elements'
-    certain times (their puts' finishes, then their takes' starts); between two such ends there is a gap if
-    nothing is inside.
+    Return the fields `removed`, `first`, `last`, `stuck`, `deadline` and `reason` of `_Nest`.
+
+    The elements and the missing ("late") elements are sorted by the finish of their pushes. `order` sorts the
+    endpoints of the certainly-inside intervals: all push finishes, followed by all pop starts. Between two
+    consecutive endpoints there is a gap if no element is inside.
     """
     count = len(put_start)
     removed = np.full(count, -1, np.int64)
@@ -261,9 +261,10 @@ def unnest(
     _settle(unsettled, late_start, late_finish, -1, moment[0], deadline, reason, never, -1)
     _settle(unsettled, late_start, late_finish, moment[-1], never, deadline, reason, never, -1)
 
-    stretches = np.empty((count + 1, 4), np.int64)  # from, to, the deadline of what is in it, the turn
+    # begin, end, the deadline of the elements in it, and its turn
+    stretches = np.empty((count + 1, 4), np.int64)
     stretches[0] = 0, len(inside), never, -1
-    split = 0  # stretches[:split] are without gaps; the one behind them was not looked at yet
+    split = 0  # stretches[:split] have no gaps; stretches[split] is not yet examined
     search_first, search_end = 0, len(inside)
     turn = 0
     while True:
@@ -329,8 +330,8 @@ def _settle(
     limit: int,
     cause: int,
 ) -> None:
-    """Late elements that can have been put in between the two moments, in a gap, need not leave earlier than
-    what is around that gap."""
+    """Set the deadline of the missing elements that can have been pushed in a gap to that of the enclosing
+    stretch."""
     first: int = np.searchsorted(late_finish, after, side="right")  # type: ignore[assignment]
     while True:
         element = greatest(unsettled, first, len(late_start))
