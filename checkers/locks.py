@@ -99,9 +99,7 @@ class Locks:
             validities.append("unknown")
             summary = f"There is nothing to judge: none of {holds} acquires gave a fencing token."
         elif self.fencing:
-            summary = (
-                f"{tokens} fencing tokens grow; {overlapping} of {holds} holds overlapped an earlier one."
-            )
+            summary = f"All {tokens} fencing tokens increased; {overlapping} of {holds} holds overlapped an earlier one."
         elif self.places > 1:
             summary = f"None of {holds} holds overlapped {self.places} others."
         else:
@@ -255,7 +253,7 @@ class _Lock:
             return []
         row = int(self.refused_row[late][0])
         seconds = (int(time[operations.invoke[row]]) - last_ns) / 1e9
-        said = f"{self._say(row)}, although for {seconds:.1f} s nobody had acquired it"
+        said = f"{self._say(row)}, although for {seconds:.1f} s no client had acquired it"
         return [self._evidence("lock is not free", said, [row])]
 
     def _observed_evidence(self) -> list[Evidence]:

@@ -95,7 +95,7 @@ class SetFollower:
             return _violation(op, "duplicated", f"it shows {_text(twice)} more than once")
         if not view <= one.attempts.keys():
             strange = next(element for element in elements if element not in one.attempts)
-            return _violation(op, "unexpected", f"it shows {_text(strange)}, which nobody had added")
+            return _violation(op, "unexpected", f"it shows {_text(strange)}, which no client had added")
         if self._linearizable and not view.issuperset(islice(one.known, known)):
             missing = next(element for element in one.known if element not in view)
             return _violation(

@@ -94,7 +94,7 @@ class Set:
         else:
             summary = (
                 f"All {counts['acknowledged']} acknowledged elements were read at the end; "
-                f"{counts['recovered']} more of unknown outcome were added after all."
+                f"{counts['recovered']} adds of unknown outcome also took effect."
             )
         return Verdict(
             checker=self.name,
@@ -179,10 +179,10 @@ def _evidence(history: History, read: _LastRead) -> Iterator[Evidence]:
         added = describe.describe(history, row)
         yield evidence("Lost", f"{added}, and {last_read} has no {element}.", [row, read.row])
     for element in read.gone[:EVIDENCE_MAX]:
-        yield evidence("Lost", f"{element} was there at first, and {last_read} no longer has it.", [read.row])
+        yield evidence("Lost", f"{element} was an initial element, and {last_read} lacks it.", [read.row])
     for element in read.unexpected[:EVIDENCE_MAX]:
         by = read.added_by.get(element)
-        why = "nobody added it" if by is None else describe.describe(history, by)
+        why = "no client added it" if by is None else describe.describe(history, by)
         rows = [read.row] if by is None else [by, read.row]
         yield evidence("Unexpected", f"{last_read} has {element}: {why}.", rows)
 

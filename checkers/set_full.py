@@ -112,8 +112,8 @@ class SetFull:
             first_too = f" and {total['there at first']} older" if total["there at first"] else ""
             summary = (
                 f"All {total['acknowledged']} acknowledged{first_too} elements are there; "
-                f"{total['recovered']} more of unknown outcome were added after all; {total['stale']} were "
-                f"missing for a while."
+                f"{total['recovered']} adds of unknown outcome also took effect; {total['stale']} elements "
+                "were missing for a while."
             )
         return Verdict(
             checker=self.name,
@@ -280,7 +280,7 @@ class _Set:
             element = self.elements.get(token)
             row = None if element is None else element.row
             why = (
-                "nobody had added"
+                "no client had added"
                 if row is None or row.index > completion.index
                 else f"{row.node or f'process {row.process}'} had refused to add"
             )
@@ -313,7 +313,7 @@ class _Set:
         invoke, completion = one.missing[-1]
         assert one.known is not None
         known = None if one.row is None else self.history.ops[one.known]
-        proof = "there at first"
+        proof = "an initial element"
         if known is not None:
             proof = "acknowledged" if one.acknowledged is not None else "seen"
             proof += f" at {self._at(known)}{self._by(known)}"

@@ -74,7 +74,7 @@ class UniqueIds:
             summary = f"There is nothing to judge: {len(ids)} identifiers were handed out."
         else:
             summary = f"All {len(ids)} identifiers are different" + (
-                ", and grow." if self.increasing else "."
+                ", and increase." if self.increasing else "."
             )
         return Verdict(
             checker=self.name,

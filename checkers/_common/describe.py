@@ -57,7 +57,7 @@ def mistaken(value: Any, written: Iterable[Any]) -> str:
     """
     for other in written:
         if _kind(other) != _kind(value) and _bare(other) == _bare(value):
-            return f", but {value_text(other)} (a {_kind(value)} is no {_kind(other)})"
+            return f", only {value_text(other)} (a {_kind(value)} is not a {_kind(other)})"
     return ""
 
 

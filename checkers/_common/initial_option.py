@@ -20,5 +20,5 @@ def holding(name: str, initial: Any) -> Any:
     if kind not in REGISTERS:
         for value in initial.values() if isinstance(initial, dict) else [initial]:
             if not isinstance(value, type_ | None) or isinstance(value, bool):
-                raise ValueError(f"{kind}: what it holds at first is {what}, not {value!r}"[:200])
+                raise ValueError(f"{kind}: the initial value must be {what}, not {value!r}"[:200])
     return initial

@@ -206,7 +206,7 @@ def _garbage(found: _Found) -> Case:
     if first := found.first:
         return found.case(f"{found.reader}, although {found.key} held {first} at first")
     what = f"{found.element(found.other)}, " if found.is_list else ""
-    return found.case(f"{found.reader}: {what}which nobody ever wrote")
+    return found.case(f"{found.reader}: {what}which no transaction wrote")
 
 
 def _duplicate(found: _Found) -> Case:

@@ -125,11 +125,13 @@ def _parser() -> argparse.ArgumentParser:
         help="the objects' initial value, in EDN or JSON: one value, or a map by key (default: empty; "
         "inferred for registers)",
     )
-    add("-h", "--help", action="store_true", help="print this")
+    add("-h", "--help", action="store_true", help="print this help")
     elle = parser.add_argument_group("list-append and rw-register")
     add = elle.add_argument
-    add("-c", "--consistency-models", default="strict-serializable", metavar="A,B", help="what is promised")
-    add("-a", "--anomalies", default="G0", metavar="A,B", help="what is forbidden besides")
+    add(
+        "-c", "--consistency-models", default="strict-serializable", metavar="A,B", help="the models to check"
+    )
+    add("-a", "--anomalies", default="G0", metavar="A,B", help="additional anomalies to forbid")
     add("-s", "--cycle-search-timeout", type=int, default=1000, metavar="MS", help="per component")
     add("-d", "--directory", type=Path, help="where to write explanations and pictures")
     add("-p", "--plot-format", choices=("svg", "png"), default="svg", help="pictures are SVG in any case")
@@ -141,7 +143,7 @@ def _parser() -> argparse.ArgumentParser:
         metavar="MS",
         help="accepted for compatibility and ignored",
     )
-    add("-b", "--max-plot-bytes", type=int, default=65536, metavar="N", help="no picture larger than that")
+    add("-b", "--max-plot-bytes", type=int, default=65536, metavar="N", help="omit larger diagrams")
     add(
         "--allow-unwritten-reads",
         action="store_true",

@@ -61,5 +61,5 @@ def _case(transactions: Transactions, of_halves: Case) -> Case:
     chosen = sorted({half // 2 for half in of_halves.transactions})
     names = Names(transactions, chosen)
     who = "; ".join(f"{name}: {transaction_text(transactions, one)}" for one, name in names.items())
-    why = "in whatever order they were committed, one saw a transaction and missed another that was before it"
+    why = "in every commit order, one of them saw a transaction but missed an earlier one"
     return Case(transactions, ANOMALY, f"{who}. So {why}", tuple(chosen))

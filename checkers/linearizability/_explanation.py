@@ -28,6 +28,8 @@ from splitbrain.checkers.linearizability._strings import TwoPlaces
 from splitbrain.harness.history import FAIL, History, Op
 from splitbrain.harness.verdict import Evidence
 
+_INITIALLY_EMPTY = "The register was empty only before the first write."
+
 LINKS_MAX = 20
 """The longest chain of compare-and-sets that evidence includes."""
 
@@ -163,7 +165,7 @@ class ByZones:
     def _say(self, at: int) -> str:
         said = describe.describe(self.history, int(self.columns.row[at]))
         witness = self._witness(at)
-        return said if witness == at else f"{said}, which happened, since {self._say(witness)}"
+        return said if witness == at else f"{said}, which took effect because {self._say(witness)}"
 
     def _observed(self, at: int) -> str:
         """Format the value that the operation read or expected."""
@@ -198,16 +200,16 @@ class ByZones:
             if self.texts
             else describe.mistaken(_observed(self.history, int(self.columns.row[reader])), written)
         )
-        return "Read from nowhere", f"{self._say(reader)}, and nobody ever wrote {value}{but}.", [reader]
+        return "Read from nowhere", f"{self._say(reader)}, but no client wrote {value}{but}.", [reader]
 
     def _two_successors(self, one: int, other: int) -> tuple[str, str, list[int]]:
         value = self._observed(one)
-        summary = f"{self._say(one)} and {self._say(other)}, but {value} was there only once."
+        summary = f"{self._say(one)} and {self._say(other)}, but the register held {value} only once."
         later, earlier = (one, other) if self.ends[one] > self.ends[other] else (other, one)
         return "Lost update", summary, [later, earlier, *self._writer_of(one)]
 
     def _cycle(self, cas: int) -> tuple[str, str, list[int]]:
-        summary = f"{self._say(cas)}, but {self._observed(cas)} was itself made from {self._written(cas)}."
+        summary = f"{self._say(cas)}, but {self._observed(cas)} was itself derived from {self._written(cas)}."
         return "Circular compare-and-sets", summary, [cas, *self._writer_of(cas)]
 
     def _order(self, finished: int, started: int) -> tuple[str, str, list[int]]:
@@ -223,10 +225,11 @@ class ByZones:
             )
             return "Read from the future", summary, [finished, started]
         chain = self._chain(finished, started)
-        summary = (
-            f"{self._say(started)} although {self._observed(started)} had been replaced before: "
-            f"{' and '.join(map(self._say, chain))}"
-            + ("" if finished in chain else f", and {self._say(finished)}")
+        why = f" although {self._observed(started)} had already been replaced"
+        if chain and self._observed(started) == describe.value_text(None):
+            why = f": it found no value, although {self._written(chain[0])} had been written"
+        summary = f"{self._say(started)}{why}: {' and '.join(map(self._say, chain))}" + (
+            "" if finished in chain else f", and {self._say(finished)}"
         )
         return "Stale read", summary + ".", [started, *self._writer_of(started), *chain, finished]
 
@@ -263,18 +266,19 @@ class ByZones:
         note = ""
         if not self._was_observed(self._block(int(columns.written[new_writer]))):
             if self._moved_on(new_writer):
-                note = f" (nobody read {self._written(new_writer)} before it was overwritten)"
+                note = f" (no client read {self._written(new_writer)} before it was overwritten)"
             elif not self.writes_last:
-                kind, note = "Lost write", f" (nobody ever read {self._written(new_writer)})"
+                kind, note = "Lost write", f" (no client ever read {self._written(new_writer)})"
         gap = (self.history.time[columns.start[s_a]] - self.history.time[columns.finish[f_b]]) / 1e9
         since = f"{gap:.3f} s before that began, " if gap > 0 else "before that began, "
         summary = f"{self._say(s_a)}, but {since}{self._say(f_b)}{note}. "
         if f_a < 0:
-            made = "is" if columns.observed[s_a] == self.key else "was made from"
-            summary += f"And {old} {made} the initial value."
+            made = "is" if columns.observed[s_a] == self.key else "derives from"
+            is_empty = made == "is" and old == describe.value_text(None)
+            summary += _INITIALLY_EMPTY if is_empty else f"And {old} {made} the initial value."
         else:
             summary += (
-                f"And {old} is the older value: {self._say(f_a)}. That was over before {self._say(s_b)}."
+                f"And {old} is the older value: {self._say(f_a)}. That completed before {self._say(s_b)}."
             )
         return kind, summary, [s_a, *self._writer_of(s_a), f_a, new_writer, f_b, s_b]
 
@@ -395,10 +399,10 @@ class ByVersions:
         elif found == _versioned.TWO_VALUES:
             kind, summary = "Two values of one version", f"{said[0]}, but {said[1]}."
         elif found == _versioned.NO_WRITE:
-            kind, summary = "Version from nowhere", f"{said[0]}, which no write can have made."
+            kind, summary = "Version from nowhere", f"{said[0]}, but no write can have created that version."
         elif found == _versioned.BACKWARD:
             kind = "Versions against time"
-            summary = f"{said[0]}, which was over before {said[1]}."
+            summary = f"{said[0]}, which completed before {said[1]}."
             if accused in self._writer(shown[0]):  # it read a value that was not written yet
                 accused = shown[0]
         else:

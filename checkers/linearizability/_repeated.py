@@ -60,6 +60,8 @@ def evidence(history: History, key: int, rows: Ints, found: Stale, initial: Any)
         writer = int(rows[found.writer])
         named = [writer, *named]
         summary += f"And {shown} is the older value: {describe.describe(history, writer)}."
+    elif shown == describe.value_text(None):
+        summary += "The register was empty only before the first write."
     else:
         summary += f"And {shown} is the initial value."
     name = history.keys[key]

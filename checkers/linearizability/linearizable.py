@@ -272,7 +272,7 @@ class _Keys:
                 ByZones(self.history, way, key, ends, texts).evidence(int(found[key]), shown[key].tolist())
                 for way, (found, shown, ends) in zip(ways, results, strict=True)
             ]
-            note = "Nor is there an order if equal strings were appended the other way round."
+            note = "No other order of the equal appends is linearizable either."
             return msgspec.structs.replace(
                 each[0],
                 summary=f"{each[0].summary} {note}",
@@ -545,7 +545,7 @@ def _search_evidence(history: History, one: _Object, problem: Problem, stuck_at:
     before = (
         ""
         if not others
-        else f" (with {others} other operation{'s' * (others > 1)} before it or open with it)"
+        else f" (with {others} other operation{'s' * (others > 1)} before it or concurrent with it)"
     )
     where = "" if name is None else f" on key {name}"
     shown = involved[-OPERATIONS_MAX:]

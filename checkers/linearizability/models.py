@@ -104,7 +104,7 @@ class Model:
 
         Raises ValueError if the value is unsuitable. By default, a model accepts no initial value.
         """
-        raise ValueError("it says nothing of objects that hold something at first (`holding`)")
+        raise ValueError("the model takes no initial value: it does not override `holding`")
 
     def beginning(self, value: Any) -> Self:
         """Return a copy of the model whose initial state is `holding(value)`. Raises ValueError."""
@@ -234,7 +234,7 @@ class Semaphore(Model):
     initial = 0
 
     def holding(self, value: Any) -> Any:
-        return int(_of_type(value, int, "how many permits are taken"))
+        return int(_of_type(value, int, "the number of permits taken"))
 
     def step(self, state: Any, call: Call) -> Any:
         held = state + (1 if call.f == "acquire" else -1)
@@ -264,7 +264,7 @@ class Lock(Model):
     initial = (-1, 0, None, None)  # holder, depth, the newest token of earlier holders, the holder's
 
     def holding(self, value: Any) -> Any:
-        return (_of_type(value, int, "the process that has it"), 1, None, None)
+        return (_of_type(value, int, "the process that holds the lock"), 1, None, None)
 
     def step(self, state: Any, call: Call) -> Any:
         holder, depth, newest, token = state
@@ -562,7 +562,7 @@ def _own(name: str) -> Model:
 
 def _of_type(value: Any, type_: Any, what: str) -> Any:
     if not isinstance(value, type_):
-        raise ValueError(f"what it holds at first is {what}, not {value!r}"[:200])
+        raise ValueError(f"the initial value must be {what}, not {value!r}"[:200])
     return value
 
 

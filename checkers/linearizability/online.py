@@ -251,7 +251,7 @@ class RegisterFollower:
         elif op.f == "cas" and isinstance(op.value, list | tuple) and len(op.value) == 2:
             made_from, value = map(hashable, op.value)
         else:
-            self._give_up(op, f"{op.f} is nothing that a register does")
+            self._give_up(op, f"{op.f} is not an operation of a register")
             return
         if value is None:  # a deletion: only the offline search can tell which absence a read saw
             self._keys[op.key] = None
@@ -297,7 +297,9 @@ class RegisterFollower:
             if before.block is not None:
                 break
             if before in chain:
-                return _violation(op, "circular compare-and-sets", f"{_value(version)} was made from itself")
+                return _violation(
+                    op, "circular compare-and-sets", f"{_value(version)} was derived from itself"
+                )
             chain.append(before)
         else:
             root = chain.pop()
@@ -308,11 +310,12 @@ class RegisterFollower:
             block = before.block
             assert block is not None
             if before.replaced != NEVER:
-                said = f"{_value(made)} was made from {_value(before)}, and another value too"
+                said = f"{_value(before)} was replaced both by {_value(made)} and by another value"
                 return _violation(op, "lost update", said)
             if key.over_before(before, block, made.start):
                 said = (
-                    f"{_value(before)} had certainly been overwritten before {_value(made)} was made from it"
+                    f"{_value(before)} had certainly been overwritten before a cas replaced it by "
+                    f"{_value(made)}"
                 )
                 return _violation(op, "stale read", said)
             if made.start > block.last:
@@ -350,7 +353,7 @@ def _from_nowhere(op: Op, value: Any) -> Violation:
     return _violation(
         op,
         "read from nowhere",
-        f"nobody had written {describe.value_text(original(value))}, or it was overwritten long before",
+        f"no client had written {describe.value_text(original(value))}, or it was overwritten long before",
     )
 
 

@@ -63,5 +63,5 @@ def instances(history: History) -> dict[Any, Instance]:
 def node_of(invoke: Op) -> str:
     """Return the node to which the operation was sent. Raises ValueError if it has none."""
     if invoke.node is None:
-        raise ValueError(f"event {invoke.index}: {invoke.f} needs the node that it was asked of")
+        raise ValueError(f"event {invoke.index}: {invoke.f} needs the node to which it was sent")
     return invoke.node

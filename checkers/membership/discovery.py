@@ -135,7 +135,7 @@ class _Check:
     def unexpected(self) -> None:
         for look in self.looks:
             for name in sorted(look.found - self.instances.keys(), key=str):
-                self._found("unexpected", name, f"found {_text(name)}, which nobody had registered", look)
+                self._found("unexpected", name, f"found {_text(name)}, which no client had registered", look)
 
     def settled(self, stretch: Stretch, component: frozenset[str]) -> None:
         """Check the lookups in a component that began after it had been stable for `bound` seconds."""

@@ -175,7 +175,7 @@ class Gossip:
                     found.add(
                         "agreement",
                         f"{sample.observer} saw {name} failed at {_at(sample)}, although {known.observer} "
-                        f"saw it left at {_at(known)}, and the two had reached each other undisturbed since "
+                        f"saw it left at {_at(known)}, and the two had been connected without a fault since "
                         f"{_seconds(stretch.begin_ns)}",
                         [*known.events, *sample.events],
                         sample.observer,

@@ -66,7 +66,7 @@ class Indexes:
         answers = _Answers(history, rows.tolist())
         evidence = [*answers.back(None if self.fresh else Lives(history, self.nodes)), *answers.ambiguous()]
         indexes = len(answers.of_index)
-        order = "never went back" if self.fresh else "went back nowhere that they must not"
+        order = "never went back" if self.fresh else "never went back on one server"
         summary = f"{len(rows)} answers had {indexes} indexes, which {order}."
         return Verdict(
             checker=self.name,

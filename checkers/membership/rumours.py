@@ -85,7 +85,7 @@ class Rumours:
             )
         else:
             summary = (
-                f"{len(fired)} events reached every undisturbed agent; the slowest of {len(check.seconds)} "
+                f"{len(fired)} events reached every connected agent; the slowest of {len(check.seconds)} "
                 f"deliveries was seen after {max(check.seconds):.3g} s"
             )
         return Verdict(
@@ -148,7 +148,7 @@ def _looks(history: History) -> list[_Look]:
 
 def _node(op: Op) -> str:
     if op.node is None:
-        raise ValueError(f"event {op.index}: {op.f} needs the node that it was asked of")
+        raise ValueError(f"event {op.index}: {op.f} needs the node to which it was sent")
     return op.node
 
 
@@ -179,7 +179,7 @@ class _Check:
                 one = begun.get(name)
                 if one is None or one.begin.index > look.end.index:
                     told.add((look.node, name))
-                    self._found("unexpected", f"delivered {_text(name)}, which nobody had fired", look)
+                    self._found("unexpected", f"delivered {_text(name)}, which no client had fired", look)
             before = last.get(look.node)
             if before is None or before.end.index < look.begin.index:
                 last[look.node] = look
@@ -222,7 +222,7 @@ class _Check:
         after = (missed.begin.time - end.time) / 1e9
         said = (
             f"had not delivered {_text(one.name)}, which {one.node} had fired by {_at(end)}, {after:.1f} s "
-            f"before, and the two had reached each other undisturbed"
+            f"before, although the two had been connected without a fault"
         )
         self._found(kind, said, missed, one.begin, end)
 

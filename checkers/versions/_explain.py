@@ -90,14 +90,14 @@ class Words:
             return "the initial value is the oldest", [self.writer(later)]
         writer = self.writer(later)
         if writer >= 0 and known.registers.observed[writer] == earlier:
-            return f"{self.value(later)} was made from it: {self.say(writer)}", [writer]
+            return f"{self.value(later)} replaced it by a cas: {self.say(writer)}", [writer]
         if known.by[earlier] < known.since[later]:
             witness = self.witness(earlier)
             shown = [self.writer(earlier), witness, writer]
             said = f"{self.say(witness)}, before {self.value(later)} was written: {self.say(writer)}"
             return said, shown
         if 0 <= numbers[0] < numbers[1]:
-            said = f"{self.value(earlier)} has version {numbers[0]}, and {self.value(later)} {numbers[1]}"
+            said = f"{self.value(earlier)} has version {numbers[0]}, and {self.value(later)} has {numbers[1]}"
             return said, [self.writer(earlier), writer]
         return f"{self.value(earlier)} had to come before {self.value(later)}", [self.writer(earlier), writer]
 

@@ -100,7 +100,7 @@ class Servers:
             summary = "There is nothing to judge: no server was read twice."
         else:
             summary = (
-                f"{len(set(names))} servers went only forward, each through the states of one log, in "
+                f"{len(set(names))} servers showed successive states of one log, and never went back, in "
                 f"{judged[_PREFIX]} reads."
             )
         verdict = Verdict(

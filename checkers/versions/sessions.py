@@ -243,7 +243,7 @@ class _Check:
             version = int(columns.observed[at])
             writer = words.writer(version)
             if writer < 0:
-                said = f"{words.say(at)}, and nobody ever wrote {words.value(version)}"
+                said = f"{words.say(at)}, but no client wrote {words.value(version)}"
             else:
                 said = f"{words.say(at)} before that value was written: {words.say(writer)}"
             kind = "read from nowhere" if writer < 0 else "read from the future"

@@ -95,7 +95,7 @@ class Watch:
             summary = (
                 f"{figures['woken']} of {len(watches.row)} watches were woken by a change, the slowest "
                 f"{figures['wake-up seconds']['1.0']:.3g} s after it was acknowledged (bound {self.wake:g} "
-                f"s in a whole cluster); {figures['spurious']} woke spuriously, which is allowed."
+                f"s in a healthy cluster); {figures['spurious']} woke spuriously, which is allowed."
             )
         return Verdict(
             checker=self.name,
@@ -259,10 +259,10 @@ class _Check:
         if watches.outcome[at] != OK:
             kind, how = "missed wake-up", f"was not answered in the {late:.3f} s that followed"
         elif watches.shown[at] <= watches.index[at]:
-            kind, how = "missed wake-up", f"was answered {late:.3f} s later, without it"
+            kind, how = "missed wake-up", f"was answered {late:.3f} s later, without that change"
         else:
             kind, how = "late wake-up", f"was answered only {late:.3f} s later"
-        said = f"{self._say(at)}: {words.value(version)} was there, {words.say(witness)}, and it {how}"
+        said = f"{self._say(at)}: the key changed when {words.say(witness)}, and the watch {how}"
         return self._evidence(kind, at, said, [words.writer(version), witness])
 
     def _times(self, at: int) -> tuple[int, int, int | None]:
@@ -313,7 +313,7 @@ class _Check:
         strange = (columns.observed >= columns.keys) & (known.writer[columns.observed] < 0)
         for at in np.flatnonzero(strange).tolist():
             version = int(columns.observed[at])
-            said = f"{words.say(at)}, and nobody ever wrote {words.value(version)}"
+            said = f"{words.say(at)}, but no client wrote {words.value(version)}"
             yield self._about("read from nowhere", version, said, [at])
         for version, one, other in misnumbered(known):
             said, shown = words.misnumbered(version, one, other)

@@ -110,9 +110,9 @@ class Container:
         """Describe the missing elements, and how many of them the crashed takes can explain."""
         names = ", ".join(self.name(element) for element in missing[:SHOWN_MAX])
         more = len(missing) - SHOWN_MAX
-        said = f"nobody took {names}" + (f" and {more} more" if more > 0 else "")
+        said = f"no client took {names}" + (f" and {more} more" if more > 0 else "")
         if crashed:
-            return f"{said}, but for {len(crashed)} of unknown outcome that may have taken one each"
+            return f"{said}, and takes of unknown outcome explain at most {len(crashed)} of them"
         return f"{said} ({self.put_of(missing[0])})" if len(missing) == 1 else said
 
     def crowd_text(self, inside: Sequence[int], missing: Sequence[int], crashed: Sequence[int]) -> str:
@@ -120,9 +120,9 @@ class Container:
         said = []
         for one in inside[:3]:
             until = "" if self.elements.take[one] < 0 else f", until {self.take_of(one)}"
-            said.append(f"{self.name(one)} was ({self.put_of(one)}{until})")
+            said.append(f"{self.name(one)} was inside ({self.put_of(one)}{until})")
         if len(inside) > 3:
-            said.append(f"{len(inside) - 3} more were, one after another")
+            said.append(f"{len(inside) - 3} more were inside, one after another")
         if missing:
             said.append(self.missing_text(missing, crashed))
         return "; ".join(said)
@@ -210,7 +210,7 @@ def _strange(
     if len(phantom):
         at = int(taken[phantom[0]])
         element = calls.results(np.array([at]))[0]
-        why = f"nobody ever put in {describe.value_text(element)}"
+        why = f"no client put in {describe.value_text(element)}"
         history = calls.history
         failed = np.flatnonzero(
             (history.operations.outcome == FAIL)

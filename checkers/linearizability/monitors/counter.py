@@ -81,7 +81,9 @@ def _out_of_bounds(
     at = int(reads[one])
     summary = f"{calls.describe(at)}, but it cannot have been "
     summary += f"less than {least[one]}" if counts[one] < least[one] else f"more than {most[one]}"
-    summary += f": {certain[one]} adds were over before, and {possible[one]} had begun by its end."
+    summary += (
+        f": {certain[one]} adds had completed before it began, and {possible[one]} had begun by its end."
+    )
     return calls.violation("Out of bounds", summary, [*_shown(adds[: possible[one]]), at], at)
 
 
@@ -96,7 +98,7 @@ def _misread(
     begun = calls.start < calls.finish[stuck]
     adds = np.flatnonzero(begun & are_adds)
     if higher < 0:
-        summary = f"{calls.describe(stuck)}, but all adds add the same, and never add up to that."
+        summary = f"{calls.describe(stuck)}, but all adds have one amount, and cannot sum to that."
         return calls.violation("Out of bounds", summary, [*_shown(adds), stuck], stuck)
     subject = np.zeros(len(calls), np.bool_)
     subject[adds] = subject[[higher, stuck]] = True

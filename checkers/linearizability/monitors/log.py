@@ -74,7 +74,7 @@ def _records(calls: Calls) -> _Records | Violation:
     length = 1 + int(at.max(initial=-1))
     if length > appends.sum():
         one = int(known[np.argmax(at)])
-        summary = f"{calls.describe(one)}, but of {appends.sum()} appends, none can have got so far."
+        summary = f"{calls.describe(one)}, but {appends.sum()} appends cannot reach that offset."
         return calls.violation("From nowhere", summary, [one], one)
     append = np.full(length, -1, np.int64)
     given = np.flatnonzero(offsets >= 0)
@@ -130,7 +130,7 @@ def _place_crashed(
         if append[offset] < 0:
             same = candidates.get(int(code_of[at]), [])
             if not same:
-                summary = f"{calls.describe(at)}, but nobody appended that there."
+                summary = f"{calls.describe(at)}, but no client appended that record at that offset."
                 return calls.violation("From nowhere", summary, [at], at)
             if len(same) > 1:
                 raise Ambiguous("crashed appends of equal records")
@@ -146,7 +146,7 @@ def _place_crashed(
         return None
     at, offset = int(reads[wrong[0]]), int(places[wrong[0]])
     proof = witness.get(offset, int(append[offset]))
-    summary = f"{calls.describe(at)}, but something else is there: {calls.describe(proof)}."
+    summary = f"{calls.describe(at)}, but that offset has another record: {calls.describe(proof)}."
     return calls.violation("Wrong record", summary, [at, proof, int(append[offset])], at)
 
 
@@ -168,9 +168,9 @@ def _out_of_order(records: _Records) -> Violation | None:
     cause = int(np.flatnonzero(calls.start == moment[place])[0])
     if cause == append[cause_place]:
         kind = "Offset out of order" if late[0] < len(append) else "From the future"
-        why = f"that one's offset is {cause_place}"
+        why = f"the later operation has the offset {cause_place}"
     else:
         kind = "Missing record" if late[0] < len(append) else "Went back"
-        why = f"that one saw nothing at offset {cause_place}"
-    summary = f"{calls.describe(one)}, and only then began {calls.describe(cause)}; but {why}."
+        why = f"the later operation saw no record at offset {cause_place}"
+    summary = f"{calls.describe(one)}, and afterwards {calls.describe(cause)}; but {why}."
     return calls.violation(kind, summary, [one, cause], cause)

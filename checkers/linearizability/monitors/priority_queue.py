@@ -85,7 +85,7 @@ def _lesser_inside(box: Container, order: NDArray[np.int64], element: int) -> Vi
     begin = int(max(elements.put_start[element], elements.take_start[element]))
     inside, missing, crashed = crowd(box, lesser, begin, int(elements.take_finish[element]))
     said = box.crowd_text(inside, missing, crashed)
-    summary = f"{box.take_of(element)}, but all that time something less was inside: {said}."
+    summary = f"{box.take_of(element)}, but a smaller element was inside all that time: {said}."
     shown = [*box.operations_of([*inside, *missing, element]), *crashed]
     kind = "Lost element" if missing else "Out of order"
     return box.calls.violation(kind, summary, shown, int(elements.take[element]))

@@ -61,8 +61,8 @@ def _overtaking(box: Container) -> Violation | None:
         return None
     if first >= 0:
         summary = (
-            f"{box.take_of(second)} before {box.take_of(first)} began, but {box.name(first)} was in first: "
-            f"{box.put_of(first)} was over before {box.put_of(second)} began."
+            f"{box.take_of(second)} before {box.take_of(first)}, but {box.name(first)} was enqueued first: "
+            f"{box.put_of(first)}, and afterwards {box.put_of(second)}."
         )
         shown = box.operations_of([first, second])
         return box.calls.violation("Out of order", summary, shown, int(elements.take[second]))
@@ -70,8 +70,8 @@ def _overtaking(box: Container) -> Violation | None:
     earlier = earlier[np.argsort(elements.put_finish[earlier])][: takers[second] + 1].tolist()
     crashed = box.crashed_before(int(elements.take_finish[second]))
     summary = (
-        f"{box.take_of(second)}, but {box.missing_text(earlier, crashed)}, and all that was in before "
-        f"{box.name(second)} was: {box.put_of(second)}."
+        f"{box.take_of(second)}, but {box.missing_text(earlier, crashed)}. Each was enqueued before "
+        f"{box.name(second)}: {box.put_of(second)}."
     )
     shown = [*box.operations_of([*earlier, second]), *crashed]
     return box.calls.violation("Lost element", summary, shown, int(elements.take[second]))

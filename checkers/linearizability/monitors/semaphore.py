@@ -30,7 +30,7 @@ def monitor(calls: Calls) -> Violation | None:
     listed = "; ".join(calls.describe(at) for at in same[-4:])
     if len(same) > 4:
         listed = f"{len(same)} times {'acquired' if rising else 'released'}: ... {listed}"
-    others = f"only {len(opposite)} operations" if opposite else "nobody"
+    others = f"only {len(opposite)} operations" if opposite else "no operation"
     if not rising:
         summary = f"{listed}; and {others} can have acquired it before."
         return calls.violation("Released while free", summary, [*same, *opposite], int(stuck))

@@ -264,16 +264,18 @@ def _late(calls: Calls, one: int, cause: int, read: int) -> Violation:
 
     If both are adds, `read` is the read that proves their order.
     """
-    said = f"{calls.describe(one)}, and only then began {calls.describe(cause)}"
+    said = f"{calls.describe(one)}, and afterwards {calls.describe(cause)}"
     first_is_add, cause_is_add = calls.are("add")[[one, cause]].tolist()
     if first_is_add and cause_is_add:
-        said += f", but {calls.describe(read)}: that without this"
+        said += f", but {calls.describe(read)}, which has the later element but not the earlier"
         return calls.violation("Lost element", f"{said}.", [one, cause, read], read)
     if first_is_add:
         return calls.violation("Lost element", f"{said}, without that element.", [one, cause], cause)
     if cause_is_add:
         return calls.violation("From the future", f"{said}.", [one, cause], one)
-    return calls.violation("Lost element", f"{said}, which shows less.", [one, cause], cause)
+    return calls.violation(
+        "Lost element", f"{said}, which lacks an element of the earlier read.", [one, cause], cause
+    )
 
 
 def _strange_views(
@@ -289,13 +291,13 @@ def _strange_views(
     if len(strange):
         at = int(reads[reader[strange[0]]])
         element = [one for view in calls.results(reads) for one in view or ()][strange[0]]
-        summary = f"{calls.describe(at)}, but nobody ever added {describe.value_text(element)}."
+        summary = f"{calls.describe(at)}, but no client added {describe.value_text(element)}."
         return calls.violation("From nowhere", summary, [at], at)
     order = np.lexsort((shown, reader))
     twice = np.flatnonzero((np.diff(shown[order]) == 0) & (np.diff(reader[order]) == 0))
     if len(twice):
         at = int(reads[reader[order[twice[0]]]])
-        return calls.violation("Shown twice", f"{calls.describe(at)}: one element twice.", [at], at)
+        return calls.violation("Shown twice", f"{calls.describe(at)}, which has an element twice.", [at], at)
     return None
 
 
@@ -315,5 +317,5 @@ def _disagreement(
     where = np.flatnonzero(np.isin(shown, outside) & (level_of_read[reader] <= wrong))
     smaller = int(reader[where[0]])
     one, other = int(reads[smaller]), int(reads[larger])
-    summary = f"{calls.describe(one)}, and {calls.describe(other)}: each shows what the other does not."
+    summary = f"{calls.describe(one)}, and {calls.describe(other)}: each has an element that the other lacks."
     return calls.violation("Reads disagree", summary, [one, other], other)

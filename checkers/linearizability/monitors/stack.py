@@ -163,8 +163,8 @@ def _tangle(box: Container, nest: _Nest) -> Violation:
 
 def _fate(box: Container, element: int) -> str:
     if box.elements.take[element] < 0:
-        return "nobody popped that"
-    return f"that left only later: {box.take_of(element)}"
+        return "no client popped it"
+    return f"it was popped only later: {box.take_of(element)}"
 
 
 def _too_urgent(box: Container, nest: _Nest) -> NDArray[np.int64]:
@@ -191,7 +191,9 @@ def _lost(box: Container, nest: _Nest) -> Violation | None:
     chosen = smallest(box, [*around, *missing], crashed, _wrong)
     around, missing = [one for one in around if one in chosen], [one for one in missing if one in chosen]
     last = max(around, key=lambda one: int(elements.take_finish[one]))
-    summary = f"{box.take_of(last)}, but {box.missing_text(missing, crashed)}, and all that was above."
+    summary = (
+        f"{box.take_of(last)}, but {box.missing_text(missing, crashed)}. Each was above it on the stack."
+    )
     shown = [*box.operations_of([*around, *missing]), *crashed]
     return box.calls.violation("Lost element", summary, shown, int(elements.take[last]))
 
