@@ -58,12 +58,12 @@ def main() -> None:
 def measured(path: Path, bad: bool) -> str:
     """Time each step of checking the history, and return the measured cells of its row."""
     from splitbrain.checkers._common.register_columns import registers
-    from splitbrain.checkers.linearizability._zones import zones_of
+    from splitbrain.checkers.linearizability._zones import check_zones
 
     first, _ = best(lambda: History.read(path, keep=True), 1)
     again, read = best(lambda: History.read(path))
     selecting, columns = best(lambda: registers(read, "dropped"))
-    by_zones, _ = best(lambda: zones_of(columns))
+    by_zones, _ = best(lambda: check_zones(columns))
     checking, verdict = best(lambda: Linearizable().check(read))
     assert verdict.valid == ("invalid" if bad else "valid"), verdict
     peak = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss // 1024

@@ -44,14 +44,17 @@ class Availability:
 
     def check(self, history: History) -> Verdict:
         pairs = list(history.pairs())
-        details: dict[str, Any] = {"recovery seconds bound": self.recovery, **_figures(history, pairs)}
+        details: dict[str, Any] = {
+            "recovery seconds bound": self.recovery,
+            **_count_successes(history, pairs),
+        }
         heal = last_heal_ns(history)
         if heal is None:
-            return self._doubt("The cluster was not whole at the end: recovery cannot be judged.", details)
+            return self._unknown("The cluster was not whole at the end: recovery cannot be judged.", details)
         bound = heal + int(self.recovery * 1e9)
         nodes = self.nodes or _nodes_with_clients(pairs, heal, bound)
         if not nodes:
-            return self._doubt("No client talked to any node: there is nothing to judge.", details)
+            return self._unknown("No client talked to any node: there is nothing to judge.", details)
         if not any(is_fault(begun.f) for begun, _ in history.nemesis):
             details["note"] = "there was no fault; the time counts from the start of the run"
         recovered: dict[str, float] = {}
@@ -69,7 +72,7 @@ class Availability:
             elif not tried or int(history.time[-1]) < bound:
                 silent.append(node)
             else:
-                evidence.append(self._not_back(node, tried, heal))
+                evidence.append(self._unrecovered_evidence(node, tried, heal))
         details["recovered seconds"] = recovered
         if evidence:
             names = ", ".join(str(one.details["node"]) for one in evidence)
@@ -82,7 +85,7 @@ class Availability:
                 details=details,
             )
         if silent:
-            return self._doubt(
+            return self._unknown(
                 f"Recovery cannot be judged: on {', '.join(silent)} nothing succeeded after the last heal at "
                 f"{heal / 1e9:.3f} s, and clients did not try until the bound of "
                 f"{self.recovery:g} s had passed.",
@@ -99,7 +102,7 @@ class Availability:
             details=details,
         )
 
-    def _not_back(self, node: str, tried: list[_Pair], heal: int) -> Evidence:
+    def _unrecovered_evidence(self, node: str, tried: list[_Pair], heal: int) -> Evidence:
         last, answer = tried[-1]
         ended = f"{answer.type}: {answer.error}" if answer is not None else "no answer"
         return Evidence(
@@ -113,7 +116,7 @@ class Availability:
             details={"node": node, "tried": len(tried)},
         )
 
-    def _doubt(self, summary: str, details: dict[str, Any]) -> Verdict:
+    def _unknown(self, summary: str, details: dict[str, Any]) -> Verdict:
         return Verdict(
             checker=self.name, valid="unknown", outcome="liveness", summary=summary, details=details
         )
@@ -136,7 +139,7 @@ def _nodes_with_clients(pairs: Iterable[_Pair], heal: int, bound: int) -> tuple[
     return tuple(sorted(first.keys() - late or first))
 
 
-def _figures(history: History, pairs: Iterable[_Pair]) -> dict[str, Any]:
+def _count_successes(history: History, pairs: Iterable[_Pair]) -> dict[str, Any]:
     """Count the successful and all operations, per node and by whether a fault was active when they began."""
     broken = [condition for condition in conditions(history) if not condition.whole]
     begins = [condition.begin_ns for condition in broken]

@@ -30,7 +30,14 @@ from fractions import Fraction
 from typing import Any
 
 from splitbrain.checkers._common import describe
-from splitbrain.checkers._common.decimals import Number, exact, exact_sum, is_number, plain, rounding
+from splitbrain.checkers._common.decimals import (
+    Number,
+    exact,
+    exact_sum,
+    is_number,
+    max_rounding_error,
+    to_json_number,
+)
 from splitbrain.harness.history import OK, History
 from splitbrain.harness.verdict import Evidence, Validity, Verdict
 
@@ -73,7 +80,7 @@ class Bank:
         additions = len(operations) + len(accounts)
         errors: dict[str, list[tuple[int, str]]] = {}
         for row, balances in reads:
-            found = self._error(balances, accounts, total, additions)
+            found = self._find_error(balances, accounts, total, additions)
             if found is not None:
                 errors.setdefault(found[0], []).append((row, found[1]))
         rounded = errors.pop(_ROUNDED, [])
@@ -90,7 +97,7 @@ class Bank:
         ]
         count = sum(map(len, errors.values()))
         valid: Validity = "valid"
-        summary = f"All {len(reads)} reads sum to {plain(total)}."
+        summary = f"All {len(reads)} reads sum to {to_json_number(total)}."
         if evidence:
             valid = "invalid"
             summary = f"{count} of {len(reads)} reads are wrong: {evidence[0].summary}"
@@ -101,7 +108,7 @@ class Bank:
                 f"Not decided: {describe.who(history, row)} {what}, and {len(rounded)} of {len(reads)} reads "
                 "are off by so little that rounding may explain it. Use whole numbers, such as cents."
             )
-        elif (unseen := _unseen(history, reads)) > UNSEEN_MAX:
+        elif (unseen := _count_unseen_transfers(history, reads)) > UNSEEN_MAX:
             valid = "unknown"
             summary = (
                 f"Nothing was tested: all {len(reads)} reads show the same balances, although {unseen} "
@@ -114,12 +121,12 @@ class Bank:
             evidence=evidence[:EVIDENCE_MAX],
             details={
                 "reads": len(reads),
-                "total": plain(total),
+                "total": to_json_number(total),
                 "errors": {kind: len(rows) for kind, rows in errors.items()},
             },
         )
 
-    def _error(
+    def _find_error(
         self, balances: dict[Any, Any], accounts: set[Any], total: Number, additions: int
     ) -> tuple[str, str] | None:
         """Return the kind and description of a read's error, or None. `additions` bounds the rounding
@@ -134,15 +141,15 @@ class Bank:
                 f"read {describe.value_text(balances[empty])} as the balance of account {empty}",
             )
         if (found := exact_sum(numbers)) != total:
-            off = abs(Fraction(found - total)) > rounding(numbers, additions)
-            what = f"read balances that sum to {plain(found)}, not {plain(total)}"
+            off = abs(Fraction(found - total)) > max_rounding_error(numbers, additions)
+            what = f"read balances that sum to {to_json_number(found)}, not {to_json_number(total)}"
             return "Wrong total" if off else _ROUNDED, what
         if not self.negative_balances and (below := min(numbers, default=0)) < 0:
             return "Negative balance", f"read a balance of {below}"
         return None
 
 
-def _unseen(history: History, reads: Sequence[tuple[int, Any]]) -> int:
+def _count_unseen_transfers(history: History, reads: Sequence[tuple[int, Any]]) -> int:
     """Count the transfers that succeeded before the last read began. Return 0 if any two reads differ."""
     if any(balances != reads[0][1] for _, balances in reads):
         return 0

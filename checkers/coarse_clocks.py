@@ -83,11 +83,11 @@ class CoarseClocks:
             return Verdict(checker=self.name, valid="unknown", summary=summary)
         if order is None:
             return verdict
-        evidence = [_in_history(one, order) for one in verdict.evidence]
+        evidence = [_restore_indices(one, order) for one in verdict.evidence]
         return msgspec.structs.replace(verdict, evidence=evidence)
 
 
-def _in_history(evidence: Evidence, order: Order) -> Evidence:
+def _restore_indices(evidence: Evidence, order: Order) -> Evidence:
     """Translate the event indices in evidence from the reordered history back to the original."""
     return msgspec.structs.replace(
         evidence,

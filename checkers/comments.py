@@ -46,7 +46,7 @@ class Comments:
             return self._unknown(
                 f"Not judged: comments have write and read, not {', '.join(sorted(strange))}."
             )
-        values = [_plain(value) for value in history.arguments(operations)]
+        values = [_hashable_value(value) for value in history.arguments(operations)]
         # For each value: the first write that may have stored it, and the first acknowledged write.
         writer: dict[Any, int] = {}
         known: dict[Any, int] = {}
@@ -73,7 +73,7 @@ class Comments:
                     f"Not judged: {describe.describe(history, row)}: that is no set of values."
                 )
             reads += 1
-            seen = {_plain(one) for one in value or ()}
+            seen = {_hashable_value(one) for one in value or ()}
             written = [one for one in seen if one in writer]
             if not written:
                 continue
@@ -116,6 +116,6 @@ class Comments:
         return Verdict(checker=self.name, valid="unknown", summary=summary)
 
 
-def _plain(value: Any) -> Any:
+def _hashable_value(value: Any) -> Any:
     """Return a hashable form of the value."""
     return value if isinstance(value, int | str | None) else str(value)

@@ -31,8 +31,8 @@ import numpy as np
 from numpy.typing import NDArray
 
 from splitbrain.checkers._common import describe
-from splitbrain.checkers._common.decimals import exact, is_number, plain, rounding
-from splitbrain.checkers._common.initial_values import told
+from splitbrain.checkers._common.decimals import exact, is_number, max_rounding_error, to_json_number
+from splitbrain.checkers._common.initial_values import specified_initial_values
 from splitbrain.checkers._common.register_columns import NotARegister
 from splitbrain.harness.history import FAIL, OK, History
 from splitbrain.harness.verdict import Evidence, Models, Validity, Verdict
@@ -77,7 +77,7 @@ class Counter:
             late = "" if self.converges is None else f", {self.converges:g} s after the last addition"
             return self._unknown(f"There is nothing to judge: no read succeeded{late}.", reads=0)
         try:
-            first = told(history, self.initial)
+            first = specified_initial_values(history, self.initial)
         except NotARegister as error:
             return self._unknown(f"Not judged: {error}.")
         evidence: list[Evidence] = []
@@ -90,18 +90,18 @@ class Counter:
                 continue
             key = int(operations.key[rows[0]])
             low, high = _bounds(
-                _exact([amounts[row] for row in added]),
+                _exact_array([amounts[row] for row in added]),
                 operations.invoke[added],
                 np.where(certain[added], operations.complete[added], -1),
                 operations.invoke[which],
                 operations.complete[which],
             )
-            seen = _exact([results[row] for row in which])
+            seen = _exact_array([results[row] for row in which])
             held = exact(first.get(key) or 0)
             low, high = low + held, high + held
             outside: NDArray[np.bool_] = (seen < low) | (seen > high)
             numbers = [*(amounts[row] for row in added), *(results[row] for row in which)]
-            if outside.any() and (slack := rounding(numbers, len(numbers))):
+            if outside.any() and (slack := max_rounding_error(numbers, len(numbers))):
                 proven = (seen < low - slack) | (seen > high + slack)
                 doubtful += int((outside & ~proven).sum())
                 outside = proven
@@ -109,7 +109,7 @@ class Counter:
             wrong += len(out)
             for at in out[: EVIDENCE_MAX - len(evidence)].tolist():
                 row = int(which[at])
-                least, most = plain(low[at]), plain(high[at])
+                least, most = to_json_number(low[at]), to_json_number(high[at])
                 bounds = f"at least {least} and at most {most} had been added"
                 if held:
                     bounds = f"it held at least {least} and at most {most}, of which {first[key]} at first"
@@ -181,7 +181,7 @@ class StaleCounter:
         )
 
 
-def _exact(values: list[Any]) -> NDArray[Any]:
+def _exact_array(values: list[Any]) -> NDArray[Any]:
     """Convert numbers to an array. It holds exact Python numbers if any is a float or a sum may overflow."""
     if float in set(map(type, values)):
         return np.array(list(map(exact, values)), object)

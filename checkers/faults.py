@@ -48,7 +48,7 @@ from splitbrain.harness.verdict import Evidence, Verdict
 FAULTS_MAX = 200
 """The maximum number of faults that the details list individually."""
 
-_PUNCTUAL = 0.9
+_DURATION_SHARE_MIN = 0.9
 """The minimum share of its planned duration that a fault lasts. It starts a little after it is invoked."""
 
 
@@ -79,7 +79,7 @@ class Faults:
         effective = effective_faults(history)
         clients = _Clients(history)
         down = {condition.begin_ns: condition.dead | condition.paused for condition in conditions(history)}
-        accounts = [self._account(fault, clients, down) for fault in effective[:FAULTS_MAX]]
+        accounts = [self._describe_fault(fault, clients, down) for fault in effective[:FAULTS_MAX]]
         details: dict[str, Any] = {"faults": accounts} if accounts else {}
         if len(effective) > FAULTS_MAX:
             details["faults not told"] = len(effective) - FAULTS_MAX
@@ -89,24 +89,24 @@ class Faults:
         missing = [" or ".join(sorted(asked)) for asked in self.asked if not asked & kinds]
         cut_short = not len(history) or int(history.time[-1]) < self.time_limit * 1e9
         if (moment := _absent_moment(history, done)) is not None and not cut_short:
-            return self._nothing(
+            return self._untested_verdict(
                 f"The moment never came: {moment}. No fault was tested at that moment. Compare it with the "
                 "nodes' logs, or raise --time-limit.",
                 details,
             )
         if missing and not cut_short:
-            return self._nothing(
+            return self._untested_verdict(
                 f"No {' and no '.join(missing)} took effect, and there was to be one: this run shows nothing "
-                "of how the system bears it." + _why_none(done),
+                "of how the system bears it." + _explain_no_effect(done),
                 details,
             )
         if not effective:
             summary = "The run was ended before the first fault." if missing else "There was no fault."
             return Verdict(checker=self.name, valid="valid", summary=summary, details=details)
-        during = [clients.count(begin_ns, end_ns) for begin_ns, end_ns in _stretches(effective)]
+        during = [clients.count(begin_ns, end_ns) for begin_ns, end_ns in _fault_intervals(effective)]
         begun, served = sum(one.begun for one in during), sum(one.ok for one in during)
         if not served and (unserved := self._majority_unserved(history, clients, effective)) is not None:
-            return self._nothing(
+            return self._untested_verdict(
                 "While faults lasted nobody was served, though a majority of the servers was together: "
                 "nothing was tested at the moment that matters.",
                 details,
@@ -115,16 +115,18 @@ class Faults:
         over_ns = max(fault.end_ns for fault in effective)
         tried = clients.count(0, over_ns).begun  # some workloads send requests only after the faults
         if tried and (first_ns := clients.first_ok_ns) is not None and first_ns > over_ns:
-            return self._nothing(
+            return self._untested_verdict(
                 f"The first operation succeeded at {first_ns / 1e9:.1f} s, and the last fault was over at "
                 f"{over_ns / 1e9:.1f} s: the system had nothing yet that a fault could take from it.",
                 details,
             )
-        if (moment := _missed(effective)) is not None:
+        if (moment := _describe_missed_moments(effective)) is not None:
             details["moment"] = moment
         faults_ = "1 fault" if len(effective) == 1 else f"{len(effective):,} faults"
         summary = f"{faults_}. During faults, {served:,} of {begun:,} operations succeeded."
-        if untested := " ".join(filter(None, (self._missing_failover(effective), _unverified(effective)))):
+        if untested := " ".join(
+            filter(None, (self._missing_failover(effective), _describe_unverified(effective)))
+        ):
             details["untested"] = untested
             summary += f" {untested}"
         return Verdict(checker=self.name, valid="valid", summary=summary, details=details)
@@ -155,7 +157,7 @@ class Faults:
         # Only the first datacenter is asked for its leader. Of two servers, either may be the one cut off.
         return largest if self._is_majority(largest) and len(largest) < len(self.servers) else frozenset()
 
-    def _nothing(self, summary: str, details: dict[str, Any], *evidence: Evidence) -> Verdict:
+    def _untested_verdict(self, summary: str, details: dict[str, Any], *evidence: Evidence) -> Verdict:
         return Verdict(
             checker=self.name,
             valid="unknown",
@@ -167,7 +169,9 @@ class Faults:
 
     # --- Reports on individual faults
 
-    def _account(self, fault: Fault, clients: _Clients, down: Mapping[int, frozenset[str]]) -> dict[str, Any]:
+    def _describe_fault(
+        self, fault: Fault, clients: _Clients, down: Mapping[int, frozenset[str]]
+    ) -> dict[str, Any]:
         """Describe one fault as JSON: its time, the leaders during it, and the clients' progress on each
         side.
 
@@ -249,13 +253,13 @@ class Faults:
         others = [fault for fault in effective if not fault.effects.isolates]
         for condition in conditions(history):
             seconds = (condition.end_ns - condition.begin_ns) / 1e9
-            if condition.whole or seconds < _PUNCTUAL * self.seconds:
+            if condition.whole or seconds < _DURATION_SHARE_MIN * self.seconds:
                 continue
             if any(one.begin_ns < condition.end_ns and condition.begin_ns < one.end_ns for one in others):
                 continue
             for group in condition.components(self.nodes):
                 tried = clients.count(condition.begin_ns, condition.end_ns, sorted(group))
-                if self._is_majority(group) and _stands(group, condition) and tried.begun:
+                if self._is_majority(group) and _is_fully_connected(group, condition) and tried.begun:
                     together = " ".join(node for node in self.nodes if node in group)
                     return Evidence(
                         kind="majority-unserved",
@@ -268,7 +272,7 @@ class Faults:
         return None
 
 
-def _why_none(done: Sequence[Fault]) -> str:
+def _explain_no_effect(done: Sequence[Fault]) -> str:
     """Return advice on why the injected faults had no effect, or "" if the reason is unknown."""
     values = [fault.value for fault in done if isinstance(fault.value, dict) and not hits(fault.value)]
     unwritten = {node for value in values for node in value.get("unwritten", ())}
@@ -297,7 +301,7 @@ def _absent_moment(history: History, done: Sequence[Fault]) -> str | None:
     return next(iter(moments), None)
 
 
-def _missed(effective: Sequence[Fault]) -> str | None:
+def _describe_missed_moments(effective: Sequence[Fault]) -> str | None:
     """Return a note on how many faults were injected without the moment that they waited for, or None."""
     values = [fault.value for fault in effective if isinstance(fault.value, dict) and "moment" in fault.value]
     missed = [value for value in values if value.get("missed")]
@@ -306,7 +310,7 @@ def _missed(effective: Sequence[Fault]) -> str | None:
     return f"{len(missed)} of {len(values)} faults came without their moment: {missed[0]['moment']}."
 
 
-def _unverified(effective: Sequence[Fault]) -> str | None:
+def _describe_unverified(effective: Sequence[Fault]) -> str | None:
     """Return a note on the faults that `harness.run.audit` could not verify, or None."""
     reasons = [
         fault.value["unverified"]
@@ -316,7 +320,7 @@ def _unverified(effective: Sequence[Fault]) -> str | None:
     return f"{len(reasons)} of the faults were not verified: {reasons[0]}." if reasons else None
 
 
-def _stretches(effective: Sequence[Fault]) -> list[tuple[int, int]]:
+def _fault_intervals(effective: Sequence[Fault]) -> list[tuple[int, int]]:
     """Return the merged intervals, in nanoseconds, during which any fault was active."""
     found: list[tuple[int, int]] = []
     for fault in effective:  # sorted by start time
@@ -327,7 +331,7 @@ def _stretches(effective: Sequence[Fault]) -> list[tuple[int, int]]:
     return found
 
 
-def _stands(group: frozenset[str], condition: Condition) -> bool:
+def _is_fully_connected(group: frozenset[str], condition: Condition) -> bool:
     """Return whether no link within the group is cut."""
     return not any(sender in group and receiver in group for sender, receiver in condition.cut)
 

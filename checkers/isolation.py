@@ -54,11 +54,11 @@ class Isolation:
         if found.valid != "valid" or STRICTEST in promised:
             return found
         judge = self.here().judge if len(history.operations) <= HERE_MAX else self.judge
-        strict = _asked(judge, STRICTEST, history)
+        strict = _check_model(judge, STRICTEST, history)
         stronger = {name for name in consistency.MODELS if promised <= consistency.weaker(name)} - promised
         held, broken = [STRICTEST] if strict.valid == "valid" else [], _ruled_out(strict)
         if strict.valid == "invalid" and isinstance(judge, TransactionsHere):
-            held, broken = _decided(judge, stronger, broken, history)
+            held, broken = _check_stronger_models(judge, stronger, broken, history)
         models = Models(promised=sorted(promised), held=held, broken=_weakest(stronger & broken))
         if strict.valid != "invalid":
             return msgspec.structs.replace(found, models=models)
@@ -74,7 +74,7 @@ class Isolation:
         )
 
 
-def _asked(judge: Transactions | TransactionsHere, model: str, history: History) -> Verdict:
+def _check_model(judge: Transactions | TransactionsHere, model: str, history: History) -> Verdict:
     return replace(judge, consistency_models=(model,)).check(history)
 
 
@@ -82,7 +82,7 @@ def _ruled_out(verdict: Verdict) -> set[str]:
     return {*verdict.details.get("not", ()), *verdict.details.get("also not", ())}
 
 
-def _decided(
+def _check_stronger_models(
     judge: TransactionsHere, models: set[str], broken: set[str], history: History
 ) -> tuple[list[str], set[str]]:
     """Check `models`, and return the strongest that held and all that are violated.
@@ -93,7 +93,7 @@ def _decided(
     for name in sorted(models, key=lambda name: (-len(consistency.weaker(name)), name)):
         if name in broken or any(name in consistency.weaker(other) for other in held):
             continue
-        verdict = _asked(judge, name, history)
+        verdict = _check_model(judge, name, history)
         broken = broken | _ruled_out(verdict)
         if verdict.valid == "valid":
             held.append(name)

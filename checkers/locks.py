@@ -38,7 +38,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from splitbrain.checkers._common import describe
-from splitbrain.checkers._common.monotonic import went_back
+from splitbrain.checkers._common.monotonic import find_decreases
 from splitbrain.checkers._common.values import hashable
 from splitbrain.harness.faults.timeline import last_heal_ns
 from splitbrain.harness.history import FAIL, OK, History
@@ -86,7 +86,7 @@ class Locks:
             if exclusive and pairs:
                 evidence.append(lock.overlap_evidence(*pairs[0]))
             if self.free_seconds is not None:
-                evidence += lock.stuck_evidence(_serves_since_ns(history), self.free_seconds)
+                evidence += lock.stuck_evidence(_first_success_after_heal_ns(history), self.free_seconds)
         overlapping = sum(len(pairs) for pairs, _ in overlaps)
         validities: list[Validity] = ["valid"]
         if evidence:
@@ -99,7 +99,10 @@ class Locks:
             validities.append("unknown")
             summary = f"There is nothing to judge: none of {holds} acquires gave a fencing token."
         elif self.fencing:
-            summary = f"All {tokens} fencing tokens increased; {overlapping} of {holds} holds overlapped an earlier one."
+            summary = (
+                f"All {tokens} fencing tokens increased; {overlapping} of {holds} "
+                "holds overlapped an earlier one."
+            )
         elif self.places > 1:
             summary = f"None of {holds} holds overlapped {self.places} others."
         else:
@@ -121,7 +124,7 @@ class Locks:
         )
 
 
-def _serves_since_ns(history: History) -> int | None:
+def _first_success_after_heal_ns(history: History) -> int | None:
     """Return the time of the first success after the last heal, or None."""
     heal_ns = last_heal_ns(history)
     if heal_ns is None:
@@ -205,14 +208,17 @@ class _Lock:
     def overlap_evidence(self, others: list[int], hold: int) -> Evidence:
         if len(others) == 1:
             return self._two_holders(others[0], hold)
-        held = "; ".join(self._say(self.acquire[one]) for one in others)
-        said = f"{self._say(self.acquire[hold])}, but all {len(others)} places were taken: {held}"
+        held = "; ".join(self._describe(self.acquire[one]) for one in others)
+        said = f"{self._describe(self.acquire[hold])}, but all {len(others)} places were taken: {held}"
         return self._evidence("too many holders", said, [int(self.acquire[one]) for one in (*others, hold)])
 
     def _two_holders(self, one: int, other: int) -> Evidence:
-        said = f"{self._say(self.acquire[other])}, but the lock was held: {self._say(self.acquire[one])}"
+        said = (
+            f"{self._describe(self.acquire[other])}, but the lock was held: "
+            f"{self._describe(self.acquire[one])}"
+        )
         if self.release[one] >= 0 and self.end[one] == self.history.operations.invoke[self.release[one]]:
-            said += f", until {self._say(self.release[one])}"
+            said += f", until {self._describe(self.release[one])}"
         elif self.end[one] < len(self.history):
             said += f", with a lease until {describe.seconds(self.history, int(self.end[one]))}"
         else:
@@ -229,15 +235,15 @@ class _Lock:
         for row, given in zip(self.token_row.tolist(), self.tokens, strict=True):
             other = holders.setdefault(hashable(given), row)
             if operations.process[other] != operations.process[row]:  # otherwise the holder renewed the lock
-                said = f"{self._say(row)}, and {self._say(other)}"
+                said = f"{self._describe(row)}, and {self._describe(other)}"
                 found.append(self._evidence("token given twice", said, [other, row]))
                 break
         for kind, rows, tokens in (
             ("token did not grow", self.token_row, self.tokens),
             ("stale token accepted", self.use_row, self.used),
         ):
-            for one, other in went_back(operations.invoke[rows], operations.complete[rows], tokens)[:1]:
-                said = f"{self._say(rows[other])}, after {self._say(rows[one])}"
+            for one, other in find_decreases(operations.invoke[rows], operations.complete[rows], tokens)[:1]:
+                said = f"{self._describe(rows[other])}, after {self._describe(rows[one])}"
                 found.append(self._evidence(kind, said, [int(rows[one]), int(rows[other])]))
         return found + self._observed_evidence()
 
@@ -253,7 +259,7 @@ class _Lock:
             return []
         row = int(self.refused_row[late][0])
         seconds = (int(time[operations.invoke[row]]) - last_ns) / 1e9
-        said = f"{self._say(row)}, although for {seconds:.1f} s no client had acquired it"
+        said = f"{self._describe(row)}, although for {seconds:.1f} s no client had acquired it"
         return [self._evidence("lock is not free", said, [row])]
 
     def _observed_evidence(self) -> list[Evidence]:
@@ -264,13 +270,13 @@ class _Lock:
         order = np.argsort(operations.invoke[rows], kind="stable")
         rows, tokens = rows[order], [tokens[at] for at in order.tolist()]
         shown = set(self.observe_row.tolist())
-        for one, other in went_back(operations.invoke[rows], operations.complete[rows], tokens):
+        for one, other in find_decreases(operations.invoke[rows], operations.complete[rows], tokens):
             if int(rows[other]) in shown:
-                said = f"{self._say(rows[other])}, after {self._say(rows[one])}"
+                said = f"{self._describe(rows[other])}, after {self._describe(rows[one])}"
                 return [self._evidence("old holder shown", said, [int(rows[one]), int(rows[other])])]
         return []
 
-    def _say(self, row: int) -> str:
+    def _describe(self, row: int) -> str:
         return describe.describe(self.history, int(row))
 
     def _evidence(self, kind: str, said: str, rows: list[int]) -> Evidence:
@@ -280,5 +286,5 @@ class _Lock:
             summary=f"{kind.capitalize()}{where}: {said}.",
             operations=describe.events(self.history, rows),
             key=self.key,
-            details={"kind": kind, "operations": [self._say(row) for row in rows]},
+            details={"kind": kind, "operations": [self._describe(row) for row in rows]},
         )

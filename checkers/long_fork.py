@@ -45,7 +45,7 @@ class LongFork:
     def check(self, history: History) -> Verdict:
         try:
             groups = self._groups(history)
-        except _NotJudged as why:
+        except _UnsupportedHistory as why:
             return Verdict(checker=self.name, valid="unknown", summary=f"Not judged: {why}.")
         reads = sum(map(len, groups.values()))
         if not reads:
@@ -63,7 +63,7 @@ class LongFork:
         )
 
     def _groups(self, history: History) -> dict[tuple[str, ...], list[_Read]]:
-        """Group the successful reads by the keys that they read. Raises _NotJudged."""
+        """Group the successful reads by the keys that they read. Raises _UnsupportedHistory."""
         operations = history.operations
         groups: dict[tuple[str, ...], list[_Read]] = {}
         written: dict[str, int] = {}
@@ -75,20 +75,20 @@ class LongFork:
             micro = result if ok else argument
             said = describe.describe(history, row)
             if not _is_transaction(micro):
-                raise _NotJudged(f"{said}: that is no list of reads and writes")
+                raise _UnsupportedHistory(f"{said}: that is no list of reads and writes")
             if [f for f, _, _ in micro] == ["w"]:
                 key = str(micro[0][1])
                 if written.setdefault(key, row) != row:
-                    raise _NotJudged(f"key {key} is written more than once: {said}")
+                    raise _UnsupportedHistory(f"key {key} is written more than once: {said}")
             elif any(f != "r" for f, _, _ in micro):
-                raise _NotJudged(f"{said}: a transaction is one write, or reads alone")
+                raise _UnsupportedHistory(f"{said}: a transaction is one write, or reads alone")
             elif ok and micro:
                 seen = {str(key): value for _, key, value in micro}
                 if self.group_size and len(seen) != self.group_size:
-                    raise _NotJudged(f"{said}: {len(seen)} keys, and a group has {self.group_size}")
+                    raise _UnsupportedHistory(f"{said}: {len(seen)} keys, and a group has {self.group_size}")
                 for key, value in seen.items():
                     if value is not None and values.setdefault(key, value) != value:
-                        raise _NotJudged(f"key {key} held both {values[key]} and {value}")
+                        raise _UnsupportedHistory(f"key {key} held both {values[key]} and {value}")
                 groups.setdefault(tuple(sorted(seen)), []).append((row, seen))
         return groups
 
@@ -97,7 +97,7 @@ _Read = tuple[int, dict[str, Any]]
 """A read's row, and the value that it saw for each key."""
 
 
-class _NotJudged(Exception):
+class _UnsupportedHistory(Exception):
     """The history does not have the form of the long-fork workload."""
 
 

@@ -71,10 +71,10 @@ class SetFollower:
         if begun is None or op.type == "info":
             return None
         if op.f == "read":
-            return self._read(one, op, begun[0]) if op.type == "ok" else None
-        return self._added(one, op, *begun)
+            return self._check_read(one, op, begun[0]) if op.type == "ok" else None
+        return self._complete_add(one, op, *begun)
 
-    def _added(self, one: _Set, op: Op, invoked: int, element: Any) -> Violation | None:
+    def _complete_add(self, one: _Set, op: Op, invoked: int, element: Any) -> Violation | None:
         if op.type == "ok":
             one.known.setdefault(element)
             return None
@@ -87,7 +87,7 @@ class SetFollower:
             return _violation(op, "unexpected", f"{_text(element)} had been read at event {seen}")
         return None
 
-    def _read(self, one: _Set, op: Op, known: int) -> Violation | None:
+    def _check_read(self, one: _Set, op: Op, known: int) -> Violation | None:
         elements = list(map(hashable, op.value or ()))
         view = set(elements)
         if len(view) < len(elements):

@@ -67,7 +67,7 @@ class Performance:
                 "fail": _rates(at[mine & (operations.outcome == FAIL)], count, window),
                 "info": _rates(at[mine & done & ~ok & (operations.outcome != FAIL)], count, window),
                 "latency ms": quantiles(latency_ms[good]),
-                "latency ms over time": _over_time(latency_ms[good], at[good], count),
+                "latency ms over time": _quantiles_per_window(latency_ms[good], at[good], count),
             }
         overall = quantiles(latency_ms[ok])
         rate = float(ok.sum()) / seconds
@@ -97,7 +97,7 @@ def _rates(at: NDArray[np.int64], count: int, window: float) -> list[float]:
     return rates
 
 
-def _over_time(
+def _quantiles_per_window(
     latency_ms: NDArray[np.float64], at: NDArray[np.int64], count: int
 ) -> dict[str, list[float | None]]:
     """Return each latency quantile per window, or None for a window in which no operation ended."""

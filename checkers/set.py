@@ -25,7 +25,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from splitbrain.checkers._common import describe
-from splitbrain.checkers._common.initial_values import told
+from splitbrain.checkers._common.initial_values import specified_initial_values
 from splitbrain.checkers._common.register_columns import NotARegister
 from splitbrain.checkers._common.values import hashable, original
 from splitbrain.harness.history import FAIL, OK, History
@@ -56,17 +56,21 @@ class Set:
             return self._unknown("There is nothing to judge: no client did anything.")
         arguments = history.arguments(operations)
         try:
-            first = told(history, self.initial)
+            first = specified_initial_values(history, self.initial)
         except NotARegister as error:
             return self._unknown(f"Not judged: {error}.")
         sets: list[_LastRead] = []
         for key, rows in sorted(rows_of.items()):
             reads = [row for row in rows if fs[row] == "read" and operations.outcome[row] == OK]
             if reads:
-                if why := describe.no_list(history, int(operations.complete[reads[-1]])):
+                if why := describe.non_list_error(history, int(operations.complete[reads[-1]])):
                     return self._unknown(why)
-                adds = [(row, _text(arguments[row])) for row in rows if fs[row] == "add"]
-                sets.append(_look(history, adds, reads[-1], [_text(one) for one in first.get(key) or ()]))
+                adds = [(row, _canonical_json(arguments[row])) for row in rows if fs[row] == "add"]
+                sets.append(
+                    _analyse_last_read(
+                        history, adds, reads[-1], [_canonical_json(one) for one in first.get(key) or ()]
+                    )
+                )
         unread = len(rows_of) - len(sets)
         counts = {
             "acknowledged": sum(len(one.acknowledged) for one in sets),
@@ -125,7 +129,9 @@ class _LastRead:
     not_looked_for: int
 
 
-def _look(history: History, adds: list[tuple[int, str]], read: int, first: list[str]) -> _LastRead:
+def _analyse_last_read(
+    history: History, adds: list[tuple[int, str]], read: int, first: list[str]
+) -> _LastRead:
     operations = history.operations
     begins, over = int(operations.invoke[read]), int(operations.complete[read])
     # An add may be retried with the same element. One success is enough.
@@ -138,7 +144,7 @@ def _look(history: History, adds: list[tuple[int, str]], read: int, first: list[
             known = acknowledged.setdefault(element, row)
             if operations.complete[row] < operations.complete[known]:
                 acknowledged[element] = row
-    seen = {_text(element) for element in history.ops[over].value or ()}
+    seen = {_canonical_json(element) for element in history.ops[over].value or ()}
     missing = {element: row for element, row in acknowledged.items() if element not in seen}
     lost = [element for element, row in missing.items() if operations.complete[row] < begins]
     unexpected = [
@@ -187,7 +193,7 @@ def _evidence(history: History, read: _LastRead) -> Iterator[Evidence]:
         yield evidence("Unexpected", f"{last_read} has {element}: {why}.", rows)
 
 
-def _text(element: Any) -> str:
+def _canonical_json(element: Any) -> str:
     """Return an element as canonical JSON, so that equal elements have equal text."""
     if isinstance(element, float) and element.is_integer():
         element = int(element)

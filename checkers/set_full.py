@@ -32,7 +32,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from splitbrain.checkers._common import describe
-from splitbrain.checkers._common.initial_values import told
+from splitbrain.checkers._common.initial_values import specified_initial_values
 from splitbrain.checkers._common.quantiles import quantiles
 from splitbrain.checkers._common.register_columns import NotARegister
 from splitbrain.checkers._common.values import hashable, original
@@ -57,7 +57,7 @@ class SetFull:
     def name(self) -> str:
         return "set-full"
 
-    def _settled(self, history: History) -> float | None:
+    def _convergence_deadline_ns(self, history: History) -> float | None:
         """Return the time in nanoseconds after which no node may lag, or None if the lag is unbounded."""
         if self.converges is None:
             return None
@@ -67,18 +67,25 @@ class SetFull:
     def check(self, history: History) -> Verdict:
         sets: dict[Any, _Set] = {}
         try:
-            first = {history.keys[key]: held for key, held in told(history, self.initial).items()}
+            first = {
+                history.keys[key]: held
+                for key, held in specified_initial_values(history, self.initial).items()
+            }
         except NotARegister as error:
             return Verdict(checker=self.name, valid="unknown", summary=f"Not judged: {error}.")
         for invoke, completion in history.pairs():
             shown = completion is not None and completion.type == "ok" and invoke.f == "read"
-            if shown and completion is not None and (strange := describe.no_list(history, completion.index)):
+            if (
+                shown
+                and completion is not None
+                and (strange := describe.non_list_error(history, completion.index))
+            ):
                 return Verdict(checker=self.name, valid="unknown", summary=strange)
             if invoke.f in ("add", "read"):
                 if invoke.key not in sets:
                     sets[invoke.key] = _Set(invoke.key, history, first.get(invoke.key) or ())
                 sets[invoke.key].record(invoke, completion)
-        settled = self._settled(history)
+        settled = self._convergence_deadline_ns(history)
         for one in sets.values():
             one.judge(settled)
         total: Counter[str] = Counter()
@@ -270,11 +277,11 @@ class _Set:
         found: list[Evidence] = []
         lost = [one for one in self.elements.values() if one.lost]
         if lost:
-            found.append(self._missing("lost", "Lost", lost))
+            found.append(self._missing_evidence("lost", "Lost", lost))
         if linearizable:
             stale = [one for one in self.elements.values() if one.missing and not one.lost]
             if stale:
-                found.append(self._missing("stale", "Stale read", stale))
+                found.append(self._missing_evidence("stale", "Stale read", stale))
         if self.unexpected:
             token, invoke, completion = self.unexpected[0]
             element = self.elements.get(token)
@@ -287,9 +294,10 @@ class _Set:
             found.append(
                 self._evidence(
                     "unexpected",
-                    f"Unexpected: the read at {self._at(completion)}{self._by(completion)} shows "
+                    "Unexpected: the read at "
+                    f"{self._format_time(completion)}{self._format_client(completion)} shows "
                     f"{describe.value_text(original(token))}{self.where}, which {why}"
-                    + _more(len({one for one, _, _ in self.unexpected}) - 1),
+                    + _format_more(len({one for one, _, _ in self.unexpected}) - 1),
                     [invoke, completion, row],
                     [original(one) for one, _, _ in self.unexpected],
                 )
@@ -299,16 +307,17 @@ class _Set:
             found.append(
                 self._evidence(
                     "duplicated",
-                    f"Duplicated: the read at {self._at(completion)}{self._by(completion)} shows "
+                    "Duplicated: the read at "
+                    f"{self._format_time(completion)}{self._format_client(completion)} shows "
                     f"{describe.value_text(original(token))}{self.where} more than once"
-                    + _more(len({one for one, _, _ in self.duplicated}) - 1),
+                    + _format_more(len({one for one, _, _ in self.duplicated}) - 1),
                     [invoke, completion],
                     [original(one) for one, _, _ in self.duplicated],
                 )
             )
         return found
 
-    def _missing(self, kind: str, word: str, elements: Sequence[_Element]) -> Evidence:
+    def _missing_evidence(self, kind: str, word: str, elements: Sequence[_Element]) -> Evidence:
         one = elements[0]
         invoke, completion = one.missing[-1]
         assert one.known is not None
@@ -316,11 +325,12 @@ class _Set:
         proof = "an initial element"
         if known is not None:
             proof = "acknowledged" if one.acknowledged is not None else "seen"
-            proof += f" at {self._at(known)}{self._by(known)}"
+            proof += f" at {self._format_time(known)}{self._format_client(known)}"
         return self._evidence(
             kind,
             f"{word}: {describe.value_text(one.value)}{self.where} was {proof}, and is missing from the read "
-            f"that began at {self._at(invoke)}{self._by(completion)}" + _more(len(elements) - 1),
+            f"that began at {self._format_time(invoke)}{self._format_client(completion)}"
+            + _format_more(len(elements) - 1),
             [one.row, known, invoke, completion],
             [element.value for element in elements],
         )
@@ -334,12 +344,12 @@ class _Set:
             details={"kind": kind, "elements": elements[:100]},
         )
 
-    def _at(self, op: Op) -> str:
+    def _format_time(self, op: Op) -> str:
         return describe.seconds(self.history, op.index)
 
-    def _by(self, op: Op) -> str:
+    def _format_client(self, op: Op) -> str:
         return f" (client at {op.node})" if op.node else f" (process {op.process})"
 
 
-def _more(count: int) -> str:
+def _format_more(count: int) -> str:
     return f" ({count} more elements likewise)" if count > 0 else ""

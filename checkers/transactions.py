@@ -82,7 +82,7 @@ class Transactions:
             # elle-cli recognises a JSON array by the suffix, and elle-py reads an array as fast as lines.
             file = Path(folder) / "history.json"
             write_json(history, file)
-            return self._judge(file, history)
+            return self._run_analysis(file, history)
 
     def here(self) -> Transactions | TransactionsHere:
         """Return an equivalent checker that runs in the calling process, unless `command` is set.
@@ -109,7 +109,7 @@ class Transactions:
             return command
         return shlex.split(self.command) if isinstance(self.command, str) else list(self.command)
 
-    def _judge(self, file: Path, history: History) -> Verdict:
+    def _run_analysis(self, file: Path, history: History) -> Verdict:
         models = ",".join(self.consistency_models)
         options = ["--model", self.workload, "--consistency-models", models, "--verbose", str(file)]
         try:
@@ -127,14 +127,14 @@ class Transactions:
         with process:
             self._limit(process.pid)
             try:
-                output, errors = self._answer(process)
+                output, errors = self._wait_for_output(process)
             except subprocess.TimeoutExpired:
                 process.kill()
                 return _unknown(f"Not decided within {self.time_limit:g} s: a shorter history would be.")
         verdict = self._verdict(output, errors, process.returncode)
-        return msgspec.structs.replace(verdict, summary=_at_home(verdict.summary, file, history))
+        return msgspec.structs.replace(verdict, summary=_restore_source_names(verdict.summary, file, history))
 
-    def _answer(self, process: subprocess.Popen[str]) -> tuple[str, str]:
+    def _wait_for_output(self, process: subprocess.Popen[str]) -> tuple[str, str]:
         """Wait for the subprocess, and return its stdout and stderr.
 
         Raises TimeoutExpired at the time limit, which is extended if the subprocess compiles kernels.
@@ -248,7 +248,7 @@ def _unknown(summary: str) -> Verdict:
     return Verdict(checker="transactions", valid="unknown", summary=summary)
 
 
-def _at_home(text: str, file: Path, history: History) -> str:
+def _restore_source_names(text: str, file: Path, history: History) -> str:
     """Replace the temporary file's name and line numbers in `text` by those of the history's source."""
 
     def line(found: re.Match[str]) -> str:
@@ -266,7 +266,12 @@ def _evidence(name: str, case: dict[str, Any]) -> Evidence:
     details: dict[str, Any] = {"kind": name}
     if steps:
         details["cycle"] = [
-            {"op": op["index"], "text": json.dumps(op.get("value")), "edge": step["type"], "why": _step(step)}
+            {
+                "op": op["index"],
+                "text": json.dumps(op.get("value")),
+                "edge": step["type"],
+                "why": _describe_step(step),
+            }
             for op, step in zip(ops, steps, strict=True)
         ]
     summary = "; ".join(f"{one['text']} ({one['edge']}: {one['why']})" for one in details.get("cycle", []))
@@ -278,7 +283,7 @@ def _evidence(name: str, case: dict[str, Any]) -> Evidence:
     )
 
 
-def _step(step: dict[str, Any]) -> str:
+def _describe_step(step: dict[str, Any]) -> str:
     if step.get("key") is None:
         return str(step["type"])
     return f"key {step['key']}: {step.get('value')} before {step.get(_AFTER)}"

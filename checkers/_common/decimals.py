@@ -31,7 +31,7 @@ def exact_sum(values: Collection[float]) -> Number:
     return exact(sum(map(exact, values))) if float in set(map(type, values)) else int(sum(values))
 
 
-def rounding(values: Collection[float], steps: int) -> Number:
+def max_rounding_error(values: Collection[float], steps: int) -> Number:
     """Return the maximum rounding error after `steps` floating-point additions, or 0 if all values are
     integers."""
     if float not in set(map(type, values)):
@@ -44,6 +44,6 @@ def is_rounded(value: float) -> bool:
     return isinstance(value, float) and float(f"{value:.{DIGITS}g}") != value
 
 
-def plain(number: float | Fraction) -> float:
+def to_json_number(number: float | Fraction) -> float:
     """Convert a fraction to a float for JSON. Other numbers are unchanged."""
     return float(number) if isinstance(number, Fraction) else number

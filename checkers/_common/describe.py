@@ -29,43 +29,45 @@ def plain_text(value: Any) -> str:
     if value is None:
         return "nothing"
     if not isinstance(value, str):
-        return _inside(value)
+        return _element_text(value)
     return json.dumps(value, ensure_ascii=False) if _MISLEADS.fullmatch(value) else value
 
 
-def _inside(value: Any) -> str:
+def _element_text(value: Any) -> str:
     """Format an element of a collection: as JSON, except for EDN's keywords, sets and maps."""
     if isinstance(value, str):
         return value if _KEYWORD.fullmatch(value) else json.dumps(value)
     if isinstance(value, edn.Pairs):
-        return "{" + ", ".join(f"{_inside(key)}: {_inside(one)}" for key, one in value) + "}"
+        return "{" + ", ".join(f"{_element_text(key)}: {_element_text(one)}" for key, one in value) + "}"
     if isinstance(value, list | tuple):
-        said = ", ".join(map(_inside, value))
+        said = ", ".join(map(_element_text, value))
         return f"#{{{said}}}" if isinstance(value, edn.Set) else f"[{said}]"
     if isinstance(value, dict):
-        return "{" + ", ".join(f"{_inside(key)}: {_inside(one)}" for key, one in value.items()) + "}"
+        return (
+            "{" + ", ".join(f"{_element_text(key)}: {_element_text(one)}" for key, one in value.items()) + "}"
+        )
     return json.dumps(value)
 
 
 _KEYWORD = re.compile(r':[^"\s\\]+')
 
 
-def mistaken(value: Any, written: Iterable[Any]) -> str:
+def type_mismatch_hint(value: Any, written: Iterable[Any]) -> str:
     """Return a hint if `value` differs from a written value only in its type, or "" otherwise.
 
     For "1" and the written value 1, the hint names 1 and the two types.
     """
     for other in written:
-        if _kind(other) != _kind(value) and _bare(other) == _bare(value):
-            return f", only {value_text(other)} (a {_kind(value)} is not a {_kind(other)})"
+        if _type_name(other) != _type_name(value) and _untyped_text(other) == _untyped_text(value):
+            return f", only {value_text(other)} (a {_type_name(value)} is not a {_type_name(other)})"
     return ""
 
 
-def _bare(value: Any) -> str:
+def _untyped_text(value: Any) -> str:
     return value.removeprefix(":") if isinstance(value, str) else json.dumps(value)
 
 
-def _kind(value: Any) -> str:
+def _type_name(value: Any) -> str:
     if isinstance(value, str):
         return "keyword" if value.startswith(":") else "string"
     if isinstance(value, list):
@@ -96,7 +98,7 @@ def describe(history: History, row: int) -> str:
     outcome = operations.outcome[row]
     op = history.ops[invoke]
     ok = outcome == OK
-    did = _did(op, history.ops[complete].value) if ok else _tried(op)
+    did = _describe_success(op, history.ops[complete].value) if ok else _describe_attempt(op)
     if complete < 0 or not (ok or outcome == FAIL):
         return f"{who(history, row)} {did} (from {seconds(history, invoke)}, outcome unknown)"
     failed = ", failed" if outcome == FAIL else ""
@@ -118,7 +120,7 @@ _PAST = {
 }
 
 
-def _did(op: Op, result: Any) -> str:
+def _describe_success(op: Op, result: Any) -> str:
     """Describe a successful operation in the past tense, as in "wrote 7"."""
     f, argument = op.f, op.value
     if f == "read":
@@ -127,11 +129,15 @@ def _did(op: Op, result: Any) -> str:
         return f"replaced {value_text(argument[0])} by {value_text(argument[1])}"
     if f in ("dequeue", "pop", "delete-min", "peek"):
         return "found it empty" if result is None else f"{_PAST[f]} {value_text(result)}"
-    if f == "watch" and _waits(argument) and isinstance(result, dict):
+    if f == "watch" and _is_blocking_query(argument) and isinstance(result, dict):
         shown = f"{value_text(result.get('value'))} at index {result.get('index')}"
         return f"waited for a change past index {argument.get('index')} and was shown {shown}"
     if f == "discover":
-        waited = f"waited for a change past index {argument.get('index')} and " if _waits(argument) else ""
+        waited = (
+            f"waited for a change past index {argument.get('index')} and "
+            if _is_blocking_query(argument)
+            else ""
+        )
         return f"{waited}found {value_text(result)}"
     if f == "append" and type(result) is int and result != argument:
         return f"appended {value_text(argument)} at offset {result}"
@@ -150,20 +156,20 @@ def _did(op: Op, result: Any) -> str:
     return f"did {f} -> {value_text(result)}" if argument is None else f"did {f} {value_text(argument)}"
 
 
-def _waits(argument: Any) -> bool:
+def _is_blocking_query(argument: Any) -> bool:
     """Return whether the argument is that of a blocking query."""
     return isinstance(argument, dict) and "index" in argument
 
 
-def _tried(op: Op) -> str:
+def _describe_attempt(op: Op) -> str:
     if op.f == "cas" and isinstance(op.value, list | tuple) and len(op.value) == 2:
         return f"tried to replace {value_text(op.value[0])} by {value_text(op.value[1])}"
-    if op.f in ("watch", "discover") and _waits(op.value):
+    if op.f in ("watch", "discover") and _is_blocking_query(op.value):
         return f"waited for a change past index {op.value.get('index')}"
     return f"tried to {op.f}" + ("" if op.value is None else f" {value_text(op.value)}")
 
 
-def no_list(history: History, event: int) -> str:
+def non_list_error(history: History, event: int) -> str:
     """Return an error summary if the value of this read of a set is not a list, or "" otherwise."""
     value = history.ops[event].value
     if value is None or isinstance(value, list | tuple):

@@ -31,7 +31,7 @@ from splitbrain.harness.history import FAIL, History
 from splitbrain.harness.verdict import Verdict
 
 
-def told(history: History, initial: Any) -> dict[int, Any]:
+def specified_initial_values(history: History, initial: Any) -> dict[int, Any]:
     """Return the specified initial value for each key code.
 
     `initial` is one value for all keys, or a map from key to value. The result is empty for FOUND_OUT. Raises
@@ -56,14 +56,14 @@ def by_name(initial: Mapping[Any, Any], names: Collection[Any]) -> dict[Any, Any
         if name not in names and number in names and number not in initial:
             name = number
         if name not in names:
-            known = describe.mistaken(name, names)
+            known = describe.type_mismatch_hint(name, names)
             said = describe.value_text(name)
             raise NotARegister(f"there is no key {said}{known}, though it is told what that held at first")
         found[name] = value
     return found
 
 
-def shown(history: History, columns: Registers) -> dict[int, Any] | None:
+def infer_initial_values(history: History, columns: Registers) -> dict[int, Any] | None:
     """Infer the initial value for each key code (rule 1). Return None if the registers began empty (rule 2).
 
     `columns` must have been built without initial values.
@@ -71,34 +71,36 @@ def shown(history: History, columns: Registers) -> dict[int, Any] | None:
     written = np.full(columns.values, columns.horizon, np.int64)
     writes = columns.written >= 0
     np.minimum.at(written, columns.written[writes], columns.start[writes])
-    early = _early(columns)
+    early = _early_observers(columns)
     early = early[columns.finish[early] < written[columns.observed[early]]]
     if (columns.observed[early] < columns.keys).any():
         return None
-    tried = _failed(history) if len(early) else {}
+    tried = _first_failed_writes(history) if len(early) else {}
     found: dict[int, Any] = {}
     early = early[np.argsort(columns.finish[early], kind="stable")]
     for at in early[np.unique(columns.observed[early], return_index=True)[1]].tolist():
-        key, value = int(columns.key[at]), observed(history, columns, at)
+        key, value = int(columns.key[at]), observed_value(history, columns, at)
         if columns.finish[at] < tried.get((key, hashable(value)), columns.horizon + 1):
             found.setdefault(key, value)
     return found
 
 
-def others(history: History, columns: Registers, keys: Collection[int]) -> dict[int, list[Any]]:
+def candidate_initial_values(
+    history: History, columns: Registers, keys: Collection[int]
+) -> dict[int, list[Any]]:
     """Return the possible initial values of the registers with these key codes (rule 3)."""
-    early = _early(columns)
+    early = _early_observers(columns)
     early = early[(columns.observed[early] >= columns.keys) & np.isin(columns.key[early], list(keys))]
     found: dict[int, dict[Any, Any]] = {key: {} for key in keys}
-    tried = _failed(history)
+    tried = _first_failed_writes(history)
     for at in early.tolist():
-        key, value = int(columns.key[at]), observed(history, columns, at)
+        key, value = int(columns.key[at]), observed_value(history, columns, at)
         if columns.finish[at] < tried.get((key, hashable(value)), columns.horizon + 1):
             found[key].setdefault(hashable(value), value)
     return {key: list(values.values()) for key, values in found.items()}
 
 
-def _early(columns: Registers) -> NDArray[np.int64]:
+def _early_observers(columns: Registers) -> NDArray[np.int64]:
     """Return the operations that observed a value and began before any write to their key completed."""
     over = np.full(columns.keys, columns.horizon, np.int64)
     writes = columns.written >= 0
@@ -106,7 +108,7 @@ def _early(columns: Registers) -> NDArray[np.int64]:
     return np.flatnonzero((columns.observed >= 0) & (columns.start < over[columns.key]))
 
 
-def observed(history: History, columns: Registers, at: int) -> Any:
+def observed_value(history: History, columns: Registers, at: int) -> Any:
     """Return the value that a read returned or a cas expected."""
     operations, row = history.operations, int(columns.row[at])
     if columns.kind[at] >= CAS:
@@ -114,7 +116,7 @@ def observed(history: History, columns: Registers, at: int) -> Any:
     return history.ops[int(operations.complete[row])].value
 
 
-def _failed(history: History) -> dict[tuple[int, Any], int]:
+def _first_failed_writes(history: History) -> dict[tuple[int, Any], int]:
     """Return the invocation index of the first failed write of each (key, value)."""
     operations = history.operations
     writes: NDArray[np.bool_] = np.array([f in ("write", "cas") for f in history.fs], np.bool_)
@@ -129,7 +131,7 @@ def _failed(history: History) -> dict[tuple[int, Any], int]:
     return found
 
 
-def provided(verdict: Verdict, initial: Mapping[int | str | None, Any]) -> Verdict:
+def note_initial_values(verdict: Verdict, initial: Mapping[int | str | None, Any]) -> Verdict:
     """Amend a verdict to state the inferred initial values, by key, on which it depends (rule 4)."""
     if not initial:
         return verdict

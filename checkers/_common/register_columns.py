@@ -98,16 +98,18 @@ def registers(history: History, failed_cas: FailedCas, initial: Mapping[int, Any
     initial = {key: value for key, value in (initial or {}).items() if value is not None}
     selected = None
     if all(type(value) is int for value in initial.values()):
-        selected = _selected(history, _begun(history, history.values, initial), kind_of_f, counts_failed)
+        selected = _build_columns(
+            history, _swap_initial_values(history, history.values, initial), kind_of_f, counts_failed
+        )
     if selected is None:
-        selected = _selected(
-            history, _coded(history, kind_of_f, counts_failed, initial), kind_of_f, counts_failed
+        selected = _build_columns(
+            history, _encode_values(history, kind_of_f, counts_failed, initial), kind_of_f, counts_failed
         )
     assert selected is not None, "values that are coded are integers"
     return replace(selected, initial=initial)
 
 
-def _begun(history: History, values: Values, initial: Mapping[int, int]) -> Values:
+def _swap_initial_values(history: History, values: Values, initial: Mapping[int, int]) -> Values:
     """Swap None with each register's initial value, so that None stands for the initial value."""
     if not initial:
         return values
@@ -121,7 +123,7 @@ def _begun(history: History, values: Values, initial: Mapping[int, int]) -> Valu
     return Values(values.kind, exchanged(values.first), exchanged(values.second))
 
 
-def _selected(
+def _build_columns(
     history: History, values: Values, kind_of_f: NDArray[np.int8], counts_failed: bool
 ) -> Registers | None:
     """Build the register columns, or return None if a relevant value is not an integer."""
@@ -135,13 +137,13 @@ def _selected(
     )  # fmt: skip
     trouble, columns, total = selected[0], selected[1:8], selected[8]
     if trouble == register_kernels.NO_PAIR:
-        raise _no_pair(history, int(operations.invoke[columns[0][-1]]))
+        raise _malformed_cas_error(history, int(operations.invoke[columns[0][-1]]))
     if trouble == register_kernels.OTHER_VALUE:
         return None
     return Registers(*columns, keys=keys, values=total, horizon=len(history))
 
 
-def _coded(
+def _encode_values(
     history: History, kind_of_f: NDArray[np.int8], counts_failed: bool, initial: Mapping[int, Any]
 ) -> Values:
     """Replace the values of the relevant events by integer codes. Equal values get equal codes."""
@@ -155,7 +157,7 @@ def _coded(
     for i in np.flatnonzero(compares).tolist():
         pair = olds[i]
         if not isinstance(pair, list | tuple) or len(pair) != 2:
-            raise _no_pair(history, int(events[i]))
+            raise _malformed_cas_error(history, int(events[i]))
         olds[i] = pair[0]
         news.append(pair[1])
     codes = _codes([*olds, *news, *initial.values()])
@@ -164,10 +166,12 @@ def _coded(
     coded.kind[events] = np.where(compares, PAIR, PLAIN)
     coded.first[events] = codes[: len(olds)]
     coded.second[events[compares]] = codes[len(olds) : len(olds) + len(news)]
-    return _begun(history, coded, dict(zip(initial, codes[len(olds) + len(news) :].tolist(), strict=True)))
+    return _swap_initial_values(
+        history, coded, dict(zip(initial, codes[len(olds) + len(news) :].tolist(), strict=True))
+    )
 
 
-def _no_pair(history: History, event: int) -> NotARegister:
+def _malformed_cas_error(history: History, event: int) -> NotARegister:
     value = history.ops[event].value
     return NotARegister(f"event {event}: a cas takes [old, new], not {value!r}"[:200])
 

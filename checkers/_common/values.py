@@ -32,10 +32,10 @@ def hashable(value: Any) -> Any:
     try:
         text = msgspec.json.encode(value, order="deterministic")
     except TypeError:  # an EDN map with keys that are not strings
-        return _in_edn(value)
-    if value.__class__ in _EDN_ONLY or (text.rfind(b"[") > 0 and _holds_edn(value)):
-        return _in_edn(value)
-    return msgspec.json.encode(_plain(value), order="deterministic") if b"." in text else text
+        return _edn_key(value)
+    if value.__class__ in _EDN_ONLY or (text.rfind(b"[") > 0 and _has_edn_collection(value)):
+        return _edn_key(value)
+    return msgspec.json.encode(_normalize_floats(value), order="deterministic") if b"." in text else text
 
 
 def original(hashed: Any) -> Any:
@@ -47,27 +47,27 @@ def original(hashed: Any) -> Any:
     return msgspec.json.decode(hashed)
 
 
-def _in_edn(value: Any) -> bytes:
-    return _EDN + edn.dumps(_plain(value)).encode()
+def _edn_key(value: Any) -> bytes:
+    return _EDN + edn.dumps(_normalize_floats(value)).encode()
 
 
-def _holds_edn(value: Any) -> bool:
+def _has_edn_collection(value: Any) -> bool:
     """Return whether the value contains an `edn.Set` or `edn.Pairs`, which JSON would encode as a list."""
     if value.__class__ in (list, tuple):
-        return not _SCALARS.issuperset(map(type, value)) and any(map(_holds_edn, value))
+        return not _SCALARS.issuperset(map(type, value)) and any(map(_has_edn_collection, value))
     if isinstance(value, dict):
-        return any(map(_holds_edn, value.values()))
+        return any(map(_has_edn_collection, value.values()))
     return value.__class__ in _EDN_ONLY
 
 
-def _plain(value: Any) -> Any:
+def _normalize_floats(value: Any) -> Any:
     """Return the value with every whole float, such as 1.0, replaced by an integer."""
     if isinstance(value, float) and value.is_integer():
         return int(value)
     if isinstance(value, list):
-        return value.__class__(map(_plain, value))
+        return value.__class__(map(_normalize_floats, value))
     if isinstance(value, tuple):
-        return [_plain(one) for one in value]
+        return [_normalize_floats(one) for one in value]
     if isinstance(value, dict):
-        return {_plain(key): _plain(one) for key, one in value.items()}
+        return {_normalize_floats(key): _normalize_floats(one) for key, one in value.items()}
     return value

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from splitbrain.checkers._common.values import FOUND_OUT
 from splitbrain.checkers.elle import consistency, rules
 from splitbrain.checkers.elle._history import History
-from splitbrain.checkers.elle._initial_values import begun_with
+from splitbrain.checkers.elle._initial_values import apply_initial_values
 from splitbrain.checkers.elle._workloads import history_of
 from splitbrain.checkers.elle.graph import highest_level
 from splitbrain.checkers.elle.transactions import Transactions, Workload, of_workload
@@ -89,7 +89,9 @@ class Analysis:
                 "not": ruled_out,
                 "also not": also,
                 **self.details,
-                **({"provided": self._provided()} if self.valid == "valid" and self._provided() else {}),
+                **(
+                    {"provided": self._assumptions()} if self.valid == "valid" and self._assumptions() else {}
+                ),
             },
         )
 
@@ -112,10 +114,10 @@ class Analysis:
             names = ", ".join(self.unsure)
             return f"Not decided: the search for {names} was cut short (--cycle-search-timeout)."
         beside = f" ({', '.join(self.cases)} found, which is allowed)" if self.cases else ""
-        provided = f", {self._provided()}" if self._provided() else ""
+        provided = f", {self._assumptions()}" if self._assumptions() else ""
         return f"No anomaly that {promised} forbids among {count} transactions{beside}{provided}."
 
-    def _provided(self) -> str:
+    def _assumptions(self) -> str:
         """Return the assumptions on which a `valid` verdict depends, or ""."""
         provided = []
         first = self.transactions.initial if self.options.initial is FOUND_OUT else {}
@@ -140,12 +142,12 @@ def analyse_with(
     of_workload(transactions, workload)
     complete = not options.unwritten_reads or "garbage-read" in options.anomalies
     # Without any model, nothing permits a stale read of the initial value.
-    transactions = begun_with(
+    transactions = apply_initial_values(
         transactions, workload, options.initial, complete=complete and bool(options.models)
     )
     if workload == "rw-register" and not complete:
         forbidden.discard("garbage-read")
-    history = history_of(transactions, workload, _infers(options, len(transactions)))
+    history = history_of(transactions, workload, _should_infer(options, len(transactions)))
     found = cases.of_findings(transactions, history.findings)
     counts = {name: int(count) for name, count in zip(NAMES, history.findings.counts, strict=True) if count}
     circles = _find_cycles(history, forbidden, options.cycle_search_timeout)
@@ -181,12 +183,12 @@ def analyse_with(
         counts=counts,
         unsure=tuple(sorted(unsure)),
         doubts=tuple(dict.fromkeys(doubts)),
-        nothing=_nothing(transactions, history.edges),
+        nothing=_why_empty(transactions, history.edges),
         details=circles.details,
     )
 
 
-def _infers(options: Options, count: int) -> bool:
+def _should_infer(options: Options, count: int) -> bool:
     """Return whether to infer the order of register writes. It is always inferred for a short history."""
     from splitbrain.checkers.elle import cycles, orders
 
@@ -198,7 +200,7 @@ def _infers(options: Options, count: int) -> bool:
     )
 
 
-class _Circles(NamedTuple):
+class _CycleSearch(NamedTuple):
     """The result of the search for dependency cycles."""
 
     found: list[tuple[str, int, list[cases.Case]]]
@@ -212,7 +214,7 @@ class _Circles(NamedTuple):
     details: dict[str, Any]
 
 
-def _find_cycles(history: History, forbidden: Collection[str], timeout_ms: int) -> _Circles:
+def _find_cycles(history: History, forbidden: Collection[str], timeout_ms: int) -> _CycleSearch:
     from splitbrain.checkers.elle import cases, cycles
 
     found: list[tuple[str, int, list[cases.Case]]] = []
@@ -233,10 +235,10 @@ def _find_cycles(history: History, forbidden: Collection[str], timeout_ms: int) 
         details |= {"components": cyclic.components, "largest component": cyclic.largest}
     if history.unfinished or suspect.unfinished:
         unsure += [name for name in cycles.inferable() if name not in unsure]
-    return _Circles(found, unsure, highest, suspicion is None and history.explained, details)
+    return _CycleSearch(found, unsure, highest, suspicion is None and history.explained, details)
 
 
-def _nothing(transactions: Transactions, edges: int) -> str:
+def _why_empty(transactions: Transactions, edges: int) -> str:
     if not len(transactions):
         return "no client did anything"
     if not (transactions.outcome == OK).any():

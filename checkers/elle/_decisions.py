@@ -47,12 +47,12 @@ class DirectDecisions:
     def _decide(self, model: str) -> Decision:
         method = rules.RULES[model].method
         if method == "guarantee":
-            return self._guarantee(model)
+            return self._decide_guarantee(model)
         if self.acyclic or method == "cycles":
             return HOLDS
         assert method != "halves", f"{model} needs `decision.Decisions`"
         if method == "neighbours":
-            return self._by_neighbours(model)
+            return self._decide_by_related_models(model)
         try:
             if model == "causal-cerone" and self.of("causal") == HOLDS:
                 # the variant with sessions is much cheaper to check, and nearly always holds too
@@ -88,14 +88,14 @@ class DirectDecisions:
             return Decision({}, guarantees.unproven(promised))
         return decision
 
-    def _guarantee(self, model: str) -> Decision:
+    def _decide_guarantee(self, model: str) -> Decision:
         if broken := guarantees.find(self.history, [model]):
             return Decision(broken, "")
         if why := self.history.disordered:
             return Decision({}, f"after {why}, nobody can say which state of a list is the newer one")
         return HOLDS
 
-    def _by_neighbours(self, model: str) -> Decision:
+    def _decide_by_related_models(self, model: str) -> Decision:
         for weaker in rules.weaker(model):
             if (decision := self.of(weaker)).anomalies:
                 return decision

@@ -31,7 +31,9 @@ class Store(NamedTuple):
 
 
 @njit(cache=True, nogil=True)
-def _empty(reads: Premises, begin: NDArray[np.int64], keys: NDArray[np.int64], number_of_keys: int) -> Store:
+def _initial_store(
+    reads: Premises, begin: NDArray[np.int64], keys: NDArray[np.int64], number_of_keys: int
+) -> Store:
     readers, unread = np.zeros(len(keys), np.int64), np.zeros(number_of_keys, np.int64)
     for i in range(len(reads.key)):
         writer = reads.writer[i]
@@ -62,7 +64,7 @@ def _overwritten_too_early(store: Store, node: int) -> int:
 
 
 @njit(cache=True, nogil=True)
-def in_turn(
+def greedy_serial_order(
     rows: tuple[NDArray[np.int64], NDArray[np.int32], NDArray[np.int8]],
     component: NDArray[np.int32],
     reads: Premises,
@@ -88,7 +90,7 @@ def in_turn(
                 waits_for[to[i]] += 1
     by_rank = np.empty(nodes, np.int64)
     by_rank[rank] = np.arange(nodes)
-    store = _empty(reads, begin, keys, number_of_keys)
+    store = _initial_store(reads, begin, keys, number_of_keys)
     # per key, a list of the transactions that wait to overwrite it
     held = np.full(number_of_keys, -1, np.int64)
     following = np.full(nodes, -1, np.int64)

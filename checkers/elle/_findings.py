@@ -47,7 +47,7 @@ class Findings(NamedTuple):
     read."""
 
 
-def nothing_found() -> Findings:
+def empty_findings() -> Findings:
     return Findings(np.zeros(len(NAMES), np.int64), np.full((len(NAMES), KEPT, 2), -1, np.int64))
 
 

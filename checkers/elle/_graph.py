@@ -178,7 +178,7 @@ def process_edges(
 
 
 @njit(cache=True, nogil=True)
-def doubled(
+def double_nodes(
     source: NDArray[np.int32], target: NDArray[np.int32], edge: NDArray[np.int8]
 ) -> tuple[NDArray[np.int32], NDArray[np.int32], NDArray[np.int8]]:
     """Return a graph whose walks are those without two consecutive anti-dependencies.
@@ -219,7 +219,7 @@ class Rows(NamedTuple):
 
 
 @njit(cache=True, nogil=True)
-def searchable(first: NDArray[np.int64], to: NDArray[np.int32], how: NDArray[np.int8]) -> Rows:
+def make_searchable(first: NDArray[np.int64], to: NDArray[np.int32], how: NDArray[np.int8]) -> Rows:
     nodes = len(first) - 1
     origin = np.empty(len(to), np.int32)
     for v in range(nodes):
@@ -238,7 +238,7 @@ def searchable(first: NDArray[np.int64], to: NDArray[np.int32], how: NDArray[np.
 
 
 @njit(cache=True, nogil=True)
-def route(
+def shortest_path(
     rows: Rows,
     component: NDArray[np.int32],
     start: int,
@@ -290,8 +290,8 @@ def route(
 
 
 @njit(cache=True, nogil=True)
-def walked(rows: Rows, start: int, goal: int) -> NDArray[np.int64]:
-    """Return the edges of the path that `route` has just found."""
+def path_edges(rows: Rows, start: int, goal: int) -> NDArray[np.int64]:
+    """Return the edges of the path that `shortest_path` has just found."""
     length = 0
     v = goal
     while v != start:
@@ -329,9 +329,9 @@ def shortest_cycle(
         start, goal = rows.to[i], rows.origin[i]
         if component[start] != component[goal]:
             continue
-        length, taken = route(rows, component, start, goal, allowed, best - 1)
+        length, taken = shortest_path(rows, component, start, goal, allowed, best - 1)
         steps -= taken + 1
         if length >= 0:
             best = length + 1
-            found = np.concatenate((np.array([i]), walked(rows, start, goal)))
+            found = np.concatenate((np.array([i]), path_edges(rows, start, goal)))
     return found, max(steps, 0)

@@ -16,7 +16,7 @@ def _slot(key: int, value: int, mask: int) -> int:
 
 
 @njit(cache=True, nogil=True)
-def writes(
+def build_table(
     key: NDArray[np.int64], value: NDArray[np.int64], happened: NDArray[np.int64], failed: NDArray[np.int64]
 ) -> tuple[NDArray[np.int32], int, int]:
     """Build the table. Also return the first two writes of one value that may both have happened, or -1 and
@@ -60,7 +60,7 @@ def writer(
 
 
 @njit(cache=True, nogil=True)
-def neighbours(
+def find_adjacent_accesses(
     begin: NDArray[np.int64], key: NDArray[np.int64], writes: NDArray[np.bool_], keys: int
 ) -> tuple[NDArray[np.int32], NDArray[np.int32]]:
     """Return, for each micro-operation, its transaction's previous access and next write of the same key, or

@@ -55,7 +55,7 @@ class Chains(NamedTuple):
 
 
 @njit(cache=True, nogil=True)
-def by_time(events: int, invoke: NDArray[np.int64], over: NDArray[np.int64]) -> Chains:
+def real_time_chains(events: int, invoke: NDArray[np.int64], over: NDArray[np.int64]) -> Chains:
     """Partition the transactions into as few real-time chains as possible.
 
     `over` has the event after which each transaction precedes all that begin later, or -1.
@@ -93,7 +93,7 @@ def by_time(events: int, invoke: NDArray[np.int64], over: NDArray[np.int64]) -> 
 
 
 @njit(cache=True, nogil=True)
-def by_process(process: NDArray[np.int64], did: NDArray[np.bool_], processes: int) -> Chains:
+def process_chains(process: NDArray[np.int64], did: NDArray[np.bool_], processes: int) -> Chains:
     chain = np.full(len(process), -1, np.int32)
     position = np.zeros(len(process), np.int32)
     length = np.zeros(processes, np.int32)
@@ -106,7 +106,7 @@ def by_process(process: NDArray[np.int64], did: NDArray[np.bool_], processes: in
 
 
 @njit(cache=True, nogil=True)
-def by_path(
+def path_chains(
     first: NDArray[np.int64],
     to: NDArray[np.int32],
     how: NDArray[np.int8],
@@ -230,7 +230,7 @@ class Writers(NamedTuple):
     keys: NDArray[np.int64]
 
 
-def by_key(
+def group_writers(
     of: NDArray[np.int32], key: NDArray[np.int64], keys: int, transactions: int, chains: Chains
 ) -> Writers:
     """Group the writers by key and chain, omitting those in no chain. Transaction of[i] wrote key[i]."""
@@ -274,7 +274,7 @@ class Inferred(NamedTuple):
 
 
 @njit(cache=True, nogil=True)
-def _share_key(writers: Writers, one: int, other: int) -> bool:
+def _has_common_key(writers: Writers, one: int, other: int) -> bool:
     """Return whether two transactions write a common key."""
     i, j = writers.begin[one], writers.begin[other]
     while i < writers.begin[one + 1] and j < writers.begin[other + 1]:
@@ -299,7 +299,7 @@ def overwriters(
     `clocks_after`. `sums` has its row sums from the previous round, or NO_SUM, so that unchanged rows are
     skipped. Edges that are already implied are not added.
     """
-    now = sums_of(clock)
+    now = row_sums(clock)
     for i in range(len(reads.key)):
         reader, writer = reads.reader[i], reads.writer[i]
         unchanged = writer >= 0 and now[writer] == sums[writer]
@@ -324,7 +324,7 @@ def overwriters(
             known = clock[reader, chain - block] <= writers.position[at]
             if known or other == reader or not lonely[other] or used == len(inferred.source):
                 continue
-            if kind != RW and not _share_key(writers, reader, other):
+            if kind != RW and not _has_common_key(writers, reader, other):
                 continue
             inferred.source[used], inferred.target[used] = reader, other
             certain = writer < 0 and kind == RW
@@ -348,7 +348,7 @@ def overwritten(
     Return the new edge count. `clock` comes from `clocks_before`, and `sums` is as in `overwriters`. Edges
     that are already implied are not added.
     """
-    now = sums_of(clock)
+    now = row_sums(clock)
     for i in range(len(reads.key)):
         reader, writer = reads.reader[i], reads.writer[i]
         unchanged = now[reader] == sums[reader]
@@ -383,7 +383,7 @@ def overwritten(
 
 
 @njit(cache=True, nogil=True)
-def sums_of(clock: NDArray[np.int32]) -> NDArray[np.int64]:
+def row_sums(clock: NDArray[np.int32]) -> NDArray[np.int64]:
     """Return the sum of each row. Clocks change monotonically, so a row with an unchanged sum is
     unchanged."""
     sums = np.zeros(len(clock), np.int64)

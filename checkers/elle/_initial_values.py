@@ -40,7 +40,7 @@ from splitbrain.checkers.elle.transactions import (
 from splitbrain.harness.history import FAIL, OK
 
 
-def begun_with(
+def apply_initial_values(
     transactions: Transactions, workload: Workload, initial: Any, *, complete: bool = True
 ) -> Transactions:
     """Return the transactions with the initial values removed from their reads (rule 4).
@@ -48,9 +48,11 @@ def begun_with(
     Raises BrokenHistory if an initial value is written, and NotTransactions if `initial` has an unknown key.
     """
     if workload == "list-append":
-        return transactions if initial in (None, FOUND_OUT) else _lists(transactions, initial)
+        return (
+            transactions if initial in (None, FOUND_OUT) else _strip_initial_elements(transactions, initial)
+        )
     if initial is FOUND_OUT:
-        first = _found(transactions, complete)
+        first = _infer_initial_values(transactions, complete)
     else:
         codes = _Codes(transactions)
         first = {key: codes.of(value) for key, value in _by_key(transactions, initial) if value is not None}
@@ -67,7 +69,7 @@ def begun_with(
     return replace(transactions, value=value, initial=first)
 
 
-def _lists(transactions: Transactions, initial: Any) -> Transactions:
+def _strip_initial_elements(transactions: Transactions, initial: Any) -> Transactions:
     codes = _Codes(transactions)
     first = {
         key: [codes.of(element) for element in value]
@@ -144,7 +146,7 @@ class _Codes:
         return self.codes.setdefault(name, ATOM + len(self.names) - 1)
 
 
-def _found(transactions: Transactions, complete: bool) -> dict[int, int]:
+def _infer_initial_values(transactions: Transactions, complete: bool) -> dict[int, int]:
     """Infer the initial value of each register that has one (rule 2)."""
     from splitbrain.checkers.linearizability._zones import intern
 

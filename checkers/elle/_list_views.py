@@ -32,7 +32,7 @@ def writers_read(
             writers[count] = -1 if append < 0 else lists.of[append]
             length[count] = view[i]
         else:
-            before = _read_again(lists, seen, i)
+            before = _repeated_read(lists, seen, i)
             if before < 0 or row[before] < 0:
                 continue
             writers[count], length[count] = writers[row[before]], length[row[before]]
@@ -43,7 +43,7 @@ def writers_read(
 
 
 @njit(cache=True, nogil=True)
-def _read_again(lists: Lists, seen: NDArray[np.int64], i: int) -> int:
+def _repeated_read(lists: Lists, seen: NDArray[np.int64], i: int) -> int:
     """Return the transaction's previous read of the key if this read only repeats it, or -1."""
     if seen[i] == -1 or not lists.reads[i] or not lists.ok[lists.of[i]]:
         return -1

@@ -71,7 +71,7 @@ class Lists(NamedTuple):
     ok: NDArray[np.bool_]
     failed: NDArray[np.bool_]
     slots: NDArray[np.int32]
-    """The hash table from (key, element) to its append. See `_index.writes`."""
+    """The hash table from (key, element) to its append. See `_index.build_table`."""
     previous: NDArray[np.int32]
     overwritten: NDArray[np.int32]
 
@@ -120,13 +120,13 @@ def views(lists: Lists) -> NDArray[np.int64]:
             if not lists.reads[j] and at >= lists.low[i] and lists.elements[at] == lists.value[j]:
                 mine += 1
             j = lists.previous[j]
-        if not again or contradicts_itself(lists, i):
+        if not again or is_internally_inconsistent(lists, i):
             view[i] = lists.high[i] - lists.low[i] - mine
     return view
 
 
 @njit(cache=True, nogil=True)
-def contradicts_itself(lists: Lists, i: int) -> bool:
+def is_internally_inconsistent(lists: Lists, i: int) -> bool:
     """Return whether a read differs from its transaction's previous read plus the appends since then."""
     appended = 0
     j = lists.previous[i]
@@ -137,7 +137,7 @@ def contradicts_itself(lists: Lists, i: int) -> bool:
     count = lists.high[i] - low
     if j >= 0:
         before = lists.high[j] - lists.low[j]
-        if count != before + appended or _common(lists, i, j, before) < before:
+        if count != before + appended or _common_prefix_length(lists, i, j, before) < before:
             return True
     if count < appended:
         return True
@@ -163,7 +163,7 @@ def version_orders(lists: Lists, view: NDArray[np.int64], keys: int) -> Orders:
         k = lists.key[i]
         if view[i] < 0 or lists.high[i] - lists.low[i] <= length[k]:
             continue
-        if certain[k] == 0 or _common(lists, i, known[k], certain[k]) == certain[k]:
+        if certain[k] == 0 or _common_prefix_length(lists, i, known[k], certain[k]) == certain[k]:
             longest[k], length[k] = i, lists.high[i] - lists.low[i]
     first = np.zeros(keys + 1, np.int64)
     first[1:] = np.cumsum(length)
@@ -188,14 +188,14 @@ def version_orders(lists: Lists, view: NDArray[np.int64], keys: int) -> Orders:
                     failure[k] = min(failure[k], at)
         for at in range(length[k]):
             append = order[first[k] + at]
-            if append >= 0 and not _follows(lists, position, append):
+            if append >= 0 and not _is_adjacent_append(lists, position, append):
                 torn[k] = at
                 break
     return Orders(longest, first, certain, order, position, garbage, failure, duplicate, torn)
 
 
 @njit(cache=True, nogil=True)
-def _follows(lists: Lists, position: NDArray[np.int64], append: int) -> bool:
+def _is_adjacent_append(lists: Lists, position: NDArray[np.int64], append: int) -> bool:
     """Return whether an append directly follows its transaction's previous append to the key, if there is
     one."""
     before = lists.previous[append]
@@ -205,7 +205,7 @@ def _follows(lists: Lists, position: NDArray[np.int64], append: int) -> bool:
 
 
 @njit(cache=True, nogil=True)
-def _common(lists: Lists, one: int, other: int, most: int) -> int:
+def _common_prefix_length(lists: Lists, one: int, other: int, most: int) -> int:
     """Return the length of the common prefix of two lists that were read, up to `most`."""
     for at in range(most):
         if lists.elements[lists.low[one] + at] != lists.elements[lists.low[other] + at]:
@@ -219,7 +219,7 @@ def read_prefixes(lists: Lists, orders: Orders, view: NDArray[np.int64]) -> NDAr
     seen = np.full(len(lists.key), -2, np.int64)
     for i in range(len(lists.key)):
         if view[i] > 0:
-            whole = _common(lists, i, orders.longest[lists.key[i]], view[i]) == view[i]
+            whole = _common_prefix_length(lists, i, orders.longest[lists.key[i]], view[i]) == view[i]
             seen[i] = view[i] if whole else -1
         elif view[i] == 0:
             seen[i] = 0
@@ -227,7 +227,7 @@ def read_prefixes(lists: Lists, orders: Orders, view: NDArray[np.int64]) -> NDAr
 
 
 @njit(cache=True, nogil=True)
-def happened(lists: Lists, orders: Orders, seen: NDArray[np.int64]) -> NDArray[np.bool_]:
+def effective_transactions(lists: Lists, orders: Orders, seen: NDArray[np.int64]) -> NDArray[np.bool_]:
     """Return a mask of the `ok` transactions, and of the indeterminate ones whose appends were read."""
     did = lists.ok.copy()
     for i in range(len(lists.key)):
@@ -242,7 +242,7 @@ def happened(lists: Lists, orders: Orders, seen: NDArray[np.int64]) -> NDArray[n
 
 
 @njit(cache=True, nogil=True)
-def direct(lists: Lists, orders: Orders, seen: NDArray[np.int64], findings: Findings) -> None:
+def find_direct_anomalies(lists: Lists, orders: Orders, seen: NDArray[np.int64], findings: Findings) -> None:
     """Record the anomalies that are not cycles in `findings`."""
     last_seen_by = np.full(len(lists.key), -1, np.int64)
     for i in range(len(lists.key)):
@@ -252,7 +252,7 @@ def direct(lists: Lists, orders: Orders, seen: NDArray[np.int64], findings: Find
         if not lists.reads[i]:
             _check_future(lists, orders, seen, findings, i)
             continue
-        if contradicts_itself(lists, i):
+        if is_internally_inconsistent(lists, i):
             note(findings, INTERNAL, i, lists.previous[i])
         if seen[i] == -2:
             continue
@@ -435,7 +435,7 @@ def edges(
             if among and mine > 0:
                 source[used], target[used], edge[used] = t, hubs[k] + (high - low) + mine - 1, how
                 used += 1
-    used = _first_updates(lists, orders, tails, source, target, edge, used, len(did))
+    used = _add_tail_order_edges(lists, orders, tails, source, target, edge, used, len(did))
     return used, nodes
 
 
@@ -444,7 +444,7 @@ TAIL_MAX = 4
 
 
 @njit(cache=True, nogil=True)
-def room(lists: Lists) -> int:
+def max_edges(lists: Lists) -> int:
     """Return an upper bound on the number of edges.
 
     An append causes two, and four more if its tail has hubs. A read causes one, and up to two per member of a
@@ -454,7 +454,7 @@ def room(lists: Lists) -> int:
 
 
 @njit(cache=True, nogil=True)
-def _first_updates(
+def _add_tail_order_edges(
     lists: Lists,
     orders: Orders,
     tails: NDArray[np.int32],
@@ -472,14 +472,14 @@ def _first_updates(
         one, other = source[e], target[e]
         if edge[e] != RW or other >= transactions or not in_tail[one] or not in_tail[other]:
             continue
-        if _share_tail(lists, orders, one, other):
+        if _has_common_tail(lists, orders, one, other):
             source[used], target[used], edge[used] = one, other, WW + KINDS * CONSISTENT_VIEW
             used += 1
     return used
 
 
 @njit(cache=True, nogil=True)
-def _share_tail(lists: Lists, orders: Orders, one: int, other: int) -> bool:
+def _has_common_tail(lists: Lists, orders: Orders, one: int, other: int) -> bool:
     for i in range(lists.begin[one], lists.begin[one + 1]):
         if lists.reads[i] or orders.position[i] >= 0:
             continue

@@ -63,7 +63,7 @@ def sources(registers: Registers, nil: int) -> NDArray[np.int64]:
 
 
 @njit(cache=True, nogil=True)
-def happened(registers: Registers, saw: NDArray[np.int64]) -> NDArray[np.bool_]:
+def effective_transactions(registers: Registers, saw: NDArray[np.int64]) -> NDArray[np.bool_]:
     """Return a mask of the `ok` transactions, and of the indeterminate ones whose writes were read."""
     did = registers.ok.copy()
     for i in range(len(saw)):
@@ -73,7 +73,9 @@ def happened(registers: Registers, saw: NDArray[np.int64]) -> NDArray[np.bool_]:
 
 
 @njit(cache=True, nogil=True)
-def direct(registers: Registers, saw: NDArray[np.int64], keys: int, findings: Findings) -> None:
+def find_direct_anomalies(
+    registers: Registers, saw: NDArray[np.int64], keys: int, findings: Findings
+) -> None:
     """Record the anomalies that are not dependency cycles in `findings`."""
     count = len(saw)
     # per version, the first read that its transaction then overwrote
@@ -123,7 +125,7 @@ def _check_versions(older: NDArray[np.int64], findings: Findings) -> None:
 
 
 @njit(cache=True, nogil=True)
-def _says_nothing(registers: Registers, i: int) -> bool:
+def _is_repeated_read(registers: Registers, i: int) -> bool:
     """Return whether a read only repeats what its transaction last wrote or read."""
     before = registers.previous[i]
     return bool(before >= 0 and registers.value[before] == registers.value[i])
@@ -146,7 +148,7 @@ def known_edges(
     external = np.empty(len(saw), np.int64)
     count = 0
     for i in range(len(saw)):
-        if saw[i] < NOTHING or _says_nothing(registers, i):
+        if saw[i] < NOTHING or _is_repeated_read(registers, i):
             continue
         if saw[i] >= 0:
             t = registers.of[saw[i]]

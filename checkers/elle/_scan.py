@@ -320,7 +320,7 @@ def _parse(tape: Tape, data: NDArray[np.uint8], tokens: int, base: int, strict: 
                 if type_ >= 0:
                     return STRANGE, where
                 if kind == _NAME:
-                    type_ = _type(told)
+                    type_ = _type_code(told)
             elif name == _PROCESS:
                 if process != -2:
                     return STRANGE, where
@@ -346,7 +346,7 @@ def _parse(tape: Tape, data: NDArray[np.uint8], tokens: int, base: int, strict: 
                 if kind != _NAME:
                     return STRANGE, where
                 if told == 0 or told != last_f:  # rare: transactions usually all have the same f
-                    last_f, last_atom = told, _atom(tape, data, at)
+                    last_f, last_atom = told, _intern_atom(tape, data, at)
                     if last_atom < 0:
                         return GROW, where
                 f = last_atom
@@ -377,7 +377,7 @@ def _parse(tape: Tape, data: NDArray[np.uint8], tokens: int, base: int, strict: 
                     used[FULL] = MICRO
                     return GROW, where
                 last = number[here]
-                kinds[micro] = _function(number[here + 1])
+                kinds[micro] = _function_code(number[here + 1])
                 if kinds[micro] < 0:
                     return STRANGE, where
                 here += 2
@@ -386,7 +386,7 @@ def _parse(tape: Tape, data: NDArray[np.uint8], tokens: int, base: int, strict: 
                 if kind == _NOTHING:
                     keys[micro] = NIL
                 elif kind == _NAME:
-                    keys[micro] = _atom(tape, data, here)
+                    keys[micro] = _intern_atom(tape, data, here)
                     if keys[micro] < 0:
                         return GROW, where
                 elif kind != _INTEGER:
@@ -408,7 +408,7 @@ def _parse(tape: Tape, data: NDArray[np.uint8], tokens: int, base: int, strict: 
                             if kind == _NOTHING:
                                 found = NIL
                             elif kind == _NAME:
-                                found = _atom(tape, data, element)
+                                found = _intern_atom(tape, data, element)
                                 if found < 0:
                                     return GROW, where
                             else:
@@ -420,7 +420,7 @@ def _parse(tape: Tape, data: NDArray[np.uint8], tokens: int, base: int, strict: 
                 elif kind == _INTEGER:
                     values[micro] = number[here]
                 elif kind == _NAME:
-                    values[micro] = _atom(tape, data, here)
+                    values[micro] = _intern_atom(tape, data, here)
                     if values[micro] < 0:
                         return GROW, where
                 elif kind != _NOTHING:
@@ -448,7 +448,7 @@ def _parse(tape: Tape, data: NDArray[np.uint8], tokens: int, base: int, strict: 
 @njit(cache=True, nogil=True)
 def _note_field(tape: Tape, data: NDArray[np.uint8], token: int) -> int:
     """Add a name to `tape.fields`, and return a status."""
-    atom = _atom(tape, data, token)
+    atom = _intern_atom(tape, data, token)
     if atom < 0:
         return GROW
     count = tape.used[FIELDS]
@@ -463,7 +463,7 @@ def _note_field(tape: Tape, data: NDArray[np.uint8], token: int) -> int:
 
 
 @njit(cache=True, nogil=True)
-def _type(name: int) -> int:
+def _type_code(name: int) -> int:
     """Return the code of a packed type name: 0 for invoke, 1 for ok, 2 for fail, 3 for info, or else -1."""
     if name == _INVOKE:
         return 0
@@ -475,7 +475,7 @@ def _type(name: int) -> int:
 
 
 @njit(cache=True, nogil=True)
-def _function(name: int) -> int:
+def _function_code(name: int) -> int:
     """Return READ, WRITE or APPEND for a packed function name, or else -1."""
     if name == _R:
         return READ
@@ -485,7 +485,7 @@ def _function(name: int) -> int:
 
 
 @njit(cache=True, nogil=True)
-def _atom(tape: Tape, data: NDArray[np.uint8], token: int) -> int:
+def _intern_atom(tape: Tape, data: NDArray[np.uint8], token: int) -> int:
     """Intern a token's name, and return ATOM + its index, or -1 if the atom table is full."""
     begin, end = tape.start[token], tape.stop[token]
     if begin > 0 and data[begin - 1] == 58:  # keep the colon: a keyword differs from the string
@@ -522,7 +522,7 @@ def _atom(tape: Tape, data: NDArray[np.uint8], token: int) -> int:
 
 
 @njit(cache=True, nogil=True)
-def pair(
+def pair_events(
     type_: NDArray[np.int8], process: NDArray[np.int64], f: NDArray[np.int64], processes: int
 ) -> tuple[int, NDArray[np.int64]]:
     """Pair invocations with completions. Return the first malformed event (or -1), and each completion (or
@@ -553,7 +553,7 @@ def pair(
 
 
 @njit(cache=True, nogil=True)
-def agree(
+def completions_match(
     tape: Tape, invoke: NDArray[np.int64], complete: NDArray[np.int64], outcome: NDArray[np.int8]
 ) -> bool:
     """Return whether each `ok` completion matches its invocation, except in read results and nil writes."""
@@ -573,7 +573,7 @@ def agree(
 
 
 @njit(cache=True, nogil=True)
-def refill(tape: Tape) -> None:
+def rehash_atoms(tape: Tape) -> None:
     """Insert all atoms into the hash table, after it was enlarged and cleared."""
     slots = tape.atom_slots
     for atom in range(tape.used[ATOMS]):

@@ -29,7 +29,7 @@ NOTHING = -1
 violation."""
 
 
-class Older(NamedTuple):
+class CommitEdges(NamedTuple):
     """Commit-order edges from `source` to `target`, each with the read that requires it."""
 
     source: NDArray[np.int32]
@@ -41,18 +41,18 @@ class Older(NamedTuple):
 
 
 @njit(cache=True, nogil=True)
-def none_older(room: int) -> Older:
-    return Older(
+def empty_edges(room: int) -> CommitEdges:
+    return CommitEdges(
         np.empty(room, np.int32), np.empty(room, np.int32), np.empty(room, np.int64), np.zeros(1, np.int64)
     )
 
 
 @njit(cache=True, nogil=True)
-def _add(older: Older, source: int, target: int, read: int) -> Older:
+def _add(older: CommitEdges, source: int, target: int, read: int) -> CommitEdges:
     """Append an edge, and return the columns, which are reallocated if they were full."""
     at = older.used[0]
     if at == len(older.source):
-        more = none_older(2 * at + 16)
+        more = empty_edges(2 * at + 16)
         more.source[:at], more.target[:at], more.read[:at] = older.source, older.target, older.read
         more.used[0] = at
         older = more
@@ -62,13 +62,13 @@ def _add(older: Older, source: int, target: int, read: int) -> Older:
 
 
 @njit(cache=True, nogil=True)
-def read_together(reads: Premises, writers: Writers, at_once: bool) -> Older:
+def reads_from_edges(reads: Premises, writers: Writers, at_once: bool) -> CommitEdges:
     """Return the edges for readers that see the transactions which they read from.
 
     With `at_once`, a reader sees them from its start. Otherwise it sees each from the first read of it
     onwards.
     """
-    older = none_older(len(reads.key) + 16)
+    older = empty_edges(len(reads.key) + 16)
     later = np.full(len(writers.segments) - 1, -1, np.int64)  # by key, the next read of the transaction
     keys = np.empty(len(reads.key), np.int64)
     newest = np.full(len(writers.begin), -1, np.int64)  # by writer, the last reader that was looked at
@@ -96,7 +96,7 @@ def read_together(reads: Premises, writers: Writers, at_once: bool) -> Older:
                 if at_once and reads.writer[following] >= 0:
                     older = _add(older, reads.writer[following], writer, i)
             if first[i - low]:
-                older = _of_writer(older, reads, writers, i, later, keys[:count])
+                older = _add_writer_edges(older, reads, writers, i, later, keys[:count])
             if at_once:
                 continue
             if following < 0:
@@ -110,14 +110,14 @@ def read_together(reads: Premises, writers: Writers, at_once: bool) -> Older:
 
 
 @njit(cache=True, nogil=True)
-def _of_writer(
-    older: Older,
+def _add_writer_edges(
+    older: CommitEdges,
     reads: Premises,
     writers: Writers,
     i: int,
     later: NDArray[np.int64],
     keys: NDArray[np.int64],
-) -> Older:
+) -> CommitEdges:
     """Add the edges that follow from read `i` for the reader's other reads of keys that the same writer
     wrote."""
     writer = reads.writer[i]
@@ -135,16 +135,16 @@ def _of_writer(
 
 
 @njit(cache=True, nogil=True)
-def own_before(reads: Premises, writers: Writers, chains: Chains) -> Older:
+def session_edges(reads: Premises, writers: Writers, chains: Chains) -> CommitEdges:
     """Return the edges for readers that see their own client's earlier transactions."""
-    older = none_older(len(reads.key) + 16)
+    older = empty_edges(len(reads.key) + 16)
     for i in range(len(reads.key)):
         reader, k = reads.reader[i], reads.key[i]
         begin, end = writers.segments[k], writers.segments[k + 1]
         s = begin + np.searchsorted(writers.chain[begin:end], chains.chain[reader])
         if s == end or writers.chain[s] != chains.chain[reader]:
             continue
-        older = _last_until(older, reads, writers, i, s, chains.position[reader] - 1)
+        older = _add_last_writer_edge(older, reads, writers, i, s, chains.position[reader] - 1)
     return older
 
 
@@ -172,9 +172,14 @@ def clocks_of_sessions(reads: Premises, chains: Chains, block: int, clock: NDArr
 
 
 @njit(cache=True, nogil=True)
-def seen_until(
-    older: Older, reads: Premises, writers: Writers, chains: Chains, block: int, clock: NDArray[np.int32]
-) -> Older:
+def add_clock_edges(
+    older: CommitEdges,
+    reads: Premises,
+    writers: Writers,
+    chains: Chains,
+    block: int,
+    clock: NDArray[np.int32],
+) -> CommitEdges:
     """Add the edges for readers that see each chain up to the position in their clock."""
     for i in range(len(reads.key)):
         reader, k = reads.reader[i], reads.key[i]
@@ -186,12 +191,14 @@ def seen_until(
             until = clock[reader, chain - block]
             if chain == chains.chain[reader]:
                 until = chains.position[reader] - 1
-            older = _last_until(older, reads, writers, i, s, until)
+            older = _add_last_writer_edge(older, reads, writers, i, s, until)
     return older
 
 
 @njit(cache=True, nogil=True)
-def _last_until(older: Older, reads: Premises, writers: Writers, i: int, s: int, until: int) -> Older:
+def _add_last_writer_edge(
+    older: CommitEdges, reads: Premises, writers: Writers, i: int, s: int, until: int
+) -> CommitEdges:
     """Add the edge to the writer of read `i` from the last writer of its key in group `s`, up to position
     `until`."""
     low, high = writers.first[s], writers.first[s + 1]

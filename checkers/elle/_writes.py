@@ -22,7 +22,7 @@ class WriteIndex(NamedTuple):
     failed: NDArray[np.bool_]
     """Whether each transaction failed."""
     slots: NDArray[np.int32]
-    """The hash table of `_index.writes`."""
+    """The hash table of `_index.build_table`."""
     previous: NDArray[np.int32]
     overwritten: NDArray[np.int32]
     """The next write of the same key in the same transaction, or -1. `previous` is the previous access."""
@@ -33,7 +33,7 @@ def index_writes(transactions: Transactions) -> WriteIndex:
     of = transactions.writers.astype(np.int32)
     reads = transactions.kind == READ
     failed = transactions.outcome == FAIL
-    slots, first, second = _index.writes(
+    slots, first, second = _index.build_table(
         transactions.key,
         transactions.value,
         np.flatnonzero(~reads & ~failed[of]),
@@ -42,7 +42,7 @@ def index_writes(transactions: Transactions) -> WriteIndex:
     if second >= 0:
         raise appended_twice(transactions, int(of[first]), int(of[second]), second)
     keys = len(transactions.keys)
-    previous, overwritten = _index.neighbours(transactions.begin, transactions.key, ~reads, keys)
+    previous, overwritten = _index.find_adjacent_accesses(transactions.begin, transactions.key, ~reads, keys)
     return WriteIndex(of, reads, failed, slots, previous, overwritten)
 
 

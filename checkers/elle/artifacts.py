@@ -73,7 +73,7 @@ def write(analysis: Analysis, directory: Path, picture_bytes_max: int) -> None:
         directory.mkdir(parents=True, exist_ok=True)
         found = analysis.counts[name]
         head = f"{name}: {found} found" + (f", {len(cases)} shown" if found > len(cases) else "")
-        text = "\n\n".join([head, *(f"#{number}\n{_told(case)}" for number, case in enumerate(cases))])
+        text = "\n\n".join([head, *(f"#{number}\n{_format_case(case)}" for number, case in enumerate(cases))])
         (directory / f"{name}.txt").write_text(text + "\n", encoding="utf-8")
         for number, case in enumerate(cases):
             if not case.edges:
@@ -84,6 +84,6 @@ def write(analysis: Analysis, directory: Path, picture_bytes_max: int) -> None:
                 (directory / name / f"{number}.svg").write_text(drawn, encoding="utf-8")
 
 
-def _told(case: Case) -> str:
+def _format_case(case: Case) -> str:
     """Return the summary of a case with one sentence per line."""
     return case.summary.replace("; ", ";\n").replace(". T", ".\nT").replace(". So each", ".\nSo each")

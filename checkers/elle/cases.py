@@ -114,11 +114,11 @@ def of_findings(columns: Transactions, findings: _findings.Findings) -> dict[str
     for kind, name in enumerate(NAMES):
         shown = findings.shown[kind, : min(int(findings.counts[kind]), _findings.KEPT)].tolist()
         if shown:
-            cases[name] = [_TELL[kind](_Found(columns, name, *pair)) for pair in shown]
+            cases[name] = [_TELL[kind](_Finding(columns, name, *pair)) for pair in shown]
     return cases
 
 
-class _Found:
+class _Finding:
     """One finding to describe: a micro-operation, and the second operation or list position that it conflicts
     with."""
 
@@ -168,7 +168,7 @@ class _Found:
         return Case(self.columns, self.name, summary, tuple(chosen))
 
 
-def _internal(found: _Found) -> Case:
+def _internal(found: _Finding) -> Case:
     columns = found.columns
     did = {0: "read", 1: "wrote", 2: "appended"}[int(columns.kind[found.other])]
     return found.case(
@@ -177,14 +177,14 @@ def _internal(found: _Found) -> Case:
     )
 
 
-def _future_read(found: _Found) -> Case:
+def _future_read(found: _Finding) -> Case:
     return found.case(
         f"{found.reader}, and only after that did the same transaction write {found.value(found.other)}: "
         f"{transaction_text(found.columns, found.one)}"
     )
 
 
-def _g1a(found: _Found) -> Case:
+def _g1a(found: _Finding) -> Case:
     writer = found.columns.of_micro(found.other)
     return found.case(
         f"{found.reader}, in which {found.value(found.other)} comes from a transaction that failed: "
@@ -193,7 +193,7 @@ def _g1a(found: _Found) -> Case:
     )
 
 
-def _g1b(found: _Found) -> Case:
+def _g1b(found: _Finding) -> Case:
     writer = found.columns.of_micro(found.other)
     return found.case(
         f"{found.reader}: an intermediate state of another transaction, which wrote again after "
@@ -202,18 +202,18 @@ def _g1b(found: _Found) -> Case:
     )
 
 
-def _garbage(found: _Found) -> Case:
+def _garbage(found: _Finding) -> Case:
     if first := found.first:
         return found.case(f"{found.reader}, although {found.key} held {first} at first")
     what = f"{found.element(found.other)}, " if found.is_list else ""
     return found.case(f"{found.reader}: {what}which no transaction wrote")
 
 
-def _duplicate(found: _Found) -> Case:
+def _duplicate(found: _Finding) -> Case:
     return found.case(f"{found.reader}, in which {found.element(found.other)} appears twice")
 
 
-def _incompatible(found: _Found) -> Case:
+def _incompatible(found: _Finding) -> Case:
     if found.columns.kind[found.other] != READ:
         writer = found.columns.of_micro(found.other)
         return found.case(
@@ -228,7 +228,7 @@ def _incompatible(found: _Found) -> Case:
     )
 
 
-def _dirty_update(found: _Found) -> Case:
+def _dirty_update(found: _Finding) -> Case:
     aborted = found.columns.of_micro(found.other)
     return found.case(
         f"{found.key} has {found.value(found.micro)} after {found.value(found.other)}, which comes from a "
@@ -237,7 +237,7 @@ def _dirty_update(found: _Found) -> Case:
     )
 
 
-def _lost_update(found: _Found) -> Case:
+def _lost_update(found: _Finding) -> Case:
     other = found.columns.of_micro(found.other)
     return found.case(
         f"two transactions both read {found.key} = {found.value(found.micro)} and wrote {found.key} after "
@@ -247,7 +247,7 @@ def _lost_update(found: _Found) -> Case:
     )
 
 
-def _cyclic_versions(found: _Found) -> Case:
+def _cyclic_versions(found: _Finding) -> Case:
     return found.case(
         f"{found.key} went from {found.value(found.other)} to {found.value(found.micro)}, each written by a "
         f"transaction that had read the one before, and so on back to {found.value(found.other)}",
@@ -255,7 +255,7 @@ def _cyclic_versions(found: _Found) -> Case:
     )
 
 
-_TELL: dict[int, Callable[[_Found], Case]] = {
+_TELL: dict[int, Callable[[_Finding], Case]] = {
     _findings.INTERNAL: _internal,
     _findings.FUTURE_READ: _future_read,
     _findings.G1A: _g1a,

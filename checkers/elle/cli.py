@@ -72,27 +72,27 @@ def main(arguments: Sequence[str] | None = None) -> int:
     if parsed.model is None or parsed.help:
         sys.stdout.write(parser.format_help())
         return 0
-    options = _understood(parser, parsed)
+    options = _parse_options(parser, parsed)
     try:
         with limits.adjusted(parsed.limit):
-            return max([_judge(file, options) for file in options.files], default=0)
+            return max([_check_file(file, options) for file in options.files], default=0)
     except limits.InvalidSetting as error:
         parser.error(str(error))
     except (BrokenHistory, limits.LimitExceeded, OSError) as error:
-        _complain(f"elle-py: {error}")
+        _print_error(f"elle-py: {error}")
     except Exception:  # Python's own exit code would mean "false"
         for line in traceback.format_exc().splitlines():
-            _complain(line)
+            _print_error(line)
     return FAILED
 
 
-def _hear_of_compilation() -> None:
+def _report_compilation() -> None:
     from splitbrain.harness.kernels.cache import HEARD
 
-    HEARD.tell = lambda line: _complain(f"elle-py: {line}")
+    HEARD.tell = lambda line: _print_error(f"elle-py: {line}")
 
 
-def _complain(line: str) -> None:
+def _print_error(line: str) -> None:
     sys.stderr.write(printable(line) + "\n")
 
 
@@ -125,13 +125,11 @@ def _parser() -> argparse.ArgumentParser:
         help="the objects' initial value, in EDN or JSON: one value, or a map by key (default: empty; "
         "inferred for registers)",
     )
-    add("-h", "--help", action="store_true", help="print this help")
+    add("-h", "--help", action="store_true", help="print this")
     elle = parser.add_argument_group("list-append and rw-register")
     add = elle.add_argument
-    add(
-        "-c", "--consistency-models", default="strict-serializable", metavar="A,B", help="the models to check"
-    )
-    add("-a", "--anomalies", default="G0", metavar="A,B", help="additional anomalies to forbid")
+    add("-c", "--consistency-models", default="strict-serializable", metavar="A,B", help="what is promised")
+    add("-a", "--anomalies", default="G0", metavar="A,B", help="what is forbidden besides")
     add("-s", "--cycle-search-timeout", type=int, default=1000, metavar="MS", help="per component")
     add("-d", "--directory", type=Path, help="where to write explanations and pictures")
     add("-p", "--plot-format", choices=("svg", "png"), default="svg", help="pictures are SVG in any case")
@@ -143,7 +141,7 @@ def _parser() -> argparse.ArgumentParser:
         metavar="MS",
         help="accepted for compatibility and ignored",
     )
-    add("-b", "--max-plot-bytes", type=int, default=65536, metavar="N", help="omit larger diagrams")
+    add("-b", "--max-plot-bytes", type=int, default=65536, metavar="N", help="no picture larger than that")
     add(
         "--allow-unwritten-reads",
         action="store_true",
@@ -168,7 +166,7 @@ def _parser() -> argparse.ArgumentParser:
     return parser
 
 
-def _understood(parser: argparse.ArgumentParser, parsed: argparse.Namespace) -> Options:
+def _parse_options(parser: argparse.ArgumentParser, parsed: argparse.Namespace) -> Options:
     from splitbrain.checkers._common.initial_option import holding
     from splitbrain.checkers.elle import consistency
 
@@ -189,7 +187,7 @@ def _understood(parser: argparse.ArgumentParser, parsed: argparse.Namespace) -> 
         except ValueError as error:
             parser.error(f"--initial={parsed.initial}: {error}")
     if parsed.plot_format == "png":
-        _complain("elle-py: pictures are written as SVG")
+        _print_error("elle-py: pictures are written as SVG")
     return Options(
         model=parsed.model,
         files=parsed.files,
@@ -217,19 +215,21 @@ def _names(text: str) -> tuple[str, ...]:
 # --- One file ------------------------------------------------------------------------------------------
 
 
-def _judge(file: str, options: Options) -> int:
+def _check_file(file: str, options: Options) -> int:
     """Check one file, print the result, and return its exit code. Raises BrokenHistory, OSError."""
     if options.format is not None:
         _check_format(file, options.format)
     files.refuse_bomb(files.locate(Path(file)))  # before Numba is loaded, which takes as long
-    _hear_of_compilation()
+    _report_compilation()
     warnings: list[str] = []
     try:
         verdict, analysis = (
-            _transactions(file, options, warnings) if options.model in TRANSACTIONS else _other(file, options)
+            _transactions(file, options, warnings)
+            if options.model in TRANSACTIONS
+            else _check_other_model(file, options)
         )
     except MemoryError:
-        _complain(f"{file}: out of memory")
+        _print_error(f"{file}: out of memory")
         verdict, analysis = None, {"valid?": "unknown", "error": "out of memory"}
     result = "unknown" if verdict is None else _result(options.model, verdict)
     if options.json:
@@ -239,12 +239,12 @@ def _judge(file: str, options: Options) -> int:
     else:
         sys.stdout.write(f"{printable(file)} \t {result}\n")
         if verdict is not None and (result != "true" or "provided" in verdict.details):
-            _complain(f"{file}: {verdict.summary}")
+            _print_error(f"{file}: {verdict.summary}")
             for evidence in verdict.evidence[:1]:
-                _complain(f"  {evidence.summary}")
+                _print_error(f"  {evidence.summary}")
     sys.stdout.flush()
     for warning in warnings:
-        _complain(warning)
+        _print_error(warning)
     return 1 if result == "false" else 0
 
 
@@ -283,7 +283,7 @@ def _transactions(file: str, options: Options, warnings: list[str]) -> tuple[Ver
         workload: Workload = "list-append" if options.model == "list-append" else "rw-register"
         found = analysis.analyse(reader.read(file, options.reading, warnings.append), workload, chosen)
         if found.valid == "invalid" and found.transactions.by_time:
-            found = _in_any_order(formats.read_with(file, options.reading), workload, chosen, found)
+            found = _confirm_in_any_order(formats.read_with(file, options.reading), workload, chosen, found)
     except NotTransactions as error:
         verdict = Verdict(checker="transactions", valid="unknown", summary=f"Not judged: {error}.")
         return verdict, _other_analysis(verdict)
@@ -295,7 +295,7 @@ def _transactions(file: str, options: Options, warnings: list[str]) -> tuple[Ver
     return found.verdict(), artifacts.as_elle(found)
 
 
-def _in_any_order(
+def _confirm_in_any_order(
     history: History, workload: Workload, options: AnalysisOptions, found: Analysis
 ) -> Analysis:
     """Return the analysis that holds for every order of simultaneous events, or an undecided one."""
@@ -310,13 +310,13 @@ def _in_any_order(
     return replace(found, cases={}, doubts=(UNDECIDED,)) if sure is None else sure
 
 
-def _other(file: str, options: Options) -> tuple[Verdict, dict[str, Any]]:
+def _check_other_model(file: str, options: Options) -> tuple[Verdict, dict[str, Any]]:
     from splitbrain.checkers.coarse_clocks import CoarseClocks
     from splitbrain.harness.verdict import Verdict
 
     history = formats.read_with(file, options.reading)
     for warning in history.warnings:
-        _complain(warning)
+        _print_error(warning)
     checker = CoarseClocks(_CHECKERS[options.model](options))
     try:
         verdict = checker.check(history)

@@ -234,19 +234,19 @@ def forbidden(models: Iterable[str], anomalies: Iterable[str] = ()) -> set[str]:
     direct = set(anomalies)
     if strange := direct - set(ANOMALIES):
         raise UnknownName(f"no anomaly {min(strange)!r}; there are {', '.join(ANOMALIES)}")
-    for name in _reach(map(model, models), WEAKER):
+    for name in _reachable(map(model, models), WEAKER):
         direct.update(FORBIDS.get(name, ()))
-    return _reach(direct, _IMPLIED_BY)
+    return _reachable(direct, _IMPLIED_BY)
 
 
 def weaker(name: str) -> set[str]:
     """Return the model `name` and all models that it implies."""
-    return _reach([name], WEAKER)
+    return _reachable([name], WEAKER)
 
 
 def implied(anomalies: Iterable[str]) -> set[str]:
     """Return the anomalies and all that they imply."""
-    return _reach(anomalies, ANOMALY_IMPLIES)
+    return _reachable(anomalies, ANOMALY_IMPLIES)
 
 
 def boundary(anomalies: Iterable[str]) -> tuple[list[str], list[str]]:
@@ -254,12 +254,12 @@ def boundary(anomalies: Iterable[str]) -> tuple[list[str], list[str]]:
     `also-not`."""
     present = implied(anomalies)
     broken = {name for name, names in FORBIDS.items() if present.intersection(names)}
-    impossible = _reach(broken, _STRONGER)
-    weakest = {name for name in impossible if not impossible & (_reach([name], WEAKER) - {name})}
+    impossible = _reachable(broken, _STRONGER)
+    weakest = {name for name in impossible if not impossible & (_reachable([name], WEAKER) - {name})}
     return sorted(weakest), sorted(impossible - weakest)
 
 
-def _reach(start: Iterable[str], graph: Mapping[str, tuple[str, ...]]) -> set[str]:
+def _reachable(start: Iterable[str], graph: Mapping[str, tuple[str, ...]]) -> set[str]:
     found: set[str] = set()
     left = list(start)
     while left:

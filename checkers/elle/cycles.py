@@ -139,9 +139,9 @@ def find(graph: Graph, level: int, timeout_ms: int, inferred_effort: int, known:
     `inferred_effort` is the number of direct edges that an inferred one counts as, when simple cycles are
     preferred.
     """
-    parts = _Parts(graph)
+    parts = _Components(graph)
     found = Cycles(components=len(parts.bounds) - 1, largest=parts.largest)
-    exists = {family: parts.existing(family) for family in FAMILIES if family != "G-single"}
+    exists = {family: parts.has_cycles(family) for family in FAMILIES if family != "G-single"}
     searched = set(range(min(len(parts.bounds) - 1, COMPONENTS_MAX)))
     for having in exists.values():  # also show the kinds that only larger components have
         searched.update((COMPONENTS_MAX + np.flatnonzero(having[COMPONENTS_MAX:])[:EACH_KIND_MAX]).tolist())
@@ -158,17 +158,17 @@ def find(graph: Graph, level: int, timeout_ms: int, inferred_effort: int, known:
             known.setdefault(t, {}).update(shown)
     seen = {name for names in known.values() for name in names}
     for family, having in exists.items():
-        if having.any() and not _as_bad_as(family, level, seen):
+        if having.any() and not _is_covered(family, level, seen):
             name = CYCLE_EXISTS[family, LEVELS[level]]
             found.proven[name] = parts.members(int(having.argmax()))
     # A component with a G-nonadjacent cycle that was not searched may also have a G-single.
     left = set(np.flatnonzero(exists["G-nonadjacent"]).tolist()) - searched
-    if left and not _as_bad_as("G-single", level, seen):
+    if left and not _is_covered("G-single", level, seen):
         found.unsure.append(type_of("G-single", level))
     return found
 
 
-def _as_bad_as(family: str, level: int, seen: set[str]) -> bool:
+def _is_covered(family: str, level: int, seen: set[str]) -> bool:
     """Return whether a cycle of this family or a more severe one was reported, at this level or a lower
     one."""
     worse = FAMILIES[: FAMILIES.index(family) + 1]
@@ -176,7 +176,7 @@ def _as_bad_as(family: str, level: int, seen: set[str]) -> bool:
 
 
 def _search(
-    parts: _Parts,
+    parts: _Components,
     part: int,
     families: list[str],
     level: int,
@@ -197,7 +197,7 @@ def _search(
             continue
         cycle, steps = parts.search(family, part, steps)
         effort = _effort(cycle, inferred_effort)
-        if cycle and (easier_than is None or (effort <= easier_than and _needs(cycle, level))):
+        if cycle and (easier_than is None or (effort <= easier_than and _uses_order(cycle, level))):
             here.add(name)
             shown[name] = effort
             found.cycles.append(Cycle(name, level, cycle))
@@ -206,7 +206,7 @@ def _search(
         steps = steps or steps_max
 
 
-def _needs(steps: tuple[Step, ...], level: int) -> bool:
+def _uses_order(steps: tuple[Step, ...], level: int) -> bool:
     """Return whether the cycle uses an edge of the level's order. Always true at level 0."""
     order = {1: PROCESS, 2: REALTIME}.get(level)
     return order is None or any(step.kind == order for step in steps)
@@ -217,7 +217,7 @@ def _effort(steps: tuple[Step, ...], inferred: int) -> int:
     return sum(1 if step.premise < CONSISTENT_VIEW else inferred for step in steps)
 
 
-class _Parts:
+class _Components:
     """The strongly connected components of a graph that have cycles, smallest first, with renumbered
     nodes."""
 
@@ -239,8 +239,8 @@ class _Parts:
         number[self.nodes] = np.arange(len(self.nodes), dtype=np.int32)
         inside = (number[graph.source] >= 0) & (component[graph.source] == component[graph.target])
         edges = (number[graph.source[inside]], number[graph.target[inside]], graph.edge[inside])
-        self.plain = _graph.searchable(*_graph.rows(len(self.nodes), *edges))
-        self.doubled = _graph.searchable(*_graph.rows(2 * len(self.nodes), *_graph.doubled(*edges)))
+        self.plain = _graph.make_searchable(*_graph.rows(len(self.nodes), *edges))
+        self.doubled = _graph.make_searchable(*_graph.rows(2 * len(self.nodes), *_graph.double_nodes(*edges)))
         self._components: dict[str, NDArray[np.int32]] = {}
 
     def members(self, part: int) -> list[int]:
@@ -248,7 +248,7 @@ class _Parts:
         nodes = self.nodes[self.bounds[part] : self.bounds[part + 1]]
         return [int(node) for node in nodes if node < self.graph.transactions]
 
-    def existing(self, family: str) -> NDArray[np.bool_]:
+    def has_cycles(self, family: str) -> NDArray[np.bool_]:
         """Return, for each component, whether it has a cycle of this family or a more severe one."""
         rows = self.doubled if family == "G-nonadjacent" else self.plain
         component, count = _graph.components(rows.first, rows.to, rows.how, ALLOWED[family])
@@ -290,10 +290,10 @@ class _Parts:
 
 def around(steps: list[Step]) -> tuple[Step, ...]:
     """Normalize a cycle: merge consecutive order edges, and start at the transaction that began first."""
-    return tuple(_rotated(_without_detours(steps)))
+    return tuple(_rotate_to_first(_merge_order_edges(steps)))
 
 
-def _without_detours(steps: list[Step]) -> list[Step]:
+def _merge_order_edges(steps: list[Step]) -> list[Step]:
     """Merge consecutive process edges, and consecutive real-time edges, since both orders are transitive."""
     kept: list[Step] = []
     for step in steps:
@@ -305,7 +305,7 @@ def _without_detours(steps: list[Step]) -> list[Step]:
     return kept
 
 
-def _rotated(steps: list[Step]) -> Iterator[Step]:
+def _rotate_to_first(steps: list[Step]) -> Iterator[Step]:
     at = min(range(len(steps)), key=lambda i: steps[i].transaction, default=0)
     yield from steps[at:]
     yield from steps[:at]

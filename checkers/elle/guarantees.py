@@ -88,13 +88,15 @@ def find(history: History, models: Collection[str]) -> dict[str, list[Case]]:
     )
     demanded = [GUARANTEES[model].demands for model in models]
     if (transactions.kind == APPEND).any():
-        made = _joined([_only(made, [OWN, WRITES_FOLLOW_READS]), *_omissions(transactions, writes, place)])
+        made = _concatenate(
+            [_filter_by_reason(made, [OWN, WRITES_FOLLOW_READS]), *_omissions(transactions, writes, place)]
+        )
     else:
         demanded.append(OWN)  # rule 1
-    edges = _with_known(_only(made, demanded), observed, len(transactions.kind))
+    edges = _with_known(_filter_by_reason(made, demanded), observed, len(transactions.kind))
     if len(transactions.keys) > 1:
-        edges = _joined([edges, *_between_keys(history, observed, models)])
-    return {anomaly: cases} if (cases := _circles(transactions, edges, anomaly)) else {}
+        edges = _concatenate([edges, *_between_keys(history, observed, models)])
+    return {anomaly: cases} if (cases := _find_cycles(transactions, edges, anomaly)) else {}
 
 
 def stronger(models: Collection[str]) -> str:
@@ -186,12 +188,12 @@ def _demands(source: Micros, target: Micros, why: int, before: Micros, after: Mi
     return Demands(source, target, np.full(len(source), why, np.int8), before, after)
 
 
-def _only(made: Demands, reasons: Sequence[int]) -> Demands:
+def _filter_by_reason(made: Demands, reasons: Sequence[int]) -> Demands:
     kept = np.isin(made.why, reasons)
     return Demands._make(column[kept] for column in made)
 
 
-def _joined(parts: Sequence[Demands]) -> Demands:
+def _concatenate(parts: Sequence[Demands]) -> Demands:
     return Demands._make(np.concatenate(columns) for columns in zip(*parts, strict=True))
 
 
@@ -211,7 +213,7 @@ def _with_known(made: Demands, observed: _guarantees.Observed, micros: int) -> D
     )
 
 
-def _circles(transactions: Transactions, edges: Demands, anomaly: str) -> list[Case]:
+def _find_cycles(transactions: Transactions, edges: Demands, anomaly: str) -> list[Case]:
     nodes = 2 * len(transactions.kind) + len(transactions.keys)
     source, target = edges.source.astype(np.int32), edges.target.astype(np.int32)
     every = np.ones(_graph.KINDS, np.bool_)
@@ -222,7 +224,7 @@ def _circles(transactions: Transactions, edges: Demands, anomaly: str) -> list[C
     cases = []
     for part in np.flatnonzero(sizes > 1)[:SHOWN_MAX].tolist():
         inside = np.flatnonzero((component[source] == part) & (component[target] == part))
-        rows = _graph.searchable(*_graph.rows(nodes, source[inside], target[inside], edges.why[inside]))
+        rows = _graph.make_searchable(*_graph.rows(nodes, source[inside], target[inside], edges.why[inside]))
         candidates = np.arange(len(inside))
         found, _ = _graph.shortest_cycle(rows, component, candidates, every, 2, cycles.STEPS_PER_MS * 1000)
         steps = []
@@ -248,14 +250,14 @@ def _case(transactions: Transactions, edges: Demands, steps: list[int], anomaly:
             told.append(f"{key} had {_value(transactions, before)} before {_value(transactions, after)}")
         elif why != FIRST:
             told.append(
-                f"process {transactions.process[one]} {_did(transactions, before)} (event "
-                f"{transactions.event(one)}), and after that {_did(transactions, after)} (event "
+                f"process {transactions.process[one]} {_describe_micro(transactions, before)} (event "
+                f"{transactions.event(one)}), and after that {_describe_micro(transactions, after)} (event "
                 f"{transactions.event(other)})"
             )
     return Case(transactions, anomaly, "; ".join(told), tuple(sorted(who)))
 
 
-def _did(transactions: Transactions, micro: int) -> str:
+def _describe_micro(transactions: Transactions, micro: int) -> str:
     transaction = transactions.of_micro(micro)
     f, key, value = transactions.micro_operations(transaction)[micro - int(transactions.begin[transaction])]
     if f == "append":

@@ -67,10 +67,10 @@ class ListAppend:
         view = _lists.views(lists)
         orders = _lists.version_orders(lists, view, keys)
         seen = _lists.read_prefixes(lists, orders, view)
-        happened = _lists.happened(lists, orders, seen)
-        findings = _findings.nothing_found()
-        _lists.direct(lists, orders, seen, findings)
-        room = _lists.room(lists)
+        happened = _lists.effective_transactions(lists, orders, seen)
+        findings = _findings.empty_findings()
+        _lists.find_direct_anomalies(lists, orders, seen, findings)
+        room = _lists.max_edges(lists)
         source, target, edge = np.empty(room, np.int32), np.empty(room, np.int32), np.empty(room, np.int8)
         used, nodes = _lists.edges(lists, orders, view, seen, happened, source, target, edge)
         graph = Graph(len(transactions), nodes, source[:used], target[:used], edge[:used])
@@ -156,12 +156,12 @@ class ListReasons:
         if kind in ("process", "realtime"):
             return order_reason(self.transactions, names, step.transaction, to, kind)
         if kind == "ww":
-            return self._written(step.transaction, to, one, other)
+            return self._explain_ww(step.transaction, to, one, other)
         if kind == "wr":
-            return self._read(step.transaction, to, one, other)
-        return self._missed(step.transaction, to, one, other)
+            return self._explain_wr(step.transaction, to, one, other)
+        return self._explain_rw(step.transaction, to, one, other)
 
-    def _written(self, a: int, b: int, one: str, other: str) -> Reason:
+    def _explain_ww(self, a: int, b: int, one: str, other: str) -> Reason:
         position = self.history.orders.position
         for micro in self._micro(b, reads=False):
             for before in self._micro(a, reads=False):
@@ -186,7 +186,7 @@ class ListReasons:
                     return Reason(why, key, earlier, value)
         raise AssertionError("a ww edge follows from two appends")
 
-    def _read(self, a: int, b: int, one: str, other: str) -> Reason:
+    def _explain_wr(self, a: int, b: int, one: str, other: str) -> Reason:
         for micro in self._micro(b, reads=True):
             history = self.history
             append = _lists.last_seen(
@@ -199,7 +199,7 @@ class ListReasons:
                 )
         raise AssertionError("a wr edge follows from a read")
 
-    def _missed(self, a: int, b: int, one: str, other: str) -> Reason:
+    def _explain_rw(self, a: int, b: int, one: str, other: str) -> Reason:
         history = self.history
         for read in self._micro(a, reads=True):
             for micro in self._micro(b, reads=False):

@@ -132,7 +132,7 @@ def find(history: History, forbidden: Collection[str]) -> dict[str, list[Case]]:
                 continue
             attempt = witness.explains(history, family, level, settle)
             try:
-                refuted = [] if attempt.explained else _refuted(history, family, level, attempt)
+                refuted = [] if attempt.explained else _refutation_cases(history, family, level, attempt)
             except TooLong:
                 if found:  # whether there is also a more severe anomaly stays open
                     return found
@@ -144,7 +144,7 @@ def find(history: History, forbidden: Collection[str]) -> dict[str, list[Case]]:
     return found
 
 
-def _refuted(history: History, family: str, level: int, attempt: witness.Attempt) -> list[Case]:
+def _refutation_cases(history: History, family: str, level: int, attempt: witness.Attempt) -> list[Case]:
     """Return the cases that refute every order, or [] if some order explains the history. Raises TooLong."""
     if len(history.transactions) <= TRANSACTIONS_MAX:
         return _cases(history, _refute_near(attempt.turn, history, family, level))
@@ -156,10 +156,10 @@ def _refuted(history: History, family: str, level: int, attempt: witness.Attempt
 
 
 def _refute_near(turn: NDArray[np.int64], history: History, family: str, level: int) -> tuple[Wrong, ...]:
-    return refute(history.graph(level), family, level, _in_turn(turn, history))
+    return refute(history.graph(level), family, level, _sort_writes(turn, history))
 
 
-def _in_turn(turn: NDArray[np.int64], history: History) -> list[list[Write]]:
+def _sort_writes(turn: NDArray[np.int64], history: History) -> list[list[Write]]:
     """Return each key's unordered writes sorted by `turn`, so that the guessed order is tried first."""
     return [sorted(writes, key=lambda write: turn[write.transaction]) for writes in history.unordered()]
 
@@ -186,18 +186,18 @@ def settle(turn: NDArray[np.int64], history: History, family: str, level: int) -
     if not search.is_acyclic():
         return None
     try:
-        search.refute(search.known(), search.pairs(_in_turn(turn, history)), 0)
+        search.refute(search.known(), search.pairs(_sort_writes(turn, history)), 0)
     except TooLong:
         return None
     return None if search.explained is None else search.in_order(search.explained)
 
 
-class _Known(NamedTuple):
+class _Closure(NamedTuple):
     """The transitive closure of an acyclic graph, and the assumptions that were added to it."""
 
     reach: list[int]
     """For each node, a bit set of itself and the nodes that it reaches."""
-    supposed: tuple[Supposition, _Known] | None
+    supposed: tuple[Supposition, _Closure] | None
 
 
 _Forced = tuple[_Pair, Supposition, Callable[[], Wrong]]
@@ -217,7 +217,7 @@ class _Search:
         self._twice = family == "G-nonadjacent"
         """Whether each transaction has a second node, for paths that enter it by an anti-dependency."""
         self._left = WORK_MAX
-        self.explained: _Known | None = None
+        self.explained: _Closure | None = None
         """The closure under a complete set of assumptions without a cycle, once one is found."""
         self._rows = self._walks(graph)
         first, to, how = self._rows
@@ -229,13 +229,13 @@ class _Search:
         kept = cycles.ALLOWED[self._family][graph.edge]
         edges = graph.source[kept], graph.target[kept], graph.edge[kept]
         if self._twice:
-            return _graph.rows(2 * graph.nodes, *_graph.doubled(*edges))
+            return _graph.rows(2 * graph.nodes, *_graph.double_nodes(*edges))
         return _graph.rows(graph.nodes, *edges)
 
     def is_acyclic(self) -> bool:
         return _graph.components(*self._rows, _EVERY)[1] == len(self._out)
 
-    def known(self) -> _Known:
+    def known(self) -> _Closure:
         """Return the transitive closure of the graph without assumptions."""
         reach = [0] * len(self._out)
         component, _ = _graph.components(*self._rows, _EVERY)
@@ -243,28 +243,28 @@ class _Search:
             reach[node] = 1 << node
             for target, _ in self._out[node]:
                 reach[node] |= reach[target]
-        return _Known(reach, None)
+        return _Closure(reach, None)
 
     def pairs(self, keys: Sequence[Sequence[Write]]) -> list[_Pair]:
         """Return the two possible orders for each pair of writes of a key. Raises TooLong."""
-        self._work(sum(len(writes) ** 2 for writes in keys))
+        self._spend_budget(sum(len(writes) ** 2 for writes in keys))
         pairs = (pair for writes in keys for pair in combinations(writes, 2))
         return [(Supposition(one, other), Supposition(other, one)) for one, other in pairs]
 
-    def in_order(self, known: _Known) -> list[int]:
+    def in_order(self, known: _Closure) -> list[int]:
         """Return the transactions in topological order, by sorting on the number of nodes that each
         reaches."""
         copies = 2 if self._twice else 1
         leads_to = [known.reach[copies * node].bit_count() for node in range(self._graph.transactions)]
         return sorted(range(self._graph.transactions), key=lambda node: -leads_to[node])
 
-    def refute(self, known: _Known, undecided: Sequence[_Pair], depth: int) -> _Proof | None:
+    def refute(self, known: _Closure, undecided: Sequence[_Pair], depth: int) -> _Proof | None:
         """Return a refutation of all orders of the undecided pairs, or None if one has no cycle. Raises
         TooLong."""
         forced: list[_Forced] = []
-        known, undecided, proof = self._follow(known, undecided, forced)
+        known, undecided, proof = self._propagate(known, undecided, forced)
         if proof is None and undecided:
-            proof = self._split(known, undecided, depth)
+            proof = self._branch(known, undecided, depth)
         elif proof is None:
             self.explained = known
         for pair, right, opposite in reversed(forced):
@@ -272,9 +272,9 @@ class _Search:
                 proof = proof.or_else(_Proof.of(opposite()), pair)
         return proof
 
-    def _follow(
-        self, known: _Known, undecided: Sequence[_Pair], forced: list[_Forced]
-    ) -> tuple[_Known, Sequence[_Pair], _Proof | None]:
+    def _propagate(
+        self, known: _Closure, undecided: Sequence[_Pair], forced: list[_Forced]
+    ) -> tuple[_Closure, Sequence[_Pair], _Proof | None]:
         """Add forced orders until none is left (rule 2), and record them in `forced`.
 
         Return the new closure, the pairs that are still undecided, and a refutation if there is a
@@ -305,7 +305,7 @@ class _Search:
             undecided = still
         return known, undecided, None
 
-    def _split(self, known: _Known, undecided: Sequence[_Pair], depth: int) -> _Proof | None:
+    def _branch(self, known: _Closure, undecided: Sequence[_Pair], depth: int) -> _Proof | None:
         """Try both orders of the first undecided pair (rule 3). Return a refutation, or None."""
         if depth == DEPTH_MAX:
             raise TooLong(f"{UNSEEN}, and there are too many to try them all")
@@ -322,28 +322,28 @@ class _Search:
             proofs.append(proof)
         return proofs[0].or_else(proofs[1], pair)
 
-    def _cycle(self, known: _Known, supposition: Supposition) -> Callable[[], Wrong] | None:
+    def _cycle(self, known: _Closure, supposition: Supposition) -> Callable[[], Wrong] | None:
         """Return a function that builds the cycle which a single edge of the assumption closes, or None."""
         for edge in supposition.edges:
             for source, target in self._nodes(edge):
-                self._work(1)
+                self._spend_budget(1)
                 if known.reach[target] >> source & 1:
-                    return partial(self._shown, known, supposition, edge, source, target)
+                    return partial(self._build_cycle, known, supposition, edge, source, target)
         return None
 
-    def _suppose(self, known: _Known, supposition: Supposition) -> _Known | Wrong:
+    def _suppose(self, known: _Closure, supposition: Supposition) -> _Closure | Wrong:
         """Add an assumption to the closure, or return the cycle that it closes. Return `known` if nothing
         changes."""
         after = known
         for edge in supposition.edges:
             for source, target in self._nodes(edge):
                 if after.reach[target] >> source & 1:
-                    return self._shown(after, supposition, edge, source, target)
+                    return self._build_cycle(after, supposition, edge, source, target)
                 if after.reach[source] >> target & 1:
                     continue
                 new = after.reach[target]
-                self._work(len(self._out))
-                after = _Known(
+                self._spend_budget(len(self._out))
+                after = _Closure(
                     [bits | new if bits >> source & 1 else bits for bits in after.reach], (supposition, known)
                 )
         return after
@@ -357,18 +357,18 @@ class _Search:
             return ((2 * source, 2 * target + 1),)
         return (2 * source, 2 * target), (2 * source + 1, 2 * target)
 
-    def _work(self, rounds: int) -> None:
+    def _spend_budget(self, rounds: int) -> None:
         self._left -= rounds
         if self._left < 0:
             raise TooLong(f"{UNSEEN}, and there are too many to try them all")
 
-    def _shown(
-        self, known: _Known, supposition: Supposition, edge: tuple[int, int, int], source: int, target: int
+    def _build_cycle(
+        self, known: _Closure, supposition: Supposition, edge: tuple[int, int, int], source: int, target: int
     ) -> Wrong:
         """Return a shortest cycle through the given edge of the assumption."""
         why = {edge: supposition}
         out: dict[int, list[tuple[int, int]]] = {}
-        at = _Known([], (supposition, known))
+        at = _Closure([], (supposition, known))
         while at.supposed is not None:
             one, at = at.supposed
             for other in one.edges:
@@ -410,13 +410,14 @@ def _cases(history: History, wrong: Sequence[Wrong]) -> list[Case]:
 
 def _case(explainer: Explainer, wrong: Wrong, number: int, cases: int) -> Case:
     return of_cycle(
-        _Supposing(explainer, wrong.supposed),
+        _AssumptionExplainer(explainer, wrong.supposed),
         wrong.cycle,
         lambda names: (
             f"The order of some writes was not observed, and every order gives such a cycle. Case {number} "
             f"of {cases}, if "
             + " and ".join(
-                _told(explainer.transactions, names, one) for one in dict.fromkeys(wrong.supposed.values())
+                _describe_assumption(explainer.transactions, names, one)
+                for one in dict.fromkeys(wrong.supposed.values())
             )
             + ". "
         ),
@@ -424,7 +425,7 @@ def _case(explainer: Explainer, wrong: Wrong, number: int, cases: int) -> Case:
 
 
 @dataclass(frozen=True)
-class _Supposing:
+class _AssumptionExplainer:
     """Explains a cycle that contains assumed edges. Implements `cases.Explainer`."""
 
     explainer: Explainer
@@ -443,14 +444,14 @@ class _Supposing:
         value, later = (
             columns.name(int(columns.value[write.micro])) for write in (first, supposition.second)
         )
-        told = _told(columns, names, supposition)
+        told = _describe_assumption(columns, names, supposition)
         if step.kind == WW:
             return Reason(f"supposing that {told}, which nobody saw", key, value, later)
         read = f"{names[step.transaction]} read {names[first.transaction]}'s {value_text(value)} in {key}"
         return Reason(f"{read}, and supposing that {told}, which nobody saw", key, value, later)
 
 
-def _told(columns: Transactions, names: Names, supposition: Supposition) -> str:
+def _describe_assumption(columns: Transactions, names: Names, supposition: Supposition) -> str:
     one, other = (
         f"{names[write.transaction]}'s {columns.name(int(columns.value[write.micro]))}"
         for write in (supposition.first, supposition.second)

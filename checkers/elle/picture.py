@@ -64,7 +64,7 @@ def cycle_svg(case: Case) -> str:
     transactions = case.columns
     names = dict(case.names)
     texts = [_lines(transactions, names[one], one) for one in case.transactions]
-    boxes = _placed(texts)
+    boxes = _lay_out(texts)
     bottom = max(box.y + box.height for box in boxes) + 2 * _PAD
     reasons = [
         line
@@ -86,7 +86,7 @@ def cycle_svg(case: Case) -> str:
     parts = [
         f'<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {width:.0f} {height:.0f}" '
         f'width="{width:.0f}" height="{height:.0f}">',
-        f"<title>{escape(case.type)}</title><style>{_STYLE}</style><defs>{_heads()}</defs>",
+        f"<title>{escape(case.type)}</title><style>{_STYLE}</style><defs>{_arrowheads()}</defs>",
         f'<text class="title" x="{_PAD}" y="{_LINE}">{escape(case.type)}</text>',
         *(_arrow(boxes, number, edge) for number, edge in enumerate(case.edges)),
         *(_box(box) for box in boxes),
@@ -107,7 +107,7 @@ def _lines(transactions: Transactions, name: str, transaction: int) -> list[str]
     return lines + micro
 
 
-def _placed(texts: Sequence[list[str]]) -> list[_Box]:
+def _lay_out(texts: Sequence[list[str]]) -> list[_Box]:
     """Lay out the boxes without overlap: two side by side, and more clockwise on an ellipse."""
     sizes = [(max(map(len, lines)) * _CHARACTER + 2 * _PAD, len(lines) * _LINE + 2 * _PAD) for lines in texts]
     if len(texts) == 2:
@@ -174,7 +174,7 @@ def _text(x: float, y: float, text: str, kind: str) -> str:
     return f'<text class="{kind}" x="{x:.1f}" y="{y:.1f}" xml:space="preserve">{escape(text)}</text>'
 
 
-def _heads() -> str:
+def _arrowheads() -> str:
     return "".join(
         f'<marker id="{edge}" viewBox="0 0 8 8" refX="7" refY="4" markerWidth="7" markerHeight="7" '
         f'orient="auto-start-reverse"><polygon points="0,0 8,4 0,8" fill="{colour}"/></marker>'

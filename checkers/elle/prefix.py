@@ -26,12 +26,12 @@ def find(history: History) -> tuple[dict[str, list[Case]], str]:
     """Return the violations of prefix consistency, and the reason if the result is unknown."""
     workload: Workload = "list-append" if (history.transactions.kind == APPEND).any() else "rw-register"
     options = Options(("strong-session-serializable",), ())
-    found = analyse_with(DirectDecisions, _halves(history), workload, options)
+    found = analyse_with(DirectDecisions, _split_transactions(history), workload, options)
     cases = [_case(history.transactions, found.cases[name][0]) for name in found.broken]
     return ({ANOMALY: cases} if cases else {}), "; ".join(found.doubts + found.unsure)
 
 
-def _halves(history: History) -> Transactions:
+def _split_transactions(history: History) -> Transactions:
     """Split each transaction into one with its external reads and one with its writes."""
     transactions, seen = history.transactions, history.seen()
     chosen = np.concatenate([seen.reads.micro, np.flatnonzero(transactions.kind != READ)])

@@ -75,7 +75,7 @@ def _scan(path: Path, warn: Callable[[str], None] = lambda warning: None) -> Tra
                 at += more
                 if status != _scan.GROW:
                     break
-                tape = _grown(tape, size / max(1, base + at))
+                tape = _grow_tape(tape, size / max(1, base + at))
             if status == _scan.STRANGE or (status == _scan.MORE and not came):
                 return None
             if not came:
@@ -142,7 +142,7 @@ def _new_tape() -> Tape:
     )
 
 
-def _grown(tape: Tape, share: float) -> Tape:
+def _grow_tape(tape: Tape, share: float) -> Tape:
     """Enlarge the tape's full arrays. `share`, the file's size over the bytes read, estimates the final
     size."""
     from splitbrain.checkers.elle import _scan
@@ -166,7 +166,7 @@ def _grown(tape: Tape, share: float) -> Tape:
         larger["atom_slots"][:] = -1
     grown = tape._replace(**larger)
     if full == _scan.ATOMS:
-        _scan.refill(grown)
+        _scan.rehash_atoms(grown)
     return grown
 
 
@@ -190,14 +190,16 @@ def _transactions(path: Path, tape: Tape) -> Transactions | None:
     clients = process >= 0
     codes = np.full(events, -1, np.int64)
     codes[clients] = intern(np.zeros(int(clients.sum()), np.int32), process[clients])
-    broken, partner = _scan.pair(type_, codes, tape.f[:events], int(codes.max(initial=-1)) + 1)
+    broken, partner = _scan.pair_events(type_, codes, tape.f[:events], int(codes.max(initial=-1)) + 1)
     if broken >= 0:
         return None
     invoke = np.flatnonzero(clients & (type_ == 0))
     complete = partner[invoke]
     outcome = np.where(complete >= 0, type_[complete], np.int8(OPEN)).astype(np.int8)
     told = np.where(outcome == OK, complete, invoke)
-    if (count[told] == _scan.NO_TRANSACTION).any() or not _scan.agree(tape, invoke, complete, outcome):
+    if (count[told] == _scan.NO_TRANSACTION).any() or not _scan.completions_match(
+        tape, invoke, complete, outcome
+    ):
         return None
     begin = np.concatenate([[0], np.cumsum(count[told])])
     which = np.repeat(tape.micro[told] - begin[:-1], count[told]) + np.arange(begin[-1])

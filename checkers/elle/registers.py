@@ -80,9 +80,9 @@ class RwRegister:
             overwritten=overwritten,
         )
         saw = _registers.sources(registers, NIL)
-        happened = _registers.happened(registers, saw)
-        findings = _findings.nothing_found()
-        _registers.direct(registers, saw, keys, findings)
+        happened = _registers.effective_transactions(registers, saw)
+        findings = _findings.empty_findings()
+        _registers.find_direct_anomalies(registers, saw, keys, findings)
         count = int(is_read.sum())
         source, target, edge = np.empty(count, np.int32), np.empty(count, np.int32), np.empty(count, np.int8)
         used, reads = _registers.known_edges(registers, saw, happened, source, target, edge)
@@ -122,7 +122,7 @@ class RwRegister:
         if not chosen.any():
             return None
         for _ in range(NEIGHBOURS_MAX):
-            chosen = self._and_around(chosen)
+            chosen = self._add_neighbours(chosen)
             if chosen.sum() > len(chosen) // 2:
                 break
             history = RwRegister.of(self.transactions.take(chosen))
@@ -132,7 +132,7 @@ class RwRegister:
                 return history, 0
         return self, 0 if len(chosen) <= PART_MAX else level
 
-    def _and_around(self, chosen: NDArray[np.bool_]) -> NDArray[np.bool_]:
+    def _add_neighbours(self, chosen: NDArray[np.bool_]) -> NDArray[np.bool_]:
         """Extend a set of transactions by their wr neighbours and, if there are not too many, by concurrent
         ones."""
         transactions, registers = self.transactions, self.registers
@@ -342,24 +342,26 @@ def _chains(history: RwRegister, level: int, graph: Graph) -> _inference.Chains:
         every = np.ones(_graph.KINDS, np.bool_)
         component, count = _graph.components(*rows, every)
         lonely = np.bincount(component, minlength=count)[component] == 1
-        return _inference.by_path(*rows, every, component, lonely & history.happened, len(transactions))
+        return _inference.path_chains(*rows, every, component, lonely & history.happened, len(transactions))
     if level == 1:
         from splitbrain.checkers.linearizability._zones import intern
 
         process = intern(np.zeros(len(transactions), np.int32), transactions.process)
-        return _inference.by_process(process, history.happened, int(process.max(initial=-1)) + 1)
+        return _inference.process_chains(process, history.happened, int(process.max(initial=-1)) + 1)
     # An indeterminate transaction has committed by the time that one of its readers completes.
     over = np.where(transactions.outcome == OK, transactions.complete, transactions.events)
     np.minimum.at(over, history.known.source, transactions.complete[history.known.target])
     over = np.where(history.happened & (over < transactions.events), over, -1)
     invoke = np.where(history.happened, transactions.invoke, -1)
-    return _inference.by_time(transactions.events, invoke, over)
+    return _inference.real_time_chains(transactions.events, invoke, over)
 
 
 def _writers(history: RwRegister, chains: _inference.Chains) -> _inference.Writers:
     final = history.final_writes()
     of, key = history.registers.of[final], history.registers.key[final]
-    return _inference.by_key(of, key, len(history.transactions.keys), len(history.transactions), chains)
+    return _inference.group_writers(
+        of, key, len(history.transactions.keys), len(history.transactions), chains
+    )
 
 
 # --- Reasons -------------------------------------------------------------------------------------------
@@ -386,10 +388,10 @@ class RegisterReasons:
         if kind in ("process", "realtime"):
             return order_reason(self.transactions, names, step.transaction, to, kind)
         if kind == "wr":
-            return self._read(names, step.transaction, to)
-        return self._inferred(names, level, step, to, depth)
+            return self._explain_wr(names, step.transaction, to)
+        return self._explain_inferred(names, level, step, to, depth)
 
-    def _read(self, names: Names, a: int, b: int) -> Reason:
+    def _explain_wr(self, names: Names, a: int, b: int) -> Reason:
         for micro in self._micro(b):
             write = int(self.history.saw[micro])
             if write >= 0 and self.history.registers.of[write] == a:
@@ -397,7 +399,7 @@ class RegisterReasons:
                 return Reason(f"{names[b]} read {key} = {value}, which {names[a]} wrote", key, value, value)
         raise AssertionError("a wr edge follows from a read")
 
-    def _inferred(self, names: Names, level: int, step: Step, to: int, depth: int) -> Reason:
+    def _explain_inferred(self, names: Names, level: int, step: Step, to: int, depth: int) -> Reason:
         """Explain an inferred edge: from a reader to a later writer, or from an earlier writer to the one
         read."""
         read, number = self._origin(level, step, to)
@@ -416,12 +418,12 @@ class RegisterReasons:
                 why = f"{said}, so before {names[to]} wrote {key} = {value}{both}"
                 return Reason(why, key, saw, value)
             writer = int(registers.of[write])
-            way = self._way(names, level, number, writer, to, depth)
+            way = self._explain_path(names, level, number, writer, to, depth)
             read_it = f"{names[reader]} read {key} = {saw} of {names[writer]}"
             why = f"{read_it}, not {names[to]}'s {value}, which is later{both}: {way}"
             return Reason(why, key, saw, value)
         value = self._written(step.transaction, int(registers.key[read]))
-        way = self._way(names, level, number, step.transaction, reader, depth)
+        way = self._explain_path(names, level, number, step.transaction, reader, depth)
         read_it = f"{names[reader]} read {key} = {saw} of {names[to]}"
         there = f"{names[step.transaction]}'s {value} was there before {names[reader]}"
         return Reason(f"{read_it}, and {there}, so {saw} is later: {way}", key, value, saw)
@@ -441,21 +443,21 @@ class RegisterReasons:
         number = max(i for i, one in enumerate(inference.rounds) if one.first <= at)
         return int(inference.rounds[number].read[at - inference.rounds[number].first]), number
 
-    def _way(self, names: Names, level: int, number: int, start: int, goal: int, depth: int) -> str:
+    def _explain_path(self, names: Names, level: int, number: int, start: int, goal: int, depth: int) -> str:
         """Explain why `start` precedes `goal`, using only the edges known before round `number`."""
         inference = self.history.inferences[level]
         graph, made = inference.graph, inference.rounds[number]
         if (level, number) not in self._ways:
             known = slice(0, made.first)
-            self._ways[level, number] = _graph.searchable(
+            self._ways[level, number] = _graph.make_searchable(
                 *_graph.rows(graph.nodes, graph.source[known], graph.target[known], graph.edge[known])
             )
         rows = self._ways[level, number]
         anywhere = np.zeros(graph.nodes, np.int32)
-        _graph.route(rows, anywhere, start, goal, made.allowed, graph.nodes)
+        _graph.shortest_path(rows, anywhere, start, goal, made.allowed, graph.nodes)
         steps = [
             Step(int(rows.origin[at]), *divmod(int(rows.how[at]), _graph.KINDS)[::-1])
-            for at in _graph.walked(rows, start, goal).tolist()
+            for at in _graph.path_edges(rows, start, goal).tolist()
             if rows.how[at] % _graph.KINDS != LINK
         ]
         around = [*(step.transaction for step in steps), goal]

@@ -191,7 +191,7 @@ def from_history(history: History) -> Transactions:
     for argument, result, outcome, event in zip(
         arguments, values, operations.outcome.tolist(), told.tolist(), strict=True
     ):
-        if outcome == OK and isinstance(argument, list) and not _agree(argument, result):
+        if outcome == OK and isinstance(argument, list) and not _matches_invocation(argument, result):
             raise made.broken(event, "the transaction that completed is not the one that began")
     return made
 
@@ -202,7 +202,7 @@ def spoken(names: list[Any]) -> list[Any]:
     return plain if len(set(plain)) == len(names) else names
 
 
-def _agree(began: list[Any], completed: list[Any]) -> bool:
+def _matches_invocation(began: list[Any], completed: list[Any]) -> bool:
     """Return whether a completion matches its invocation, except in read results and nil writes."""
     return len(began) == len(completed) and all(
         isinstance(one, list | tuple)
@@ -232,10 +232,10 @@ class _Columns:
     def add(self, event: int, transaction: Any) -> int:
         """Append a transaction's micro-operations, and return their number. Raises NotTransactions."""
         if not isinstance(transaction, list | tuple):
-            raise self._strange(event, transaction)
+            raise self._not_a_transaction(event, transaction)
         for micro in transaction:
             if not isinstance(micro, list | tuple) or len(micro) != 3 or micro[0] not in NAMES:
-                raise self._strange(event, micro)
+                raise self._not_a_transaction(event, micro)
             f, key, value = micro
             self.kind.append(FUNCTIONS[f])
             code = self.keys.setdefault(hashable(key), len(self.keys))
@@ -265,7 +265,7 @@ class _Columns:
             self.atom_names.append(value if isinstance(value, str) else json.dumps(value))
         return ATOM + code
 
-    def _strange(self, event: int, value: Any) -> NotTransactions:
+    def _not_a_transaction(self, event: int, value: Any) -> NotTransactions:
         where = f"{self.history.source}:{self.history.line(event)}"
         return NotTransactions(
             f"{where}: {self.history.ops[event].f} is no transaction: {json.dumps(value)[:60]} is not "

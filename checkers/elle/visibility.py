@@ -35,7 +35,7 @@ from splitbrain.checkers.elle import _graph, _inference, _visibility, cycles
 from splitbrain.checkers.elle._graph import KINDS, PROCESS, RW, WR, WW
 from splitbrain.checkers.elle._history import History
 from splitbrain.checkers.elle._inference import Chains, Writers
-from splitbrain.checkers.elle._visibility import NOTHING, Older
+from splitbrain.checkers.elle._visibility import NOTHING, CommitEdges
 from splitbrain.checkers.elle.cases import Case, Explainer, of_cycle
 from splitbrain.checkers.elle.cycles import Cycle, Step
 from splitbrain.checkers.elle.graph import Graph, with_order
@@ -61,25 +61,25 @@ class Sight(NamedTuple):
     anomaly: str
     sessions: bool
     """Whether a transaction sees its client's earlier transactions."""
-    older: Callable[[_Look], Older]
+    older: Callable[[_VisibilityGraphs], CommitEdges]
 
 
 def find(history: History, model: str) -> dict[str, list[Case]]:
     """Return the violations of a model in SIGHTS. Raises TooMany."""
     sight = SIGHTS[model]
-    look = _Look(history, sight.sessions)
+    look = _VisibilityGraphs(history, sight.sessions)
     older = sight.older(look)
     count = int(older.used[0])
-    older = Older(older.source[:count], older.target[:count], older.read[:count], older.used)
-    found = _of_nothing(look, older) or _in_circles(look, older)
+    older = CommitEdges(older.source[:count], older.target[:count], older.read[:count], older.used)
+    found = _initial_read_cycles(look, older) or _commit_order_cycles(look, older)
     if not found:
         return {}
-    explainer = _Sighted(history.explainer(), look, older)
+    explainer = _VisibilityExplainer(history.explainer(), look, older)
     level = int(sight.sessions)
     return {sight.anomaly: [of_cycle(explainer, Cycle(sight.anomaly, level, steps)) for steps in found]}
 
 
-class _Look:
+class _VisibilityGraphs:
     """The reads-from and commit-order graphs of a history, with or without session order."""
 
     def __init__(self, history: History, sessions: bool) -> None:
@@ -96,33 +96,33 @@ class _Look:
 
     def writers(self, chains: Chains) -> Writers:
         of, key = self.seen.writers(self.transactions)
-        return _inference.by_key(of, key, len(self.transactions.keys), len(self.transactions), chains)
+        return _inference.group_writers(of, key, len(self.transactions.keys), len(self.transactions), chains)
 
     def clients(self) -> Chains:
         process = intern(np.zeros(len(self.transactions), np.int32), self.transactions.process)
-        return _inference.by_process(process, self.happened, int(process.max(initial=-1)) + 1)
+        return _inference.process_chains(process, self.happened, int(process.max(initial=-1)) + 1)
 
-    def anybody(self) -> Chains:
+    def single_chain(self) -> Chains:
         """Return one chain with all transactions, for rules that do not distinguish chains."""
         count = len(self.transactions)
         return Chains(np.zeros(count, np.int32), np.arange(count, dtype=np.int32), 1)
 
 
-def _from_then_on(look: _Look) -> Older:
-    return _visibility.read_together(look.seen.reads, look.writers(look.anybody()), False)
+def _monotonic_view_edges(look: _VisibilityGraphs) -> CommitEdges:
+    return _visibility.reads_from_edges(look.seen.reads, look.writers(look.single_chain()), False)
 
 
-def _at_once(look: _Look) -> Older:
-    older = _visibility.read_together(look.seen.reads, look.writers(look.anybody()), True)
+def _read_atomic_edges(look: _VisibilityGraphs) -> CommitEdges:
+    older = _visibility.reads_from_edges(look.seen.reads, look.writers(look.single_chain()), True)
     if not look.sessions:
         return older
     chains = look.clients()
-    return _both(older, _visibility.own_before(look.seen.reads, look.writers(chains), chains))
+    return _concatenate(older, _visibility.session_edges(look.seen.reads, look.writers(chains), chains))
 
 
-def _both(one: Older, other: Older) -> Older:
+def _concatenate(one: CommitEdges, other: CommitEdges) -> CommitEdges:
     first, second = int(one.used[0]), int(other.used[0])
-    return Older(
+    return CommitEdges(
         np.concatenate([one.source[:first], other.source[:second]]),
         np.concatenate([one.target[:first], other.target[:second]]),
         np.concatenate([one.read[:first], other.read[:second]]),
@@ -130,7 +130,7 @@ def _both(one: Older, other: Older) -> Older:
     )
 
 
-def _of_sessions(look: _Look) -> Older:
+def _pram_edges(look: _VisibilityGraphs) -> CommitEdges:
     return _by_clocks(
         look,
         look.clients(),
@@ -138,7 +138,7 @@ def _of_sessions(look: _Look) -> Older:
     )
 
 
-def _causes(look: _Look) -> Older:
+def _causal_edges(look: _VisibilityGraphs) -> CommitEdges:
     graph = look.reading
     every = np.ones(KINDS, np.bool_)
     rows = _graph.rows(graph.nodes, graph.source, graph.target, graph.edge)
@@ -147,7 +147,9 @@ def _causes(look: _Look) -> Older:
         chains = look.clients()
     else:
         lonely = np.bincount(component, minlength=count)[component] == 1
-        chains = _inference.by_path(*rows, every, component, lonely & look.happened, len(look.transactions))
+        chains = _inference.path_chains(
+            *rows, every, component, lonely & look.happened, len(look.transactions)
+        )
     walk = _inference.Walk(*rows, every, component, np.argsort(component, kind="stable"))
     return _by_clocks(
         look, chains, lambda chains, block, clock: _inference.clocks_before(walk, chains, block, clock)
@@ -155,30 +157,30 @@ def _causes(look: _Look) -> Older:
 
 
 def _by_clocks(
-    look: _Look, chains: Chains, set_clocks: Callable[[Chains, int, NDArray[np.int32]], None]
-) -> Older:
+    look: _VisibilityGraphs, chains: Chains, set_clocks: Callable[[Chains, int, NDArray[np.int32]], None]
+) -> CommitEdges:
     count = len(look.transactions)
     if count * chains.number > WORK_MAX:
         raise TooMany(f"{count} transactions, up to {chains.number} at once, are too many to compare")
-    older = _visibility.none_older(1024)
+    older = _visibility.empty_edges(1024)
     writers = look.writers(chains)
     clock = np.empty((count, min(_inference.CLOCK, chains.number)), np.int32)
     for block in range(0, chains.number, _inference.CLOCK):
         set_clocks(chains, block, clock)
-        older = _visibility.seen_until(older, look.seen.reads, writers, chains, block, clock)
+        older = _visibility.add_clock_edges(older, look.seen.reads, writers, chains, block, clock)
     return older
 
 
 SIGHTS: Mapping[str, Sight] = {
-    "monotonic-atomic-view": Sight("observed-transaction-vanishes", False, _from_then_on),
+    "monotonic-atomic-view": Sight("observed-transaction-vanishes", False, _monotonic_view_edges),
     "strong-session-monotonic-atomic-view": Sight(
-        "observed-transaction-vanishes-process", True, _from_then_on
+        "observed-transaction-vanishes-process", True, _monotonic_view_edges
     ),
-    "read-atomic": Sight("fractured-read", False, _at_once),
-    "strong-session-read-atomic": Sight("fractured-read-process", True, _at_once),
-    "causal-cerone": Sight("causally-inconsistent-read", False, _causes),
-    "PRAM": Sight("out-of-order-read-process", True, _of_sessions),
-    "causal": Sight("causally-inconsistent-read-process", True, _causes),
+    "read-atomic": Sight("fractured-read", False, _read_atomic_edges),
+    "strong-session-read-atomic": Sight("fractured-read-process", True, _read_atomic_edges),
+    "causal-cerone": Sight("causally-inconsistent-read", False, _causal_edges),
+    "PRAM": Sight("out-of-order-read-process", True, _pram_edges),
+    "causal": Sight("causally-inconsistent-read-process", True, _causal_edges),
 }
 """The visibility rule of each model."""
 
@@ -186,16 +188,16 @@ SIGHTS: Mapping[str, Sight] = {
 # --- Cycles and their explanations ---------------------------------------------------------------------
 
 
-def _of_nothing(look: _Look, older: Older) -> list[tuple[Step, ...]]:
+def _initial_read_cycles(look: _VisibilityGraphs, older: CommitEdges) -> list[tuple[Step, ...]]:
     """Return a cycle for each read of the initial state by a transaction that saw a write of that key."""
     found = []
     for at in np.flatnonzero(older.target == NOTHING)[:SHOWN_MAX].tolist():
         seen, reader = int(older.source[at]), int(look.seen.reads.reader[older.read[at]])
-        found.append(cycles.around([*_way(look, seen, reader), Step(reader, RW, SEEN)]))
+        found.append(cycles.around([*_visibility_path(look, seen, reader), Step(reader, RW, SEEN)]))
     return found
 
 
-def _in_circles(look: _Look, older: Older) -> list[tuple[Step, ...]]:
+def _commit_order_cycles(look: _VisibilityGraphs, older: CommitEdges) -> list[tuple[Step, ...]]:
     count = len(look.transactions)
     edge = np.full(len(older.source), WW + KINDS * SEEN, np.int8)
     graph = look.order.with_edges(Graph(count, count, older.source, older.target, edge))
@@ -204,7 +206,7 @@ def _in_circles(look: _Look, older: Older) -> list[tuple[Step, ...]]:
     component, number = _graph.components(*rows, every)
     if number == graph.nodes:
         return []
-    searchable = _graph.searchable(*rows)
+    searchable = _graph.make_searchable(*rows)
     sizes = np.bincount(component, minlength=number)
     found = []
     for part in np.flatnonzero(sizes > 1)[np.argsort(sizes[sizes > 1], kind="stable")][:SHOWN_MAX].tolist():
@@ -225,12 +227,12 @@ def _in_circles(look: _Look, older: Older) -> list[tuple[Step, ...]]:
 
 
 @dataclass(frozen=True)
-class _Sighted:
+class _VisibilityExplainer:
     """Explains a cycle with edges that follow from visibility. Implements `cases.Explainer`."""
 
     explainer: Explainer
-    look: _Look
-    older: Older
+    look: _VisibilityGraphs
+    older: CommitEdges
 
     @property
     def transactions(self) -> Transactions:
@@ -251,10 +253,10 @@ class _Sighted:
         saw = columns.micro_operations(reader)[at - int(columns.begin[reader])][2]
         read = f"{names[reader]} read {key} = {value_text(saw)}"
         if step.kind == RW:
-            missed = self._wrote(to, key)
+            missed = self._last_write(to, key)
             return Reason(f"{read}, without {names[to]}'s {missed}", key, saw, missed)
-        first = self._wrote(step.transaction, key)
-        way = _way(self.look, step.transaction, reader)
+        first = self._last_write(step.transaction, key)
+        way = _visibility_path(self.look, step.transaction, reader)
         known = ", and ".join(
             self.explainer.reason(names, level, one, goal).why
             for one, goal in zip(way, (*(one.transaction for one in way[1:]), reader), strict=True)
@@ -263,15 +265,15 @@ class _Sighted:
             f"{read} of {names[to]}, although it had seen {names[step.transaction]}, so {first} was there "
             f"before that ({known})"
         )
-        return Reason(why, key, first, self._wrote(to, key))
+        return Reason(why, key, first, self._last_write(to, key))
 
-    def _wrote(self, transaction: int, key: Any) -> Any:
+    def _last_write(self, transaction: int, key: Any) -> Any:
         """Return the last value that the transaction wrote to the key."""
         done = self.transactions.micro_operations(transaction)
         return [value for f, of, value in done if f != "r" and of == key][-1]
 
 
-def _way(look: _Look, start: int, goal: int) -> list[Step]:
+def _visibility_path(look: _VisibilityGraphs, start: int, goal: int) -> list[Step]:
     """Return a short path along which `start` became visible to `goal`."""
     process, reads = look.transactions.process, look.seen.reads
     if look.sessions and process[start] == process[goal]:
@@ -288,9 +290,10 @@ def _way(look: _Look, start: int, goal: int) -> list[Step]:
         steps.append(Step(writer, WR, 0))
         return [*steps, Step(reader, PROCESS, 0)] if reader != goal else steps
     graph = look.reading
-    rows = _graph.searchable(*_graph.rows(graph.nodes, graph.source, graph.target, graph.edge))
+    rows = _graph.make_searchable(*_graph.rows(graph.nodes, graph.source, graph.target, graph.edge))
     anywhere = np.zeros(graph.nodes, np.int32)
-    _graph.route(rows, anywhere, start, goal, np.ones(KINDS, np.bool_), graph.nodes)
+    _graph.shortest_path(rows, anywhere, start, goal, np.ones(KINDS, np.bool_), graph.nodes)
     return [
-        Step(int(rows.origin[at]), int(rows.how[at]), 0) for at in _graph.walked(rows, start, goal).tolist()
+        Step(int(rows.origin[at]), int(rows.how[at]), 0)
+        for at in _graph.path_edges(rows, start, goal).tolist()
     ]

@@ -45,14 +45,14 @@ def executed(history: History, graph: Graph) -> NDArray[np.int64]:
     rows = _graph.rows(graph.nodes, graph.source, graph.target, graph.edge)
     component, _ = _graph.components(*rows, _EVERY)
     row = Chains(np.zeros(count, np.int32), np.arange(count, dtype=np.int32), 1)
-    writers = _inference.by_key(*seen.writers(transactions), len(transactions.keys), count, row)
+    writers = _inference.group_writers(*seen.writers(transactions), len(transactions.keys), count, row)
     over = np.full(graph.nodes, -1)  # auxiliary nodes go first
     over[:count] = np.where(transactions.complete >= 0, transactions.complete, transactions.events)
     is_read = np.zeros(graph.nodes, np.bool_)
     is_read[seen.reads.writer[seen.reads.writer >= 0]] = True
     rank = np.empty(graph.nodes, np.int64)
     rank[np.lexsort((over, is_read))] = np.arange(graph.nodes)
-    return _execution.in_turn(
+    return _execution.greedy_serial_order(
         rows, component, seen.reads, writers.begin, writers.keys, len(transactions.keys), rank
     )
 
@@ -72,7 +72,7 @@ def explains(history: History, family: str, level: int, settle: Settle) -> Attem
     """Look for an order of the transactions that has no cycle of the family."""
     turn = executed(history, history.guide(level))
     for number in range(TRIES):
-        circles = _circles(history, turn, family, level)
+        circles = _find_cycles(history, turn, family, level)
         if circles is None:
             return Attempt(True, turn)
         for around, its_turn in circles.neighbourhoods(turn, NEAR << number):
@@ -111,22 +111,22 @@ def _dependencies(history: History, turn: NDArray[np.int64], level: int) -> Grap
     return graph.with_edges(Graph(count, graph.nodes, source.astype(np.int32), target.astype(np.int32), edge))
 
 
-def _circles(history: History, turn: NDArray[np.int64], family: str, level: int) -> _Circles | None:
+def _find_cycles(history: History, turn: NDArray[np.int64], family: str, level: int) -> _Cycles | None:
     """Return the cycles that result if the writes happened in the order `turn`, or None if there are none."""
     graph = _dependencies(history, turn, level)
     edges, nodes, copies = (graph.source, graph.target, graph.edge), graph.nodes, 1
     if family == "G-nonadjacent":
-        nodes, edges, copies = 2 * nodes, _graph.doubled(*edges), 2
+        nodes, edges, copies = 2 * nodes, _graph.double_nodes(*edges), 2
     component, number = _graph.components(*_graph.rows(nodes, *edges), _EVERY)
     if number == nodes:
         return None
     circle = np.where(np.bincount(component, minlength=number)[component] > 1, component, -1)
     circle = circle.reshape(-1, copies).max(axis=1)
-    return _Circles(history.seen().reads, history.happened, circle)
+    return _Cycles(history.seen().reads, history.happened, circle)
 
 
 @dataclass(frozen=True, slots=True)
-class _Circles:
+class _Cycles:
     """The cycles that a guessed order of writes causes."""
 
     reads: Premises

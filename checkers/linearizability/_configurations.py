@@ -132,7 +132,7 @@ def run(
         if legal == _UNKNOWN:
             return MISSING
         registers[STACKED] -= 1
-        if legal == _ILLEGAL or not _remember(row, configurations, links, index, guards):
+        if legal == _ILLEGAL or not _add_if_new(row, configurations, links, index, guards):
             continue
         links[row, PARENT], links[row, VIA] = parent, via
         registers[COUNT] += 1
@@ -199,7 +199,7 @@ def _state(configurations: Words, row: int) -> int:
 
 
 @njit(cache=True, nogil=True)
-def _done(configurations: Words, row: int, slot: int) -> bool:
+def _is_linearized(configurations: Words, row: int, slot: int) -> bool:
     """Return whether the open operation in the slot is linearized."""
     bits = configurations[row, 1 + (slot >> 6)] >> np.uint64(slot & 63)
     return bool(bits & np.uint64(1))
@@ -240,7 +240,7 @@ def _linearize(
     if via != ENTER:
         move = ops[via] if via >= 0 else crashed[-2 - via]
         if move[KIND] == TABLE:
-            after = _after(state, move[OBSERVED], steps, registers)
+            after = _next_state(state, move[OBSERVED], steps, registers)
             if after < 0:
                 return after
             state = after
@@ -254,7 +254,7 @@ def _linearize(
             for i in range(registers[OPEN]):
                 op = window[i]
                 useless = ops[op, KIND] == WRITE and ops[op, LAST_USE] < frontier
-                if useless and not _done(configurations, row, ops[op, SLOT]):
+                if useless and not _is_linearized(configurations, row, ops[op, SLOT]):
                     _flip(configurations, row, ops[op, SLOT])
     fresh = True
     while fresh:
@@ -263,14 +263,14 @@ def _linearize(
         for i in range(registers[OPEN]):
             op = window[i]
             kind = ops[op, KIND]
-            if _done(configurations, row, ops[op, SLOT]):
+            if _is_linearized(configurations, row, ops[op, SLOT]):
                 continue
             if kind == READ:
                 legal = state == ops[op, OBSERVED]
             elif kind == FAILED_CAS:
                 legal = state != ops[op, OBSERVED]
             elif kind == TABLE_READ_ONLY:
-                after = _after(state, ops[op, OBSERVED], steps, registers)
+                after = _next_state(state, ops[op, OBSERVED], steps, registers)
                 if after == _UNKNOWN:
                     return _UNKNOWN
                 legal = after >= 0
@@ -278,7 +278,7 @@ def _linearize(
                 legal = False
             if legal:
                 _flip(configurations, row, ops[op, SLOT])
-        while frontier < len(returns) and _done(configurations, row, ops[returns[frontier], SLOT]):
+        while frontier < len(returns) and _is_linearized(configurations, row, ops[returns[frontier], SLOT]):
             _flip(configurations, row, ops[returns[frontier], SLOT])
             frontier += 1
             fresh = frontier < len(returns)
@@ -325,7 +325,7 @@ def _move_window(
 
 
 @njit(cache=True, nogil=True)
-def _remember(row: int, configurations: Words, links: Shorts, index: Shorts, guards: Words) -> bool:
+def _add_if_new(row: int, configurations: Words, links: Shorts, index: Shorts, guards: Words) -> bool:
     """Add the row to the index. Return False instead if an equal or better configuration was visited."""
     words = configurations.shape[1]
     width = words - len(guards)
@@ -399,11 +399,11 @@ def _push_moves(
     for i in range(registers[OPEN]):
         op = window[i]
         kind, class_ = ops[op, KIND], ops[op, CLASS]
-        if _done(configurations, row, ops[op, SLOT]) or stamps[class_] == stamp:
+        if _is_linearized(configurations, row, ops[op, SLOT]) or stamps[class_] == stamp:
             continue
         stamps[class_] = stamp
         if register and kind in (READ, CAS) and ops[op, OBSERVED] != state:
-            wanting = _want(ops[op, OBSERVED], wanting, stamps, demanded, registers)
+            wanting = _demand_value(ops[op, OBSERVED], wanting, stamps, demanded, registers)
             continue
         if kind == FAILED_CAS:
             dislike = True
@@ -439,7 +439,7 @@ def _prefer(value: int, ops: Shorts, stack: Shorts, bottom: int, top: int) -> No
 
 
 @njit(cache=True, nogil=True)
-def _want(value: int, wanting: int, stamps: Ints, demanded: Shorts, registers: Ints) -> int:
+def _demand_value(value: int, wanting: int, stamps: Ints, demanded: Shorts, registers: Ints) -> int:
     """Add the value to `demanded` unless it is there already, and return the number of demanded values."""
     place = len(stamps) - len(demanded) + value
     if stamps[place] == registers[STAMP]:
@@ -470,7 +470,7 @@ def _push_crashed(
     if any_will_do:
         for class_ in range(len(crashed)):
             legal = crashed[class_, KIND] != CAS or crashed[class_, OBSERVED] == _state(configurations, row)
-            if legal and _available(
+            if legal and _is_available(
                 row, class_, crashed, begins_crashed, configurations, first_word, stamps, registers
             ):
                 stack[top, 0], stack[top, 1] = row, -2 - class_
@@ -480,13 +480,13 @@ def _push_crashed(
     while at < wanting:
         for place in range(makers_from[demanded[at]], makers_from[demanded[at] + 1]):
             class_ = makers[place]
-            if not _available(
+            if not _is_available(
                 row, class_, crashed, begins_crashed, configurations, first_word, stamps, registers
             ):
                 continue
             observed = crashed[class_, OBSERVED]
             if crashed[class_, KIND] == CAS and observed != _state(configurations, row):
-                wanting = _want(observed, wanting, stamps, demanded, registers)
+                wanting = _demand_value(observed, wanting, stamps, demanded, registers)
             else:
                 stack[top, 0], stack[top, 1] = row, -2 - class_
                 top += 1
@@ -495,7 +495,7 @@ def _push_crashed(
 
 
 @njit(cache=True, nogil=True)
-def _available(
+def _is_available(
     row: int,
     class_: int,
     crashed: Shorts,
@@ -519,7 +519,7 @@ def _available(
 
 
 @njit(cache=True, nogil=True)
-def _after(state: int, class_: int, steps: Ints, registers: Ints) -> int:
+def _next_state(state: int, class_: int, steps: Ints, registers: Ints) -> int:
     """Return the state after an operation of the class, or _ILLEGAL, or _UNKNOWN."""
     place = _step_place(steps, state, class_)
     if steps[place, 0] == _EMPTY:
@@ -548,7 +548,7 @@ def add_step(steps: Ints, state: int, class_: int, after: int) -> None:
 
 
 @njit(cache=True, nogil=True)
-def grown_steps(steps: Ints) -> Ints:
+def grow_steps(steps: Ints) -> Ints:
     """Return a copy of the transition table with twice the capacity."""
     larger = np.full((2 * len(steps), 3), _EMPTY, np.int64)
     for place in range(len(steps)):
@@ -561,4 +561,4 @@ def grown_steps(steps: Ints) -> Ints:
 def reindex(configurations: Words, links: Shorts, index: Shorts, guards: Words, registers: Ints) -> None:
     """Add the rows in use to an empty index."""
     for row in range(registers[SEEDS], registers[COUNT]):
-        _remember(row, configurations, links, index, guards)
+        _add_if_new(row, configurations, links, index, guards)

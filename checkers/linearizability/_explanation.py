@@ -34,8 +34,8 @@ LINKS_MAX = 20
 """The longest chain of compare-and-sets that evidence includes."""
 
 
-class ByZones:
-    """Builds the evidence for a violation that `_zones.zones_of` found on one key.
+class ZoneExplainer:
+    """Builds the evidence for a violation that `_zones.check_zones` found on one key.
 
     Operations are positions in `columns`.
     """
@@ -70,20 +70,20 @@ class ByZones:
 
         at = [operation for operation in shown if operation >= 0 or found == _zones.CONFLICT]
         if found == _zones.PHANTOM:
-            kind, summary, operations = self._phantom(*at)
+            kind, summary, operations = self._explain_phantom(*at)
         elif found == _zones.TWO_SUCCESSORS:
-            kind, summary, operations = self._two_successors(*at)
+            kind, summary, operations = self._explain_lost_update(*at)
         elif found == _zones.CYCLE:
-            kind, summary, operations = self._cycle(*at)
+            kind, summary, operations = self._explain_cycle(*at)
         elif found == _zones.ORDER:
-            kind, summary, operations = self._order(*at)
+            kind, summary, operations = self._explain_order(*at)
         else:
-            kind, summary, operations = self._conflict(*at)
+            kind, summary, operations = self._explain_conflict(*at)
         # If the operation crashed, accuse the one that observed its effect.
         accused = self._witness(operations[0])
         operations = [one for one in operations if one >= 0]
         operations += [self._witness(one) for one in operations]
-        operations += self._links(operations)
+        operations += self._connecting_cas(operations)
         operations += [writer for one in operations for writer in self._writer_of(one)]
         rows = [int(self.columns.row[one]) for one in dict.fromkeys(operations)]
         name = self.history.keys[self.key]
@@ -97,7 +97,7 @@ class ByZones:
                 self.history,
                 rows,
                 guilty,
-                trusted=self._trusted(operations),
+                trusted=self._assumed_cas_rows(operations),
                 initial=self.columns.initial.get(self.key),
             ),
         }
@@ -112,7 +112,7 @@ class ByZones:
             details=details,
         )
 
-    def _links(self, shown: Sequence[int]) -> list[int]:
+    def _connecting_cas(self, shown: Sequence[int]) -> list[int]:
         """Return the compare-and-sets that connect the values of these operations to each other or to the
         initial value."""
         columns = self.columns
@@ -130,7 +130,7 @@ class ByZones:
                     break
         return found if len(found) <= LINKS_MAX else []
 
-    def _trusted(self, shown: Sequence[int]) -> list[int]:
+    def _assumed_cas_rows(self, shown: Sequence[int]) -> list[int]:
         """Return the rows of the shown compare-and-sets whose expected value has no writer in the evidence.
 
         This includes those that `_zones.restrict` turned into writes, because their expected value was
@@ -162,10 +162,10 @@ class ByZones:
             "forward": first < 0 or bool(self.ends[first] < self.columns.start[last]),
         }
 
-    def _say(self, at: int) -> str:
+    def _describe(self, at: int) -> str:
         said = describe.describe(self.history, int(self.columns.row[at]))
         witness = self._witness(at)
-        return said if witness == at else f"{said}, which took effect because {self._say(witness)}"
+        return said if witness == at else f"{said}, which took effect because {self._describe(witness)}"
 
     def _observed(self, at: int) -> str:
         """Format the value that the operation read or expected."""
@@ -176,60 +176,65 @@ class ByZones:
     def _written(self, at: int) -> str:
         if self.texts is not None:
             return describe.value_text(self.texts[self.columns.written[at]])
-        return describe.value_text(_new(self.history.ops[int(self.columns.start[at])]))
+        return describe.value_text(_written_value(self.history.ops[int(self.columns.start[at])]))
 
     # Each method below returns the kind of violation, the summary, and the operations that the summary names,
     # with the accused operation first.
 
-    def _phantom(self, reader: int) -> tuple[str, str, list[int]]:
+    def _explain_phantom(self, reader: int) -> tuple[str, str, list[int]]:
         operations = self.history.operations
         value = self._observed(reader)
         fs = [self.history.fs[f] for f in operations.f]
         failed = (operations.key == self.key) & (operations.outcome == FAIL)
         for row in np.flatnonzero(failed & (operations.invoke < self.columns.finish[reader])).tolist():
             op = self.history.ops[int(operations.invoke[row])]
-            if fs[row] not in ("read", "get") and describe.value_text(_new(op)) == value:
+            if fs[row] not in ("read", "get") and describe.value_text(_written_value(op)) == value:
                 self.failed.append(row)
-                said = f"{self._say(reader)}, a value that only a failed write had attempted: "
+                said = f"{self._describe(reader)}, a value that only a failed write had attempted: "
                 return "Read of a failed write", said + f"{describe.describe(self.history, row)}.", [reader]
         written = [
-            _new(self.history.ops[int(self.columns.start[one])]) for one in self.writers[self.writers >= 0]
+            _written_value(self.history.ops[int(self.columns.start[one])])
+            for one in self.writers[self.writers >= 0]
         ]
         but = (
             ""
             if self.texts
-            else describe.mistaken(_observed(self.history, int(self.columns.row[reader])), written)
+            else describe.type_mismatch_hint(_observed(self.history, int(self.columns.row[reader])), written)
         )
-        return "Read from nowhere", f"{self._say(reader)}, but no client wrote {value}{but}.", [reader]
+        return "Read from nowhere", f"{self._describe(reader)}, but no client wrote {value}{but}.", [reader]
 
-    def _two_successors(self, one: int, other: int) -> tuple[str, str, list[int]]:
+    def _explain_lost_update(self, one: int, other: int) -> tuple[str, str, list[int]]:
         value = self._observed(one)
-        summary = f"{self._say(one)} and {self._say(other)}, but the register held {value} only once."
+        summary = (
+            f"{self._describe(one)} and {self._describe(other)}, but the register held {value} only once."
+        )
         later, earlier = (one, other) if self.ends[one] > self.ends[other] else (other, one)
         return "Lost update", summary, [later, earlier, *self._writer_of(one)]
 
-    def _cycle(self, cas: int) -> tuple[str, str, list[int]]:
-        summary = f"{self._say(cas)}, but {self._observed(cas)} was itself derived from {self._written(cas)}."
+    def _explain_cycle(self, cas: int) -> tuple[str, str, list[int]]:
+        summary = (
+            f"{self._describe(cas)}, but {self._observed(cas)} was itself derived from {self._written(cas)}."
+        )
         return "Circular compare-and-sets", summary, [cas, *self._writer_of(cas)]
 
-    def _order(self, finished: int, started: int) -> tuple[str, str, list[int]]:
+    def _explain_order(self, finished: int, started: int) -> tuple[str, str, list[int]]:
         columns = self.columns
         finished = self._witness(finished)
         if columns.written[started] == columns.observed[finished]:
-            summary = f"{self._say(finished)} before that value was written: {self._say(started)}."
+            summary = f"{self._describe(finished)} before that value was written: {self._describe(started)}."
             return "Read from the future", summary, [finished, started]
         if columns.kind[started] == WRITE:
             summary = (
-                f"{self._say(finished)}, which derives from a value that was written only later: "
-                f"{self._say(started)}."
+                f"{self._describe(finished)}, which derives from a value that was written only later: "
+                f"{self._describe(started)}."
             )
             return "Read from the future", summary, [finished, started]
         chain = self._chain(finished, started)
         why = f" although {self._observed(started)} had already been replaced"
         if chain and self._observed(started) == describe.value_text(None):
             why = f": it found no value, although {self._written(chain[0])} had been written"
-        summary = f"{self._say(started)}{why}: {' and '.join(map(self._say, chain))}" + (
-            "" if finished in chain else f", and {self._say(finished)}"
+        summary = f"{self._describe(started)}{why}: {' and '.join(map(self._describe, chain))}" + (
+            "" if finished in chain else f", and {self._describe(finished)}"
         )
         return "Stale read", summary + ".", [started, *self._writer_of(started), *chain, finished]
 
@@ -248,11 +253,11 @@ class ByZones:
             [at] = self._writer_of(at)
         return list(dict.fromkeys([found[-1], found[0]])) if found else []
 
-    def _conflict(self, f_a: int, s_a: int, f_b: int, s_b: int) -> tuple[str, str, list[int]]:
+    def _explain_conflict(self, f_a: int, s_a: int, f_b: int, s_b: int) -> tuple[str, str, list[int]]:
         columns = self.columns
         f_a, f_b = self._witness(f_a) if f_a >= 0 else f_a, self._witness(f_b)
         new_writer = self._root(f_b)
-        s_a = self._first_late(s_a, f_b)
+        s_a = self._first_stale_observer(s_a, f_b)
         # Prefer the writes themselves where they prove the violation: that gives the simplest summary.
         if columns.finish[new_writer] < columns.start[s_a]:
             f_b = new_writer
@@ -265,24 +270,25 @@ class ByZones:
         kind = "Stale read"
         note = ""
         if not self._was_observed(self._block(int(columns.written[new_writer]))):
-            if self._moved_on(new_writer):
+            if self._has_later_observed_write(new_writer):
                 note = f" (no client read {self._written(new_writer)} before it was overwritten)"
             elif not self.writes_last:
                 kind, note = "Lost write", f" (no client ever read {self._written(new_writer)})"
         gap = (self.history.time[columns.start[s_a]] - self.history.time[columns.finish[f_b]]) / 1e9
         since = f"{gap:.3f} s before that began, " if gap > 0 else "before that began, "
-        summary = f"{self._say(s_a)}, but {since}{self._say(f_b)}{note}. "
+        summary = f"{self._describe(s_a)}, but {since}{self._describe(f_b)}{note}. "
         if f_a < 0:
             made = "is" if columns.observed[s_a] == self.key else "derives from"
             is_empty = made == "is" and old == describe.value_text(None)
             summary += _INITIALLY_EMPTY if is_empty else f"And {old} {made} the initial value."
         else:
             summary += (
-                f"And {old} is the older value: {self._say(f_a)}. That completed before {self._say(s_b)}."
+                f"And {old} is the older value: {self._describe(f_a)}. That completed "
+                f"before {self._describe(s_b)}."
             )
         return kind, summary, [s_a, *self._writer_of(s_a), f_a, new_writer, f_b, s_b]
 
-    def _first_late(self, late: int, over: int) -> int:
+    def _first_stale_observer(self, late: int, over: int) -> int:
         """Return the earliest stale observer of `late`'s block, among those that began after `over`
         completed.
 
@@ -313,7 +319,7 @@ class ByZones:
         [witness] = self.mine[self.columns.finish[self.mine] == self.ends[at]].tolist()
         return int(witness)
 
-    def _moved_on(self, writer: int) -> bool:
+    def _has_later_observed_write(self, writer: int) -> bool:
         """Return whether any operation observed a value that was written after this write completed."""
         columns = self.columns
         writes = columns.written[self.mine] >= 0
@@ -380,8 +386,8 @@ def two_places(history: History, found: TwoPlaces) -> Evidence:
     )
 
 
-class ByVersions:
-    """Builds the evidence for a violation that `_versioned.versions_of` found on one key."""
+class VersionExplainer:
+    """Builds the evidence for a violation that `_versioned.check_versions` found on one key."""
 
     def __init__(self, history: History, columns: Registers, key: int) -> None:
         self.history = history
@@ -392,7 +398,7 @@ class ByVersions:
         from splitbrain.checkers.linearizability import _versioned
 
         shown = [at for at in shown if at >= 0]
-        said = [self._say(at) for at in shown]
+        said = [self._describe(at) for at in shown]
         accused = shown[-1]
         if found == _versioned.TWO_WRITES:
             kind, summary = "Two writes of one version", f"{said[0]}, and {said[1]}."
@@ -456,13 +462,13 @@ class ByVersions:
     def _version(self, at: int) -> int:
         return int(self.history.version[self.history.operations.complete[self.columns.row[at]]])
 
-    def _say(self, at: int) -> str:
+    def _describe(self, at: int) -> str:
         return (
             f"{describe.describe(self.history, int(self.columns.row[at]))} with version {self._version(at)}"
         )
 
 
-def _new(op: Op) -> Any:
+def _written_value(op: Op) -> Any:
     """Return the value that a write or cas writes."""
     return op.value[1] if op.f == "cas" else op.value
 

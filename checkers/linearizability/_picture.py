@@ -24,7 +24,7 @@ from fractions import Fraction
 from typing import Any
 
 from splitbrain.checkers._common import describe
-from splitbrain.checkers._common.decimals import plain
+from splitbrain.checkers._common.decimals import to_json_number
 from splitbrain.checkers._common.values import original
 from splitbrain.checkers.linearizability.models import IMPOSSIBLE, UNKNOWN, Call, Model
 from splitbrain.harness.history import INFO, History
@@ -75,7 +75,7 @@ def picture(
     ]
     if calls is None:
         calls = calls_of(history, model, rows)
-    order, stuck = _furthest(model, calls, start, finish, len(history), accused)
+    order, stuck = _find_furthest_order(model, calls, start, finish, len(history), accused)
     if stuck is None:
         return None
     states = [model.initial]
@@ -101,7 +101,7 @@ def picture(
     }
 
 
-def _furthest(
+def _find_furthest_order(
     model: Model,
     calls: Sequence[Call],
     start: list[int],
@@ -154,4 +154,4 @@ def _state_text(state: Any) -> str:
         return "[" + ", ".join(map(_state_text, state)) + "]"
     if isinstance(state, frozenset):
         return "{" + ", ".join(sorted(map(_state_text, state))) + "}"
-    return describe.value_text(plain(state) if isinstance(state, Fraction) else state)
+    return describe.value_text(to_json_number(state) if isinstance(state, Fraction) else state)

@@ -34,7 +34,7 @@ class Candidate:
     violation."""
 
 
-def most_telling(history: History, found: Sequence[Candidate], count: int) -> Sequence[Candidate]:
+def rank_violations(history: History, found: Sequence[Candidate], count: int) -> Sequence[Candidate]:
     """Return the `count` most informative violations, best first."""
     if not count or len(found) <= 1:
         return found[:count]

@@ -14,7 +14,7 @@ from splitbrain.harness.history import FAIL, History
 _FAILED = "failed cas"
 
 
-class _Observed(CasRegister):
+class _FailedCasRegister(CasRegister):
     """A register model in which a failed cas observes that the value was not the expected one.
 
     A cas that expects a value in `granted` succeeds in any state.
@@ -66,7 +66,7 @@ def register_picture(
         values |= {hashable(call.argument[0]) for call in calls if call.f in ("cas", _FAILED)}
     best = None
     for value in sorted(values, key=repr):
-        drawn = picture(history, _Observed(value, given), rows, why, calls, without)
+        drawn = picture(history, _FailedCasRegister(value, given), rows, why, calls, without)
         if drawn is not None and (best is None or len(drawn["order"]) > len(best["order"])):
             best = drawn
     if best is None or (accused is None and describe.describe(history, rows[best["stuck"]]) not in why):

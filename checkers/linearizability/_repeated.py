@@ -32,7 +32,7 @@ class Stale:
     """The last write of the read's value, or -1 if that is the initial value."""
 
 
-def stale(problem: Problem, read: int) -> Stale | None:
+def find_stale_read(problem: Problem, read: int) -> Stale | None:
     """Return the proof that the operation is a stale read, or None if there is no direct proof."""
     if problem.kind[read] != READ:
         return None

@@ -58,7 +58,7 @@ _MOVES = 20_000
 """The number of moves between two checks of the deadline."""
 _STRETCH = 8
 """The number of completions in a stretch."""
-_PATIENCE = 2
+_HEAD_START = 2
 """The configurations per completion that the depth-first search visits before the second search starts."""
 
 Ints = NDArray[np.int64]
@@ -133,7 +133,7 @@ def search(
         return Result("linearizable", 0)
     steps = _Steps(plan, step)
     runs = [_Run(plan, problem.initial, steps, 0), _Run(plan, problem.initial, steps, _STRETCH)]
-    outcome = _first_to_end(runs, _PATIENCE * len(plan.returns), deadline, memory_bytes_max // 2)
+    outcome = _race_searches(runs, _HEAD_START * len(plan.returns), deadline, memory_bytes_max // 2)
     passed = max(run.reached for run in runs)
     stuck = -1 if passed == len(plan.returns) else int(plan.position[plan.returns[passed]])
     return Result(
@@ -158,7 +158,7 @@ def load() -> None:
         search(problem, lambda state, _: state, deadline=math.inf, memory_bytes_max=1 << 24)
 
 
-def _first_to_end(runs: list[_Run], patience: int, deadline: float, memory_bytes_max: int) -> int:
+def _race_searches(runs: list[_Run], patience: int, deadline: float, memory_bytes_max: int) -> int:
     """Run the searches until one ends, and return its status.
 
     The first runs alone until it has visited the given number of configurations. Then all get equal time.
@@ -170,7 +170,7 @@ def _first_to_end(runs: list[_Run], patience: int, deadline: float, memory_bytes
             return kernel.RUNNING
         first = runs[0] in spent and runs[0].configurations_met < patience
         run = runs[0] if first else min(spent, key=spent.__getitem__)
-        outcome = run.go_on(memory_bytes_max)
+        outcome = run.advance(memory_bytes_max)
         if outcome in (kernel.LINEARIZABLE, kernel.EXHAUSTED):
             return outcome
         spent[run] += 0.0 if first else time.monotonic() - began
@@ -201,7 +201,7 @@ class _Steps:
             if (state, class_) not in self._known:
                 self._known.add((state, class_))
                 if 2 * len(self._known) > len(self.table):
-                    self.table = kernel.grown_steps(self.table)
+                    self.table = kernel.grow_steps(self.table)
                 kernel.add_step(self.table, state, class_, self._step(state, class_))
 
 
@@ -243,7 +243,7 @@ class _Run:
         registers = self._registers
         return int(registers[kernel.ENTERED] + registers[kernel.COUNT] - registers[kernel.SEEDS])
 
-    def go_on(self, memory_bytes_max: int) -> int:
+    def advance(self, memory_bytes_max: int) -> int:
         """Make up to `_MOVES` moves. Return RUNNING, LINEARIZABLE, EXHAUSTED, or FULL at the memory limit."""
         plan, registers = self._plan, self._registers
         while True:
@@ -270,14 +270,14 @@ class _Run:
         if 2 * sum(array.nbytes for array in arrays) > memory_bytes_max:
             return False
         if count == len(self._configurations):
-            self._configurations = _larger(self._configurations)
-            self._links = _larger(self._links)
-            self._parked = _larger(self._parked)
+            self._configurations = _double_length(self._configurations)
+            self._links = _double_length(self._links)
+            self._parked = _double_length(self._parked)
         if 2 * count >= len(self._index):
             self._index = np.full(2 * len(self._index), -1, np.int32)
             kernel.reindex(self._configurations, self._links, self._index, self._plan.guards, self._registers)
         if len(self._stack) < max(stacked, len(self._configurations)) + self._room:
-            self._stack = _larger(self._stack)
+            self._stack = _double_length(self._stack)
         return True
 
 
@@ -289,6 +289,6 @@ _VERDICTS: Mapping[int, Verdict] = {
 }
 
 
-def _larger(array: NDArray[Any]) -> NDArray[Any]:
+def _double_length(array: NDArray[Any]) -> NDArray[Any]:
     """Return a copy of the array with twice the length."""
     return np.concatenate([array, np.empty_like(array)])

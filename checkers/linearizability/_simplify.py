@@ -92,7 +92,7 @@ def simplify(
     for value in range(values + 1):
         if not once[value]:
             writer[value] = -1
-    ends, after = _bring_forward(kind, observed, written, start, finish, keep, writer, horizon)
+    ends, after = _tighten_finishes(kind, observed, written, start, finish, keep, writer, horizon)
 
     new = np.full(count, -1, np.int64)
     for i in range(count):
@@ -145,7 +145,7 @@ def _keep_crashed(
 
 
 @njit(cache=True, nogil=True)
-def _bring_forward(
+def _tighten_finishes(
     kind: NDArray[np.int8],
     observed: Ints,
     written: Ints,
@@ -283,7 +283,7 @@ def plan_of(
         makers.astype(np.int32),
         np.searchsorted(crashed[makers, WRITTEN], np.arange(values + 1)).astype(np.int32),
         table,
-        _fields(crashed),
+        _assign_bit_fields(crashed),
         slots,
         class_count,
     )
@@ -371,7 +371,7 @@ def _fill_slots(ops: Shorts, returns: Ints) -> int:
 
 
 @njit(cache=True, nogil=True)
-def _fields(crashed: Shorts) -> NDArray[np.uint64]:
+def _assign_bit_fields(crashed: Shorts) -> NDArray[np.uint64]:
     """Assign each class of crashed operations a bit field for its count. Return each word's guard bits."""
     guards = np.zeros(len(crashed), np.uint64)
     word, used = -1, 64

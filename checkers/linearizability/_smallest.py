@@ -42,12 +42,12 @@ class Part:
     """Whether the part includes the start of the history. If not, it fails from every starting state."""
 
 
-def smallest(problem: Problem, step: Step, stuck: int) -> Part:
+def shrink_counterexample(problem: Problem, step: Step, stuck: int) -> Part:
     """Return a small non-linearizable part of the problem, near the completion of `stuck`."""
-    return _Shrinking(problem, step).part(stuck)
+    return _Shrinker(problem, step).part(stuck)
 
 
-class _Shrinking:
+class _Shrinker:
     """The state of shrinking one problem. A part is delimited by the events `begin` and `end`."""
 
     def __init__(self, problem: Problem, step: Step) -> None:
@@ -63,7 +63,7 @@ class _Shrinking:
         first, last = self._bounds(near)
         begin = -1 if first <= 0 else int(self.ends[first - 1])
         end = int(self.ends[last])
-        chosen = self._dropped(begin, end, self._within(begin, end))
+        chosen = self._drop_operations(begin, end, self._operations_within(begin, end))
         ending = np.where(chosen & (self.problem.finish <= end), self.problem.finish, -1)
         return Part(np.flatnonzero(chosen), int(np.argmax(ending)), begin < 0)
 
@@ -78,39 +78,39 @@ class _Shrinking:
         while True:
             first, last = max(near - reach, 0), min(near + reach, count - 1)
             whole = first == 0 and last == count - 1
-            if whole or self._broken_between(first, last):
+            if whole or self._is_invalid_between(first, last):
                 break
             reach *= 4
         # invariant: the part up to `high` fails, and the part up to `low` does not
         low, high = first - 1, last
-        while high - low > 1 and self._time_left():
+        while high - low > 1 and self._has_time_left():
             middle = (low + high) // 2
-            if self._broken_between(first, middle):
+            if self._is_invalid_between(first, middle):
                 high = middle
             else:
                 low = middle
         last = high
         low, high = first, last + 1
-        while high - low > 1 and self._time_left():
+        while high - low > 1 and self._has_time_left():
             middle = (low + high) // 2
-            if self._broken_between(middle, last):
+            if self._is_invalid_between(middle, last):
                 low = middle
             else:
                 high = middle
         return low, last
 
-    def _broken_between(self, first: int, last: int) -> bool:
+    def _is_invalid_between(self, first: int, last: int) -> bool:
         begin = -1 if first <= 0 else int(self.ends[first - 1])
         end = int(self.ends[last])
-        return self._broken(begin, end, self._within(begin, end))
+        return self._is_invalid(begin, end, self._operations_within(begin, end))
 
-    def _within(self, begin: int, end: int) -> Mask:
+    def _operations_within(self, begin: int, end: int) -> Mask:
         """Return a mask of the operations that constrain the interval between two events."""
         problem = self.problem
         within = (problem.start <= end) & (problem.finish > begin)
         return within & ~(problem.read_only & ((problem.finish > end) | (problem.start < begin)))
 
-    def _broken(self, begin: int, end: int, chosen: Mask) -> bool:
+    def _is_invalid(self, begin: int, end: int, chosen: Mask) -> bool:
         """Return whether the chosen operations are not linearizable from any possible starting state."""
         problem = self.problem
         optional = (problem.finish > end) | (problem.start < begin)
@@ -134,21 +134,21 @@ class _Shrinking:
                 return False
         return True
 
-    def _dropped(self, begin: int, end: int, chosen: Mask) -> Mask:
+    def _drop_operations(self, begin: int, end: int, chosen: Mask) -> Mask:
         """Drop chosen operations while the rest stays non-linearizable: first halves, then quarters, and so
         on."""
         size = len(chosen)
-        while size and self._time_left():
+        while size and self._has_time_left():
             candidates = self._droppable(chosen)[::-1]
             size = min(size, len(candidates))
             dropped = False
             for at in range(0, len(candidates), max(size, 1)):
                 attempt = chosen.copy()
                 attempt[candidates[at : at + size]] = False
-                if self._broken(begin, end, attempt):
+                if self._is_invalid(begin, end, attempt):
                     chosen = attempt
                     dropped = True
-                if not self._time_left():
+                if not self._has_time_left():
                     break
             if not dropped or size > 1:
                 size //= 2
@@ -163,5 +163,5 @@ class _Shrinking:
             )
         return np.flatnonzero(candidates)
 
-    def _time_left(self) -> bool:
+    def _has_time_left(self) -> bool:
         return time.monotonic() < self.deadline

@@ -83,12 +83,12 @@ class _Calls:
     finish: list[int]
 
 
-def strings(history: History, by_key: Iterable[tuple[int, Rows]]) -> Strings:
+def translate_strings(history: History, by_key: Iterable[tuple[int, Rows]]) -> Strings:
     """Translate each key's get, put and append operations to register operations, where possible."""
     found = Strings([], {}, [""] * len(history.keys), [], [])
     known: _Columns = []
     for key, mine in by_key:
-        ways = _ways(key, _calls(history, mine), found)
+        ways = _register_candidates(key, _calls(history, mine), found)
         if ways is None:
             found.left.append((key, mine))
         elif len(ways) == 1:
@@ -132,7 +132,7 @@ def _calls(history: History, rows: Rows) -> _Calls:
     return _Calls(rows, f, value, mine.invoke.tolist(), finish.tolist())
 
 
-def _ways(key: int, calls: _Calls, found: Strings) -> list[_Columns] | None:
+def _register_candidates(key: int, calls: _Calls, found: Strings) -> list[_Columns] | None:
     """Return the register operations for each possible assignment of one key's operations to nodes.
 
     Return [] if a piece is at too many positions, and record that in `found`. Return None if the strings
@@ -146,7 +146,7 @@ def _ways(key: int, calls: _Calls, found: Strings) -> list[_Columns] | None:
             makers.setdefault(value, []).append(at)
     put = {value for f, value in zip(calls.f, calls.value, strict=True) if f == "put"}
     appended = {value for f, value in zip(calls.f, calls.value, strict=True) if f == "append"}
-    if len(put) < calls.f.count("put") or not _prefix_free(makers):
+    if len(put) < calls.f.count("put") or not _is_prefix_free(makers):
         return None
     tree = _Tree(key, put, appended, found.texts)
     nodes = [tree.node(value) if f == "get" else -1 for f, value in zip(calls.f, calls.value, strict=True)]
@@ -185,7 +185,7 @@ def _ways(key: int, calls: _Calls, found: Strings) -> list[_Columns] | None:
     return ways
 
 
-def _prefix_free(values: Iterable[str]) -> bool:
+def _is_prefix_free(values: Iterable[str]) -> bool:
     """Return whether no value is empty or a prefix of another."""
     ordered = sorted(values)
     return all(ordered) and not any(
@@ -236,9 +236,9 @@ class _Tree:
             pieces = self.further if at else self.first
             end = next((at + n for n in self.lengths if text[at : at + n] in pieces), len(text) + 1)
             if end > len(text):
-                return self._new(text)
+                return self._add_node(text)
             whole = text[:end]
-            above, node = node, self.nodes[whole] if whole in self.nodes else self._new(whole)
+            above, node = node, self.nodes[whole] if whole in self.nodes else self._add_node(whole)
             if node not in self.before:
                 self.before[node] = above
                 self.places.setdefault(text[at:end], []).append(node)
@@ -246,7 +246,7 @@ class _Tree:
         self.last = text
         return node
 
-    def _new(self, text: str) -> int:
+    def _add_node(self, text: str) -> int:
         node = self.nodes[text] = len(self.texts)
         self.texts.append(text)
         return node

@@ -53,7 +53,7 @@ Shorts = NDArray[np.int32]
 Ints = NDArray[np.int64]
 
 
-def versions_of(history: History, columns: Registers) -> tuple[Bytes, Shorts] | None:
+def check_versions(history: History, columns: Registers) -> tuple[Bytes, Shorts] | None:
     """Return the result for each key, and up to two operations that show it (-1: none).
 
     Return None if no operation reports a version.
@@ -70,7 +70,7 @@ def versions_of(history: History, columns: Registers) -> tuple[Bytes, Shorts] | 
     older = np.isin(columns.key, list(columns.initial)) & (version < made[columns.key])
     version[(columns.observed == columns.key) & (columns.kind == READ) & (older | (version < 0))] = 0
     order = np.lexsort((columns.kind == READ, version, columns.key))
-    found: tuple[Bytes, Shorts] = _versions(columns.arrays, version, order)
+    found: tuple[Bytes, Shorts] = _check_keys(columns.arrays, version, order)
     return found
 
 
@@ -86,8 +86,8 @@ class Crashed(NamedTuple):
 
 
 @njit(cache=True, nogil=True)
-def _versions(operations: Arrays, version: Ints, order: Ints) -> tuple[Bytes, Shorts]:
-    """Check every key, and return the arrays that `versions_of` describes.
+def _check_keys(operations: Arrays, version: Ints, order: Ints) -> tuple[Bytes, Shorts]:
+    """Check every key, and return the arrays that `check_versions` describes.
 
     `order` sorts the operations by key and version, with crashed operations (version -1) first and each
     version's write before its reads.
@@ -119,7 +119,7 @@ def _versions(operations: Arrays, version: Ints, order: Ints) -> tuple[Bytes, Sh
         end = first
         while end < len(order) and key[order[end]] == k:
             end += 1
-        found[k], shown[k, 0], shown[k, 1] = _one_key(
+        found[k], shown[k, 0], shown[k, 1] = _check_key(
             operations, version, order[first:end], limit[first:end], k, crashed
         )
         first = end
@@ -127,7 +127,7 @@ def _versions(operations: Arrays, version: Ints, order: Ints) -> tuple[Bytes, Sh
 
 
 @njit(cache=True, nogil=True)
-def _one_key(
+def _check_key(
     operations: Arrays, version: Ints, order: Ints, limit: Ints, initial: int, crashed: Crashed
 ) -> tuple[int, int, int]:
     kind, observed, written = operations.kind, operations.observed, operations.written

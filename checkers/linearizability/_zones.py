@@ -48,7 +48,7 @@ from splitbrain.checkers._common.register_kinds import CAS, FAILED_CAS, READ, WR
 from splitbrain.harness.kernels.cache import njit
 
 SOUND, PHANTOM, TWO_SUCCESSORS, CYCLE, ORDER, CONFLICT = range(6)
-"""The result for a key, with the operations that show it (see `zones_of`):
+"""The result for a key, with the operations that show it (see `check_zones`):
 
 - PHANTOM: [observer] of a value that was never written;
 - TWO_SUCCESSORS: [cas, cas] that both replaced the same value;
@@ -126,22 +126,22 @@ def restrict(
     return part, kind, observed, written
 
 
-def zones_of(columns: Registers) -> tuple[Bytes, Shorts, Ints]:
+def check_zones(columns: Registers) -> tuple[Bytes, Shorts, Ints]:
     """Check every key. Each value must be written at most once (see `restrict`). Return three arrays:
 
     - the result for each key, SOUND to CONFLICT;
     - up to four operations that show it. -1 is no operation or, as f(A) of a CONFLICT, the initial value;
     - each operation's finish after the crash reduction, or `horizon` if it is dropped.
     """
-    found: tuple[Bytes, Shorts, Ints] = _zones(
+    found: tuple[Bytes, Shorts, Ints] = _check_zones(
         columns.kind, columns.key, columns.observed, columns.written, columns.start, columns.finish,
         columns.keys, columns.values, columns.horizon,
     )  # fmt: skip
     return found
 
 
-def contradiction(found: int, shown: Sequence[int]) -> tuple[int, int]:
-    """Return, for a result of `zones_of`, the operation that completed and the one that later ignored it.
+def contradicting_pair(found: int, shown: Sequence[int]) -> tuple[int, int]:
+    """Return, for a result of `check_zones`, the operation that completed and the one that later ignored it.
 
     The first is -1 if the second is illegal at any time.
     """
@@ -151,7 +151,7 @@ def contradiction(found: int, shown: Sequence[int]) -> tuple[int, int]:
 
 
 @njit(cache=True, nogil=True)
-def _zones(
+def _check_zones(
     kind: Bytes,
     key: Shorts,
     observed: Ints,
@@ -162,7 +162,7 @@ def _zones(
     values: int,
     horizon: int,
 ) -> tuple[Bytes, Shorts, Ints]:
-    """Compute the result of `zones_of` from the columns of `Registers`."""
+    """Compute the result of `check_zones` from the columns of `Registers`."""
     found = np.zeros(keys, np.int8)
     shown = np.full((keys, 4), -1, np.int32)
     count = len(kind)

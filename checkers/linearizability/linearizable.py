@@ -50,13 +50,19 @@ import numpy as np
 from numpy.typing import NDArray
 
 from splitbrain.checkers._common import describe
-from splitbrain.checkers._common.initial_values import by_name, others, provided, shown, told
+from splitbrain.checkers._common.initial_values import (
+    by_name,
+    candidate_initial_values,
+    infer_initial_values,
+    note_initial_values,
+    specified_initial_values,
+)
 from splitbrain.checkers._common.register_columns import FailedCas, NotARegister, Registers, registers
 from splitbrain.checkers._common.values import FOUND_OUT
 from splitbrain.checkers.linearizability import _strings as _kv
-from splitbrain.checkers.linearizability._explanation import ByVersions, ByZones, two_places
+from splitbrain.checkers.linearizability._explanation import VersionExplainer, ZoneExplainer, two_places
 from splitbrain.checkers.linearizability._picture import picture
-from splitbrain.checkers.linearizability._ranking import PLAIN, Candidate, most_telling
+from splitbrain.checkers.linearizability._ranking import PLAIN, Candidate, rank_violations
 from splitbrain.checkers.linearizability._register_picture import register_picture
 from splitbrain.checkers.linearizability.models import (
     IMPOSSIBLE,
@@ -115,18 +121,18 @@ class Linearizable:
             return _unknown("There is nothing to judge: no client did anything.")
         if self.model not in ("register", "cas-register"):
             try:
-                return _Keys(self, history).objects(self._model(history))
+                return _Check(self, history).objects(self._model(history))
             except (ModelFailed, NotARegister) as error:
                 return _unknown(f"Not judged: {error}.")
         if self.model == "register" and "cas" in history.fs:
             return _unknown("Operations cas: the model register has read and write; try cas-register.")
         try:
             if self.initial is FOUND_OUT:
-                return self._found_out(history)
-            columns = self._columns(history, told(history, self.initial))
+                return self._check_inferring_initial(history)
+            columns = self._columns(history, specified_initial_values(history, self.initial))
         except NotARegister as error:
             return _unknown(f"Not judged: {error}.")
-        return _Keys(self, history).registers(columns)
+        return _Check(self, history).registers(columns)
 
     def _model(self, history: History) -> Model:
         model = model_named(self.model)
@@ -140,29 +146,29 @@ class Linearizable:
         columns = registers(history, self.failed_cas, initial)
         return columns.stale() if self.stale_reads else columns
 
-    def _found_out(self, history: History) -> Verdict:
+    def _check_inferring_initial(self, history: History) -> Verdict:
         """Check registers whose initial values must be inferred from the history."""
         columns = self._columns(history)
-        initial = shown(history, columns)
+        initial = infer_initial_values(history, columns)
         if initial:
             columns = self._columns(history, initial)
-        keys = _Keys(self, history)
+        keys = _Check(self, history)
         verdict = keys.registers(columns)
         if initial is None or not (keys.violations or initial):
             return verdict
         left = keys.invalid - initial.keys()
         if left and self.stale_reads:  # any read may be of the initial value, which is too many to try
             columns = keys.contradicting(columns, left)
-        if left and (more := self._tried(history, columns, left)):
+        if left and (more := self._try_initial_values(history, columns, left)):
             initial |= more
-            verdict = _Keys(self, history).registers(self._columns(history, initial))
-        return provided(verdict, {history.keys[key]: value for key, value in initial.items()})
+            verdict = _Check(self, history).registers(self._columns(history, initial))
+        return note_initial_values(verdict, {history.keys[key]: value for key, value in initial.items()})
 
-    def _tried(self, history: History, columns: Registers, left: set[int]) -> dict[int, Any]:
+    def _try_initial_values(self, history: History, columns: Registers, left: set[int]) -> dict[int, Any]:
         """Return, for the keys in `left` that have one, an initial value with which the key is not
         invalid."""
         found: dict[int, Any] = {}
-        ways = others(history, columns, left)
+        ways = candidate_initial_values(history, columns, left)
         for values in zip_longest(*ways.values()):
             by_key = {
                 key: value
@@ -170,7 +176,7 @@ class Linearizable:
                 if value is not None and key not in found
             }
             some = self._columns(history, by_key).take(list(by_key))
-            keys = _Keys(replace(self, evidence_max=0), history)
+            keys = _Check(replace(self, evidence_max=0), history)
             keys.registers(some)
             found |= {key: value for key, value in by_key.items() if key not in keys.invalid}
         return found
@@ -194,7 +200,7 @@ class _Object:
 
 
 @dataclass(slots=True)
-class _Keys:
+class _Check:
     """The state of one check, which collects the results for all keys."""
 
     checker: Linearizable
@@ -223,13 +229,13 @@ class _Keys:
             columns.kind, columns.key, columns.observed, columns.written, columns.keys, columns.values
         )
         once = replace(columns, kind=kind, observed=observed, written=written) if general.any() else columns
-        sound = self._by_zones(once)
-        versions = _versioned.versions_of(self.history, columns)
+        sound = self._check_by_zones(once)
+        versions = _versioned.check_versions(self.history, columns)
         if versions is not None:
             found, shown = versions
 
             def evidence(key: int) -> Evidence:
-                words = ByVersions(self.history, columns, key)
+                words = VersionExplainer(self.history, columns, key)
                 return words.evidence(int(found[key]), shown[key].tolist())
 
             for key in np.flatnonzero(sound & (found < _versioned.UNDECIDED)).tolist():
@@ -237,39 +243,41 @@ class _Keys:
                 if found[key] != _versioned.IN_ORDER:
                     last = max(int(columns.start[at]) for at in shown[key] if at >= 0)
                     self._add_invalid(key, last, partial(evidence, key))
-        self._search_all(_left(columns, np.flatnonzero(general & sound)))
+        self._search_all(_objects_to_search(columns, np.flatnonzero(general & sound)))
         keys = np.bincount(columns.key, minlength=1)
         return self._verdict(len(columns.row), int(np.count_nonzero(keys)))
 
-    def _by_zones(self, columns: Registers, texts: Sequence[str] | None = None) -> NDArray[np.bool_]:
+    def _check_by_zones(self, columns: Registers, texts: Sequence[str] | None = None) -> NDArray[np.bool_]:
         """Check registers with unique written values, and return a mask of the keys without a violation."""
         from splitbrain.checkers.linearizability import _zones
 
-        found, shown, ends = _zones.zones_of(columns)
+        found, shown, ends = _zones.check_zones(columns)
 
         def evidence(key: int) -> Evidence:
-            words = ByZones(self.history, columns, key, ends, texts, self.checker.writes_last)
+            words = ZoneExplainer(self.history, columns, key, ends, texts, self.checker.writes_last)
             return words.evidence(int(found[key]), shown[key].tolist())
 
         for key in np.flatnonzero(found).tolist():
-            finished, began = _zones.contradiction(int(found[key]), shown[key].tolist())
+            finished, began = _zones.contradicting_pair(int(found[key]), shown[key].tolist())
             event = int(self.history.operations.invoke[columns.row[began]])
             over = PLAIN if finished < 0 else int(ends[finished])
             self._add_invalid(key, event, partial(evidence, key), over)
         sound: NDArray[np.bool_] = found == _zones.SOUND
         return sound
 
-    def _choice(self, key: int, ways: Sequence[Registers], texts: Sequence[str]) -> None:
+    def _check_candidates(self, key: int, ways: Sequence[Registers], texts: Sequence[str]) -> None:
         """Check one key, which is linearizable if any of the registers in `ways` is."""
         from splitbrain.checkers.linearizability import _zones
 
-        results = [_zones.zones_of(way) for way in ways]
+        results = [_zones.check_zones(way) for way in ways]
         if any(found[key] == _zones.SOUND for found, _, _ in results):
             return
 
         def evidence() -> Evidence:
             each = [
-                ByZones(self.history, way, key, ends, texts).evidence(int(found[key]), shown[key].tolist())
+                ZoneExplainer(self.history, way, key, ends, texts).evidence(
+                    int(found[key]), shown[key].tolist()
+                )
                 for way, (found, shown, ends) in zip(ways, results, strict=True)
             ]
             note = "No other order of the equal appends is linearizable either."
@@ -298,7 +306,7 @@ class _Keys:
         keys, first = np.unique(operations.key[rows], return_index=True)
         by_key = list(zip(keys.tolist(), np.split(rows, first)[1:], strict=True))
         strings = type(model) is Kv and model.initial == Kv.initial
-        left = self._strings(by_key) if strings else self._monitored(model, by_key)
+        left = self._check_strings(by_key) if strings else self._check_by_monitor(model, by_key)
         objects = []
         for key, part in left:
             table = _Table(model, history, part, self.checker.memory_limit)
@@ -306,7 +314,7 @@ class _Keys:
         self._search_all(objects)
         return self._verdict(len(rows), len(keys))
 
-    def _monitored(self, model: Model, by_key: Sequence[tuple[int, Rows]]) -> list[tuple[int, Rows]]:
+    def _check_by_monitor(self, model: Model, by_key: Sequence[tuple[int, Rows]]) -> list[tuple[int, Rows]]:
         """Check objects with the model's monitor. Return the keys and rows that are left to the search."""
         monitor = monitor_of(model)
         if monitor is None:
@@ -325,17 +333,17 @@ class _Keys:
                 self._add_invalid(key, begun, partial(evidence_of, self.history, model, violation, name))
         return left
 
-    def _strings(self, by_key: Sequence[tuple[int, Rows]]) -> list[tuple[int, Rows]]:
+    def _check_strings(self, by_key: Sequence[tuple[int, Rows]]) -> list[tuple[int, Rows]]:
         """Check `kv` strings as registers where possible. Return the keys and rows that are left to the
         search."""
-        found = _kv.strings(self.history, by_key)
+        found = _kv.translate_strings(self.history, by_key)
         for violation in found.two_places:
             begun = int(self.history.operations.invoke[violation.reads[0]])
             self._add_invalid(violation.key, begun, partial(two_places, self.history, violation))
         for known in found.known:
-            self._by_zones(known, found.texts)
+            self._check_by_zones(known, found.texts)
         for key, ways in found.choices.items():
-            self._choice(key, ways, found.texts)
+            self._check_candidates(key, ways, found.texts)
         return found.left
 
     def _search_all(self, objects: Sequence[_Object]) -> None:
@@ -359,7 +367,7 @@ class _Keys:
             step = None if one.table is None else one.table.step
             try:
                 result = _search.search(problem, step, deadline=deadline, memory_bytes_max=memory_bytes_max)
-            except _StatesFull:
+            except _TooManyStates:
                 result = _search.Result("out of memory", 0)
             return problem, result
 
@@ -378,7 +386,7 @@ class _Keys:
             from splitbrain.checkers.linearizability import _repeated
 
             begun = int(problem.start[result.stuck])
-            found = _repeated.stale(problem, result.stuck)
+            found = _repeated.find_stale_read(problem, result.stuck)
             if found is None:
                 evidence = partial(_search_evidence, self.history, one, problem, result.stuck)
                 self._add_invalid(one.key, begun, evidence)
@@ -403,7 +411,8 @@ class _Keys:
         scope = f"{count} operations" + (f" on {keys} keys" if keys > 1 else "")
         validities: list[Validity] = ["valid"]
         evidence = [
-            one.evidence() for one in most_telling(self.history, self.violations, self.checker.evidence_max)
+            one.evidence()
+            for one in rank_violations(self.history, self.violations, self.checker.evidence_max)
         ]
         if self.violations:
             validities.append("invalid")
@@ -442,7 +451,7 @@ class _Keys:
         )
 
 
-def _left(columns: Registers, keys: NDArray[np.int64]) -> list[_Object]:
+def _objects_to_search(columns: Registers, keys: NDArray[np.int64]) -> list[_Object]:
     """Return the registers with these keys as objects for the search."""
     if not len(keys):
         return []
@@ -471,7 +480,7 @@ def register_problem(columns: Registers, which: NDArray[Any], key: int) -> Probl
     )
 
 
-class _StatesFull(Exception):
+class _TooManyStates(Exception):
     """A model's states have exceeded the search's memory limit."""
 
 
@@ -529,15 +538,15 @@ class _Table:
                 f"the model {name} failed at {what}: {type(error).__name__}: {error}"
             ) from error
         if self.memory_bytes_left < 0:
-            raise _StatesFull
+            raise _TooManyStates
         return self.state_ids[after]
 
 
 def _search_evidence(history: History, one: _Object, problem: Problem, stuck_at: int) -> Evidence:
     """Shrink a violation that the search found, and build its evidence."""
-    from splitbrain.checkers.linearizability._smallest import smallest
+    from splitbrain.checkers.linearizability._smallest import shrink_counterexample
 
-    part = smallest(problem, None if one.table is None else one.table.step, stuck_at)
+    part = shrink_counterexample(problem, None if one.table is None else one.table.step, stuck_at)
     name = history.keys[one.key]
     stuck = int(one.rows[part.stuck])
     involved = [int(row) for row in one.rows[part.operations]]

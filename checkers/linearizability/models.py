@@ -145,7 +145,7 @@ class CasRegister(Register):
     def step(self, state: Any, call: Call) -> Any:
         if call.f != "cas":
             return super().step(state, call)
-        old, new = _pair(call, "[old, new]")
+        old, new = _require_pair(call, "[old, new]")
         return hashable(new) if hashable(old) == state else IMPOSSIBLE
 
 
@@ -207,7 +207,7 @@ class Kv(Model):
     initial = ""
 
     def holding(self, value: Any) -> Any:
-        return _of_type(value, str, "a string")
+        return _require_type(value, str, "a string")
 
     def step(self, state: Any, call: Call) -> Any:
         if call.f == "get":
@@ -234,7 +234,7 @@ class Semaphore(Model):
     initial = 0
 
     def holding(self, value: Any) -> Any:
-        return int(_of_type(value, int, "the number of permits taken"))
+        return int(_require_type(value, int, "the number of permits taken"))
 
     def step(self, state: Any, call: Call) -> Any:
         held = state + (1 if call.f == "acquire" else -1)
@@ -264,7 +264,7 @@ class Lock(Model):
     initial = (-1, 0, None, None)  # holder, depth, the newest token of earlier holders, the holder's
 
     def holding(self, value: Any) -> Any:
-        return (_of_type(value, int, "the process that holds the lock"), 1, None, None)
+        return (_require_type(value, int, "the process that holds the lock"), 1, None, None)
 
     def step(self, state: Any, call: Call) -> Any:
         holder, depth, newest, token = state
@@ -304,7 +304,7 @@ class Counter(Model):
     initial = 0
 
     def holding(self, value: Any) -> Any:
-        return exact(_of_type(value, int | float, "a number"))
+        return exact(_require_type(value, int | float, "a number"))
 
     def step(self, state: Any, call: Call) -> Any:
         number = call.result if call.f == "read" else call.argument
@@ -332,7 +332,7 @@ class Set(Model):
     initial = frozenset[Hashable]()
 
     def holding(self, value: Any) -> Any:
-        return frozenset(map(hashable, _of_type(value, list, "a list")))
+        return frozenset(map(hashable, _require_type(value, list, "a list")))
 
     def step(self, state: Any, call: Call) -> Any:
         if call.f == "read":
@@ -367,7 +367,7 @@ class Queue(Model):
 
     def holding(self, value: Any) -> Any:
         state = type(self).initial
-        for element in _of_type(value, list, "a list"):
+        for element in _require_type(value, list, "a list"):
             state = self.step(state, Call(self.puts, element, None))
         return state
 
@@ -445,17 +445,17 @@ class UnorderedQueue(Queue):
         if call.f == self.puts:
             return frozenset(super(UnorderedQueue, self).step(held, call) for held in state)
         if call.result is UNKNOWN:
-            after = {_less(held, element) for held in state for element in held or (None,)}
+            after = {_without_element(held, element) for held in state for element in held or (None,)}
         else:
             taken = hashable(call.result)
-            after = {_less(held, taken) for held in state if taken in (held or (None,))}
+            after = {_without_element(held, taken) for held in state if taken in (held or (None,))}
         return frozenset(after) if after else IMPOSSIBLE
 
     def put(self, state: Any, element: Hashable) -> Any:
         return tuple(sorted((*state, element), key=repr))
 
 
-def _less(held: tuple[Hashable, ...], element: Hashable) -> tuple[Hashable, ...]:
+def _without_element(held: tuple[Hashable, ...], element: Hashable) -> tuple[Hashable, ...]:
     at = held.index(element) if held else 0
     return held[:at] + held[at + 1 :]
 
@@ -473,7 +473,7 @@ class Log(Model):
     initial = ()
 
     def holding(self, value: Any) -> Any:
-        return tuple(map(hashable, _of_type(value, list, "a list")))
+        return tuple(map(hashable, _require_type(value, list, "a list")))
 
     def step(self, state: Any, call: Call) -> Any:
         if call.f == "append":
@@ -527,10 +527,10 @@ def model_named(name: str) -> Model:
     if not colon:
         names = ", ".join([*MODELS, "semaphore:N"])
         raise UnknownModel(f"no model {name!r}; there are {names}, or your own as module:Class")
-    return _own(name)
+    return _load_custom_model(name)
 
 
-def _own(name: str) -> Model:
+def _load_custom_model(name: str) -> Model:
     """Import, construct and validate the custom model `module:Class`. Raises UnknownModel."""
     module, class_name, *arguments = name.split(":")
     try:
@@ -560,13 +560,13 @@ def _own(name: str) -> Model:
     return model
 
 
-def _of_type(value: Any, type_: Any, what: str) -> Any:
+def _require_type(value: Any, type_: Any, what: str) -> Any:
     if not isinstance(value, type_):
         raise ValueError(f"the initial value must be {what}, not {value!r}"[:200])
     return value
 
 
-def _pair(call: Call, form: str) -> Any:
+def _require_pair(call: Call, form: str) -> Any:
     if not isinstance(call.argument, list | tuple) or len(call.argument) != 2:
         raise ModelFailed(f"{call.f} takes {form}, not {call.argument!r}"[:200])
     return call.argument

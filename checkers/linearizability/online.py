@@ -140,7 +140,7 @@ class _Key:
             self.stairs.append(block)
             self.firsts.append(block.first)
 
-    def over_before(self, version: _Version, block: _Block, start: int) -> bool:
+    def is_overwritten_before(self, version: _Version, block: _Block, start: int) -> bool:
         """Return whether the version had been overwritten before an operation that began at `start`."""
         if version.replaced < start or block.over < start:
             return True
@@ -150,7 +150,7 @@ class _Key:
         stair = self.stairs[under]
         return stair is not block and stair.last > block.first
 
-    def stretch(self, block: _Block, start: int) -> None:
+    def extend_zone(self, block: _Block, start: int) -> None:
         """Extend the block's zone to `start`, the invocation of an operation that legally observed it."""
         block.last = start
         stairs, firsts = self.stairs, self.firsts
@@ -182,7 +182,7 @@ class _Key:
             if block is None:
                 dead = version.made_from is not _WRITE and version.made_from not in self.versions
             else:
-                dead = self.over_before(version, block, horizon)
+                dead = self.is_overwritten_before(version, block, horizon)
             if dead:
                 del self.versions[value]
         below = bisect_left(self.firsts, horizon) - 1
@@ -225,10 +225,10 @@ class RegisterFollower:
         if begun is None or key is None:
             return None
         if isinstance(begun, int):
-            return self._read(key, op, begun) if kind == "ok" else None
+            return self._check_read(key, op, begun) if kind == "ok" else None
         begun.open = False
         if kind == "ok":
-            return None if begun.block is not None else self._happened(key, begun, op)
+            return None if begun.block is not None else self._mark_effective(key, begun, op)
         if kind == "fail":
             if begun.block is not None:
                 return _violation(op, "read of a failed write", f"{_value(begun)} had been read")
@@ -266,27 +266,27 @@ class RegisterFollower:
         if self._written >= self._forget_at:
             self._forget(op.index)
 
-    def _read(self, key: _Key, op: Op, start: int) -> Violation | None:
+    def _check_read(self, key: _Key, op: Op, start: int) -> Violation | None:
         version = key.versions.get(hashable(op.value))
         if version is None:
             return _from_nowhere(op, op.value)
         block = version.block
         if block is None:
-            violation = self._happened(key, version, op)
+            violation = self._mark_effective(key, version, op)
             if violation is not None:
                 return violation
             block = version.block
             assert block is not None
         if start <= block.last and start <= version.replaced:
             return None  # an operation that began later has observed the block already
-        if key.over_before(version, block, start):
+        if key.is_overwritten_before(version, block, start):
             said = f"{_value(version)} had certainly been overwritten before that read began"
             return _violation(op, "stale read", said)
         if start > block.last:
-            key.stretch(block, start)
+            key.extend_zone(block, start)
         return None
 
-    def _happened(self, key: _Key, version: _Version, op: Op) -> Violation | None:
+    def _mark_effective(self, key: _Key, version: _Version, op: Op) -> Violation | None:
         """Record that the version, and any that its cas depends on, took effect. Return a resulting
         violation."""
         chain = [version]
@@ -312,14 +312,14 @@ class RegisterFollower:
             if before.replaced != NEVER:
                 said = f"{_value(before)} was replaced both by {_value(made)} and by another value"
                 return _violation(op, "lost update", said)
-            if key.over_before(before, block, made.start):
+            if key.is_overwritten_before(before, block, made.start):
                 said = (
                     f"{_value(before)} had certainly been overwritten before a cas replaced it by "
                     f"{_value(made)}"
                 )
                 return _violation(op, "stale read", said)
             if made.start > block.last:
-                key.stretch(block, made.start)
+                key.extend_zone(block, made.start)
             before.replaced = op.index
             made.block = block
             before = made

@@ -70,7 +70,7 @@ class Membership:
         injected = conditions(history)
         known = injected
         for departure in departures:
-            known = list(_departed(known, departure))
+            known = list(_apply_departure(known, departure))
         return Membership(names, found, injected, known, departures, end_ns)
 
     @cached_property
@@ -96,10 +96,10 @@ class Membership:
         A change elsewhere in the cluster does not end the interval.
         """
         open_since: dict[frozenset[str], int] = {}
-        for condition, following in self._steps():
-            for component in self._clean(condition):
+        for condition, following in self._consecutive_conditions():
+            for component in self._healthy_components(condition):
                 open_since.setdefault(component, condition.begin_ns)
-            after = self._clean(following) if following is not None else []
+            after = self._healthy_components(following) if following is not None else []
             for component in list(open_since):
                 if component not in after:
                     yield Stretch(open_since.pop(component), condition.end_ns), component
@@ -108,10 +108,10 @@ class Membership:
         """Yield each maximal interval in which the running observer was cut off from an agent, with that
         agent."""
         open_since: dict[str, int] = {}
-        for condition, following in self._steps():
-            for target in self._cut_off(condition, observer):
+        for condition, following in self._consecutive_conditions():
+            for target in self._unreachable_from(condition, observer):
                 open_since.setdefault(target, condition.begin_ns)
-            after = self._cut_off(following, observer) if following is not None else []
+            after = self._unreachable_from(following, observer) if following is not None else []
             for target in list(open_since):
                 if target not in after:
                     yield Stretch(open_since.pop(target), condition.end_ns), target
@@ -149,25 +149,27 @@ class Membership:
         after = [one for one in self.known if one.begin_ns >= left_ns]
         if not before or not after:
             return frozenset()
-        with_it = next((one for one in self._clean(before[-1]) if departure.node in one), frozenset())
+        with_it = next(
+            (one for one in self._healthy_components(before[-1]) if departure.node in one), frozenset()
+        )
         others = with_it - {departure.node}
-        undisturbed = all(self._together(with_it, one) for one in during)
-        return others if undisturbed and self._together(others, after[0]) else frozenset()
+        undisturbed = all(self._are_connected(with_it, one) for one in during)
+        return others if undisturbed and self._are_connected(others, after[0]) else frozenset()
 
-    def _steps(self) -> Iterator[tuple[Condition, Condition | None]]:
+    def _consecutive_conditions(self) -> Iterator[tuple[Condition, Condition | None]]:
         return zip(self.known, [*self.known[1:], None], strict=True)
 
-    def _clean(self, condition: Condition) -> list[frozenset[str]]:
+    def _healthy_components(self, condition: Condition) -> list[frozenset[str]]:
         return [
             component
             for component in condition.components(self.nodes)
             if not any(sender in component and receiver in component for sender, receiver in condition.cut)
         ]
 
-    def _together(self, nodes: frozenset[str], condition: Condition) -> bool:
-        return any(nodes <= component for component in self._clean(condition))
+    def _are_connected(self, nodes: frozenset[str], condition: Condition) -> bool:
+        return any(nodes <= component for component in self._healthy_components(condition))
 
-    def _cut_off(self, condition: Condition, observer: str) -> list[str]:
+    def _unreachable_from(self, condition: Condition, observer: str) -> list[str]:
         for component in condition.components(self.nodes):
             if observer in component:
                 return [node for node in self.nodes if node not in component]
@@ -231,7 +233,7 @@ def _departures(history: History) -> Iterator[Departure]:
     yield from open_.values()
 
 
-def _departed(known: list[Condition], departure: Departure) -> Iterator[Condition]:
+def _apply_departure(known: list[Condition], departure: Departure) -> Iterator[Condition]:
     """Yield the conditions, split so that the node counts as dead while it has left.
 
     While the node leaves or rejoins, it may or may not be running, so only what holds in both cases is

@@ -62,15 +62,15 @@ class Discovery:
         return "discovery"
 
     def check(self, history: History) -> Verdict:
-        ran, looks = instances(history), _looks(history)
+        ran, looks = instances(history), _lookups(history)
         nodes = tuple(self.nodes) or tuple(
             sorted({one.node for one in ran.values()} | {look.node for look in looks})
         )
         check = _Check(self.bound, Membership.of(history, nodes), ran, looks)
-        check.unexpected()
+        check.check_unexpected()
         for stretch, component in check.membership.undisturbed():
             if component.issuperset(self.servers):
-                check.settled(stretch, component)
+                check.check_stable_period(stretch, component)
         validities: list[Validity] = ["valid"]
         if check.evidence:
             validities.append("invalid")
@@ -101,7 +101,7 @@ class Discovery:
 
 
 @dataclass(frozen=True, slots=True)
-class _Look:
+class _Lookup:
     """A successful `discover` operation, and the instances that it returned."""
 
     node: str
@@ -111,9 +111,9 @@ class _Look:
     found: frozenset[Any]
 
 
-def _looks(history: History) -> list[_Look]:
+def _lookups(history: History) -> list[_Lookup]:
     return [
-        _Look(node_of(invoke), invoke.key, invoke, completion, frozenset(completion.value))
+        _Lookup(node_of(invoke), invoke.key, invoke, completion, frozenset(completion.value))
         for invoke, completion in history.pairs()
         if invoke.f == "discover" and completion is not None and completion.type == "ok"
     ]
@@ -126,18 +126,18 @@ class _Check:
     bound: float
     membership: Membership
     instances: dict[Any, Instance]
-    looks: list[_Look]
+    looks: list[_Lookup]
     judged: int = 0
     vanished: list[float] = field(default_factory=list)
     evidence: list[Evidence] = field(default_factory=list)
     told: set[tuple[str, Any]] = field(default_factory=set)
 
-    def unexpected(self) -> None:
+    def check_unexpected(self) -> None:
         for look in self.looks:
             for name in sorted(look.found - self.instances.keys(), key=str):
-                self._found("unexpected", name, f"found {_text(name)}, which no client had registered", look)
+                self._report("unexpected", name, f"found {_text(name)}, which no client had registered", look)
 
-    def settled(self, stretch: Stretch, component: frozenset[str]) -> None:
+    def check_stable_period(self, stretch: Stretch, component: frozenset[str]) -> None:
         """Check the lookups in a component that began after it had been stable for `bound` seconds."""
         bound_ns = self.bound * 1e9
         inside = [
@@ -165,17 +165,17 @@ class _Check:
                     self.judged += 1
                     if not found:
                         said = f"did not find {_text(one.name)}, which runs at {one.node}"
-                        self._found("missing", one.name, said, look, one.begun)
+                        self._report("missing", one.name, said, look, one.begun)
                 elif not there or one.left_ns <= since_ns:
                     self.judged += 1
                     if found:
                         why = "had been deregistered" if there else f"ran at {one.node}, out of reach"
                         said = f"still found {_text(one.name)}, which {why}"
-                        self._found("stale" if there else "dead", one.name, said, look, one.begun)
+                        self._report("stale" if there else "dead", one.name, said, look, one.begun)
             if last_ns:
                 self.vanished.append(last_ns / 1e9)
 
-    def _found(self, kind: str, name: Any, said: str, look: _Look, *others: Op) -> None:
+    def _report(self, kind: str, name: Any, said: str, look: _Lookup, *others: Op) -> None:
         if (kind, name) in self.told:
             return
         self.told.add((kind, name))

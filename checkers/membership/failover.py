@@ -81,13 +81,13 @@ class Failover:
             if invoke.f == "nearest" and completion is not None and completion.type == "ok"
         ]
         for asked, answered in answers:
-            check.unexpected(asked, answered)
+            check.check_unexpected(asked, answered)
         for stretch, component in check.membership.undisturbed():
-            check.outages(answers, stretch, component)
+            check.measure_outages(answers, stretch, component)
             for asked, answered in answers:
                 settled = asked.time - stretch.begin_ns >= self.bound * 1e9
                 if settled and answered.time <= stretch.end_ns and node_of(asked) in component:
-                    check.settled(asked, answered, stretch, component)
+                    check.check_response(asked, answered, stretch, component)
         validities: list[Validity] = ["valid"]
         if check.evidence:
             validities.append("invalid")
@@ -131,14 +131,16 @@ class _Check:
     """The longest time, in seconds, for which a datacenter's clients found no instance."""
     evidence: list[Evidence] = field(default_factory=list)
 
-    def unexpected(self, asked: Op, answered: Op) -> None:
+    def check_unexpected(self, asked: Op, answered: Op) -> None:
         for name in answered.value[1]:
             if name not in self.instances:
-                self._found(
+                self._report(
                     "unexpected", f"was sent to {name}, which no client had registered", asked, answered
                 )
 
-    def outages(self, answers: Sequence[tuple[Op, Op]], stretch: Stretch, component: frozenset[str]) -> None:
+    def measure_outages(
+        self, answers: Sequence[tuple[Op, Op]], stretch: Stretch, component: frozenset[str]
+    ) -> None:
         """Update the longest outage with the gaps between non-empty responses in each running datacenter."""
         for datacenter in self.checker.datacenters.values():
             if datacenter.is_reached(component):
@@ -149,7 +151,7 @@ class _Check:
                         self.without = max(self.without, (answered.time - found_ns) / 1e9)
                         found_ns = answered.time
 
-    def _acquainted(self, one: Datacenter, other: Datacenter, at_ns: int) -> bool:
+    def _are_acquainted(self, one: Datacenter, other: Datacenter, at_ns: int) -> bool:
         """Return whether both datacenters had been running and connected for `acquainted` seconds at
         `at_ns`."""
         since_ns = at_ns - self.checker.acquainted * 1e9
@@ -161,7 +163,7 @@ class _Check:
                     return False
         return True
 
-    def settled(self, asked: Op, answered: Op, stretch: Stretch, component: frozenset[str]) -> None:
+    def check_response(self, asked: Op, answered: Op, stretch: Stretch, component: frozenset[str]) -> None:
         """Check a response to a query that began after its component had been stable for `bound` seconds."""
         since_ns = asked.time - self.checker.bound * 1e9
         of_it = [one for one in self.instances.values() if one.service == asked.key]
@@ -180,16 +182,16 @@ class _Check:
         own = next(name for name, one in self.checker.datacenters.items() if node_of(asked) in one.nodes)
         datacenters = self.checker.datacenters
         there = {
-            name: _any(runs, [one for one in of_it if one.node in datacenter.nodes])
+            name: _is_any_running(runs, [one for one in of_it if one.node in datacenter.nodes])
             for name, datacenter in datacenters.items()
             if datacenter.is_reached(component)
-            and (name == own or self._acquainted(datacenters[own], datacenter, asked.time))
+            and (name == own or self._are_acquainted(datacenters[own], datacenter, asked.time))
         }
         datacenter, names = answered.value
         for name in names:
             one = self.instances.get(name)
             if one is not None and runs(one) is False:
-                self._found("gone", f"was sent to {name} at {one.node}, which is gone", asked, answered, one)
+                self._report("gone", f"was sent to {name} at {one.node}, which is gone", asked, answered, one)
         home = there.pop(own, None)
         if home is None:
             return
@@ -201,15 +203,15 @@ class _Check:
             if datacenter != own or strangers:
                 to = strangers[0].node if datacenter == own else datacenter or "nowhere"
                 said = f"was sent to {to}, though {own} has the service"
-                self._found("away", said, asked, answered, *strangers[:1])
+                self._report("away", said, asked, answered, *strangers[:1])
         elif any(there.values()):
             self.elsewhere += 1
             self.after_a_loss += not all(one.is_reached(component) for one in datacenters.values())
             if not names:
                 others = " and ".join(name for name, has in there.items() if has)
-                self._found("missing", f"found nothing, though {others} has the service", asked, answered)
+                self._report("missing", f"found nothing, though {others} has the service", asked, answered)
 
-    def _found(self, kind: str, said: str, asked: Op, answered: Op, *others: Instance) -> None:
+    def _report(self, kind: str, said: str, asked: Op, answered: Op, *others: Instance) -> None:
         if any(one.details["kind"] == kind for one in self.evidence):
             return  # one example of each kind is enough
         events = sorted({asked.index, answered.index, *(one.begun.index for one in others)})
@@ -220,7 +222,7 @@ class _Check:
         )
 
 
-def _any(runs: Callable[[Instance], bool | None], those: Sequence[Instance]) -> bool | None:
+def _is_any_running(runs: Callable[[Instance], bool | None], those: Sequence[Instance]) -> bool | None:
     """Return whether any of the instances is running, or None if that is unknown."""
     found = [runs(one) for one in those]
     return True if True in found else None if None in found else False

@@ -82,21 +82,21 @@ class Gossip:
             )
         found = _Findings()
         for stretch, component in membership.undisturbed():
-            self._accuracy(membership, stretch, component, found)
-            self._agreement(membership, stretch, component, found)
+            self._check_accuracy(membership, stretch, component, found)
+            self._check_agreement(membership, stretch, component, found)
         for observer in membership.nodes:
             for stretch, target in membership.unreachable(observer):
-                self._completeness(membership, stretch, observer, target, found)
-            self._incarnations(membership, observer, found)
+                self._check_completeness(membership, stretch, observer, target, found)
+            self._check_incarnations(membership, observer, found)
         for departure in membership.departures:
-            self._leaving(membership, departure, found)
+            self._check_leaving(membership, departure, found)
         found.evidence.sort(key=lambda one: one.operations)
         converged, doubts = _convergence(membership, last_heal_ns(history))
-        return self._weigh(history, membership, found, converged, doubts, bounds)
+        return self._build_verdict(history, membership, found, converged, doubts, bounds)
 
     # --- The rules -----------------------------------------------------------------------------------------
 
-    def _accuracy(
+    def _check_accuracy(
         self, membership: Membership, stretch: Stretch, component: frozenset[str], found: _Findings
     ) -> None:
         """Check that agents which have been fully connected for `converge` see each other as alive."""
@@ -113,7 +113,8 @@ class Gossip:
                     lasted = (sample.begin_ns - stretch.begin_ns) / 1e9
                     found.add(
                         "accuracy",
-                        f"{observer} saw {target} {status} at {_at(sample)}, although {target} was running. "
+                        f"{observer} saw {target} {status} at {_format_sample_time(sample)}, "
+                        f"although {target} was running. "
                         f"{who} had been connected without a fault for {lasted:.1f} s, "
                         f"since {_seconds(stretch.begin_ns)}",
                         sample.events,
@@ -121,7 +122,7 @@ class Gossip:
                         target,
                     )
 
-    def _completeness(
+    def _check_completeness(
         self, membership: Membership, stretch: Stretch, observer: str, target: str, found: _Findings
     ) -> None:
         """Check that the observer does not see a target as alive that has been unreachable for `detect`."""
@@ -142,17 +143,18 @@ class Gossip:
                 f"{(sample.begin_ns - stretch.begin_ns) / 1e9:.1f} s before"
             )
             if detected is None:
-                said = f"{observer} still saw {target} {status} at {_at(sample)}, {since}"
+                said = f"{observer} still saw {target} {status} at {_format_sample_time(sample)}, {since}"
                 found.add("completeness", said, sample.events, observer, target)
             else:
                 said = (
-                    f"{observer} saw {target} {status} at {_at(sample)}, {since}, and it had been seen "
-                    f"{detected.status(target)} at {_at(detected)}"
+                    f"{observer} saw {target} {status} at {_format_sample_time(sample)}, "
+                    f"{since}, and it had been seen "
+                    f"{detected.status(target)} at {_format_sample_time(detected)}"
                 )
                 found.add("resurrection", said, [*detected.events, *sample.events], observer, target)
             return
 
-    def _agreement(
+    def _check_agreement(
         self, membership: Membership, stretch: Stretch, component: frozenset[str], found: _Findings
     ) -> None:
         """Check that fully connected agents agree within `converge` that a member has left rather than
@@ -174,15 +176,17 @@ class Gossip:
                     del left[name]  # report it only once
                     found.add(
                         "agreement",
-                        f"{sample.observer} saw {name} failed at {_at(sample)}, although {known.observer} "
-                        f"saw it left at {_at(known)}, and the two had been connected without a fault since "
+                        f"{sample.observer} saw {name} failed at "
+                        f"{_format_sample_time(sample)}, although {known.observer} "
+                        f"saw it left at {_format_sample_time(known)}, and the two had been "
+                        "connected without a fault since "
                         f"{_seconds(stretch.begin_ns)}",
                         [*known.events, *sample.events],
                         sample.observer,
                         name,
                     )
 
-    def _leaving(self, membership: Membership, departure: Departure, found: _Findings) -> None:
+    def _check_leaving(self, membership: Membership, departure: Departure, found: _Findings) -> None:
         """Check that the agents which were connected to a departing member do not see it as failed."""
         if departure.left_ns is None:
             return
@@ -195,7 +199,8 @@ class Gossip:
                 if sample.status(departure.node) == "failed":
                     found.add(
                         "leaving",
-                        f"{observer} saw {departure.node} failed at {_at(sample)}, although it had left "
+                        f"{observer} saw {departure.node} failed at "
+                        f"{_format_sample_time(sample)}, although it had left "
                         f"gracefully by {_seconds(departure.left_ns)}, and could reach that observer",
                         [*departure.events, *sample.events],
                         observer,
@@ -203,7 +208,7 @@ class Gossip:
                     )
                     break
 
-    def _incarnations(self, membership: Membership, observer: str, found: _Findings) -> None:
+    def _check_incarnations(self, membership: Membership, observer: str, found: _Findings) -> None:
         """Check that the observer sees no incarnation decrease, and no dead member revive in the same
         incarnation."""
         last: dict[str, Sample] = {}
@@ -228,8 +233,9 @@ class Gossip:
                         found.add(
                             "incarnation" if fell else "resurrection",
                             f"{observer} saw {target} {status} in incarnation {incarnation} at "
-                            f"{_at(sample)}, after it had seen it {before.status(target)} in incarnation "
-                            f"{known} at {_at(before)}, and neither had died in between",
+                            f"{_format_sample_time(sample)}, after it had seen it "
+                            f"{before.status(target)} in incarnation "
+                            f"{known} at {_format_sample_time(before)}, and neither had died in between",
                             [*before.events, *sample.events],
                             observer,
                             target,
@@ -240,7 +246,7 @@ class Gossip:
 
     # --- The verdict ---------------------------------------------------------------------------------------
 
-    def _weigh(
+    def _build_verdict(
         self,
         history: History,
         membership: Membership,
@@ -342,7 +348,7 @@ def _ns(seconds: float) -> int:
     return int(seconds * 1e9)
 
 
-def _at(sample: Sample) -> str:
+def _format_sample_time(sample: Sample) -> str:
     return _seconds(sample.begin_ns)
 
 

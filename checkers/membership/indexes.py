@@ -31,7 +31,7 @@ from typing import Any
 import numpy as np
 
 from splitbrain.checkers._common import describe
-from splitbrain.checkers._common.monotonic import went_back
+from splitbrain.checkers._common.monotonic import find_decreases
 from splitbrain.checkers.versions.servers import Lives
 from splitbrain.harness.history import OK, History
 from splitbrain.harness.verdict import Evidence, Validity, Verdict
@@ -64,7 +64,10 @@ class Indexes:
             valid: Validity = "valid" if not (self.required or len(rows)) else "unknown"
             return Verdict(checker=self.name, valid=valid, summary=said)
         answers = _Answers(history, rows.tolist())
-        evidence = [*answers.back(None if self.fresh else Lives(history, self.nodes)), *answers.ambiguous()]
+        evidence = [
+            *answers.check_decreases(None if self.fresh else Lives(history, self.nodes)),
+            *answers.check_uniqueness(),
+        ]
         indexes = len(answers.of_index)
         order = "never went back" if self.fresh else "never went back on one server"
         summary = f"{len(rows)} answers had {indexes} indexes, which {order}."
@@ -90,7 +93,7 @@ class _Answers:
         for row in rows:
             self.of_index.setdefault((int(operations.key[row]), self.index[row]), []).append(row)
 
-    def back(self, lives: Lives | None) -> Iterator[Evidence]:
+    def check_decreases(self, lives: Lives | None) -> Iterator[Evidence]:
         operations = self.history.operations
         sequences: dict[Any, list[int]] = {}
         for row in self.rows:
@@ -100,10 +103,10 @@ class _Answers:
                 sequences.setdefault((int(operations.key[row]), life), []).append(row)
         for mine in sequences.values():
             indexes = [self.index[row] for row in mine]
-            for before, after in went_back(operations.invoke[mine], operations.complete[mine], indexes):
+            for before, after in find_decreases(operations.invoke[mine], operations.complete[mine], indexes):
                 yield self._evidence("back", "The index went back", mine[before], mine[after])
 
-    def ambiguous(self) -> Iterator[Evidence]:
+    def check_uniqueness(self) -> Iterator[Evidence]:
         for rows in self.of_index.values():
             found = map(frozenset, self.history.values_at(self.history.operations.complete[rows]))
             first = next(found)

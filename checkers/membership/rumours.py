@@ -59,7 +59,7 @@ class Rumours:
         return "rumours"
 
     def check(self, history: History) -> Verdict:
-        fired, looks = _fired(history), _looks(history)
+        fired, looks = _fired_events(history), _delivery_samples(history)
         bound = f"bound: {self.spread:g} s" + (f" ({self.formula})" if self.formula else "")
         if not fired or not looks:
             missing = "no event was fired" if not fired else "no agent was asked what it had delivered"
@@ -70,8 +70,8 @@ class Rumours:
             sorted({look.node for look in looks} | {one.node for one in fired})
         )
         check = _Check(self, Membership.of(history, nodes), fired, looks)
-        check.deliveries()
-        check.spreading()
+        check.check_deliveries()
+        check.check_spread()
         validities: list[Validity] = ["valid"]
         if check.evidence:
             validities.append("invalid")
@@ -107,7 +107,7 @@ class Rumours:
 
 
 @dataclass(frozen=True, slots=True)
-class _Fired:
+class _FiredEvent:
     """A user event that an agent fired, or may have fired."""
 
     name: Any
@@ -118,7 +118,7 @@ class _Fired:
 
 
 @dataclass(frozen=True, slots=True)
-class _Look:
+class _DeliverySample:
     """A sample of the events that one agent had delivered."""
 
     node: str
@@ -127,22 +127,22 @@ class _Look:
     names: Counter[Any]
 
 
-def _fired(history: History) -> list[_Fired]:
+def _fired_events(history: History) -> list[_FiredEvent]:
     found = []
     for invoke, completion in history.pairs():
         if invoke.f == "fire" and (completion is None or completion.type != "fail"):
             ok = completion is not None and completion.type == "ok"
-            found.append(_Fired(invoke.value, _node(invoke), invoke, completion if ok else None))
+            found.append(_FiredEvent(invoke.value, _node(invoke), invoke, completion if ok else None))
     return found
 
 
-def _looks(history: History) -> list[_Look]:
+def _delivery_samples(history: History) -> list[_DeliverySample]:
     found = []
     for invoke, completion in history.pairs():
         if invoke.f == "events" and completion is not None and completion.type == "ok":
             if not isinstance(completion.value, list):
                 raise ValueError(f"event {completion.index}: what was delivered must be a list of names")
-            found.append(_Look(_node(invoke), invoke, completion, Counter(completion.value)))
+            found.append(_DeliverySample(_node(invoke), invoke, completion, Counter(completion.value)))
     return found
 
 
@@ -158,16 +158,16 @@ class _Check:
 
     checker: Rumours
     membership: Membership
-    fired: list[_Fired]
-    looks: list[_Look]
+    fired: list[_FiredEvent]
+    looks: list[_DeliverySample]
     evidence: list[Evidence] = field(default_factory=list)
     seconds: list[float] = field(default_factory=list)
     unseen: int = 0
 
-    def deliveries(self) -> None:
+    def check_deliveries(self) -> None:
         """Check that agents deliver only fired events, deliver none twice, and forget none."""
         begun = {one.name: one for one in self.fired}
-        last: dict[str, _Look] = {}
+        last: dict[str, _DeliverySample] = {}
         told: set[tuple[str, Any]] = set()
         for look in self.looks:
             for name, count in look.names.items():
@@ -175,11 +175,11 @@ class _Check:
                     continue
                 if count > 1:
                     told.add((look.node, name))
-                    self._found("duplicated", f"delivered {_text(name)} {count} times", look)
+                    self._report("duplicated", f"delivered {_text(name)} {count} times", look)
                 one = begun.get(name)
                 if one is None or one.begin.index > look.end.index:
                     told.add((look.node, name))
-                    self._found("unexpected", f"delivered {_text(name)}, which no client had fired", look)
+                    self._report("unexpected", f"delivered {_text(name)}, which no client had fired", look)
             before = last.get(look.node)
             if before is None or before.end.index < look.begin.index:
                 last[look.node] = look
@@ -187,14 +187,17 @@ class _Check:
                 continue
             forgotten = [name for name in before.names if name not in look.names]
             if forgotten and self.membership.lived_through(look.node, before.begin.time, look.end.time):
-                said = f"had delivered {_text(forgotten[0])} at {_at(before.end)}, and no longer knows of it"
-                self._found("forgotten", said, look, before.begin, before.end)
+                said = (
+                    f"had delivered {_text(forgotten[0])} at "
+                    f"{_format_time(before.end)}, and no longer knows of it"
+                )
+                self._report("forgotten", said, look, before.begin, before.end)
 
-    def spreading(self) -> None:
+    def check_spread(self) -> None:
         """Check that every agent which was fully connected to an event's sender delivered the event in
         time."""
         stretches = list(self.membership.undisturbed())
-        by_node: dict[str, list[_Look]] = {}
+        by_node: dict[str, list[_DeliverySample]] = {}
         for look in self.looks:
             by_node.setdefault(look.node, []).append(look)
         for one in self.fired:
@@ -204,9 +207,11 @@ class _Check:
                 joined_ns = stretch.begin_ns + (self.checker.join * 1e9 if stretch.begin_ns else 0)
                 if one.node in component and joined_ns <= one.begin.time <= stretch.end_ns:
                     for node in sorted(component):
-                        self._delivery(one, one.end, node, stretch, by_node.get(node, []))
+                        self._check_delivery(one, one.end, node, stretch, by_node.get(node, []))
 
-    def _delivery(self, one: _Fired, end: Op, node: str, stretch: Stretch, looks: list[_Look]) -> None:
+    def _check_delivery(
+        self, one: _FiredEvent, end: Op, node: str, stretch: Stretch, looks: list[_DeliverySample]
+    ) -> None:
         due = end.time + int(self.checker.spread * 1e9)
         inside = [look for look in looks if look.end.time <= stretch.end_ns]
         # An event was delivered by the end of the first sample that lists it.
@@ -221,15 +226,16 @@ class _Check:
         kind = "late" if any(one.name in look.names for look in looks) else "lost"
         after = (missed.begin.time - end.time) / 1e9
         said = (
-            f"had not delivered {_text(one.name)}, which {one.node} had fired by {_at(end)}, {after:.1f} s "
+            f"had not delivered {_text(one.name)}, which {one.node} had fired by "
+            f"{_format_time(end)}, {after:.1f} s "
             f"before, although the two had been connected without a fault"
         )
-        self._found(kind, said, missed, one.begin, end)
+        self._report(kind, said, missed, one.begin, end)
 
-    def _found(self, kind: str, said: str, look: _Look, *others: Op) -> None:
+    def _report(self, kind: str, said: str, look: _DeliverySample, *others: Op) -> None:
         events = sorted({op.index for op in (look.begin, look.end, *others)})
         details: dict[str, Any] = {"kind": kind, "node": look.node}
-        summary = f"At {_at(look.end)} {look.node} {said}."
+        summary = f"At {_format_time(look.end)} {look.node} {said}."
         self.evidence.append(
             Evidence(kind=describe.slug(kind), summary=summary, operations=events, details=details)
         )
@@ -239,5 +245,5 @@ def _text(name: Any) -> str:
     return describe.value_text(name)
 
 
-def _at(op: Op) -> str:
+def _format_time(op: Op) -> str:
     return f"{op.time / 1e9:.3f} s"

@@ -11,7 +11,7 @@ from splitbrain.checkers.versions._versions import Versions
 from splitbrain.harness.history import History
 
 
-class Words:
+class VersionDescriber:
     """Formats the versions and operations of one history for evidence.
 
     Operations are positions in the columns of `Registers`. If `known` was computed from a translated history,

@@ -58,13 +58,17 @@ class Graph:
             after[one].append((other, why))
         shortest: list[tuple[int, int]] = []
         for start in sorted(after)[:CYCLE_STARTS_MAX]:
-            found = [(vertex, why) for vertex, why in _back_to(start, after) if vertex < self.versions]
+            found = [
+                (vertex, why)
+                for vertex, why in _shortest_cycle_through(start, after)
+                if vertex < self.versions
+            ]
             if found and (not shortest or len(found) < len(shortest)):
                 shortest = found
         return shortest
 
 
-def order_told(known: Versions) -> Graph:
+def known_order_graph(known: Versions) -> Graph:
     """Build the graph of the constraints that follow from real time, compare-and-sets and version numbers."""
     columns = known.registers
     graph = Graph(columns.values)
@@ -89,7 +93,7 @@ def order_told(known: Versions) -> Graph:
     return graph
 
 
-def _back_to(start: int, after: dict[int, list[tuple[int, int]]]) -> list[tuple[int, int]]:
+def _shortest_cycle_through(start: int, after: dict[int, list[tuple[int, int]]]) -> list[tuple[int, int]]:
     """Return the shortest cycle through `start` as (vertex, label) pairs that end with `start`, or []."""
     came: dict[int, tuple[int, int]] = {}
     waiting = deque([start])
@@ -149,7 +153,7 @@ def in_or_between_cycles(source: Column, target: Column, vertices: int) -> NDArr
 
 
 @njit(cache=True, nogil=True)
-def _pushed(array: Column, count: int, value: int) -> Column:
+def _append_growing(array: Column, count: int, value: int) -> Column:
     """Store `value` at index `count`, and return the array, which is reallocated if it was full."""
     if count == len(array):
         longer = np.empty(2 * count + 16, np.int64)
@@ -215,27 +219,27 @@ def session_edges(
             behind = depth - 1
             if where[wanted] >= begin:
                 for later in range(where[wanted] + 1, depth):
-                    source = _pushed(source, count, pushed[later])
-                    target = _pushed(target, count, wanted)
-                    label = _pushed(label, count, i)
+                    source = _append_growing(source, count, pushed[later])
+                    target = _append_growing(target, count, wanted)
+                    label = _append_growing(label, count, i)
                     count += 1
                 behind = where[wanted] - 1
             if behind >= begin:
-                source = _pushed(source, count, moments[behind])
-                target = _pushed(target, count, wanted)
-                label = _pushed(label, count, i)
+                source = _append_growing(source, count, moments[behind])
+                target = _append_growing(target, count, wanted)
+                label = _append_growing(label, count, i)
                 count += 1
         given = push[i]
         if given < 0 or (depth > begin and pushed[depth - 1] == given):
             continue
-        source = _pushed(source, count, given)
-        target = _pushed(target, count, vertices)
-        label = _pushed(label, count, i)
+        source = _append_growing(source, count, given)
+        target = _append_growing(target, count, vertices)
+        label = _append_growing(label, count, i)
         count += 1
         if depth > begin:
-            source = _pushed(source, count, moments[depth - 1])
-            target = _pushed(target, count, vertices)
-            label = _pushed(label, count, i)
+            source = _append_growing(source, count, moments[depth - 1])
+            target = _append_growing(target, count, vertices)
+            label = _append_growing(label, count, i)
             count += 1
         where[given], pushed[depth], moments[depth] = depth, given, vertices
         depth += 1
@@ -303,7 +307,7 @@ def past_edges(
                 author = writer[observed[i]]
                 t = session[author]
                 if causal:
-                    _resolve(observed[i], clocks, kept, complete, observed, writer, session, position)
+                    _complete_clock(observed[i], clocks, kept, complete, observed, writer, session, position)
                     seen = clocks[kept[observed[i]]]
                     for other in range(sessions):
                         if seen[other] > clock[s, other]:
@@ -330,10 +334,10 @@ def past_edges(
                         continue
                     before = written[place_rows[low - 1]]
                     if before != version and by[before] >= since[version]:
-                        source = _pushed(source, count, before)
-                        target = _pushed(target, count, version)
-                        label = _pushed(label, count, i)
-                        via = _pushed(via, count, through[s, session_of_place[p]])
+                        source = _append_growing(source, count, before)
+                        target = _append_growing(target, count, version)
+                        label = _append_growing(label, count, i)
+                        via = _append_growing(via, count, through[s, session_of_place[p]])
                         count += 1
             if is_end and written[i] >= 0:
                 clock[s, s] = position[i] + 1
@@ -341,7 +345,7 @@ def past_edges(
 
 
 @njit(cache=True, nogil=True)
-def _resolve(
+def _complete_clock(
     version: int,
     clocks: NDArray[np.int32],
     kept: Column,

@@ -50,7 +50,7 @@ def intervals(
 
 
 @njit(cache=True, nogil=True)
-def overwritten(
+def find_overwrites(
     order: Order, observed: NDArray[np.int64], numbered: NDArray[np.int64], horizon: int
 ) -> tuple[NDArray[np.int64], NDArray[np.int64], NDArray[np.int64], NDArray[np.int64]]:
     """Return each version's `over`, `over_by`, `next_number` and `maybe_over`.
@@ -136,7 +136,7 @@ def _insert(pair: NDArray[np.int64], value: int) -> None:
 
 
 @njit(cache=True, nogil=True)
-def behind(
+def count_versions_behind(
     order: Order,
     value: NDArray[np.int64],
     start: NDArray[np.int64],

@@ -24,11 +24,11 @@ def seen_by(session: Column, known: Versions) -> Seen:
     writes = (written >= 0) & part
     of_read = np.where(repeated, np.where(written < 0, number_of_row, -1), known.number[observed])
     of_write = np.where(repeated, number_of_row, known.number[written])
-    place = ids(session, columns.key)
+    place = pair_ids(session, columns.key)
     return Seen(
         session=session,
         place=place,
-        spot=ids(place, observed),
+        spot=pair_ids(place, observed),
         observes=observes,
         writes=writes,
         observed_by=np.where(repeated, horizon, known.by[observed]),
@@ -51,7 +51,7 @@ def find_regressions(
     return _session_order.pairs(known.registers.arrays, seen, one_sequence)
 
 
-def ids(one: NDArray[np.integer], other: NDArray[np.integer]) -> Column:
+def pair_ids(one: NDArray[np.integer], other: NDArray[np.integer]) -> Column:
     """Return a dense id for each pair of entries in the two arrays. Equal pairs get equal ids."""
     if not len(one):
         return np.empty(0, np.int64)

@@ -25,7 +25,7 @@ from typing import Any, Literal
 import numpy as np
 from numpy.typing import NDArray
 
-from splitbrain.checkers._common.initial_values import shown, told
+from splitbrain.checkers._common.initial_values import infer_initial_values, specified_initial_values
 from splitbrain.checkers._common.register_columns import Registers, registers
 from splitbrain.checkers._common.values import FOUND_OUT
 from splitbrain.checkers.versions._columns import Order
@@ -91,8 +91,8 @@ def versions(history: History, writes: Writes = "linearizable", initial: Any = N
     NotARegister."""
     from splitbrain.checkers.versions import _order
 
-    columns = registers(history, "dropped", told(history, initial))
-    first = (shown(history, columns.stale()) if initial is FOUND_OUT else None) or {}
+    columns = registers(history, "dropped", specified_initial_values(history, initial))
+    first = (infer_initial_values(history, columns.stale()) if initial is FOUND_OUT else None) or {}
     if first:
         columns = registers(history, "dropped", first)
     complete = history.operations.complete[columns.row]
@@ -109,7 +109,7 @@ def versions(history: History, writes: Writes = "linearizable", initial: Any = N
     number = _numbers(columns, number_of_row, repeated)
     numbered = np.flatnonzero(number >= 0)
     numbered = numbered[np.lexsort((number[numbered], key[numbered]))]
-    over, over_by, next_number, maybe_over = _order.overwritten(
+    over, over_by, next_number, maybe_over = _order.find_overwrites(
         Order(repeated, key, writer, since, by, number), columns.observed, numbered, columns.horizon
     )
     return Versions(
@@ -130,7 +130,7 @@ def _numbers(
     return number
 
 
-def misnumbered(known: Versions) -> list[tuple[int, int, int]]:
+def find_number_conflicts(known: Versions) -> list[tuple[int, int, int]]:
     """Find versions that were reported with two numbers, and numbers that were reported for two versions.
 
     Return each as (version, operation, other operation).

@@ -37,13 +37,15 @@ def chances(history: History, servers: Sequence[str], nodes: Sequence[str]) -> C
     found = [np.zeros(0, np.int64)]
     cut = False
     for condition in conditions(history):
-        if condition.cut and (winning := _winning(condition, servers, nodes)) is not None:
+        if condition.cut and (winning := _majority_side(condition, servers, nodes)) is not None:
             cut = True
-            found.append(_during(history, condition, winning))
+            found.append(_forced_stale_reads(history, condition, winning))
     return Chances(cut, np.concatenate(found))
 
 
-def _winning(condition: Condition, servers: Sequence[str], nodes: Sequence[str]) -> frozenset[str] | None:
+def _majority_side(
+    condition: Condition, servers: Sequence[str], nodes: Sequence[str]
+) -> frozenset[str] | None:
     """Return the side with a majority of the servers, or None unless another server runs apart from it."""
     groups = list(condition.components(nodes))
     larger = [group for group in groups if 2 * len(group.intersection(servers)) > len(servers)]
@@ -51,7 +53,7 @@ def _winning(condition: Condition, servers: Sequence[str], nodes: Sequence[str])
     return larger[0] if larger and apart else None
 
 
-def _during(history: History, condition: Condition, winning: frozenset[str]) -> NDArray[np.int64]:
+def _forced_stale_reads(history: History, condition: Condition, winning: frozenset[str]) -> NDArray[np.int64]:
     operations, time = history.operations, history.time
     begun, ended = time[operations.invoke], time[operations.complete]
     within = (begun >= condition.begin_ns) & (ended <= condition.end_ns) & (operations.outcome == OK)

@@ -34,9 +34,9 @@ import numpy as np
 from numpy.typing import NDArray
 
 from splitbrain.checkers._common import describe
-from splitbrain.checkers._common.initial_values import provided
+from splitbrain.checkers._common.initial_values import note_initial_values
 from splitbrain.checkers._common.register_columns import NotARegister
-from splitbrain.checkers.versions._explain import Words
+from splitbrain.checkers.versions._explain import VersionDescriber
 from splitbrain.checkers.versions._seen import find_regressions, seen_by
 from splitbrain.checkers.versions._versions import Versions, versions
 from splitbrain.harness.faults.timeline import Restarts
@@ -78,10 +78,13 @@ class Servers:
         earlier, same, judged = find_regressions(seen, known, one_sequence=self.one_sequence)
         back = np.flatnonzero(earlier[_MONOTONIC] >= 0)
         torn = np.flatnonzero((earlier[_PREFIX] >= 0) & (earlier[_MONOTONIC] < 0))
-        finding = _Finding(known, [names[one] for one in life.tolist()])
+        finding = _EvidenceBuilder(known, [names[one] for one in life.tolist()])
         evidence = [
-            *(finding.back(at, int(earlier[_MONOTONIC, at]), int(same[at])) for at in back[:EVIDENCE_MAX]),
-            *(finding.torn(at, int(earlier[_PREFIX, at])) for at in torn[:EVIDENCE_MAX]),
+            *(
+                finding.monotonic_evidence(at, int(earlier[_MONOTONIC, at]), int(same[at]))
+                for at in back[:EVIDENCE_MAX]
+            ),
+            *(finding.prefix_evidence(at, int(earlier[_PREFIX, at])) for at in torn[:EVIDENCE_MAX]),
         ]
         details: dict[str, Any] = {
             "servers": len(set(names)),
@@ -110,7 +113,7 @@ class Servers:
             evidence=evidence[:EVIDENCE_MAX],
             details=details,
         )
-        return provided(verdict, known.found_out)
+        return note_initial_values(verdict, known.found_out)
 
     def _unknown(self, summary: str) -> Verdict:
         return Verdict(checker=self.name, valid="unknown", summary=summary)
@@ -157,15 +160,15 @@ def lives(known: Versions, nodes: Sequence[str]) -> tuple[NDArray[np.int64], lis
     return found, names
 
 
-class _Finding:
+class _EvidenceBuilder:
     """Builds the evidence for violations by servers."""
 
     def __init__(self, known: Versions, nodes: list[str]) -> None:
         self.known = known
-        self.words = Words(known)
+        self.words = VersionDescriber(known)
         self.nodes = nodes
 
-    def back(self, at: int, before: int, same: int) -> Evidence:
+    def monotonic_evidence(self, at: int, before: int, same: int) -> Evidence:
         """Build the evidence for a read that is older than an earlier read of the same key."""
         words, observed = self.words, self.known.registers.observed
         version = int(observed[at])
@@ -179,7 +182,7 @@ class _Finding:
         said = f"{words.say(before)}, and then {words.say(at)}, which is older: {why}"
         return self._evidence("monotonic-reads", at, said, [before, at, *shown])
 
-    def torn(self, at: int, before: int) -> Evidence:
+    def prefix_evidence(self, at: int, before: int) -> Evidence:
         """Build the evidence for a read of a value that was overwritten before a write that the server had
         shown."""
         known, words = self.known, self.words

@@ -45,11 +45,11 @@ import numpy as np
 from numpy.typing import NDArray
 
 from splitbrain.checkers._common import describe
-from splitbrain.checkers._common.initial_values import provided
+from splitbrain.checkers._common.initial_values import note_initial_values
 from splitbrain.checkers._common.register_columns import NotARegister
-from splitbrain.checkers.versions._explain import Words
-from splitbrain.checkers.versions._seen import find_regressions, ids, seen_by
-from splitbrain.checkers.versions._versions import Versions, Writes, misnumbered, versions
+from splitbrain.checkers.versions._explain import VersionDescriber
+from splitbrain.checkers.versions._seen import find_regressions, pair_ids, seen_by
+from splitbrain.checkers.versions._versions import Versions, Writes, find_number_conflicts, versions
 from splitbrain.harness.history import OK, History
 from splitbrain.harness.verdict import Evidence, Validity, Verdict, worst
 
@@ -93,7 +93,7 @@ class Sessions:
             known = versions(history, self.writes, self.initial)
         except NotARegister as error:
             return self._unknown(f"Not judged: {error}.")
-        return provided(_Check(self, known).verdict(), known.found_out)
+        return note_initial_values(_Check(self, known).verdict(), known.found_out)
 
     def _unknown(self, summary: str) -> Verdict:
         return Verdict(checker=self.name, valid="unknown", summary=summary)
@@ -117,7 +117,7 @@ class _Check:
     def __init__(self, checker: Sessions, known: Versions) -> None:
         self.checker = checker
         self.known = known
-        self.words = Words(known)
+        self.words = VersionDescriber(known)
         process = known.history.operations.process[known.registers.row]
         self.session = np.unique(process, return_inverse=True)[1].astype(np.int64)
         self.seen = seen_by(self.session, known)
@@ -131,7 +131,7 @@ class _Check:
             behind = np.flatnonzero(earlier[code] >= 0)
             self.broken[name] = len(behind)
             self.evidence[name] = [
-                self._pair(name, at, int(earlier[code, at]), int(same[at]))
+                self._regression_evidence(name, at, int(earlier[code, at]), int(same[at]))
                 for at in behind[:EVIDENCE_MAX].tolist()
             ]
         for name in ("pram", "causal"):
@@ -140,32 +140,32 @@ class _Check:
                 behind = np.flatnonzero(self.known.precede(past.target, past.source))
                 self.broken[name] = len(behind)
                 self.evidence[name] = [
-                    self._behind_past(name, past, at) for at in behind[:EVIDENCE_MAX].tolist()
+                    self._causal_evidence(name, past, at) for at in behind[:EVIDENCE_MAX].tolist()
                 ]
-        self._contradictions()
+        self._find_cycles()
         counts = [int(judged[code]) for code in (0, 1, 2, 3, -1, -1)]
-        return self._weigh(dict(zip(GUARANTEES, counts, strict=True)))
+        return self._build_verdict(dict(zip(GUARANTEES, counts, strict=True)))
 
     # --- What the guarantees demand together ---------------------------------------------------------------
 
-    def _contradictions(self) -> None:
+    def _find_cycles(self) -> None:
         """Record the violations that no pair of operations shows, but a longer cycle does."""
-        from splitbrain.checkers.versions._graph import order_told
+        from splitbrain.checkers.versions._graph import known_order_graph
 
-        told = order_told(self.known)
+        told = known_order_graph(self.known)
         if circle := told.cycle():
-            self._circle("version order", circle)
+            self._record_cycle("version order", circle)
             return
         open_ = [name for name in self.checker.promised if not self.broken.get(name)]
-        if not self._demanding(told, open_).cycle():
+        if not self._with_guarantees(told, open_).cycle():
             return
         for name in open_:
-            if circle := self._demanding(told, [name]).cycle():
-                self._circle(name, circle)
+            if circle := self._with_guarantees(told, [name]).cycle():
+                self._record_cycle(name, circle)
         if not any(map(self.broken.get, open_)):
-            self._circle("guarantees together", self._demanding(told, open_).cycle())
+            self._record_cycle("guarantees together", self._with_guarantees(told, open_).cycle())
 
-    def _demanding(self, told: Graph, names: Sequence[str]) -> Graph:
+    def _with_guarantees(self, told: Graph, names: Sequence[str]) -> Graph:
         """Return a copy of the graph with the edges that the named guarantees require."""
         from splitbrain.checkers.versions._graph import session_edges
 
@@ -215,7 +215,7 @@ class _Check:
         position = np.zeros(len(columns.row), np.int64)
         first = np.searchsorted(self.session[rows], self.session[rows])
         position[rows] = np.arange(len(rows)) - first
-        place = ids(self.session, np.where(writes, columns.key, -1))
+        place = pair_ids(self.session, np.where(writes, columns.key, -1))
         place_rows = rows[np.lexsort((columns.start[rows], place[rows]))]
         places = int(place.max()) + 1
         key_of_place = np.zeros(places, np.int64)
@@ -232,7 +232,7 @@ class _Check:
 
     # --- Evidence ------------------------------------------------------------------------------------------
 
-    def _impossible(self) -> list[Evidence]:
+    def _impossible_reads(self) -> list[Evidence]:
         """Return evidence of reads of values that were never or not yet written, and of conflicting version
         numbers."""
         known, columns, words = self.known, self.known.registers, self.words
@@ -248,19 +248,19 @@ class _Check:
                 said = f"{words.say(at)} before that value was written: {words.say(writer)}"
             kind = "read from nowhere" if writer < 0 else "read from the future"
             found.append(self._evidence(kind, version, said, [at, writer], at))
-        return found + self._misnumbered()
+        return found + self._number_conflicts()
 
-    def _misnumbered(self) -> list[Evidence]:
+    def _number_conflicts(self) -> list[Evidence]:
         """Return evidence of versions with two numbers, and of numbers with two versions."""
         words = self.words
         return [
             self._evidence(
                 "version numbers", version, *words.misnumbered(version, *operations), operations[-1]
             )
-            for version, *operations in misnumbered(self.known)
+            for version, *operations in find_number_conflicts(self.known)
         ]
 
-    def _pair(self, name: str, at: int, before: int, same: int) -> Evidence:
+    def _regression_evidence(self, name: str, at: int, before: int, same: int) -> Evidence:
         """Build the evidence for an operation that regresses behind an earlier one of its session."""
         columns, words = self.known.registers, self.words
         reads = name in ("read-your-writes", "monotonic-reads")
@@ -277,7 +277,7 @@ class _Check:
         said = f"{words.say(before)}, and then {words.say(at)}, which is older: {why}"
         return self._evidence(name, version, said, [before, at, *shown], at)
 
-    def _behind_past(self, name: str, past: _Past, edge: int) -> Evidence:
+    def _causal_evidence(self, name: str, past: _Past, edge: int) -> Evidence:
         """Build the evidence for an operation that regresses behind a write in its session's causal past."""
         words = self.words
         source, target = int(past.source[edge]), int(past.target[edge])
@@ -288,12 +288,12 @@ class _Check:
         said = f"{knew}; and then {words.say(operation)}, which is older: {why}"
         return self._evidence(name, target, said, [writer, via, operation, *shown], operation)
 
-    def _circle(self, name: str, circle: list[tuple[int, int]]) -> None:
+    def _record_cycle(self, name: str, circle: list[tuple[int, int]]) -> None:
         """Record a cycle of constraints as a violation of the guarantee `name`."""
         words = self.words
 
         def demand(version: int, operation: int) -> tuple[str, list[int]]:
-            before = self._before(operation, version)
+            before = self._previous_access(operation, version)
             had = words.say(before) if before >= 0 else f"with {words.value(version)} in its past"
             return f"{had}, {words.say(operation)}", [words.writer(version), before, operation]
 
@@ -303,7 +303,7 @@ class _Check:
         accused = demanding[-1] if demanding else operations[-1]
         self.evidence[name] = [self._evidence(name, circle[-1][0], said, operations, accused)]
 
-    def _before(self, operation: int, version: int) -> int:
+    def _previous_access(self, operation: int, version: int) -> int:
         """Return the session's last earlier operation that wrote or observed the version, or -1."""
         columns = self.known.registers
         own = (self.session == self.session[operation]) & (columns.start < columns.start[operation])
@@ -324,9 +324,9 @@ class _Check:
 
     # --- The verdict ---------------------------------------------------------------------------------------
 
-    def _weigh(self, judged: dict[str, int]) -> Verdict:
+    def _build_verdict(self, judged: dict[str, int]) -> Verdict:
         promised = self.checker.promised
-        impossible = self._impossible()
+        impossible = self._impossible_reads()
         kept = [name for name in promised if not self.broken.get(name)]
         always = ("version order", "guarantees together")
         wrong = [name for name in (*always, *promised) if self.broken.get(name)]
@@ -366,7 +366,7 @@ class _Check:
             valid=worst(validities),
             summary=summary,
             evidence=evidence[:EVIDENCE_MAX],
-            details=self._figures(judged, len(impossible), dark),
+            details=self._details(judged, len(impossible), dark),
         )
 
     def _keys_not_judged(self) -> int:
@@ -375,7 +375,7 @@ class _Check:
         silent = ok & (known.number_of_row < 0) & known.repeated[known.registers.key]
         return len(np.unique(known.registers.key[silent]))
 
-    def _figures(self, judged: dict[str, int], impossible: int, dark: int) -> dict[str, Any]:
+    def _details(self, judged: dict[str, int], impossible: int, dark: int) -> dict[str, Any]:
         return {
             "promised": list(self.checker.promised),
             "sessions": int(self.session.max()) + 1,

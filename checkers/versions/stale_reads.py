@@ -27,7 +27,7 @@ from typing import Any
 
 import msgspec
 
-from splitbrain.checkers._common.initial_values import provided
+from splitbrain.checkers._common.initial_values import note_initial_values
 from splitbrain.checkers._common.values import FOUND_OUT
 from splitbrain.checkers.linearizability.linearizable import Linearizable
 from splitbrain.checkers.versions.chances import Chances, chances
@@ -76,9 +76,9 @@ class StaleReads:
         validity: Validity = found.valid
         summary = found.summary
         if not fresh:
-            validity, summary = "allowed", f"{_had(had)}{found.summary}"
+            validity, summary = "allowed", f"{_describe_forced_reads(had)}{found.summary}"
         elif had.cut and self.seconds is None:
-            validity, summary = "unknown", _missed(had)
+            validity, summary = "unknown", _explain_no_stale_read(had)
         verdict = msgspec.structs.replace(
             found,
             valid=validity,
@@ -86,16 +86,16 @@ class StaleReads:
             models=Models(promised=[MODEL], **{"held" if fresh else "broken": ["linearizable"]}),
             details=found.details | {"reads that had to be stale": len(had.reads)},
         )
-        return verdict if fresh else provided(verdict, first)
+        return verdict if fresh else note_initial_values(verdict, first)
 
 
-def _had(had: Chances) -> str:
+def _describe_forced_reads(had: Chances) -> str:
     """Return a sentence with the number of reads that had to be stale, or "" if there were none."""
     count = len(had.reads)
     return f"Reads from isolated servers that had to be stale: {count:,}. " if count else ""
 
 
-def _missed(had: Chances) -> str:
+def _explain_no_stale_read(had: Chances) -> str:
     if len(had.reads):
         return (
             f"{len(had.reads):,} reads had to be stale, and none was: the servers that were cut off knew "

@@ -29,11 +29,11 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
-from splitbrain.checkers._common.initial_values import provided
+from splitbrain.checkers._common.initial_values import note_initial_values
 from splitbrain.checkers._common.quantiles import quantiles
 from splitbrain.checkers._common.register_columns import NotARegister
 from splitbrain.checkers._common.register_kinds import READ
-from splitbrain.checkers.versions._explain import Words
+from splitbrain.checkers.versions._explain import VersionDescriber
 from splitbrain.checkers.versions._versions import Versions, versions
 from splitbrain.harness.history import History
 from splitbrain.harness.verdict import Evidence, Verdict
@@ -59,7 +59,7 @@ class Staleness:
             known = versions(history, initial=self.initial)
         except NotARegister as error:
             return self._unknown(f"Not judged: {error}.")
-        measured = _Measured.of(known)
+        measured = _ReadStaleness.of(known)
         if not len(measured.read):
             return self._unknown("There is nothing to measure: no read succeeded on a key of unique values.")
         wrong = np.zeros(len(measured.read), np.bool_)
@@ -89,14 +89,14 @@ class Staleness:
             evidence=evidence,
             details=self._details(known, measured, int(wrong.sum())),
         )
-        return provided(verdict, known.found_out)
+        return note_initial_values(verdict, known.found_out)
 
     def _bounds(self) -> str:
         bounds = [f"{self.seconds:g} s"] if self.seconds is not None else []
         bounds += [f"{self.versions} versions"] if self.versions is not None else []
         return f" (bound: {', '.join(bounds)})" if bounds else ""
 
-    def _details(self, known: Versions, measured: _Measured, wrong: int) -> dict[str, Any]:
+    def _details(self, known: Versions, measured: _ReadStaleness, wrong: int) -> dict[str, Any]:
         perhaps = np.zeros(len(measured.read), np.bool_)
         if self.seconds is not None:
             perhaps |= measured.seconds_most > self.seconds
@@ -122,7 +122,7 @@ class Staleness:
 
 
 @dataclass(frozen=True, slots=True)
-class _Measured:
+class _ReadStaleness:
     """The lower and upper bounds on the staleness of reads. `read` has their positions in `Registers`."""
 
     read: NDArray[np.int64]
@@ -132,7 +132,7 @@ class _Measured:
     versions_most: NDArray[np.int64]
 
     @staticmethod
-    def of(known: Versions) -> _Measured:
+    def of(known: Versions) -> _ReadStaleness:
         from splitbrain.checkers.versions import _order
 
         columns, horizon = known.registers, known.horizon
@@ -145,12 +145,14 @@ class _Measured:
         over, maybe = known.over[value], np.maximum(known.maybe_over[value], known.since[value])
         least = np.where(over < start, time[start] - time[np.minimum(over, horizon)], 0.0)
         most = np.where(maybe < finish, time[finish] - time[np.minimum(maybe, horizon)], 0.0)
-        versions_least, versions_most = _order.behind(known.order, value, start, finish, horizon)
-        return _Measured(read, least, most, versions_least, versions_most)
+        versions_least, versions_most = _order.count_versions_behind(
+            known.order, value, start, finish, horizon
+        )
+        return _ReadStaleness(read, least, most, versions_least, versions_most)
 
 
-def _evidence(known: Versions, measured: _Measured, at: int) -> Evidence:
-    words, read = Words(known), int(measured.read[at])
+def _evidence(known: Versions, measured: _ReadStaleness, at: int) -> Evidence:
+    words, read = VersionDescriber(known), int(measured.read[at])
     version = int(known.registers.observed[read])
     successor = int(known.over_by[version])
     witness = words.witness(successor)
@@ -173,7 +175,7 @@ def _evidence(known: Versions, measured: _Measured, at: int) -> Evidence:
     )
 
 
-def _by_node(known: Versions, measured: _Measured) -> dict[str, dict[str, float]]:
+def _by_node(known: Versions, measured: _ReadStaleness) -> dict[str, dict[str, float]]:
     """Return, per node, the number of reads, the number that were certainly stale, and the worst
     staleness."""
     node = known.history.node[known.registers.start[measured.read]]

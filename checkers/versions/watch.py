@@ -42,9 +42,9 @@ from numpy.typing import NDArray
 from splitbrain.checkers._common import describe
 from splitbrain.checkers._common.quantiles import quantiles
 from splitbrain.checkers._common.register_columns import NotARegister
-from splitbrain.checkers.versions._explain import Words
+from splitbrain.checkers.versions._explain import VersionDescriber
 from splitbrain.checkers.versions._seen import find_regressions, seen_by
-from splitbrain.checkers.versions._versions import Versions, misnumbered, versions
+from splitbrain.checkers.versions._versions import Versions, find_number_conflicts, versions
 from splitbrain.checkers.versions.servers import lives
 from splitbrain.harness.faults.timeline import conditions
 from splitbrain.harness.history import FAIL, INFO, OK, History, Op
@@ -80,10 +80,10 @@ class Watch:
         if not (watches.outcome == OK).any():
             return self._unknown("There is nothing to judge: no watch was answered.")
         check = _Check(self, history, known, watches)
-        evidence = [*check.index(), *check.back(), *check.slow()]
+        evidence = [*check.index(), *check.check_regressions(), *check.check_delays()]
         blocked = watches.index > 0
         changed = watches.due < np.where(watches.complete >= 0, watches.complete, len(history))
-        figures = check.figures()
+        figures = check.compute_metrics()
         validities: list[Validity] = ["valid"]
         if evidence:
             validities.append("invalid")
@@ -170,7 +170,7 @@ class _Watches:
         ]
         index = np.array([one["index"] for one in asked], np.int64)
         shown = np.array([-1 if one is None else one["index"] for one in given], np.int64)
-        due, due_by = _due(known, row, operations.key[row], index, shown)
+        due, due_by = _find_due_changes(known, row, operations.key[row], index, shown)
         return _Watches(
             row,
             operations.invoke[row],
@@ -184,7 +184,7 @@ class _Watches:
         )
 
 
-def _due(
+def _find_due_changes(
     known: Versions,
     row: NDArray[np.int64],
     key: NDArray[np.int32],
@@ -228,7 +228,7 @@ class _Check:
         self.history = history
         self.known = known
         self.watches = watches
-        self.words = Words(known, history)
+        self.words = VersionDescriber(known, history)
         self.end_ns = int(history.time[-1])
         self.calm = [
             (one.begin_ns + (int(checker.settle * 1e9) if one.begin_ns else 0), one.end_ns)
@@ -238,19 +238,19 @@ class _Check:
 
     # --- Time --------------------------------------------------------------------------------------------
 
-    def slow(self) -> Iterator[Evidence]:
+    def check_delays(self) -> Iterator[Evidence]:
         """Yield evidence of watches that returned late or never, although the cluster was healthy."""
         for at in np.flatnonzero(self.watches.outcome != FAIL).tolist():
             began, ended, due = self._times(at)
             wait = float(self.watches.wait[at]) if self.watches.index[at] else 0.0
-            if due is not None and self._calm_seconds(max(began, due), ended) > self.checker.wake:
-                yield self._missed(at, due)
-            elif self._calm_seconds(began + int(wait * (1 + JITTER) * 1e9), ended) > self.checker.wake:
+            if due is not None and self._healthy_seconds(max(began, due), ended) > self.checker.wake:
+                yield self._wake_up_evidence(at, due)
+            elif self._healthy_seconds(began + int(wait * (1 + JITTER) * 1e9), ended) > self.checker.wake:
                 seconds = (ended - began) / 1e9
-                said = f"{self._say(at)}: {seconds:.3f} s, though its wait limit was {wait:g} s"
+                said = f"{self._describe(at)}: {seconds:.3f} s, though its wait limit was {wait:g} s"
                 yield self._evidence("overdue", at, said, [])
 
-    def _missed(self, at: int, due: int) -> Evidence:
+    def _wake_up_evidence(self, at: int, due: int) -> Evidence:
         watches, words = self.watches, self.words
         version = int(watches.due_by[at])
         witness = words.witness(version)
@@ -262,7 +262,7 @@ class _Check:
             kind, how = "missed wake-up", f"was answered {late:.3f} s later, without that change"
         else:
             kind, how = "late wake-up", f"was answered only {late:.3f} s later"
-        said = f"{self._say(at)}: the key changed when {words.say(witness)}, and the watch {how}"
+        said = f"{self._describe(at)}: the key changed when {words.say(witness)}, and the watch {how}"
         return self._evidence(kind, at, said, [words.writer(version), witness])
 
     def _times(self, at: int) -> tuple[int, int, int | None]:
@@ -275,14 +275,14 @@ class _Check:
         changes = before_end and watches.index[at] > 0
         return int(time[watches.invoke[at]]), ended, int(time[due]) if changes else None
 
-    def _calm_seconds(self, begin: int, end: int) -> float:
+    def _healthy_seconds(self, begin: int, end: int) -> float:
         """Return the longest period, in seconds, between `begin` and `end` during which the cluster was
         healthy."""
         return max((min(end, stop) - max(begin, start) for start, stop in self.calm), default=0) / 1e9
 
     # --- Order -------------------------------------------------------------------------------------------
 
-    def back(self) -> Iterator[Evidence]:
+    def check_regressions(self) -> Iterator[Evidence]:
         """Yield evidence of responses older than an earlier response or, if reads are fresh, an earlier
         write."""
         known, words, columns = self.known, self.words, self.known.registers
@@ -302,30 +302,30 @@ class _Check:
                     said, shown = f"{said}, which is older: {why}", [*shown, *more]
                 else:
                     said = f"{words.say(again)}, {said}: whichever value is the older, it went back"
-                yield self._about("back", int(columns.observed[at]), said, shown)
+                yield self._version_evidence("back", int(columns.observed[at]), said, shown)
 
     def index(self) -> Iterator[Evidence]:
         """Yield evidence of values that were never written, and of indices that contradict each other or real
         time."""
-        from splitbrain.checkers.versions._graph import order_told
+        from splitbrain.checkers.versions._graph import known_order_graph
 
         known, columns, words = self.known, self.known.registers, self.words
         strange = (columns.observed >= columns.keys) & (known.writer[columns.observed] < 0)
         for at in np.flatnonzero(strange).tolist():
             version = int(columns.observed[at])
             said = f"{words.say(at)}, but no client wrote {words.value(version)}"
-            yield self._about("read from nowhere", version, said, [at])
-        for version, one, other in misnumbered(known):
+            yield self._version_evidence("read from nowhere", version, said, [at])
+        for version, one, other in find_number_conflicts(known):
             said, shown = words.misnumbered(version, one, other)
-            yield self._about("index", version, said, shown)
-        circle = order_told(known).cycle()
+            yield self._version_evidence("index", version, said, shown)
+        circle = known_order_graph(known).cycle()
         if circle:
             said, shown = words.circle(circle, lambda version, label: ("", []))
-            yield self._about("index", circle[-1][0], said, shown)
+            yield self._version_evidence("index", circle[-1][0], said, shown)
 
     # --- Evidence and metrics ----------------------------------------------------------------------------
 
-    def _say(self, at: int) -> str:
+    def _describe(self, at: int) -> str:
         return describe.describe(self.history, int(self.watches.row[at]))
 
     def _evidence(self, kind: str, at: int, said: str, operations: list[int]) -> Evidence:
@@ -341,7 +341,7 @@ class _Check:
             details={"kind": kind},
         )
 
-    def _about(self, kind: str, version: int, said: str, operations: list[int]) -> Evidence:
+    def _version_evidence(self, kind: str, version: int, said: str, operations: list[int]) -> Evidence:
         words = self.words
         return Evidence(
             kind=describe.slug(kind),
@@ -351,7 +351,7 @@ class _Check:
             details={"kind": kind, "operations": words.described(operations)},
         )
 
-    def figures(self) -> dict[str, Any]:
+    def compute_metrics(self) -> dict[str, Any]:
         watches = self.watches
         answered = (watches.outcome == OK) & (watches.index > 0)
         later = answered & (watches.shown > watches.index)

@@ -182,8 +182,8 @@ class History:
         if ops.partner is not None:
             self._partner = ops.partner
             return
-        order, self._partner = self._pair()
-        broken = self._breach(order, ops.index)
+        order, self._partner = self._pair_events()
+        broken = self._find_rule_violation(order, ops.index)
         if broken is not None:
             position, why = broken
             raise BrokenHistory(self.source, self.line(position), why)
@@ -295,7 +295,7 @@ class History:
         events = [self.ops[i] for i in np.flatnonzero(self.process < 0).tolist()]
         return [(events[i], events[i + 1] if i + 1 < len(events) else None) for i in range(0, len(events), 2)]
 
-    def _pair(self) -> tuple[NDArray[np.int64], NDArray[np.int64]]:
+    def _pair_events(self) -> tuple[NDArray[np.int64], NDArray[np.int64]]:
         """Return the client events sorted by process, and the index of each event's partner (or -1).
 
         A process runs one operation at a time, so its next event after an invocation is the completion.
@@ -316,7 +316,9 @@ class History:
         partner[second[paired]] = first[paired]
         return order, partner
 
-    def _breach(self, order: NDArray[np.int64], index: NDArray[np.int64] | None) -> tuple[int, str] | None:
+    def _find_rule_violation(
+        self, order: NDArray[np.int64], index: NDArray[np.int64] | None
+    ) -> tuple[int, str] | None:
         """Return the position and description of the first event that violates a rule, or None.
 
         `order` has the client events sorted by process.

@@ -19,7 +19,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         "--field",
         action="append",
         default=[],
-        type=_field,
+        type=_parse_field,
         metavar="FIELD=NAME",
         help=f"the file calls a field NAME, as in --field=value=result. Fields: {', '.join(ROLES)}",
     )
@@ -28,7 +28,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         "--function",
         action="append",
         default=[],
-        type=_pair,
+        type=_parse_pair,
         metavar="FUNCTION=NAME",
         help="the file calls a function NAME, as in --function=read=lookup or --function=write=1",
     )
@@ -36,7 +36,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         "--type",
         action="append",
         default=[],
-        type=_type,
+        type=_parse_type,
         dest="type_names",
         metavar="TYPE=NAME",
         help=f"the file calls a type NAME, as in --type=ok=done. Types: {', '.join(TYPE_CODES)}",
@@ -59,22 +59,22 @@ def read_options(arguments: argparse.Namespace, model_functions: Collection[str]
     )
 
 
-def _pair(text: str) -> tuple[str, str]:
+def _parse_pair(text: str) -> tuple[str, str]:
     ours, _, theirs = text.partition("=")
     if not ours or not theirs:
         raise argparse.ArgumentTypeError(f"{text!r}: give splitbrain's name, '=' and the name in the file")
     return ours, theirs
 
 
-def _type(text: str) -> tuple[str, str]:
-    type_, name = _pair(text)
+def _parse_type(text: str) -> tuple[str, str]:
+    type_, name = _parse_pair(text)
     if type_ not in TYPE_CODES:
         raise argparse.ArgumentTypeError(f"{text!r}: the name before '=' is one of {', '.join(TYPE_CODES)}")
     return type_, name
 
 
-def _field(text: str) -> tuple[str, str]:
-    role, name = _pair(text)
+def _parse_field(text: str) -> tuple[str, str]:
+    role, name = _parse_pair(text)
     if role not in ROLES:
         raise argparse.ArgumentTypeError(f"{text!r}: the name before '=' is one of {', '.join(ROLES)}")
     return role, name

@@ -55,10 +55,10 @@ def parse(path: Path, text: str, separator: str) -> Records:
             if _RULE.fullmatch("".join(row)) or row == header:  # joined files repeat the header
                 continue
             if not header:
-                header, names = row, _names(path, start, row)
+                header, names = row, _column_names(path, start, row)
                 continue
             if len(row) != len(names):
-                row = _fitted(path, start, row, len(names), is_unfinished=line > line_feeds)
+                row = _fit_row(path, start, row, len(names), is_unfinished=line > line_feeds)
             records.lines.append(start)
             records.maps.append(dict(zip(names, row, strict=True)))
     except csv.Error as error:
@@ -68,7 +68,7 @@ def parse(path: Path, text: str, separator: str) -> Records:
     return records
 
 
-def _names(path: Path, line: int, header: list[str]) -> list[str]:
+def _column_names(path: Path, line: int, header: list[str]) -> list[str]:
     names = [cell.strip(" '#") or f"column {number}" for number, cell in enumerate(header, 1)]
     if len(set(names)) < len(names):
         twice = next(name for name in names if names.count(name) > 1)
@@ -76,7 +76,7 @@ def _names(path: Path, line: int, header: list[str]) -> list[str]:
     return names
 
 
-def _fitted(path: Path, line: int, row: list[str], width: int, is_unfinished: bool) -> list[str]:
+def _fit_row(path: Path, line: int, row: list[str], width: int, is_unfinished: bool) -> list[str]:
     """Add or remove the empty cells at the end of a row, which editors and spreadsheets do too."""
     if "".join(row[width:]).strip():
         why = f"{len(row)} cells under {width} columns: quote a value that contains the separator"
@@ -103,10 +103,10 @@ def cell_value(cell: str, place: str) -> Any:
         return float(text) if math.isfinite(float(text)) else text  # "12e45678" is a hexadecimal identifier
     if not text.startswith(("[", "(", "{", "#{", '"', *python_text.STARTS)):
         return text
-    return _collection(text, place)
+    return _parse_collection(text, place)
 
 
-def _collection(text: str, place: str) -> Any:
+def _parse_collection(text: str, place: str) -> Any:
     data = text.encode()
     try:
         json_text.check_limits(Path(), data)

@@ -177,7 +177,9 @@ def loads(
                 raise EdnError(line_at(token.start(kind)), f"nothing follows {prefixes[-1][:40]}")
             opened = start
             try:
-                element = items if word != "}" else _braced(bracket, items, conflated == conflated_before)
+                element = (
+                    items if word != "}" else _build_set_or_map(bracket, items, conflated == conflated_before)
+                )
             except ValueError as error:
                 raise EdnError(line_at(opened), str(error)) from None
             if map_lines is not None and word == "}":
@@ -197,7 +199,7 @@ def loads(
             if len(word) > digits_max and _NUMERIC.match(word):
                 raise TooLarge(line_at(token.start(kind)), "digits")
             try:
-                element = _atom(kind, word)
+                element = _parse_atom(kind, word)
             except (ValueError, OverflowError) as error:
                 raise EdnError(line_at(token.start(kind)), str(error)) from None
             conflated += isinstance(element, str) and (word[0] != '"' or word[1] == ":")
@@ -241,7 +243,7 @@ class _Lines:
         return self._line
 
 
-def _braced(bracket: str, items: list[Any], exact: bool) -> Any:
+def _build_set_or_map(bracket: str, items: list[Any], exact: bool) -> Any:
     """Build a set or a map. `exact`: elements that look equal are equal in EDN. Raises ValueError."""
     if bracket == "#{":
         texts = list(map(dumps, items))
@@ -253,7 +255,7 @@ def _braced(bracket: str, items: list[Any], exact: bool) -> Any:
     keys, values = items[::2], items[1::2]
     if bracket != "{":
         namespace = bracket[2:].rstrip("{, \t\r\n")
-        keys = [_qualified(key, namespace) for key in keys]
+        keys = [_qualify_key(key, namespace) for key in keys]
     try:
         found = dict(zip(keys, values, strict=True))
         if len(found) == len(keys):
@@ -271,7 +273,7 @@ def _refuse_duplicates(texts: list[str], what: str) -> None:
         raise ValueError(f"{what} {twice[:40]} twice")
 
 
-def _qualified(key: Any, namespace: str) -> Any:
+def _qualify_key(key: Any, namespace: str) -> Any:
     """Return a key of a namespaced map with its namespace. `:_/a` opts out of it."""
     if not isinstance(key, str) or not key.startswith(":"):
         return key
@@ -280,14 +282,14 @@ def _qualified(key: Any, namespace: str) -> Any:
     return key if "/" in key else f":{namespace}/{key[1:]}"
 
 
-def _atom(kind: str, word: str) -> Any:
+def _parse_atom(kind: str, word: str) -> Any:
     """Convert a token that is not a bracket, keyword or small integer. Raises ValueError, OverflowError."""
     if word in _CONSTANTS:
         return _CONSTANTS[word]
     if kind == "string":
-        return _string(word)
+        return _parse_string(word)
     if kind == "character":
-        return _character(word[1:])
+        return _parse_character(word[1:])
     if _INTEGER.fullmatch(word):
         return int(word.rstrip("N"))
     if _FLOAT.fullmatch(word):
@@ -302,7 +304,7 @@ def _atom(kind: str, word: str) -> Any:
     raise ValueError(f"neither a number nor a symbol: {word[:40]}")
 
 
-def _string(word: str) -> str:
+def _parse_string(word: str) -> str:
     if word[0] == "#":  # a regular expression, whose backslashes are its own
         return word[2:-1]
     if "\\" not in word:
@@ -316,7 +318,7 @@ def _string(word: str) -> str:
     return text
 
 
-def _character(name: str) -> str:
+def _parse_character(name: str) -> str:
     if len(name) == 1:
         return name
     if name in _CHARACTERS:

@@ -84,7 +84,9 @@ def parse_log(path: Path, text: str) -> Records:
             continue
         process, type_, rest = parts
         try:
-            f, value, error = parsed.get(rest) or parsed.setdefault(rest, _call(rest, f"{path}:{number}"))
+            f, value, error = parsed.get(rest) or parsed.setdefault(
+                rest, _parse_call(rest, f"{path}:{number}")
+            )
             if error is not None and type_.lower() == "invoke":
                 raise ValueError("text follows the value")
         except ValueError as wrong:
@@ -128,7 +130,7 @@ def _split(line: str) -> tuple[int | str, str, str] | None:
     return int(process) if is_number else process, type_, rest
 
 
-def _call(text: str, place: str) -> tuple[Any, Any, str | None]:
+def _parse_call(text: str, place: str) -> tuple[Any, Any, str | None]:
     """Parse a function, a value and an optional error. Raises ValueError, LimitExceeded."""
     forms = (form for _, form in elements(text, place))
     missing = object()

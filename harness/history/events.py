@@ -77,18 +77,18 @@ def history_of(records: Records, options: ReadOptions) -> History:
     put_in_order(table)
     _number_processes(table)
     _add_invocations(table)
-    invocation = _invocations(table)
-    _fill_in(table, invocation, options)
+    invocation = _match_invocations(table)
+    _fill_in_omitted(table, invocation, options)
     clients = [process != NEMESIS for process in table.process]
     events = compress(zip(table.type, table.f, table.value, strict=True), clients)
     table.warnings += fields.review(list(compress(table.source, clients)), events)
     if options.keyed or _has_tuples(table, clients):
         _split_tuples(table, invocation)
     refuse_missed_key(fields, table)
-    _read_refusals(table, invocation)
+    _reinterpret_false_results(table, invocation)
     _renumber_after_info(table)
     return History(
-        _ops(table),
+        _build_ops(table),
         source=table.path,
         warnings=table.warnings + records.notes,
         lines=table.line,
@@ -209,14 +209,14 @@ def _number_processes(table: Table) -> None:
         table.process = [one if isinstance(one, int) else given.get(one, NEMESIS) for one in process]
         if given:
             table.warn(
-                f"processes have names; below, {listed(f'{_quoted(a)} is {b}' for a, b in given.items())}"
+                f"processes have names; below, {listed(f'{_quote_name(a)} is {b}' for a, b in given.items())}"
             )
     largest = max((one for one in set(table.process) if one != NEMESIS), default=0)
     if largest > _INT64.max - len(table):
         raise table.broken(table.process.index(largest), "the process number does not fit into 64 bits")
 
 
-def _quoted(name: str) -> str:
+def _quote_name(name: str) -> str:
     return edn.dumps(name[:24])
 
 
@@ -240,7 +240,7 @@ def _pair_anonymous(table: Table, alone: bool) -> None:
         if not alone:
             raise table.broken(at, "an event without a process, where others have one: it cannot be paired")
         candidates = open_.setdefault(
-            (table.f[at], _request(table.f[at], table.key[at], table.value[at])), []
+            (table.f[at], _request_key(table.f[at], table.key[at], table.value[at])), []
         )
         if table.type[at] == "invoke" or not has_invocations:
             table.process[at] = count
@@ -253,7 +253,7 @@ def _pair_anonymous(table: Table, alone: bool) -> None:
             raise table.broken(at, f"{why}; pass --field=process=NAME if another field identifies the client")
 
 
-def _request(f: str | None, key: Any, value: Any) -> str:
+def _request_key(f: str | None, key: Any, value: Any) -> str:
     """Return the part of an event that an invocation and its completion have in common."""
     value = None if f in READS else as_transaction(value)
     if is_transaction(value):
@@ -288,7 +288,7 @@ def _add_invocations(table: Table) -> None:
     )
 
 
-def _invocations(table: Table) -> list[int]:
+def _match_invocations(table: Table) -> list[int]:
     """Return the position of each completion's invocation, and -1 for other events."""
     found = [-1] * len(table)
     open_: dict[Any, int] = {}
@@ -325,7 +325,7 @@ def _renumber_after_info(table: Table) -> None:
 # --- Functions, keys and values ------------------------------------------------------------------------
 
 
-def _fill_in(table: Table, invocation: list[int], options: ReadOptions) -> None:
+def _fill_in_omitted(table: Table, invocation: list[int], options: ReadOptions) -> None:
     """Fill in omitted functions and keys (rule 5), and rename functions to the model's names."""
     for column in (table.f, table.key):
         if 0 < column.count(None) < len(column):
@@ -405,7 +405,7 @@ def _is_bare_result(table: Table, completion: int, invocation: int) -> bool:
     return table.key[invocation] is not None and not isinstance(table.value[completion], list)
 
 
-def _read_refusals(table: Table, invocation: list[int]) -> None:
+def _reinterpret_false_results(table: Table, invocation: list[int]) -> None:
     """Change `ok` with the value `false` to `fail` or `info`, depending on the function (rule 8)."""
     if bool not in set(map(type, table.value)):
         return
@@ -449,7 +449,7 @@ def _scalar(value: Any) -> Any:
     return value if value is None or type(value) in (int, str) else edn.dumps(value)
 
 
-def _ops(table: Table) -> list[Op]:
+def _build_ops(table: Table) -> list[Op]:
     def has_only(column: list[Any], *types: type) -> bool:
         return set(map(type, column)) <= {*types, type(None)}
 

@@ -87,7 +87,7 @@ def read(
 def read_with(path: str | Path, options: ReadOptions, *, keep: bool = False) -> History:
     """Read a history as `read` does, with all options."""
     with _without_collection():
-        return _completed(_read(files.locate(Path(path)), options, keep))
+        return _copy_written_values(_read(files.locate(Path(path)), options, keep))
 
 
 def _read(path: Path, options: ReadOptions, keep: bool) -> History:
@@ -195,7 +195,7 @@ def _parse_log(path: Path, data: bytes, notes: list[str]) -> Records:
     raise BrokenHistory(path, 1, f"none of the known formats ({_KNOWN}): {brief(text[:200].strip())}")
 
 
-def _completed(history: History) -> History:
+def _copy_written_values(history: History) -> History:
     """Copy a written value to its invocation if only the completion has it (Knossos: `complete`)."""
     operations, values = history.operations, history.values
     writes = np.array([f in events.WRITES for f in history.fs] or [False])[operations.f]

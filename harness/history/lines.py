@@ -72,11 +72,11 @@ def scan(data: bytes) -> tuple[Scanned, tuple[list[Any], list[Any], list[Any]]]:
     # Allocate for the worst case: the operating system commits only the pages that are touched.
     tables = np.zeros((3, (1 << max(4, (2 * count).bit_length())) + 1, 4), np.int64)
     _scan(np.frombuffer(data, np.uint8), scanned, *tables)
-    fs, keys, nodes = (_names(data, table) for table in tables)
+    fs, keys, nodes = (_decode_names(data, table) for table in tables)
     return scanned, (fs, keys, nodes)
 
 
-def _names(data: bytes, table: NDArray[np.int64]) -> list[Any]:
+def _decode_names(data: bytes, table: NDArray[np.int64]) -> list[Any]:
     """Decode the names in a hash table, in the order of their codes."""
     count = int(table[-1, _CODE])
     used = table[table[:count, _PLACE]]
@@ -117,22 +117,22 @@ def _scan(
         key[line] = node[line] = version[line] = -1
         kind[line], first[line], second[line] = PLAIN, NOTHING, 0
         seen = 0
-        end = _blank(data, at + 1) if data[at] == _OPEN else -1
+        end = _skip_spaces(data, at + 1) if data[at] == _OPEN else -1
         while end >= 0 and data[end] != _CLOSE:
             # Locate the name and the value of the next field.
             begin = end
             name_end = _string_end(data, begin)
-            value = _after(data, name_end, _COLON)
+            value = _skip_byte(data, name_end, _COLON)
             if value < 0:
                 end = -1
                 break
-            field = _field(data, begin + 1, name_end - 1)
+            field = _field_code(data, begin + 1, name_end - 1)
             if field == _UNKNOWN or seen & 1 << field:
                 end = -1
             elif field == _VALUE:
-                end, kind[line], first[line], second[line] = _value(data, value)
+                end, kind[line], first[line], second[line] = _parse_value(data, value)
             elif field in (_INDEX, _TIME, _PROCESS, _VERSION):
-                end, integer = _number(data, value, field)
+                end, integer = _parse_number(data, value, field)
                 if field == _INDEX:
                     number[line] = integer
                 elif field == _TIME:
@@ -142,13 +142,13 @@ def _scan(
                 else:
                     version[line] = integer
             elif field == _TYPE:
-                end, type_[line] = _type(data, value)
+                end, type_[line] = _parse_type(data, value)
             elif field == _F:
                 end = _string_end(data, value)
                 if end >= 0:
                     f[line] = _intern(data, value, end, fs)
             elif data[value] == _N:
-                end = _matches(data, value, _LITERALS[0], 4)
+                end = _word_end(data, value, _LITERALS[0], 4)
             elif field == _KEY:
                 end = _string_end(data, value) if data[value] == _QUOTE else _integer_end(data, value)
                 if end >= 0:
@@ -162,13 +162,13 @@ def _scan(
             seen |= 1 << field
             # Another field or the closing brace must follow.
             if end >= 0:
-                end = _blank(data, end)
+                end = _skip_spaces(data, end)
                 if data[end] != _CLOSE:
-                    end = _after(data, end, _COMMA)
+                    end = _skip_byte(data, end, _COMMA)
                     if end >= 0 and data[end] != _QUOTE:
                         end = -1
         if end >= 0:
-            end = _blank(data, end + 1)
+            end = _skip_spaces(data, end + 1)
         plain[line] = end >= 0 and data[end] == _NEWLINE and seen & _REQUIRED == _REQUIRED
         if not plain[line]:
             end = at
@@ -179,16 +179,16 @@ def _scan(
 
 
 @njit(cache=True, nogil=True)
-def _number(data: Bytes, at: int, field: int) -> tuple[int, int]:
+def _parse_number(data: Bytes, at: int, field: int) -> tuple[int, int]:
     """Parse a numeric field. Return its end offset (-1 if it is malformed) and its value."""
     if field == _PROCESS and data[at] == _QUOTE:
-        return _matches(data, at, _NEMESIS, len(_NEMESIS)), NEMESIS_CODE
+        return _word_end(data, at, _NEMESIS, len(_NEMESIS)), NEMESIS_CODE
     if field == _VERSION and data[at] == _N:
-        return _matches(data, at, _LITERALS[0], 4), -1
+        return _word_end(data, at, _LITERALS[0], 4), -1
     end = _integer_end(data, at)
     if end < 0:
         return -1, 0
-    number = _integer(data, at, end)
+    number = _parse_integer(data, at, end)
     if number >= 0:
         return end, number
     if field == _PROCESS:
@@ -197,61 +197,61 @@ def _number(data: Bytes, at: int, field: int) -> tuple[int, int]:
 
 
 @njit(cache=True, nogil=True)
-def _type(data: Bytes, at: int) -> tuple[int, int]:
+def _parse_type(data: Bytes, at: int) -> tuple[int, int]:
     """Parse an event's type. Return its end offset (-1 if it is malformed) and its code."""
     for code in range(len(_TYPES)):
-        end = _matches(data, at, _TYPE_BYTES[code], _TYPE_LENGTHS[code])
+        end = _word_end(data, at, _TYPE_BYTES[code], _TYPE_LENGTHS[code])
         if end >= 0:
             return end, code
     return -1, 0
 
 
 @njit(cache=True, nogil=True)
-def _value(data: Bytes, at: int) -> tuple[int, int, int, int]:
+def _parse_value(data: Bytes, at: int) -> tuple[int, int, int, int]:
     """Parse an event's value. Return its end offset (-1 if it is malformed), its kind and its two
     integers."""
     end = _plain_end(data, at)
     if end >= 0:
-        return end, PLAIN, _integer(data, at, end), 0
+        return end, PLAIN, _parse_integer(data, at, end), 0
     if data[at] == _OPEN_LIST:
-        one = _blank(data, at + 1)
+        one = _skip_spaces(data, at + 1)
         one_end = _plain_end(data, one)
-        two = _after(data, one_end, _COMMA)
+        two = _skip_byte(data, one_end, _COMMA)
         if two >= 0:
             two_end = _plain_end(data, two)
-            end = _after(data, two_end, _CLOSE_LIST)
+            end = _skip_byte(data, two_end, _CLOSE_LIST)
             if end >= 0:
-                return end, PAIR, _integer(data, one, one_end), _integer(data, two, two_end)
+                return end, PAIR, _parse_integer(data, one, one_end), _parse_integer(data, two, two_end)
     return _value_end(data, at), OTHER, NOTHING, 0
 
 
 @njit(cache=True, nogil=True)
 def _plain_end(data: Bytes, at: int) -> int:
     """Return the end offset of the integer or null at `at`, or -1."""
-    return _matches(data, at, _LITERALS[0], 4) if data[at] == _N else _integer_end(data, at)
+    return _word_end(data, at, _LITERALS[0], 4) if data[at] == _N else _integer_end(data, at)
 
 
 # Every line ends with a newline, which belongs to no token, so the functions below never read past the data.
 
 
 @njit(cache=True, nogil=True)
-def _blank(data: Bytes, at: int) -> int:
+def _skip_spaces(data: Bytes, at: int) -> int:
     while data[at] == _SPACE:
         at += 1
     return at
 
 
 @njit(cache=True, nogil=True)
-def _after(data: Bytes, at: int, byte: int) -> int:
+def _skip_byte(data: Bytes, at: int, byte: int) -> int:
     """Skip `byte` and the spaces around it. Return the next offset, or -1 if another byte comes first."""
     if at < 0:
         return -1
-    at = _blank(data, at)
-    return _blank(data, at + 1) if data[at] == byte else -1
+    at = _skip_spaces(data, at)
+    return _skip_spaces(data, at + 1) if data[at] == byte else -1
 
 
 @njit(cache=True, nogil=True)
-def _matches(data: Bytes, at: int, word: Bytes, length: int) -> int:
+def _word_end(data: Bytes, at: int, word: Bytes, length: int) -> int:
     """Return the end offset of `word` if it occurs at `at`, or -1."""
     for i in range(length):
         if data[at + i] != word[i]:
@@ -260,11 +260,11 @@ def _matches(data: Bytes, at: int, word: Bytes, length: int) -> int:
 
 
 @njit(cache=True, nogil=True)
-def _field(data: Bytes, start: int, end: int) -> int:
+def _field_code(data: Bytes, start: int, end: int) -> int:
     """Return the code of the field whose name is `data[start:end]`, or _UNKNOWN."""
     for field in range(len(_NAMES)):
         length = _NAME_LENGTHS[field]
-        if end - start == length and _matches(data, start, _NAME_BYTES[field], length) >= 0:
+        if end - start == length and _word_end(data, start, _NAME_BYTES[field], length) >= 0:
             return field
     return _UNKNOWN
 
@@ -283,7 +283,7 @@ def _string_end(data: Bytes, at: int) -> int:
 
 
 @njit(cache=True, nogil=True)
-def _digit(byte: int) -> bool:
+def _is_digit(byte: int) -> bool:
     return 48 <= byte <= 57
 
 
@@ -292,7 +292,7 @@ def _integer_end(data: Bytes, at: int) -> int:
     """Return the end offset of the integer at `at`, or -1 unless it has 1 to 18 digits."""
     first = at + 1 if data[at] == _MINUS else at
     end = first
-    while _digit(data[end]):
+    while _is_digit(data[end]):
         end += 1
     if end == first or end - first > 18 or (data[first] == _ZERO and (end > first + 1 or first > at)):
         return -1
@@ -300,7 +300,7 @@ def _integer_end(data: Bytes, at: int) -> int:
 
 
 @njit(cache=True, nogil=True)
-def _integer(data: Bytes, at: int, end: int) -> int:
+def _parse_integer(data: Bytes, at: int, end: int) -> int:
     if data[at] == _N:
         return NOTHING
     negative = data[at] == _MINUS
@@ -316,13 +316,13 @@ def _number_end(data: Bytes, at: int) -> int:
     point."""
     first = at + 1 if data[at] == _MINUS else at
     end = first
-    while _digit(data[end]):
+    while _is_digit(data[end]):
         end += 1
     if end == first or end - first > 18 or (data[first] == _ZERO and end > first + 1):
         return -1
     if data[end] == _POINT:
         first = end = end + 1
-        while _digit(data[end]):
+        while _is_digit(data[end]):
             end += 1
         if end == first or end - first > 18:
             return -1
@@ -343,13 +343,13 @@ def _value_end(data: Bytes, at: int) -> int:
                 return -1
             inside = (inside << np.uint64(1)) | np.uint64(byte == _OPEN)
             depth += 1
-            at = _blank(data, at + 1)
+            at = _skip_spaces(data, at + 1)
             if data[at] == (_CLOSE if byte == _OPEN else _CLOSE_LIST):
                 inside >>= np.uint64(1)
                 depth -= 1
                 at += 1
             elif byte == _OPEN:
-                at = _after(data, _string_end(data, at), _COLON)
+                at = _skip_byte(data, _string_end(data, at), _COLON)
                 if at < 0:
                     return -1
                 continue
@@ -357,23 +357,23 @@ def _value_end(data: Bytes, at: int) -> int:
                 continue
         elif byte == _QUOTE:
             at = _string_end(data, at)
-        elif byte == _MINUS or _digit(byte):
+        elif byte == _MINUS or _is_digit(byte):
             at = _number_end(data, at)
         else:
             literal = at
             at = -1
             for i in range(len(_LITERALS)):
-                at = max(at, _matches(data, literal, _LITERALS[i], _LITERAL_LENGTHS[i]))
+                at = max(at, _word_end(data, literal, _LITERALS[i], _LITERAL_LENGTHS[i]))
         if at < 0:
             return -1
         # A value has ended.
         while depth > 0:
-            at = _blank(data, at)
+            at = _skip_spaces(data, at)
             in_object = inside & np.uint64(1) == np.uint64(1)
             if data[at] == _COMMA:
-                at = _blank(data, at + 1)
+                at = _skip_spaces(data, at + 1)
                 if in_object:
-                    at = _after(data, _string_end(data, at), _COLON)
+                    at = _skip_byte(data, _string_end(data, at), _COLON)
                     if at < 0:
                         return -1
                 break

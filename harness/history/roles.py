@@ -302,7 +302,7 @@ class Fields:
             taken
         )
         if self.unused:
-            present = self._filled(source, set(self.unused))
+            present = self._first_filled_rows(source, set(self.unused))
             self.unused = [name for name in self.unused if name in present]
         if not self.unused:
             return warnings
@@ -335,17 +335,17 @@ class Fields:
             return
         unused = set(self.unused) - set(self.matching(HARMLESS))
         # A field that also accompanies values, such as a region, is no value itself.
-        general = self._filled((at for rows in valued.values() for at in rows), unused)
+        general = self._first_filled_rows((at for rows in valued.values() for at in rows), unused)
         value_like = set(self.matching(_LIKE["value"]))
         for f, rows in valueless.items():
             role = "result" if self.has("start") and f not in ("write", "put", "cas") else "value"
             is_stated = any(name in self.records.maps[rows[0]] for name in self._sources.get(role, ()))
-            found = self._filled(rows, unused)
+            found = self._first_filled_rows(rows, unused)
             for name in sorted(found, key=lambda name: name not in value_like):
                 if name in value_like or not (is_stated or name in general):
                     raise self.ambiguous(found[name], name, role)
 
-    def _filled(self, rows: Iterable[int], names: Collection[Any]) -> dict[Any, int]:
+    def _first_filled_rows(self, rows: Iterable[int], names: Collection[Any]) -> dict[Any, int]:
         """Return, for each of the fields that has a value in these records, the first such record."""
         found: dict[Any, int] = {}
         for at in rows:

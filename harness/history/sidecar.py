@@ -58,11 +58,11 @@ def load(history: Path, warnings: list[str]) -> Events | None:
         data = path.read_bytes()
     except OSError:
         return None
-    lines = _checksum_of(history)
+    lines = _file_checksum(history)
     try:
-        events = _decoded(data, lines, history)
-    except (_Unbelievable, KeyError, ValueError) as error:
-        why = error if isinstance(error, _Unbelievable) else "it is damaged"
+        events = _decode(data, lines, history)
+    except (_InvalidCache, KeyError, ValueError) as error:
+        why = error if isinstance(error, _InvalidCache) else "it is damaged"
         warnings.append(f"{path}: ignored: {why}")
         return None
     assert events.start is not None
@@ -78,17 +78,17 @@ def save(history: Path, lines: tuple[int, int], events: Events) -> None:
     path = path_of(history)
     temporary = path.with_name(f".{path.name}.{os.getpid()}")
     try:
-        temporary.write_bytes(_encoded(lines, events))
+        temporary.write_bytes(_encode(lines, events))
         temporary.replace(path)
     except OSError:
         pass  # without the cache, the next read is only slower
 
 
-class _Unbelievable(Exception):
+class _InvalidCache(Exception):
     """The cache is damaged, has another format, or belongs to a different history."""
 
 
-def _checksum_of(path: Path) -> tuple[int, int]:
+def _file_checksum(path: Path) -> tuple[int, int]:
     size = checksum = 0
     with path.open("rb") as file:
         while chunk := file.read(_CHUNK):
@@ -97,7 +97,7 @@ def _checksum_of(path: Path) -> tuple[int, int]:
     return size, checksum
 
 
-def _encoded(lines: tuple[int, int], events: Events) -> bytes:
+def _encode(lines: tuple[int, int], events: Events) -> bytes:
     columns = events.columns
     values = events.values or values_of([op.value for op in events.rows])
     assert events.start is not None and events.partner is not None
@@ -127,15 +127,15 @@ def _encoded(lines: tuple[int, int], events: Events) -> bytes:
     return b"%s%08x\n%s" % (_MAGIC, zlib.crc32(body), body)
 
 
-def _decoded(data: bytes, lines: tuple[int, int], history: Path) -> Events:
+def _decode(data: bytes, lines: tuple[int, int], history: Path) -> Events:
     if not data.startswith(_MAGIC):
-        raise _Unbelievable("it is of another version, or no copy of a history")
+        raise _InvalidCache("it is of another version, or no copy of a history")
     if b"%08x\n" % zlib.crc32(memoryview(data)[_FIRST_LINE:]) != data[len(_MAGIC) : _FIRST_LINE]:
-        raise _Unbelievable("it is damaged")
+        raise _InvalidCache("it is damaged")
     at = data.index(b"\n", _FIRST_LINE) + 1
     head = msgspec.json.decode(data[_FIRST_LINE:at], type=_Head)
     if head.lines != lines:
-        raise _Unbelievable(f"it was made of another {history.name}")
+        raise _InvalidCache(f"it was made of another {history.name}")
     arrays: dict[str, NDArray[Any]] = {}
     for name, kind, count in head.arrays:
         arrays[name] = np.frombuffer(data, kind, count, at)
@@ -145,17 +145,17 @@ def _decoded(data: bytes, lines: tuple[int, int], history: Path) -> Events:
     columns = Columns(
         time=np.cumsum(arrays["time"], dtype=np.int64),
         type=arrays["type"].astype(np.int8),
-        process=_wide(arrays["process"]),
+        process=_widen(arrays["process"]),
         f=arrays["f"].astype(np.int32),
         key=arrays["key"].astype(np.int32),
         node=arrays["node"].astype(np.int32),
-        version=_wide(arrays["version"]) if (arrays["version"] >= 0).any() else no_versions(len(start) - 1),
+        version=_widen(arrays["version"]) if (arrays["version"] >= 0).any() else no_versions(len(start) - 1),
         fs=head.fs,
         keys=head.keys,
         nodes=head.nodes,
     )
-    values = Values(arrays["kind"].astype(np.int8), _wide(arrays["first"]), _wide(arrays["second"]))
-    return Events(Rows(history, start), columns, start, values, partner=_wide(arrays["partner"]))
+    values = Values(arrays["kind"].astype(np.int8), _widen(arrays["first"]), _widen(arrays["second"]))
+    return Events(Rows(history, start), columns, start, values, partner=_widen(arrays["partner"]))
 
 
 def _narrow(array: NDArray[Any]) -> NDArray[Any]:
@@ -172,7 +172,7 @@ def _narrow(array: NDArray[Any]) -> NDArray[Any]:
     return array.astype("<i8")
 
 
-def _wide(array: NDArray[Any]) -> NDArray[np.int64]:
+def _widen(array: NDArray[Any]) -> NDArray[np.int64]:
     if not array.any():
         return np.zeros(len(array), np.int64)  # takes no memory until it is written to
     wide = array.astype(np.int64)

@@ -19,7 +19,7 @@ from splitbrain.harness.history.op import TYPE_CODES, BrokenHistory, NotAnEvent,
 
 _SCAN_BYTES = 4 << 20
 """The file size from which the compiled scanner saves more time than it takes to load."""
-_PATIENCE = 2000
+_SINGLE_ROWS_MAX = 2000
 """The number of rows that are decoded individually before the whole file is decoded."""
 
 Inspect = Callable[[bytes, int], None]
@@ -65,21 +65,21 @@ class Rows(Sequence[Op]):
     def __getitem__(self, place: slice) -> list[Op]: ...
     def __getitem__(self, place: int | slice) -> Op | list[Op]:
         self._asked += 1
-        if isinstance(place, slice) or self._all is not None or self._asked > _PATIENCE:
-            return self._everything()[place]
+        if isinstance(place, slice) or self._all is not None or self._asked > _SINGLE_ROWS_MAX:
+            return self._load_all()[place]
         at = range(len(self))[place]
         [op] = self._read(at, at + 1)
         return op
 
     def __iter__(self) -> Iterator[Op]:
-        return iter(self._everything())
+        return iter(self._load_all())
 
     def __eq__(self, other: object) -> bool:
-        return self._everything() == (other._everything() if isinstance(other, Rows) else other)
+        return self._load_all() == (other._load_all() if isinstance(other, Rows) else other)
 
     __hash__ = None  # type: ignore[assignment]
 
-    def _everything(self) -> list[Op]:
+    def _load_all(self) -> list[Op]:
         if self._all is None:
             self._all = self._read(0, len(self))
         return self._all
@@ -109,11 +109,11 @@ def parse(path: Path, data: bytes, warnings: list[str], inspect: Inspect | None 
             body = data + b"\n"
         except NotAnEvent:
             warnings.append(cut_short(path, body.count(b"\n") + 1, len(torn)))
-    events = _scanned(path, body, inspect) if len(body) >= _SCAN_BYTES else None
+    events = _scan_events(path, body, inspect) if len(body) >= _SCAN_BYTES else None
     if events is None:
         if inspect is not None:
             inspect(body, 1)
-        rows = _decoded(path, body)
+        rows = _decode_all(path, body)
         index = np.fromiter([op.index for op in rows], np.int64, len(rows))
         newlines = np.flatnonzero(np.frombuffer(body, np.uint8) == ord("\n"))
         start = np.concatenate([np.zeros(1, np.int64), newlines + 1])
@@ -129,7 +129,7 @@ def cut_short(path: Path, line: int, size: int) -> str:
     )
 
 
-def _decoded(path: Path, body: bytes) -> list[Op]:
+def _decode_all(path: Path, body: bytes) -> list[Op]:
     """Decode all events in one pass. On an error, decode line by line to locate it. Raises BrokenHistory."""
     try:
         rows = decode_lines(body)
@@ -138,11 +138,11 @@ def _decoded(path: Path, body: bytes) -> list[Op]:
     except NotAnEvent:
         pass
     for number, line in enumerate(body.removesuffix(b"\n").split(b"\n"), 1):
-        _event(path, number, line)
+        _decode_event(path, number, line)
     raise BrokenHistory(path, 1, "more than one event in a line")
 
 
-def _event(path: Path, number: int, line: bytes) -> Op:
+def _decode_event(path: Path, number: int, line: bytes) -> Op:
     if not line.strip():
         raise BrokenHistory(path, number, "an empty line")
     try:
@@ -151,7 +151,7 @@ def _event(path: Path, number: int, line: bytes) -> Op:
         raise BrokenHistory(path, number, str(error)) from error
 
 
-def _scanned(path: Path, body: bytes, inspect: Inspect | None = None) -> Events | None:
+def _scan_events(path: Path, body: bytes, inspect: Inspect | None = None) -> Events | None:
     """Parse the lines with the compiled scanner. Return None if it leaves too many lines to the decoder."""
     from splitbrain.harness.history import (
         lines,  # numba takes longer to import than a small history to decode
@@ -167,7 +167,7 @@ def _scanned(path: Path, body: bytes, inspect: Inspect | None = None) -> Events 
         line = body[scanned.start[at] : scanned.start[at + 1] - 1]
         if inspect is not None:
             inspect(line, at + 1)
-        op = _event(path, at + 1, line)
+        op = _decode_event(path, at + 1, line)
         scanned.number[at], scanned.time[at], scanned.type[at] = op.index, op.time, TYPE_CODES[op.type]
         scanned.process[at] = process_code(op.process)
         scanned.f[at], scanned.key[at], scanned.node[at] = fs[op.f], keys[op.key], nodes[op.node]

@@ -86,7 +86,7 @@ def done() -> int:
     return max(sum(1 for _ in folder().glob("*.*.*")), HEARD.kernels)
 
 
-class _Kept(_Cache):
+class _KernelCache(_Cache):
     """The Numba cache of one function. Numba calls it to load and save compiled code."""
 
     def __init__(self, function: Callable[..., Any]) -> None:
@@ -104,7 +104,7 @@ class _Kept(_Cache):
             os.utime(folder())  # mark it as used, so that `_prepare` does not evict it
         file = self._file(signature, target.codegen())
         if not file.exists():
-            _take_over(file)
+            _link_from_other_cache(file)
         try:
             payload = pickle.loads(file.read_bytes())
             return compiler.CompileResult._rebuild(target, *payload)  # type: ignore[no-untyped-call]
@@ -145,7 +145,7 @@ class _Kept(_Cache):
     def flush(self) -> None: ...
 
 
-def _take_over(file: Path) -> None:
+def _link_from_other_cache(file: Path) -> None:
     """Hard-link a kernel from another cache directory, if one there was compiled from the same sources."""
     for other in file.parent.parent.glob(f"*/{file.name}"):
         with contextlib.suppress(OSError):  # just evicted, or another process linked it first
@@ -155,7 +155,7 @@ def _take_over(file: Path) -> None:
 
 
 @functools.cache
-def _is_as_filed(module: str) -> bool:
+def _has_unchanged_sources(module: str) -> bool:
     """Return whether the sources were unchanged when `module` first defined a kernel."""
     return sources.unchanged()
 
@@ -165,8 +165,8 @@ def njit(*, cache: bool, nogil: bool) -> Callable[[_Function], _Function]:
 
     def decorate(function: _Function) -> _Function:
         kernel: Any = numba.njit(nogil=nogil)(function)
-        if cache and _is_as_filed(function.__module__):
-            kernel._cache = _Kept(function)
+        if cache and _has_unchanged_sources(function.__module__):
+            kernel._cache = _KernelCache(function)
         return kernel  # type: ignore[no-any-return]
 
     return decorate

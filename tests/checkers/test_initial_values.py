@@ -143,7 +143,7 @@ def test_where_some_register_began_with_nothing_a_value_of_nobody_is_from_nowher
     history = done((0, "read", None, "y"), (0, "write", 1, "x"), (1, "read", 0, "x"), (1, "read", 1, "x"))
     verdict = judged(model, history, FOUND_OUT)
     assert verdict.valid == "invalid"
-    assert "nobody ever wrote 0" in verdict.summary
+    assert "no client wrote 0" in verdict.summary
 
 
 @pytest.mark.parametrize("model", ["sessions:monotonic-reads", "staleness", "consistent-prefix"])
@@ -192,17 +192,21 @@ def test_what_a_set_held_at_first_and_lost_is_told() -> None:
     history = done((0, "add", 2), (0, "read", [2]))
     for model in ("set-full", "set-final"):
         assert [one.kind for one in judged(model, history, [1]).evidence] == ["lost"]
-    assert judged("set-full", history, [1]).summary.startswith("Lost: 1 was there at first, and is missing")
-    assert judged("set-final", history, [1]).summary.startswith("Lost: 1 was there at first, and the last")
+    assert judged("set-full", history, [1]).summary.startswith(
+        "Lost: 1 was an initial element, and is missing"
+    )
+    assert judged("set-final", history, [1]).summary.startswith(
+        "Lost: 1 was an initial element, and the last"
+    )
 
 
 @pytest.mark.parametrize(
     ("model", "initial", "why"),
     [
         ("bank", 5, "bank takes no initial value"),
-        ("set-full", 5, "set-full: what it holds at first is a list, not 5"),
-        ("list-append", {"x": 5}, "list-append: what it holds at first is a list, not 5"),
-        ("counter-bounds", "a", "counter-bounds: what it holds at first is a number, not 'a'"),
+        ("set-full", 5, "set-full: the initial value must be a list, not 5"),
+        ("list-append", {"x": 5}, "list-append: the initial value must be a list, not 5"),
+        ("counter-bounds", "a", "counter-bounds: the initial value must be a number, not 'a'"),
     ],
 )
 def test_what_cannot_have_been_there_at_first_is_refused(model: str, initial: Any, why: str) -> None:

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from splitbrain.checkers.linearizability._explanation import ByZones
+from splitbrain.checkers.linearizability._explanation import ZoneExplainer
 from splitbrain.checkers.linearizability.linearizable import Linearizable
 from splitbrain.checkers.linearizability.models import UnknownModel
 from splitbrain.harness.history import History, Op
@@ -53,7 +53,7 @@ def test_a_stale_read_is_called_one_with_who_where_and_when(recorded: Recorded) 
     assert verdict.evidence[0].summary == (
         "Stale read on key x: process 5 on n3 read 4 (0.400 s to 0.500 s), but 0.100 s before that began, "
         "process 1 on n1 wrote 7 (0.200 s to 0.300 s). And 4 is the older value: process 3 on n2 wrote 4 "
-        "(0.000 s to 0.100 s). That was over before process 1 on n1 wrote 7 (0.200 s to 0.300 s)."
+        "(0.000 s to 0.100 s). That completed before process 1 on n1 wrote 7 (0.200 s to 0.300 s)."
     )
     assert verdict.evidence[0].operations == [0, 1, 2, 3, 4, 5]
     assert verdict.evidence[0].key == "x"
@@ -68,7 +68,7 @@ def test_a_write_that_nobody_ever_read_while_older_values_were_is_lost(recorded:
         (4, 0, "invoke", "read"),
         (5, 0, "ok", "read", 4),
     )
-    assert "nobody ever read 7" in invalid(history, "lost-write").summary
+    assert "no client ever read 7" in invalid(history, "lost-write").summary
 
 
 def test_the_initial_value_read_after_a_write_is_stale(recorded: Recorded) -> None:
@@ -109,7 +109,7 @@ def test_a_value_read_after_a_cas_had_replaced_it_is_stale(recorded: Recorded) -
 
 def test_a_value_that_nobody_wrote_comes_from_nowhere(recorded: Recorded) -> None:
     history = recorded((0, 0, "invoke", "read"), (1, 0, "ok", "read", 9))
-    assert "nobody ever wrote 9" in invalid(history, "read-from-nowhere").summary
+    assert "no client wrote 9" in invalid(history, "read-from-nowhere").summary
 
 
 def test_a_value_that_only_a_failed_write_wrote_is_named_so(recorded: Recorded) -> None:
@@ -310,14 +310,14 @@ def test_a_mutex_held_twice_is_found(recorded: Recorded) -> None:
 
 def test_only_what_is_shown_is_put_into_words(monkeypatch: pytest.MonkeyPatch) -> None:
     """Words take time and memory in proportion to the history: for each bad key, they would be quadratic."""
-    told: list[ByZones] = []
-    begin = ByZones.__init__
+    told: list[ZoneExplainer] = []
+    begin = ZoneExplainer.__init__
 
-    def counted(self: ByZones, *arguments: Any) -> None:
+    def counted(self: ZoneExplainer, *arguments: Any) -> None:
         told.append(self)
         begin(self, *arguments)
 
-    monkeypatch.setattr(ByZones, "__init__", counted)
+    monkeypatch.setattr(ZoneExplainer, "__init__", counted)
     ops: list[Op] = []
     for key in range(20):
         for f, value in (("write", 1), ("write", 2), ("read", 1)):

@@ -16,8 +16,8 @@ from splitbrain.checkers.linearizability import _search
 from splitbrain.checkers.linearizability._configurations import EXHAUSTED, LINEARIZABLE
 from splitbrain.checkers.linearizability._search import Problem, search
 from splitbrain.checkers.linearizability._simplify import plan_of
-from splitbrain.checkers.linearizability._versioned import UNDECIDED, versions_of
-from splitbrain.checkers.linearizability._zones import SOUND, restrict, zones_of
+from splitbrain.checkers.linearizability._versioned import UNDECIDED, check_versions
+from splitbrain.checkers.linearizability._zones import SOUND, check_zones, restrict
 from splitbrain.checkers.linearizability.linearizable import Linearizable, register_problem
 from splitbrain.harness.history import History, Op, OpType
 from tests.support.oracle import (
@@ -130,7 +130,7 @@ def test_histories_without_a_lie_are_linearizable(
 def test_the_order_that_versions_give_agrees_with_every_order(choices: Choices, unique: bool) -> None:
     history = Simulated(unique=unique, cas=True, versions=True).history(choices)
     columns = registers(history, "dropped")
-    versions = versions_of(history, columns)
+    versions = check_versions(history, columns)
     assume(versions is not None and len(columns.row) and versions[0][0] < UNDECIDED)
     agree(history, oracle=versioned_are_linearizable)
 
@@ -158,7 +158,7 @@ def test_zones_and_the_search_agree(choices: Choices) -> None:
     general, *_ = restrict(
         columns.kind, columns.key, columns.observed, columns.written, columns.keys, columns.values
     )
-    found, _, _ = zones_of(columns)
+    found, _, _ = check_zones(columns)
     for key in range(columns.keys):
         assert not general[key]
         problem = register_problem(columns, np.flatnonzero(columns.key == key), key)

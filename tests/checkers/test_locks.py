@@ -152,7 +152,7 @@ def test_a_lock_that_nobody_can_still_have_is_free(recorded: Recorded) -> None:
     assert checker.check(recorded(*rows)).valid == "valid"
     verdict = checker.check(recorded(*rows, *acquire(8, 2, outcome="fail")))
     assert verdict.valid == "invalid"
-    assert "although for 3.5 s nobody had acquired it" in verdict.summary
+    assert "although for 3.5 s no client had acquired it" in verdict.summary
 
 
 @pytest.mark.parametrize("gives_up", [release(1, 0, "fail"), use(1, 0, 1, "info")])

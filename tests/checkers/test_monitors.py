@@ -84,7 +84,7 @@ def test_a_queue_that_lets_one_overtake_another_is_out_of_order(recorded: Record
 def test_an_element_that_stays_while_later_ones_leave_is_lost(recorded: Recorded) -> None:
     rows = [op(0, 0, "enqueue", 1), op(1, 0, "enqueue", 2), op(3, 0, "dequeue", None, 2)]
     verdict = found(recorded, "queue", "lost-element", *rows)
-    assert "nobody took 1 (process 0 enqueued 1 (0.000 s to 0.500 s))" in verdict.summary
+    assert "no client took 1 (process 0 enqueued 1 (0.000 s to 0.500 s))" in verdict.summary
     fine(recorded, "queue", *rows, crash(2, 3, "dequeue"))
     found(recorded, "queue", "lost-element", *rows, crash(4, 3, "dequeue"))
 
@@ -93,7 +93,7 @@ def test_crashed_dequeues_take_one_each(recorded: Recorded) -> None:
     rows = [op(i, 0, "enqueue", i) for i in range(3)]
     rows += [crash(3, 3, "dequeue"), op(4, 0, "dequeue", None, 2)]
     verdict = found(recorded, "queue", "lost-element", *rows)
-    assert "nobody took 0, 1, but for 1 of unknown outcome that may have taken one each" in verdict.summary
+    assert "no client took 0, 1, and takes of unknown outcome explain at most 1 of them" in verdict.summary
     fine(recorded, "queue", *rows, crash(3.3, 4, "dequeue"))
 
 
@@ -106,7 +106,7 @@ def test_a_queue_is_not_empty_while_one_after_another_is_inside(recorded: Record
 
 def test_what_nobody_put_in_or_only_once_is_named(recorded: Recorded) -> None:
     verdict = found(recorded, "queue", "from-nowhere", op(0, 0, "dequeue", None, 9))
-    assert "nobody ever put in 9" in verdict.summary
+    assert "no client put in 9" in verdict.summary
     refused = [(0, 1, "invoke", "enqueue", 9), (0.1, 1, "fail", "enqueue", 9)]
     verdict = found(recorded, "queue", "from-nowhere", refused, op(1, 0, "dequeue", None, 9))
     assert "it had been refused" in verdict.summary
@@ -136,7 +136,7 @@ def test_a_pop_of_what_lies_below_is_out_of_order(recorded: Recorded) -> None:
     )
     assert verdict.evidence[0].summary == (
         "Out of order: process 0 popped 1 (2.000 s to 2.500 s), but 2 was above it: process 0 pushed 1 "
-        "(0.000 s to 0.500 s), then process 0 pushed 2 (1.000 s to 1.500 s), and that left only later: "
+        "(0.000 s to 0.500 s), then process 0 pushed 2 (1.000 s to 1.500 s), and it was popped only later: "
         "process 0 popped 2 (3.000 s to 3.500 s)."
     )
     fine(recorded, "stack", *pushes, op(2, 0, "pop", None, 1, end=4), op(3, 1, "pop", None, 2))
@@ -164,7 +164,7 @@ def test_an_element_that_stays_above_one_that_leaves_is_lost_unless_a_crashed_po
 ) -> None:
     rows = [op(0, 0, "push", 1), op(1, 0, "push", 2), op(3, 0, "pop", None, 1)]
     verdict = found(recorded, "stack", "out-of-order", *rows)
-    assert "nobody popped that" in verdict.summary
+    assert "no client popped it" in verdict.summary
     fine(recorded, "stack", *rows, crash(2, 3, "pop"))
     found(recorded, "stack", "lost-element", *rows, crash(4, 3, "pop"))
 
@@ -181,7 +181,7 @@ def test_a_push_and_a_pop_at_the_same_time_disturb_nobody(recorded: Recorded) ->
 def test_a_greater_element_is_not_taken_before_a_lesser_one(recorded: Recorded) -> None:
     inserts = [op(0, 0, "insert", 2), op(1, 0, "insert", 1)]
     verdict = found(recorded, "priority-queue", "out-of-order", *inserts, op(2, 0, "delete-min", None, 2))
-    assert "something less was inside: 1 was (process 0 inserted 1 (1.000 s to 1.500 s))" in verdict.summary
+    assert "inside all that time: 1 was inside (process 0 inserted 1 (1.000 s to 1.500 s))" in verdict.summary
     fine(recorded, "priority-queue", *inserts, op(1.2, 1, "delete-min", None, 2))
     fine(
         recorded, "priority-queue", *inserts, op(2, 0, "delete-min", None, 1), op(3, 0, "delete-min", None, 2)
@@ -208,7 +208,7 @@ def test_two_holders_at_once_are_found(recorded: Recorded) -> None:
     verdict = found(recorded, "mutex", "two-holders-at-once", op(0, 0, "acquire"), op(1, 1, "acquire"))
     assert verdict.evidence[0].summary == (
         "Two holders at once: process 0 acquired the lock (0.000 s to 0.500 s); process 1 acquired the lock "
-        "(1.000 s to 1.500 s); and nobody can have released it in between."
+        "(1.000 s to 1.500 s); and no operation can have released it in between."
     )
     fine(recorded, "mutex", op(0, 0, "acquire"), op(1, 1, "acquire"), op(0.2, 2, "release", end=3))
     fine(recorded, "mutex", op(0, 0, "acquire"), op(1, 1, "acquire"), crash(0.7, 2, "release"))

@@ -110,7 +110,7 @@ def test_the_order_of_concurrent_writes_is_known_from_their_versions(recorded: R
     ]  # fmt: skip
     verdict = Sessions([MR]).check(recorded(*CONCURRENT, *seen))
     assert verdict.valid == "invalid"
-    assert "1 has version 8, and 2 9" in verdict.summary
+    assert "1 has version 8, and 2 has 9" in verdict.summary
 
 
 def test_writes_that_take_effect_in_another_order_than_their_session_made_them_are_caught(
@@ -195,7 +195,7 @@ def test_a_read_of_what_nobody_wrote_breaks_everything(recorded: Recorded) -> No
     verdict = Sessions([MR]).check(recorded(*one_after_another((0, "read", 9), (0, "read", 9))))
     assert verdict.valid == "invalid"
     assert verdict.summary == (
-        "Read from nowhere: process 0 read 9 (0.000 s to 1.000 s), and nobody ever wrote 9."
+        "Read from nowhere: process 0 read 9 (0.000 s to 1.000 s), but no client wrote 9."
     )
 
 

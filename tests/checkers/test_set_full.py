@@ -77,7 +77,7 @@ def test_an_add_of_unknown_outcome_may_be_there_or_not(recorded: Recorded) -> No
 def test_what_nobody_added_is_unexpected(recorded: Recorded) -> None:
     verdict = SetFull().check(recorded(*ADDED, *read(4, [1, 2, 9])))
     assert verdict.valid == "invalid"
-    assert "shows 9, which nobody had added" in verdict.summary
+    assert "shows 9, which no client had added" in verdict.summary
 
 
 def test_what_was_refused_is_unexpected(recorded: Recorded) -> None:

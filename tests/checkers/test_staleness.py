@@ -7,7 +7,7 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from splitbrain.checkers.versions._versions import versions
-from splitbrain.checkers.versions.staleness import Staleness, _Measured
+from splitbrain.checkers.versions.staleness import Staleness, _ReadStaleness
 from splitbrain.harness.history import History
 from tests.support import campaigns
 
@@ -117,7 +117,7 @@ def test_the_truth_is_within_the_bounds(replicated: Callable[..., Any], seed: in
     if not found.staleness:
         return
     known = versions(found.history)
-    measured = _Measured.of(known)
+    measured = _ReadStaleness.of(known)
     assert len(measured.read) == len(found.staleness)
     for i, read in enumerate(measured.read.tolist()):
         behind, seconds = found.staleness[int(known.registers.finish[read])]

@@ -73,7 +73,8 @@ def test_a_watch_that_sleeps_through_the_change_until_its_wait_is_over_missed_it
     assert verdict.valid == "invalid"
     assert verdict.summary == (
         "Late wake-up on key x: process 1 on n2 waited for a change past index 5 and was shown 2 at index 7 "
-        "(2.000 s to 12.100 s): 2 was there, process 0 on n1 wrote 2 (4.000 s to 4.100 s), and it was "
+        "(2.000 s to 12.100 s): the key changed when process 0 on n1 wrote 2 (4.000 s to 4.100 s), "
+        "and the watch was "
         "answered only 8.000 s later."
     )
     assert verdict.evidence[0].operations == [4, 5, 6, 7]
@@ -84,7 +85,7 @@ def test_an_answer_without_the_change_missed_it(recorded: Recorded) -> None:
     checker = Watch(wake=1.0, settle=5.0, fresh=False)
     verdict = checker.check(history)
     assert verdict.evidence[0].details["kind"] == "missed wake-up"
-    assert "was answered 4.000 s later, without it" in verdict.summary
+    assert "was answered 4.000 s later, without that change" in verdict.summary
 
 
 def test_no_answer_at_all_is_a_missed_wake_up(recorded: Recorded) -> None:

@@ -106,7 +106,7 @@ class Container:
         both = [at for one in elements for at in (self.elements.put[one], self.elements.take[one])]
         return [int(at) for at in both if at >= 0]
 
-    def missing_text(self, missing: Sequence[int], crashed: Sequence[int]) -> str:
+    def describe_missing(self, missing: Sequence[int], crashed: Sequence[int]) -> str:
         """Describe the missing elements, and how many of them the crashed takes can explain."""
         names = ", ".join(self.name(element) for element in missing[:SHOWN_MAX])
         more = len(missing) - SHOWN_MAX
@@ -115,7 +115,7 @@ class Container:
             return f"{said}, and takes of unknown outcome explain at most {len(crashed)} of them"
         return f"{said} ({self.put_of(missing[0])})" if len(missing) == 1 else said
 
-    def crowd_text(self, inside: Sequence[int], missing: Sequence[int], crashed: Sequence[int]) -> str:
+    def describe_contents(self, inside: Sequence[int], missing: Sequence[int], crashed: Sequence[int]) -> str:
         """Describe the elements that kept the container from being empty."""
         said = []
         for one in inside[:3]:
@@ -124,7 +124,7 @@ class Container:
         if len(inside) > 3:
             said.append(f"{len(inside) - 3} more were inside, one after another")
         if missing:
-            said.append(self.missing_text(missing, crashed))
+            said.append(self.describe_missing(missing, crashed))
         return "; ".join(said)
 
     def crashed_before(self, moment: int) -> list[int]:
@@ -142,7 +142,7 @@ def check_container(calls: Calls) -> tuple[Container, NDArray[np.bool_]] | Viola
     if isinstance(box, Violation):
         return box
     allowed = empty_moments(box)
-    return emptiness(box, allowed) or (box, allowed)
+    return check_emptiness(box, allowed) or (box, allowed)
 
 
 def container(calls: Calls) -> Container | Violation:
@@ -162,7 +162,7 @@ def container(calls: Calls) -> Container | Violation:
     count = int(ids.max(initial=-1)) + 1
     put_id, taken_id = ids[: len(puts)], ids[len(puts) :]
     # A peek removes nothing, but must also return an element that was put in.
-    wrong = _strange(calls, puts, put_id, taken, taken_id, takes[taken])
+    wrong = _check_taken_elements(calls, puts, put_id, taken, taken_id, takes[taken])
     if wrong is not None:
         return wrong
     if not takes[taken].all():
@@ -193,7 +193,7 @@ def container(calls: Calls) -> Container | Violation:
     return made
 
 
-def _strange(
+def _check_taken_elements(
     calls: Calls,
     puts: Positions,
     put_id: NDArray[np.int64],
@@ -259,7 +259,7 @@ def first_within(allowed: NDArray[np.bool_], start: Moments, finish: Moments) ->
     return np.where(first < finish, first, -1)
 
 
-def emptiness(box: Container, allowed: NDArray[np.bool_]) -> Violation | None:
+def check_emptiness(box: Container, allowed: NDArray[np.bool_]) -> Violation | None:
     """Return a violation if an operation found the container empty when it cannot have been."""
     calls = box.calls
     start, finish = calls.start[box.empty], calls.finish[box.empty]
@@ -268,14 +268,14 @@ def emptiness(box: Container, allowed: NDArray[np.bool_]) -> Violation | None:
         return None
     one = int(wrong[np.argmin((finish - start)[wrong])])
     at, begin, end = int(box.empty[one]), int(start[one]), int(finish[one])
-    inside, missing, crashed = crowd(box, np.arange(len(box.elements)), begin, end)
-    said = box.crowd_text(inside, missing, crashed)
+    inside, missing, crashed = covering_elements(box, np.arange(len(box.elements)), begin, end)
+    said = box.describe_contents(inside, missing, crashed)
     summary = f"{calls.describe(at)}, but it was never empty then: {said}."
     shown = [at, *box.operations_of([*inside, *missing]), *crashed]
     return calls.violation("Not empty", summary, shown, at)
 
 
-def crowd(
+def covering_elements(
     box: Container, which: NDArray[np.int64], begin: int, end: int
 ) -> tuple[list[int], list[int], list[int]]:
     """Select from `which` a few elements that keep the container non-empty from `begin` to `end`.
@@ -316,7 +316,7 @@ def cover(elements: Elements, begin: int, end: int) -> tuple[list[int], list[int
     return chosen, gaps
 
 
-def smallest(
+def shrink_elements(
     box: Container, elements: list[int], kept: list[int], wrong: Callable[[Calls], bool]
 ) -> list[int]:
     """Drop elements while they and the operations `kept` still form a violation: halves, quarters, and so on.

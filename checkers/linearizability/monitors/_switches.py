@@ -89,18 +89,18 @@ def first_stuck(
             if chosen < 0:
                 spare[helper, one] -= 1
             else:
-                _close(chosen, first_open[helper], one, following, preceding)
+                _unlink(chosen, first_open[helper], one, following, preceding)
                 done[chosen] = True
-            _move(helper, one, held, left, capacity, event)
+            _apply_step(helper, one, held, left, capacity, event)
         if side <= DOWN:
-            _close(op, first_open[side], one, following, preceding)
-            _move(side, one, held, left, capacity, event)
+            _unlink(op, first_open[side], one, following, preceding)
+            _apply_step(side, one, held, left, capacity, event)
         done[op] = True
     return -1
 
 
 @njit(cache=True, nogil=True)
-def _move(
+def _apply_step(
     side: int, one: int, held: NDArray[np.int64], left: NDArray[np.int64], capacity: int, event: int
 ) -> None:
     if side == UP:
@@ -114,7 +114,7 @@ def _move(
 
 
 @njit(cache=True, nogil=True)
-def _close(
+def _unlink(
     op: int,
     first_open: NDArray[np.int64],
     one: int,

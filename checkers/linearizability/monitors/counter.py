@@ -42,7 +42,7 @@ def monitor(calls: Calls) -> Violation | None:
         raise ModelFailed("a counter counts numbers, and nothing else")
     if numbers != {int} or sum(map(abs, amounts)) + max(map(abs, counts), default=0) >= 1 << 62:
         raise Ambiguous("fractions, or very large numbers")
-    wrong = _out_of_bounds(calls, adds, np.array(amounts, np.int64), reads, np.array(counts, np.int64))
+    wrong = _check_bounds(calls, adds, np.array(amounts, np.int64), reads, np.array(counts, np.int64))
     if wrong is not None:
         return wrong
     if not amounts:
@@ -52,10 +52,10 @@ def monitor(calls: Calls) -> Violation | None:
     goal = np.full(len(calls), -1, np.int64)
     goal[reads] = [count // amounts[0] if count % amounts[0] == 0 else -1 for count in counts]
     stuck, higher = first_misread(goal, are_adds, calls.start, calls.finish, calls.horizon)
-    return None if stuck < 0 else _misread(calls, are_adds, goal, stuck, higher)
+    return None if stuck < 0 else _regression_violation(calls, are_adds, goal, stuck, higher)
 
 
-def _out_of_bounds(
+def _check_bounds(
     calls: Calls,
     adds: NDArray[np.int64],
     amounts: NDArray[np.int64],
@@ -84,14 +84,14 @@ def _out_of_bounds(
     summary += (
         f": {certain[one]} adds had completed before it began, and {possible[one]} had begun by its end."
     )
-    return calls.violation("Out of bounds", summary, [*_shown(adds[: possible[one]]), at], at)
+    return calls.violation("Out of bounds", summary, [*_adds_to_show(adds[: possible[one]]), at], at)
 
 
-def _shown(adds: NDArray[np.int64]) -> list[int]:
+def _adds_to_show(adds: NDArray[np.int64]) -> list[int]:
     return adds.tolist() if len(adds) <= SHOWN_MAX else []
 
 
-def _misread(
+def _regression_violation(
     calls: Calls, are_adds: NDArray[np.bool_], goal: NDArray[np.int64], stuck: int, higher: int
 ) -> Violation:
     """Build the violation for a read that is within its bounds but contradicts earlier reads."""
@@ -99,7 +99,7 @@ def _misread(
     adds = np.flatnonzero(begun & are_adds)
     if higher < 0:
         summary = f"{calls.describe(stuck)}, but all adds have one amount, and cannot sum to that."
-        return calls.violation("Out of bounds", summary, [*_shown(adds), stuck], stuck)
+        return calls.violation("Out of bounds", summary, [*_adds_to_show(adds), stuck], stuck)
     subject = np.zeros(len(calls), np.bool_)
     subject[adds] = subject[[higher, stuck]] = True
     summary = f"{calls.describe(stuck)}, but before that began, {calls.describe(higher)}"
@@ -111,7 +111,7 @@ def _misread(
     reads = np.array([higher, stuck])
     if alone < 0:
         reads = np.flatnonzero(~are_adds & (calls.finish <= calls.finish[stuck]))
-    return calls.violation("Went back", f"{summary}.", [*_shown(adds), *reads.tolist()], stuck)
+    return calls.violation("Went back", f"{summary}.", [*_adds_to_show(adds), *reads.tolist()], stuck)
 
 
 @njit(cache=True, nogil=True)

@@ -44,18 +44,18 @@ def monitor(calls: Calls) -> Violation | None:
     order = np.argsort(begin, kind="stable")
     overlapping = np.flatnonzero(end[order[:-1]] > begin[order[1:]])
     if len(overlapping):
-        return _overlap(calls, *holds[order[overlapping[0] :][:2]].tolist())
-    return _fences(calls, holds, hold_of, order) if model.fenced else None
+        return _overlap_violation(calls, *holds[order[overlapping[0] :][:2]].tolist())
+    return _check_fencing_tokens(calls, holds, hold_of, order) if model.fenced else None
 
 
-def _overlap(calls: Calls, one: list[int], other: list[int]) -> Violation:
+def _overlap_violation(calls: Calls, one: list[int], other: list[int]) -> Violation:
     said = f"{calls.describe(other[0])}, but the lock was held: {calls.describe(one[0])}"
     said += ", and never released" if one[1] < 0 else f", until {calls.describe(one[1])}"
     shown = [at for at in (*one, *other) if at >= 0]
     return calls.violation("Two holders at once", f"{said}.", shown, other[0])
 
 
-def _fences(
+def _check_fencing_tokens(
     calls: Calls, holds: NDArray[np.int64], hold_of: NDArray[np.int64], order: NDArray[np.int64]
 ) -> Violation | None:
     """Return a violation if a token changes within a hold, or is not greater than an earlier hold's token."""

@@ -35,10 +35,10 @@ Positions = NDArray[np.int64]
 
 def monitor(calls: Calls) -> Violation | None:
     """Return a violation in a log's history, or None. Raises Ambiguous."""
-    records = _records(calls)
+    records = _assign_offsets(calls)
     if isinstance(records, Violation):
         return records
-    return _out_of_order(records)
+    return _check_real_time_order(records)
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,7 +58,7 @@ class _Records:
     """For each of `unseen`, the offset of the append that it precedes."""
 
 
-def _records(calls: Calls) -> _Records | Violation:
+def _assign_offsets(calls: Calls) -> _Records | Violation:
     """Assign an append to every offset. Return a violation if that fails. Raises Ambiguous."""
     appends = calls.are("append")
     told = np.flatnonzero(appends & ~calls.crashed)
@@ -150,7 +150,7 @@ def _place_crashed(
     return calls.violation("Wrong record", summary, [at, proof, int(append[offset])], at)
 
 
-def _out_of_order(records: _Records) -> Violation | None:
+def _check_real_time_order(records: _Records) -> Violation | None:
     """Return a violation if the order of the offsets contradicts real time."""
     calls, append = records.calls, records.append
     if not len(append):

@@ -35,7 +35,7 @@ from splitbrain.checkers.linearizability.monitors._containers import (
     Elements,
     Moments,
     check_container,
-    crowd,
+    covering_elements,
     first_within,
 )
 from splitbrain.harness.kernels.cache import njit
@@ -48,17 +48,17 @@ def monitor(calls: Calls) -> Violation | None:
         return checked
     box, allowed = checked
     elements = box.elements
-    order = _ascending(box.values)
+    order = _sort_order(box.values)
     moment = _moments(box, elements, order)
     late = np.flatnonzero(moment < 0)
     if len(late):
-        return _lesser_inside(box, order, int(late[0]))
+        return _order_violation(box, order, int(late[0]))
     if len(box.crashed) and elements.missing.any():
-        _explained(box, order, moment, allowed)
+        _assign_crashed_takes(box, order, moment, allowed)
     return None
 
 
-def _ascending(values: list[Any]) -> NDArray[np.int64]:
+def _sort_order(values: list[Any]) -> NDArray[np.int64]:
     """Return the indices that sort the values. Raises ModelFailed if they are not comparable."""
     types = set(map(type, values))
     if types <= {int}:
@@ -79,19 +79,21 @@ def _moments(box: Container, elements: Elements, order: NDArray[np.int64]) -> Mo
     )  # fmt: skip
 
 
-def _lesser_inside(box: Container, order: NDArray[np.int64], element: int) -> Violation:
+def _order_violation(box: Container, order: NDArray[np.int64], element: int) -> Violation:
     elements = box.elements
     lesser = order[: int(np.flatnonzero(order == element)[0])]
     begin = int(max(elements.put_start[element], elements.take_start[element]))
-    inside, missing, crashed = crowd(box, lesser, begin, int(elements.take_finish[element]))
-    said = box.crowd_text(inside, missing, crashed)
+    inside, missing, crashed = covering_elements(box, lesser, begin, int(elements.take_finish[element]))
+    said = box.describe_contents(inside, missing, crashed)
     summary = f"{box.take_of(element)}, but a smaller element was inside all that time: {said}."
     shown = [*box.operations_of([*inside, *missing, element]), *crashed]
     kind = "Lost element" if missing else "Out of order"
     return box.calls.violation(kind, summary, shown, int(elements.take[element]))
 
 
-def _explained(box: Container, order: NDArray[np.int64], moment: Moments, allowed: NDArray[np.bool_]) -> None:
+def _assign_crashed_takes(
+    box: Container, order: NDArray[np.int64], moment: Moments, allowed: NDArray[np.bool_]
+) -> None:
     """Assign a crashed take to each missing element. Raises Ambiguous if the result is not linearizable."""
     elements, calls = box.elements, box.calls
     found_empty = first_within(allowed, calls.start[box.empty], calls.finish[box.empty])
@@ -139,7 +141,7 @@ def first_moments(
             last = min(take_finish[element], horizon)
             at = earliest[element]
             while at < last:
-                at = _next(following, at)
+                at = _find_root(following, at)
                 missing, node = 0, at + 1
                 while node > 0 and at < last:
                     missing += counts[node]
@@ -152,14 +154,14 @@ def first_moments(
                 at = enough
             moment[element] = at if at < last else -1
         while begin < end:
-            begin = _next(following, begin)
+            begin = _find_root(following, begin)
             if begin < end:
                 following[begin] = begin + 1
     return moment
 
 
 @njit(cache=True, nogil=True)
-def _next(following: Moments, at: int) -> int:
+def _find_root(following: Moments, at: int) -> int:
     """Return the root of `at` in the union-find array `following`."""
     while following[at] != at:
         following[at] = following[following[at]]
@@ -193,7 +195,7 @@ def deadlines(
     found = np.full(len(order), horizon, np.int64)
     for element in order:
         if missing[element]:
-            found[element] = _next(following, put_finish[element])
+            found[element] = _find_root(following, put_finish[element])
         else:
             at = moment[element]
             events[at] -= 1

@@ -34,8 +34,8 @@ from splitbrain.checkers.linearizability.monitors._calls import Calls, Violation
 from splitbrain.checkers.linearizability.monitors._containers import (
     Container,
     Moments,
+    check_emptiness,
     container,
-    emptiness,
     empty_moments,
 )
 from splitbrain.harness.kernels.cache import njit
@@ -46,11 +46,11 @@ def monitor(calls: Calls) -> Violation | None:
     box = container(calls)
     if isinstance(box, Violation):
         return box
-    wrong = None if isinstance(calls.model, UnorderedQueue) else _overtaking(box)
-    return wrong or emptiness(box, empty_moments(box))
+    wrong = None if isinstance(calls.model, UnorderedQueue) else _check_fifo_order(box)
+    return wrong or check_emptiness(box, empty_moments(box))
 
 
-def _overtaking(box: Container) -> Violation | None:
+def _check_fifo_order(box: Container) -> Violation | None:
     elements = box.elements
     takers = np.searchsorted(box.crashed_start, elements.take_finish)
     first, second = overtaken(
@@ -70,7 +70,7 @@ def _overtaking(box: Container) -> Violation | None:
     earlier = earlier[np.argsort(elements.put_finish[earlier])][: takers[second] + 1].tolist()
     crashed = box.crashed_before(int(elements.take_finish[second]))
     summary = (
-        f"{box.take_of(second)}, but {box.missing_text(earlier, crashed)}. Each was enqueued before "
+        f"{box.take_of(second)}, but {box.describe_missing(earlier, crashed)}. Each was enqueued before "
         f"{box.name(second)}: {box.put_of(second)}."
     )
     shown = [*box.operations_of([*earlier, second]), *crashed]

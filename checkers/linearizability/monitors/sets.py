@@ -55,11 +55,11 @@ def monitor(calls: Calls) -> Violation | None:
     """Return a violation in a set's history, or None. Raises Ambiguous."""
     reads = np.flatnonzero(calls.are("read"))
     if not len(reads):
-        return _by_element(calls)
+        return _check_by_element(calls)
     adds = np.flatnonzero(calls.are("add"))
     if len(reads) + len(adds) < len(calls) or any(type(told) is bool for told in calls.results(adds)):
         raise Ambiguous("reads of the whole set, and more than adds")
-    return _by_reads(calls, adds, reads)
+    return _check_by_reads(calls, adds, reads)
 
 
 # --- By element ----------------------------------------------------------------------------------------
@@ -80,7 +80,7 @@ class _Presence:
     def only(self, which: NDArray[Any]) -> _Presence:
         return _Presence(*(getattr(self, name)[which] for name in _Presence.__slots__))
 
-    def wrong(self, horizon: int) -> tuple[int, NDArray[np.bool_]]:
+    def find_stuck(self, horizon: int) -> tuple[int, NDArray[np.bool_]]:
         """Return an operation that cannot be linearized (or -1), and a mask of the elements left to the
         search."""
         elements = int(self.element.max(initial=-1)) + 1
@@ -106,7 +106,7 @@ class _Presence:
         return int(others[stuck]) if stuck >= 0 else -1, unclear
 
 
-def _by_element(calls: Calls) -> Violation | None:
+def _check_by_element(calls: Calls) -> Violation | None:
     everything = np.arange(len(calls))
     element = ids_of(calls.arguments(everything))
     adds, contains = calls.are("add"), calls.are("contains")
@@ -118,7 +118,7 @@ def _by_element(calls: Calls) -> Violation | None:
     watches = contains | (told == 0)
     kind = np.where(watches, np.where(inside, SEES_UP, SEES_DOWN), np.where(adds, UP, DOWN)).astype(np.int8)
     presence = _Presence(kind, (told < 0) & ~calls.crashed, element, calls.start, calls.finish)
-    stuck, unclear = presence.wrong(calls.horizon)
+    stuck, unclear = presence.find_stuck(calls.horizon)
     if stuck >= 0:
         return _element_violation(calls, presence, stuck)
     if unclear.any():
@@ -139,7 +139,7 @@ def _element_violation(calls: Calls, presence: _Presence, stuck: int) -> Violati
     watching = np.flatnonzero(presence.kind[mine] >= SEES_UP)
     for at in watching if len(watching) <= WATCHERS_MAX else ():
         needed[at] = False
-        if presence.only(mine[needed]).wrong(calls.horizon)[0] < 0:
+        if presence.only(mine[needed]).find_stuck(calls.horizon)[0] < 0:
             needed[at] = True
     shown = mine[needed].tolist()
     stuck = max(shown, key=lambda at: int(presence.finish[at]) % calls.horizon)  # the last to complete
@@ -212,14 +212,14 @@ def first_misplaced(
 # --- By whole reads ------------------------------------------------------------------------------------
 
 
-def _by_reads(calls: Calls, adds: Positions, reads: Positions) -> Violation | None:
+def _check_by_reads(calls: Calls, adds: Positions, reads: Positions) -> Violation | None:
     views: list[list[Any]] = [list(view or ()) for view in calls.results(reads)]
     sizes = np.array([len(view) for view in views], np.int64)
     ids = ids_of(calls.arguments(adds) + [element for view in views for element in view])
     added, shown = ids[: len(adds)], ids[len(adds) :]
     reader = np.repeat(np.arange(len(reads)), sizes)
     elements = int(ids.max(initial=-1)) + 1
-    wrong = _strange_views(calls, reads, added, shown, reader, elements)
+    wrong = _check_read_elements(calls, reads, added, shown, reader, elements)
     if wrong is not None:
         return wrong
 
@@ -229,7 +229,7 @@ def _by_reads(calls: Calls, adds: Positions, reads: Positions) -> Violation | No
     np.minimum.at(level, shown, level_of_read[reader])
     total = np.cumsum(np.bincount(level, minlength=len(steps)))[: len(steps)]
     if (total != steps).any():
-        return _disagreement(
+        return _disagreement_violation(
             calls, reads, shown, reader, level_of_read, int(np.argmax(total != steps)), level
         )
 
@@ -256,10 +256,10 @@ def _by_reads(calls: Calls, adds: Positions, reads: Positions) -> Violation | No
         before = 2 * int(level[added[missed[0]]])
     cause_turn = int(np.flatnonzero(turn[:before] == moment[before - 1])[0])
     cause = int(np.flatnonzero(start == moment[before - 1])[0])
-    return _late(calls, one, cause, reads[np.argmax(level_of_read == cause_turn // 2)])
+    return _order_violation(calls, one, cause, reads[np.argmax(level_of_read == cause_turn // 2)])
 
 
-def _late(calls: Calls, one: int, cause: int, read: int) -> Violation:
+def _order_violation(calls: Calls, one: int, cause: int, read: int) -> Violation:
     """Build the violation in which `one` completed before `cause` began, although `cause` must come first.
 
     If both are adds, `read` is the read that proves their order.
@@ -278,7 +278,7 @@ def _late(calls: Calls, one: int, cause: int, read: int) -> Violation:
     )
 
 
-def _strange_views(
+def _check_read_elements(
     calls: Calls,
     reads: Positions,
     added: NDArray[np.int64],
@@ -301,7 +301,7 @@ def _strange_views(
     return None
 
 
-def _disagreement(
+def _disagreement_violation(
     calls: Calls,
     reads: Positions,
     shown: NDArray[np.int64],

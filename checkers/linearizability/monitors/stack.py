@@ -41,12 +41,12 @@ from splitbrain.checkers.linearizability.monitors._containers import (
     Elements,
     Moments,
     check_container,
+    check_emptiness,
     container,
     cover,
-    emptiness,
     empty_moments,
     first_within,
-    smallest,
+    shrink_elements,
 )
 from splitbrain.checkers.linearizability.monitors._trees import (
     GONE,
@@ -69,22 +69,22 @@ def monitor(calls: Calls) -> Violation | None:
     box, allowed = checked
     nest = _Nest.of_certain(box)
     if nest.stuck >= 0:
-        return _tangle(box, nest)
+        return _no_bottom_violation(box, nest)
     if not len(nest.late):
         return None
-    return _lost(box, nest) or _explained(box, nest, allowed)
+    return _check_missing_elements(box, nest) or _assign_crashed_pops(box, nest, allowed)
 
 
-def _wrong(calls: Calls) -> bool:
+def _is_invalid(calls: Calls) -> bool:
     """Return whether the history is certainly not linearizable, without building an explanation."""
     try:
         box = container(calls)
     except Ambiguous:
         return False
-    if isinstance(box, Violation) or emptiness(box, empty_moments(box)) is not None:
+    if isinstance(box, Violation) or check_emptiness(box, empty_moments(box)) is not None:
         return True
     nest = _Nest.of_certain(box)
-    return nest.stuck >= 0 or len(_too_urgent(box, nest)) > 0
+    return nest.stuck >= 0 or len(_unexplained_missing(box, nest)) > 0
 
 
 @dataclass(frozen=True, slots=True)
@@ -136,16 +136,16 @@ class _Nest:
         return [int(one) for one in there[chosen]]
 
 
-def _tangle(box: Container, nest: _Nest) -> Violation:
+def _no_bottom_violation(box: Container, nest: _Nest) -> Violation:
     """Build the violation for a stretch that has no possible bottom element."""
     elements = box.elements
-    chosen = smallest(box, nest.stretch(nest.stuck), [], _wrong)
+    chosen = shrink_elements(box, nest.stretch(nest.stuck), [], _is_invalid)
     stuck = int(elements.take[chosen[0]])
     if len(chosen) == 2 and stuck >= 0:
         lower, upper = chosen
         summary = (
             f"{box.take_of(lower)}, but {box.name(upper)} was above it: {box.put_of(lower)}, then "
-            f"{box.put_of(upper)}, and " + _fate(box, upper) + "."
+            f"{box.put_of(upper)}, and " + _describe_pop(box, upper) + "."
         )
     else:
         names = ", ".join(box.name(one) for one in chosen[:SHOWN_MAX])
@@ -161,13 +161,13 @@ def _tangle(box: Container, nest: _Nest) -> Violation:
     return box.calls.violation("Out of order", summary, shown, stuck if stuck >= 0 else shown[0])
 
 
-def _fate(box: Container, element: int) -> str:
+def _describe_pop(box: Container, element: int) -> str:
     if box.elements.take[element] < 0:
         return "no client popped it"
     return f"it was popped only later: {box.take_of(element)}"
 
 
-def _too_urgent(box: Container, nest: _Nest) -> NDArray[np.int64]:
+def _unexplained_missing(box: Container, nest: _Nest) -> NDArray[np.int64]:
     """Return missing elements, earliest deadline first, that outnumber the crashed pops begun in time.
 
     The result is empty if there are enough crashed pops.
@@ -178,27 +178,27 @@ def _too_urgent(box: Container, nest: _Nest) -> NDArray[np.int64]:
     return urgent[: short[0] + 1] if len(short) else urgent[:0]
 
 
-def _lost(box: Container, nest: _Nest) -> Violation | None:
+def _check_missing_elements(box: Container, nest: _Nest) -> Violation | None:
     """Return a violation if more missing elements must have left than crashed pops can have taken."""
     elements = box.elements
-    urgent = _too_urgent(box, nest)
+    urgent = _unexplained_missing(box, nest)
     if not len(urgent):
         return None
     turns = sorted({int(turn) for turn in nest.reason[urgent]})
     around = [one for turn in turns for one in nest.stretch(turn)]
     crashed = box.crashed_before(int(nest.deadline[urgent[-1]]) - 1)
     missing = nest.late[urgent].tolist()
-    chosen = smallest(box, [*around, *missing], crashed, _wrong)
+    chosen = shrink_elements(box, [*around, *missing], crashed, _is_invalid)
     around, missing = [one for one in around if one in chosen], [one for one in missing if one in chosen]
     last = max(around, key=lambda one: int(elements.take_finish[one]))
     summary = (
-        f"{box.take_of(last)}, but {box.missing_text(missing, crashed)}. Each was above it on the stack."
+        f"{box.take_of(last)}, but {box.describe_missing(missing, crashed)}. Each was above it on the stack."
     )
     shown = [*box.operations_of([*around, *missing]), *crashed]
     return box.calls.violation("Lost element", summary, shown, int(elements.take[last]))
 
 
-def _explained(box: Container, nest: _Nest, allowed: NDArray[np.bool_]) -> Violation | None:
+def _assign_crashed_pops(box: Container, nest: _Nest, allowed: NDArray[np.bool_]) -> Violation | None:
     """Assign a crashed pop to each missing element. Raises Ambiguous if the result is not linearizable."""
     elements, calls = box.elements, box.calls
     chosen = first_within(allowed, calls.start[box.empty], calls.finish[box.empty])
@@ -260,8 +260,8 @@ def unnest(
     waiting = tree_of(-put_start, NONE, True)  # elements whose put began too late for a bottom
     ready = tree_of(np.full(count, NONE), NONE, True)  # the others
     unsettled = tree_of(-late_start, NONE, True)
-    _settle(unsettled, late_start, late_finish, -1, moment[0], deadline, reason, never, -1)
-    _settle(unsettled, late_start, late_finish, moment[-1], never, deadline, reason, never, -1)
+    _set_deadlines(unsettled, late_start, late_finish, -1, moment[0], deadline, reason, never, -1)
+    _set_deadlines(unsettled, late_start, late_finish, moment[-1], never, deadline, reason, never, -1)
 
     # begin, end, the deadline of the elements in it, and its turn
     stretches = np.empty((count + 1, 4), np.int64)
@@ -276,7 +276,7 @@ def unnest(
             gap = take_uncovered(least, added, search_first, search_end)
             if gap < 0:
                 break
-            _settle(
+            _set_deadlines(
                 unsettled,
                 late_start,
                 late_finish,
@@ -321,7 +321,7 @@ def unnest(
 
 
 @njit(cache=True, nogil=True)
-def _settle(
+def _set_deadlines(
     unsettled: Tree,
     late_start: Moments,
     late_finish: Moments,

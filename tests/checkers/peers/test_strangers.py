@@ -203,7 +203,7 @@ def register(written: str, read: str, process: str = "0", began: str = "") -> st
         (f"{SPLITBRAIN}register", register("5", "5", began="nil"), "valid"),
         (f"{SPLITBRAIN}register", register("#{1 2}", "#{2 1}"), "valid"),
         (f"{SPLITBRAIN}register", register("[1 2]", "[2 1]"), "invalid"),
-        (f"{SPLITBRAIN}register", register("#{1 2}", "[1 2]"), "nobody ever wrote [1, 2], but #{{1, 2}}"),
+        (f"{SPLITBRAIN}register", register("#{1 2}", "[1 2]"), "no client wrote [1, 2], only #{{1, 2}}"),
         (f"{SPLITBRAIN}register", register("#{}", "[]"), "invalid"),
         (f"{SPLITBRAIN}register", register("{1 2}", '{"1" 2}'), "invalid"),
         (f"{SPLITBRAIN}cas-register", ANSWERED_NO, "{}: valid"),
@@ -236,12 +236,12 @@ def register(written: str, read: str, process: str = "0", began: str = "") -> st
         ),
         (f"{SPLITBRAIN}register", register("1", "1", process='"w1"'), "valid"),
         (f"{SPLITBRAIN}register", register("[:a]", "[:b]"), "invalid: Not linearizable: Read from nowhere"),
-        (f"{SPLITBRAIN}register", register("[:a]", "[:b]"), "nobody ever wrote [:b]"),
+        (f"{SPLITBRAIN}register", register("[:a]", "[:b]"), "no client wrote [:b]"),
         (f"{SPLITBRAIN}register", register(":a", '"a"'), "a string is no keyword"),
         (
             f"{SPLITBRAIN}register",
             register("1", '"1"'),
-            'nobody ever wrote "1", but 1 (a string is no number)',
+            'no client wrote "1", only 1 (a string is not a number)',
         ),
     ],
 )

@@ -15,7 +15,7 @@ VERDICTS = {
     "jepsen-tutorial.log": (
         "cas-register",
         "invalid",
-        'nobody ever wrote "0", but 0 (a string is no number)',
+        'no client wrote "0", only 0 (a string is not a number)',
     ),
     "jepsen-history.txt": ("cas-register", "valid", ""),
     "json-lines.json": ("register", "invalid", "a string is no number"),

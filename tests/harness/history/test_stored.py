@@ -45,7 +45,7 @@ rows = st.builds(
 
 
 def scanned(lines: bytes) -> Events:
-    events = stored._scanned(Path("history.jsonl"), lines)
+    events = stored._scan_events(Path("history.jsonl"), lines)
     assert events is not None
     return events
 
