@@ -43,7 +43,7 @@ class Found(Protocol):
 _Found = TypeVar("_Found", bound=Found)
 
 
-def settled(
+def confirm_in_any_order(
     judge: Callable[[History], _Found], history: History, found: _Found
 ) -> tuple[_Found | None, Order | None]:
     """Confirm the result `found` against the other possible orders of simultaneous events.
@@ -77,7 +77,7 @@ class CoarseClocks:
 
     def check(self, history: History) -> Verdict:
         first = self.checker.check(history)
-        verdict, order = settled(self.checker.check, history, first)
+        verdict, order = confirm_in_any_order(self.checker.check, history, first)
         if verdict is None:
             summary = f"Not decided: {UNDECIDED}. In one order it would be: {first.summary}"
             return Verdict(checker=self.name, valid="unknown", summary=summary)
@@ -94,3 +94,7 @@ def _restore_indices(evidence: Evidence, order: Order) -> Evidence:
         operations=sorted(int(order[event]) for event in evidence.operations),
         accused=None if evidence.accused is None else int(order[evidence.accused]),
     )
+
+
+settled = confirm_in_any_order
+"""The earlier name of `confirm_in_any_order`."""

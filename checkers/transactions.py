@@ -77,20 +77,20 @@ class Transactions:
         if not len(history.operations):
             return _unknown("There is nothing to judge: no client did anything.")
         if history.by_time and self.command is None:  # the exported file cannot express `by_time`
-            return TransactionsHere(self.workload, self.consistency_models, self.initial).check(history)
+            return InProcessTransactions(self.workload, self.consistency_models, self.initial).check(history)
         with tempfile.TemporaryDirectory(prefix="splitbrain-") as folder:
             # elle-cli recognises a JSON array by the suffix, and elle-py reads an array as fast as lines.
             file = Path(folder) / "history.json"
             write_json(history, file)
             return self._run_analysis(file, history)
 
-    def here(self) -> Transactions | TransactionsHere:
+    def here(self) -> Transactions | InProcessTransactions:
         """Return an equivalent checker that runs in the calling process, unless `command` is set.
 
         Use it for many short histories, which take less time to check than a subprocess takes to start.
         """
         return (
-            TransactionsHere(self.workload, self.consistency_models, self.initial)
+            InProcessTransactions(self.workload, self.consistency_models, self.initial)
             if self.command is None
             else self
         )
@@ -223,7 +223,7 @@ class Transactions:
 
 
 @dataclass(frozen=True, slots=True)
-class TransactionsHere:
+class InProcessTransactions:
     """A variant of `Transactions` that runs in the calling process, without time or memory limits."""
 
     workload: Workload
@@ -287,3 +287,7 @@ def _describe_step(step: dict[str, Any]) -> str:
     if step.get("key") is None:
         return str(step["type"])
     return f"key {step['key']}: {step.get('value')} before {step.get(_AFTER)}"
+
+
+TransactionsHere = InProcessTransactions
+"""The earlier name of `InProcessTransactions`."""

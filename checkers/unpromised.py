@@ -2,7 +2,7 @@
 
 Verifies
     what the wrapped checker verifies. A violation of safety becomes `allowed`, with the same evidence, if
-    - the system never promised the property (`Hoped`);
+    - the system never promised the property (`Unpromised`);
     - it follows a fault after which the documentation permits data loss (`Exempted`); or
     - it concerns only writes that were read but never acknowledged (`AcknowledgedOnly`).
 Does not verify
@@ -60,14 +60,14 @@ def limit_to_promise(checker: Checker, promise: Promise | None, nodes: Sequence[
     if promise is None:
         return checker
     if not promise.given:
-        return Hoped(checker)
+        return Unpromised(checker)
     if not promise.durable_reads:
         checker = AcknowledgedOnly(checker)
     return Exempted(checker, promise.unless, nodes) if promise.unless else checker
 
 
 @dataclass(frozen=True, slots=True)
-class Hoped:
+class Unpromised:
     """A checker of a property that users rely on, but that the system does not promise."""
 
     judge: Checker
@@ -220,3 +220,7 @@ def _ends_before(evidence: Evidence, event: int) -> bool:
 def _allow(verdict: Verdict, reason: str = "") -> Verdict:
     summary = f"{verdict.summary} {reason}".rstrip()
     return msgspec.structs.replace(verdict, valid="allowed", hoped=True, summary=summary)
+
+
+Hoped = Unpromised
+"""The earlier name of `Unpromised`."""

@@ -285,10 +285,10 @@ class _Components:
             kind, premise = divmod(int(rows.how[at]), KINDS)[::-1]
             if kind != LINK:
                 steps.append(Step(int(node), kind, premise))
-        return around(steps)
+        return normalize_cycle(steps)
 
 
-def around(steps: list[Step]) -> tuple[Step, ...]:
+def normalize_cycle(steps: list[Step]) -> tuple[Step, ...]:
     """Normalize a cycle: merge consecutive order edges, and start at the transaction that began first."""
     return tuple(_rotate_to_first(_merge_order_edges(steps)))
 
@@ -309,3 +309,7 @@ def _rotate_to_first(steps: list[Step]) -> Iterator[Step]:
     at = min(range(len(steps)), key=lambda i: steps[i].transaction, default=0)
     yield from steps[at:]
     yield from steps[:at]
+
+
+around = normalize_cycle
+"""The earlier name of `normalize_cycle`."""

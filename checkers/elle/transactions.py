@@ -183,8 +183,8 @@ def from_history(history: History) -> Transactions:
         low=np.array(columns.low, np.int64),
         high=np.array(columns.high, np.int64),
         elements=np.array(columns.elements, np.int64),
-        keys=spoken(columns.key_names),
-        atoms=spoken(columns.atom_names),
+        keys=strip_keyword_colons(columns.key_names),
+        atoms=strip_keyword_colons(columns.atom_names),
         line=history.line,
         by_time=history.by_time,
     )
@@ -196,7 +196,7 @@ def from_history(history: History) -> Transactions:
     return made
 
 
-def spoken(names: list[Any]) -> list[Any]:
+def strip_keyword_colons(names: list[Any]) -> list[Any]:
     """Remove the colons from keywords, unless that would make two names equal."""
     plain = [name.removeprefix(":") if isinstance(name, str) else name for name in names]
     return plain if len(set(plain)) == len(names) else names
@@ -324,3 +324,7 @@ def _place(transactions: Transactions, at: int) -> str:
 def _micro(transactions: Transactions, at: int) -> list[Any]:
     transaction = transactions.of_micro(at)
     return transactions.micro_operations(transaction)[at - int(transactions.begin[transaction])]
+
+
+spoken = strip_keyword_colons
+"""The earlier name of `strip_keyword_colons`."""

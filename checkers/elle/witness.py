@@ -38,7 +38,7 @@ PART_MAX = 1000
 _EVERY = np.ones(KINDS * (SERIALIZABLE + 1), np.bool_)
 
 
-def executed(history: History, graph: Graph) -> NDArray[np.int64]:
+def guess_serial_order(history: History, graph: Graph) -> NDArray[np.int64]:
     """Return the position of each of the graph's nodes in a greedy serial execution."""
     transactions, seen = history.transactions, history.seen()
     count = len(transactions)
@@ -70,7 +70,7 @@ class Attempt(NamedTuple):
 
 def explains(history: History, family: str, level: int, settle: Settle) -> Attempt:
     """Look for an order of the transactions that has no cycle of the family."""
-    turn = executed(history, history.guide(level))
+    turn = guess_serial_order(history, history.guide(level))
     for number in range(TRIES):
         circles = _find_cycles(history, turn, family, level)
         if circles is None:
@@ -151,3 +151,7 @@ class _Cycles:
             around[reads.writer[its_turn[reads.reader] & (reads.writer >= 0)]] = True
             done |= its_turn
             yield around, its_turn
+
+
+executed = guess_serial_order
+"""The earlier name of `guess_serial_order`."""

@@ -43,7 +43,7 @@ EVIDENCE_MAX = 5
 
 
 @dataclass(frozen=True, slots=True)
-class Rumours:
+class UserEvents:
     """Checker that every user event reaches every connected agent once, within `spread` seconds."""
 
     spread: float
@@ -156,7 +156,7 @@ def _node(op: Op) -> str:
 class _Check:
     """The state of one check, which collects the violations and the delivery times."""
 
-    checker: Rumours
+    checker: UserEvents
     membership: Membership
     fired: list[_FiredEvent]
     looks: list[_DeliverySample]
@@ -247,3 +247,7 @@ def _text(name: Any) -> str:
 
 def _format_time(op: Op) -> str:
     return f"{op.time / 1e9:.3f} s"
+
+
+Rumours = UserEvents
+"""The earlier name of `UserEvents`."""

@@ -71,6 +71,16 @@ def test_a_write_that_nobody_ever_read_while_older_values_were_is_lost(recorded:
     assert "no client ever read 7" in invalid(history, "lost-write").summary
 
 
+def test_an_empty_read_after_a_first_cas_names_the_value_that_it_missed(recorded: Recorded) -> None:
+    history = recorded(
+        (0, 0, "invoke", "cas", [None, 82]),
+        (1, 0, "ok", "cas", [None, 82]),
+        (2, 1, "invoke", "read"),
+        (3, 1, "ok", "read", None),
+    )
+    assert "found no value, although 82 had been written" in invalid(history, "stale-read").summary
+
+
 def test_the_initial_value_read_after_a_write_is_stale(recorded: Recorded) -> None:
     history = recorded(
         (0, 0, "invoke", "write", 4),
