@@ -28,7 +28,7 @@ from splitbrain.checkers.linearizability._strings import TwoPlaces
 from splitbrain.harness.history import FAIL, History, Op
 from splitbrain.harness.verdict import Evidence
 
-_INITIALLY_EMPTY = "The register was empty only before the first write."
+_FOUND_NO_VALUE = "It found no value, although the register had been written."
 
 LINKS_MAX = 20
 """The longest chain of compare-and-sets that evidence includes."""
@@ -280,7 +280,7 @@ class ZoneExplainer:
         if f_a < 0:
             made = "is" if columns.observed[s_a] == self.key else "derives from"
             is_empty = made == "is" and old == describe.value_text(None)
-            summary += _INITIALLY_EMPTY if is_empty else f"And {old} {made} the initial value."
+            summary += _FOUND_NO_VALUE if is_empty else f"And {old} {made} the initial value."
         else:
             summary += (
                 f"And {old} is the older value: {self._describe(f_a)}. That completed "

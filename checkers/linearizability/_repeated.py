@@ -61,7 +61,7 @@ def evidence(history: History, key: int, rows: Ints, found: Stale, initial: Any)
         named = [writer, *named]
         summary += f"And {shown} is the older value: {describe.describe(history, writer)}."
     elif shown == describe.value_text(None):
-        summary += "The register was empty only before the first write."
+        summary += "It found no value, although the register had been written."
     else:
         summary += f"And {shown} is the initial value."
     name = history.keys[key]

@@ -75,7 +75,7 @@ def test_what_a_failed_write_tried_was_not_there_at_first(recorded: Record) -> N
     )
     verdict = Linearizable(initial=FOUND_OUT).check(history)
     assert verdict.valid == "invalid"
-    assert "Read of a failed write" in verdict.summary
+    assert verdict.evidence[0].kind == "read-of-a-failed-write"
 
 
 def test_a_write_that_failed_later_says_nothing_of_what_was_read_before(recorded: Record) -> None:

@@ -90,7 +90,7 @@ def test_the_initial_value_read_after_a_write_is_stale(recorded: Recorded) -> No
         (4, 1, "invoke", "read"),
         (5, 1, "ok", "read", 4),
     )
-    assert "empty only before the first write" in invalid(history, "stale-read").summary
+    assert "found no value, although" in invalid(history, "stale-read").summary
 
 
 def test_two_cas_of_one_value_are_a_lost_update(recorded: Recorded) -> None:
@@ -211,7 +211,7 @@ def test_a_read_of_nothing_is_stale_once_something_was_written_though_it_is_dele
         rows += [(i, 0, "invoke", f, asked), (i + 0.5, 0, "ok", f, answered)]
     verdict = invalid(recorded(*rows), "stale-read")
     assert "process 0 read nothing (1.000 s to 1.500 s), but 0.500 s before that began" in verdict.summary
-    assert "empty only before the first write" in verdict.summary
+    assert "found no value, although" in verdict.summary
 
 
 def test_values_that_repeat_are_searched_and_the_evidence_is_small(recorded: Recorded) -> None:

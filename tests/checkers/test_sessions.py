@@ -120,7 +120,7 @@ def test_writes_that_take_effect_in_another_order_than_their_session_made_them_a
     unordered = Sessions([MW], "unordered").check(recorded(*rows))
     assert (unordered.valid, unordered.evidence[0].kind) == ("invalid", "monotonic-writes")
     # Where real time orders writes it is the system that contradicts itself.
-    assert "Version order" in Sessions([MW]).check(recorded(*rows)).summary
+    assert Sessions([MW]).check(recorded(*rows)).evidence[0].kind == "version-order"
 
 
 def test_a_write_that_takes_effect_before_what_its_session_had_read_is_caught(recorded: Recorded) -> None:
