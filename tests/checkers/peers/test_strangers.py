@@ -220,7 +220,7 @@ def register(written: str, read: str, process: str = "0", began: str = "") -> st
             for counter in ("counter", "counter-bounds")
             for read, verdict in (("0.3", "valid"), ("0.2", "invalid"), ("0.30000000000000004", "unknown"))
         ),
-        (f"{SPLITBRAIN}multi-register --initial={{:x,0}}", ONE_KEY, "there is no key :x, but x"),
+        (f"{SPLITBRAIN}multi-register --initial={{:x,0}}", ONE_KEY, "there is no key :x, only x"),
         (f'{SPLITBRAIN}multi-register --initial={{"x":1}}', ONE_KEY, "{}: valid"),
         (f'{SPLITBRAIN}register --initial={{"1":3}}', timed((0, ":read", "[1 nil]", "[1 3]", 0, 1)), "valid"),
         (f"{ELLE}rw-register --initial={{:y,0}}", transactions("0 [:r :x 1]"), "there is no key y"),
@@ -237,7 +237,7 @@ def register(written: str, read: str, process: str = "0", began: str = "") -> st
         (f"{SPLITBRAIN}register", register("1", "1", process='"w1"'), "valid"),
         (f"{SPLITBRAIN}register", register("[:a]", "[:b]"), "invalid: Not linearizable: Read from nowhere"),
         (f"{SPLITBRAIN}register", register("[:a]", "[:b]"), "no client wrote [:b]"),
-        (f"{SPLITBRAIN}register", register(":a", '"a"'), "a string is no keyword"),
+        (f"{SPLITBRAIN}register", register(":a", '"a"'), "a string is not a keyword"),
         (
             f"{SPLITBRAIN}register",
             register("1", '"1"'),

@@ -18,7 +18,7 @@ VERDICTS = {
         'no client wrote "0", only 0 (a string is not a number)',
     ),
     "jepsen-history.txt": ("cas-register", "valid", ""),
-    "json-lines.json": ("register", "invalid", "a string is no number"),
+    "json-lines.json": ("register", "invalid", "a string is not a number"),
     "porcupine-kv.txt": ("kv", "valid", ""),
     "knossos-cas.edn": ("cas-register", "invalid", "read 3"),
     "knossos-mutex.edn": ("mutex", "invalid", ""),
