@@ -17,4 +17,4 @@ if TYPE_CHECKING:
 
 def test_promise(splitbrain_promise: Promise | Planned) -> None:
     """Run the workload against the system under the nemesis; every checker must say `valid`."""
-    splitbrain_promise.keep()
+    splitbrain_promise.run()

@@ -73,7 +73,7 @@ class Planned:
         self._name = name
         self._request = request
 
-    def keep(self) -> None:
+    def run(self) -> None:
         """Wait for the entry's result, and fail the test unless the system kept every promise."""
         planned = self._night.tests[self._name]
         if planned.state == "skipped":
@@ -93,6 +93,10 @@ class Planned:
             self._fail(entry, directory)
         if entry.outcome != "valid":
             pytest.xfail(entry.summary)
+
+    def keep(self) -> None:
+        """Call `run`. This is its older name."""
+        self.run()
 
     def _fail(self, entry: EntryRecord, directory: Path) -> NoReturn:
         lines = [explain(store.read_test(directory), directory, store.read_results(directory))]

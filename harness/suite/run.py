@@ -44,7 +44,7 @@ class Promise:
         self._soon = soon
         """The workloads of later runs. Their checkers are compiled during this run."""
 
-    def keep(self) -> None:
+    def run(self) -> None:
         """Perform the run, and fail the test unless the system kept every promise.
 
         An anomaly that the promise allows, such as a stale read, is reported as an expected failure (xfail).
@@ -53,7 +53,7 @@ class Promise:
         from splitbrain.harness.run.recorder import Unwritable
 
         try:
-            directory, results = self._run()
+            directory, results = self._execute()
         except execution.Missing as missing:
             pytest.fail(f"{self._record.name}: setup failed: {missing}", pytrace=False)
         except (store.StoreError, Unwritable) as error:
@@ -66,7 +66,11 @@ class Promise:
         if results.outcome not in store.KEPT:
             pytest.fail(explain(self._record, directory, results), pytrace=False)
 
-    def _run(self) -> tuple[Path, Results]:
+    def keep(self) -> None:
+        """Call `run`. This is its older name."""
+        self.run()
+
+    def _execute(self) -> tuple[Path, Results]:
         """Execute the run with pytest's capture disabled, so that its progress is visible."""
         from splitbrain.harness.execution import execute
 
