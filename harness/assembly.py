@@ -318,8 +318,10 @@ def unpromised(test: Test) -> str | None:
         if many
         else replace(test.options, datacenters=2, nodes=tuple(node_names(2 * len(test.nodes), 2)))
     ):
-        kept = "one datacenter: leave out --datacenters" if many else "several: add --datacenters=3"
-        return f"{test.system.name} promises {test.workload.name} only of {kept}"
+        kept = (
+            "one datacenter: leave out --datacenters" if many else "several datacenters: add --datacenters=3"
+        )
+        return f"{test.system.name} promises {test.workload.name} only with {kept}"
     return (
         f"{test.system.name} promises nothing of {test.workload.name} with --reads={test.options.reads}; it "
         f"promises {promised}"

@@ -243,8 +243,8 @@ def _header(config: pytest.Config) -> list[str]:
     if resolve.adopts(config.option):
         setting = ", and --setting affects only its clients" if value(config.option, "setting") else ""
         lines.append(
-            f"splitbrain: {value(config.option, 'system')} runs there already: its adapter installs, starts "
-            f"and forms nothing{setting}"
+            f"splitbrain: {value(config.option, 'system')} runs there already: its adapter does not install, "
+            f"start or initialize it{setting}"
         )
     with suppress(SetupError):  # the run reports it
         shaped_by = _test(config, *_plans(config)[0]).shaped_by(resolve.world(config.option))

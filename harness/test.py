@@ -390,8 +390,8 @@ class Test:
             if method is None:
                 raise SetupError(
                     f"the clients of {self.system.name} ({client_type.__name__}) have no `{name}`, which "
-                    f"the workload {self.workload.name} needs: help(splitbrain.KV) and its like say what "
-                    "it has to do"
+                    f"the workload {self.workload.name} needs: help(splitbrain.KV) and the other client "
+                    "protocols describe it"
                 )
             if not inspect.iscoroutinefunction(method):
                 raise SetupError(

@@ -21,7 +21,7 @@
 
 Exit codes: 0 valid or allowed, 1 invalid, 2 unknown, 3 no liveness, 4 an agent crashed on its own, 5 set-up
 or injection failed, 64 wrong usage, 65 broken input, 70 a bug of splitbrain's own. With several inputs,
-broken input first, then the weightiest outcome. Those of `splitbrain test` are pytest's.
+broken input takes priority, then the most severe outcome. `splitbrain test` returns pytest's exit codes.
 """
 
 from __future__ import annotations
@@ -77,16 +77,18 @@ def _parser() -> argparse.ArgumentParser:
 
     parser = _Parser(
         prog="splitbrain",
-        description="Test a system under faults; judge, export and clean the results of runs; find and "
-        "shrink failures in the simulator.",
+        description="Test a distributed system under faults, check the recorded histories, and find and "
+        "shrink failures in a deterministic simulator.",
     )
     parser.add_argument("--version", action="version", version=f"splitbrain {__version__}")
     commands = parser.add_subparsers(required=True, metavar="COMMAND")
 
     test = commands.add_parser(
         "test",
-        help="run the suite, as `pytest harness/` does in a clone",
-        epilog="This command also accepts every pytest option.",
+        help="run workloads against a system under faults, and check the results",
+        description="Run each workload against the system under the selected faults, check its history, "
+        "and write a report into the store. In a clone of the repository, `pytest harness/` does the same.",
+        epilog="This command also accepts every pytest option, and returns pytest's exit codes.",
     )
     run_options.add_options(test.add_argument)
 
@@ -97,8 +99,18 @@ def _parser() -> argparse.ArgumentParser:
 
     simulation.add(commands)
 
-    bugs = commands.add_parser("bugs", help="list the known bugs that --bug=NAME puts into a system")
-    bugs.add_argument("system", nargs="?", default="proconsul", metavar="SYSTEM", help="(default: proconsul)")
+    bugs = commands.add_parser(
+        "bugs",
+        help="list the known bugs that --bug=NAME can inject",
+        description="List the deliberate bugs that --bug=NAME can inject into a system.",
+    )
+    bugs.add_argument(
+        "system",
+        nargs="?",
+        default="proconsul",
+        metavar="SYSTEM",
+        help="the system's name (default: proconsul)",
+    )
     bugs.set_defaults(run=_bugs)
 
     check.add_export(commands)

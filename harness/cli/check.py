@@ -27,7 +27,11 @@ _DEFAULT_MODEL = "cas-register"
 def add_check(commands: Any) -> None:
     """Add `check` to the subparsers of `splitbrain`."""
     check = commands.add_parser(
-        "check", help="check stored runs or external histories; print one verdict per line"
+        "check",
+        help="check stored runs or external histories",
+        description="Check each run or history, and print one verdict per line.",
+        epilog="Exit codes: 0 valid or allowed, 1 invalid, 2 unknown, 3 no liveness, 4 a node crashed, "
+        "5 setup or fault injection failed, 64 wrong usage, 65 broken input, 70 a bug in splitbrain.",
     )
     check.add_argument(
         "--model",
@@ -45,7 +49,7 @@ def add_check(commands: Any) -> None:
         choices=("dropped", "observed"),
         default="dropped",
         help="the meaning of a failed compare-and-set: no information (dropped), or that the register had "
-        "a different value (observed)",
+        "a different value (observed) (default: dropped)",
     )
     check.add_argument(
         "--initial",
@@ -58,7 +62,7 @@ def add_check(commands: Any) -> None:
         nargs="+",
         type=Path,
         metavar="RUN|STORE|FILE",
-        help="a run's folder or report, a store, or a history",
+        help="a run's directory or report.html, a store, or a history file",
     )
     arguments.add_arguments(check)
     add_trust(
@@ -70,8 +74,12 @@ def add_check(commands: Any) -> None:
 
 def add_export(commands: Any) -> None:
     """Add `export` to the subparsers of `splitbrain`."""
-    export = commands.add_parser("export", help="write a history as Jepsen's EDN or elle-cli's JSON")
-    export.add_argument("path", type=Path, metavar="RUN|FILE", help="a run's folder, or a history")
+    export = commands.add_parser(
+        "export",
+        help="write a history as Jepsen's EDN or elle-cli's JSON",
+        description="Convert a history to Jepsen's EDN or elle-cli's JSON, for use with other checkers.",
+    )
+    export.add_argument("path", type=Path, metavar="RUN|FILE", help="a run's directory, or a history file")
     export.add_argument(
         "target",
         type=Path,
@@ -134,7 +142,7 @@ def _check(options: argparse.Namespace) -> int:
     broken = False
     for path in options.paths:
         if not path.exists():
-            return _usage_error("check", f"{path}: there is no such file or folder")
+            return _usage_error("check", f"{path}: there is no such file or directory")
         histories = _histories(path)
         if not histories:
             broken = True
@@ -333,7 +341,7 @@ def _export(options: argparse.Namespace) -> int:
         _check_stored(options.path)
         history = formats.read_with(options.path, arguments.read_options(options))
     except FileNotFoundError as error:
-        return _usage_error("export", f"{error.filename}: there is no such file or folder")
+        return _usage_error("export", f"{error.filename}: there is no such file or directory")
     except (BrokenHistory, limits.LimitExceeded, MemoryError, OSError, StoreError) as error:
         _warn(f"{options.path}: broken: {str(error) or 'out of memory'}")
         return BROKEN_INPUT

@@ -14,8 +14,15 @@ from splitbrain.harness.terminal import printable
 
 
 def add(commands: argparse._SubParsersAction[Any]) -> None:
-    clean = commands.add_parser("clean", help="delete old runs from a store")
-    clean.add_argument("--keep", type=int, default=0, metavar="N", help="keep the newest N runs of each test")
+    clean = commands.add_parser(
+        "clean",
+        help="delete old runs from a store",
+        description="Delete all finished runs from a store, or all but the newest. With --machines, remove "
+        "what killed runs have left behind instead.",
+    )
+    clean.add_argument(
+        "--keep", type=int, default=0, metavar="N", help="keep the newest N runs of each test (default: 0)"
+    )
     clean.add_argument(
         "--machines",
         action="store_true",
@@ -25,7 +32,14 @@ def add(commands: argparse._SubParsersAction[Any]) -> None:
     clean.add_argument(
         "--hosts", help="with --machines: clean only these ssh hosts (default: every host that had a run)"
     )
-    clean.add_argument("store", nargs="?", type=Path, default=Path("store"), metavar="STORE")
+    clean.add_argument(
+        "store",
+        nargs="?",
+        type=Path,
+        default=Path("store"),
+        metavar="STORE",
+        help="the directory of results (default: store)",
+    )
     clean.set_defaults(run=_clean)
 
 
@@ -39,7 +53,7 @@ def _clean(options: argparse.Namespace) -> int:
         complain("splitbrain clean: --hosts is for --machines; nothing was deleted")
         return USAGE_ERROR
     if not options.store.is_dir():
-        complain(f"splitbrain clean: {options.store}: there is no such folder")
+        complain(f"splitbrain clean: {options.store}: there is no such directory")
         return USAGE_ERROR
     try:
         formats.check_store(options.store)

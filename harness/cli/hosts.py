@@ -13,11 +13,16 @@ _BROKEN_INPUT = 65
 
 def add(commands: Any) -> None:
     """Add `hosts` to the subparsers of `splitbrain`."""
-    parser = commands.add_parser("hosts", help="list the machines that --hosts means; connects to nothing")
+    parser = commands.add_parser(
+        "hosts",
+        help="list the machines that a value of --hosts selects",
+        description="List the machines that --hosts=HOSTS would test, without connecting to them.",
+    )
     parser.add_argument(
         "hosts",
         metavar="HOSTS",
-        help="names separated by commas, an Ansible inventory, or an SSH configuration; FILE:GROUP selects",
+        help="comma-separated host names, an Ansible inventory, or an SSH configuration file; FILE:GROUP "
+        "selects one group",
     )
     add_limit_option(parser.add_argument)
     parser.set_defaults(run=_run)

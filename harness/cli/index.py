@@ -16,26 +16,43 @@ from splitbrain.harness.terminal import printable
 
 PORT = 8700
 
+_STORE = "the directory of results (default: store)"
 _TRUST = "follow symbolic links that leave the store"
 
 
 def add(commands: Any) -> None:
     """Add `index`, `serve` and `compare` to the subparsers of `splitbrain`."""
-    index = commands.add_parser("index", help="rebuild the index pages of a store")
+    index = commands.add_parser(
+        "index",
+        help="rebuild the index pages of a store",
+        description="Rebuild the HTML pages that list a store's runs, and print the path of the index.",
+    )
     add_trust(index, _index, _TRUST)
 
-    serve = commands.add_parser("serve", help="show a store in a browser, even during runs")
-    serve.add_argument("--port", type=int, default=PORT, help=f"default: {PORT}; 0 is any free one")
+    serve = commands.add_parser(
+        "serve",
+        help="serve a store's pages to a browser",
+        description="Serve a store's pages over HTTP on this machine, including runs in progress.",
+    )
+    serve.add_argument(
+        "--port", type=int, default=PORT, help=f"the port to listen on; 0 picks a free one (default: {PORT})"
+    )
     add_trust(serve, _serve, _TRUST)
     for one in (index, serve):
-        one.add_argument("store", nargs="?", type=Path, default=Path("store"), metavar="STORE")
+        one.add_argument("store", nargs="?", type=Path, default=Path("store"), metavar="STORE", help=_STORE)
 
-    compare = commands.add_parser("compare", help="compare two runs, nights or versions")
-    compare.add_argument("--store", type=Path, default=Path("store"), metavar="STORE")
-    compare.add_argument(
-        "before", metavar="A", help="a run's folder, a night (2026-03-04), or a version (1.3)"
+    compare = commands.add_parser(
+        "compare",
+        help="compare two runs, nights or versions",
+        description="Print the differences between two runs, two nights, or two versions of a system.",
     )
-    compare.add_argument("after", metavar="B", help="another one")
+    compare.add_argument("--store", type=Path, default=Path("store"), metavar="STORE", help=_STORE)
+    compare.add_argument(
+        "before",
+        metavar="A",
+        help="the baseline: a run's directory, a night (2026-03-04), or a version (1.3)",
+    )
+    compare.add_argument("after", metavar="B", help="the run, night or version to compare with A")
     add_trust(compare, _compare, _TRUST)
 
 
@@ -98,7 +115,7 @@ def _compare(options: argparse.Namespace) -> int:
 
 
 def _no_store(command: str, path: Path) -> int:
-    return _complain(f"splitbrain {command}: {path}: there is no such folder", USAGE_ERROR)
+    return _complain(f"splitbrain {command}: {path}: there is no such directory", USAGE_ERROR)
 
 
 def _say(line: str) -> None:

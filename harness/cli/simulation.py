@@ -42,14 +42,19 @@ _TRUST = "run any code and commands that the scenario names"
 
 def add(commands: Any) -> None:
     """Add `sweep`, `replay` and `shrink` to the subparsers of `splitbrain`."""
-    sweep = commands.add_parser("sweep", help="run many seeds in the simulator, and keep every failure")
+    sweep = commands.add_parser(
+        "sweep",
+        help="run many seeds in the simulator, and save every failure",
+        description="Simulate each seed with each workload, and save every failure as a scenario that "
+        "`splitbrain replay` and `splitbrain shrink` accept.",
+    )
     sweep.add_argument(
         "--seeds",
         required=True,
         metavar="A:B",
         help="the seeds from A up to B, excluding B; or a single seed",
     )
-    sweep.add_argument("--jobs", type=count, help="processes (default: one per core)")
+    sweep.add_argument("--jobs", type=count, help="the number of worker processes (default: one per core)")
     sweep.add_argument(
         "--on", metavar="ADDRESS", help="run on the workers of a Dask cluster: tcp://scheduler:8786"
     )
@@ -58,27 +63,50 @@ def add(commands: Any) -> None:
         type=Path,
         default=Path("failures"),
         metavar="DIR",
-        help="the folder for the scenarios of failures",
+        help="the directory for the scenarios of failures (default: failures)",
     )
     add_options(sweep.add_argument, "sweep")
     sweep.set_defaults(run=_sweep, splitbrain_world=SIMULATED_WORLD)
 
-    replay = commands.add_parser("replay", help="run a scenario, and make its report")
+    replay = commands.add_parser(
+        "replay",
+        help="run a scenario again, and write its report",
+        description="Repeat the operations and faults of a scenario, and store the run with its report. Only "
+        "the simulator repeats a run exactly.",
+    )
     replay.add_argument("scenario", type=Path, metavar="SCENARIO", help="a scenario's JSON file")
-    replay.add_argument("--world", help="sim, or a real world such as netns (default: where it was recorded)")
-    replay.add_argument("--store", type=Path, default=Path("store"), metavar="DIR")
+    replay.add_argument(
+        "--world", help="where to run it: sim, or a real world such as netns (default: where it was recorded)"
+    )
+    replay.add_argument(
+        "--store",
+        type=Path,
+        default=Path("store"),
+        metavar="DIR",
+        help="the directory of results (default: store)",
+    )
     add_limit_option(replay.add_argument)
     add_trust(replay, partial(_with_modules_beside, _replay), _TRUST)
 
-    shrink = commands.add_parser("shrink", help="shrink a failing scenario, and print it as a test")
+    shrink = commands.add_parser(
+        "shrink",
+        help="shrink a failing scenario, and print it as a test",
+        description="Search for the smallest scenario that fails for the same reason, and save it. A simulated "
+        "scenario is also printed as a pytest test.",
+    )
     shrink.add_argument("scenario", metavar="SCENARIO|SEED", help="a scenario's JSON file, or a seed")
     shrink.add_argument(
         "--runs",
         type=count,
         metavar="N",
-        help="the most runs to try (default: 1500; 80 with real processes)",
+        help="the maximum number of runs (default: 1500; 80 with real processes)",
     )
-    shrink.add_argument("--out", type=Path, metavar="FILE", help="the file for the shrunk scenario")
+    shrink.add_argument(
+        "--out",
+        type=Path,
+        metavar="FILE",
+        help="the file for the shrunk scenario (default: the input's name with .small.json)",
+    )
     of_seed = shrink.add_argument_group("options of the run, only with a SEED")
     add_options(of_seed.add_argument, "shrink", store=_StoreAndNote)
     add_trust(shrink, partial(_with_modules_beside, _shrink), _TRUST)
@@ -173,10 +201,11 @@ def _sweep(options: argparse.Namespace) -> int:
         return _complain(f"splitbrain sweep: {error}", USAGE_ERROR)
     if options.on is not None and options.jobs is not None:
         return _complain(
-            "splitbrain sweep: --jobs: a cluster has as many as its workers have threads", USAGE_ERROR
+            "splitbrain sweep: --jobs: not allowed with --on, which uses every thread of the cluster",
+            USAGE_ERROR,
         )
     if options.failures.exists() and not options.failures.is_dir():
-        return _complain(f"splitbrain sweep: --failures={options.failures}: is no folder", USAGE_ERROR)
+        return _complain(f"splitbrain sweep: --failures={options.failures}: is not a directory", USAGE_ERROR)
     console = Console(highlight=False, markup=False, emoji=False)
     told = 0.0
     tally, interrupted = Tally(), False
@@ -310,7 +339,7 @@ def _shrink(options: argparse.Namespace) -> int:
         return _complain(f"splitbrain shrink: {_plainly(error)}", USAGE_ERROR)
     out = options.out or path.with_suffix(".small.json")
     if not out.parent.is_dir():  # fail before the slow search
-        return _complain(f"splitbrain shrink: {out}: there is no folder {out.parent}", USAGE_ERROR)
+        return _complain(f"splitbrain shrink: {out}: there is no directory {out.parent}", USAGE_ERROR)
     try:
         if record is not None:
             scenario = simulate_seed(record).scenario

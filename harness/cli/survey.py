@@ -79,17 +79,30 @@ class Row(msgspec.Struct, kw_only=True):
 
 def add(commands: Any) -> None:
     """Add `survey` to the subparsers of `splitbrain`."""
-    survey = commands.add_parser("survey", help="reproduce the known results of real systems, as a table")
-    survey.add_argument("systems", nargs="*", metavar="SYSTEM", help="only these (default: all)")
-    survey.add_argument("-k", default="", metavar="TEXT", help="only rows with TEXT in sentence or options")
-    survey.add_argument("--list", action="store_true", help="print the rows, and run nothing")
-    survey.add_argument("--short", action="store_true", help="only a few quick rows")
-    survey.add_argument(
-        "--runs", type=count, default=RUNS, help=f"the most runs for each row (default: {RUNS})"
+    survey = commands.add_parser(
+        "survey",
+        help="reproduce the known results of real systems, as a table",
+        description="Run the tests for each system's known weaknesses and promises, and write a table of the "
+        "results.",
+        epilog="Exit codes: 0 all rows confirmed, 1 a row differs, 2 a row could not run, 64 wrong usage.",
     )
-    survey.add_argument("--store", type=Path, default=Path("store"), help="folder of the results")
+    survey.add_argument("systems", nargs="*", metavar="SYSTEM", help="the systems to test (default: all)")
     survey.add_argument(
-        "--table", type=Path, metavar="FILE.md", help=f"where the table goes (default: {TABLE} in the store)"
+        "-k", default="", metavar="TEXT", help="select the rows whose description or options contain TEXT"
+    )
+    survey.add_argument("--list", action="store_true", help="print the rows without running them")
+    survey.add_argument("--short", action="store_true", help="select only a few quick rows")
+    survey.add_argument(
+        "--runs", type=count, default=RUNS, help=f"the maximum number of runs for each row (default: {RUNS})"
+    )
+    survey.add_argument(
+        "--store", type=Path, default=Path("store"), help="the directory of results (default: store)"
+    )
+    survey.add_argument(
+        "--table",
+        type=Path,
+        metavar="FILE.md",
+        help=f"the Markdown file for the table (default: {TABLE} in the store)",
     )
     survey.set_defaults(run=_survey)
 

@@ -339,7 +339,7 @@ def _fault_of(step: Any, context: Context) -> str | None:
     if not context.is_free(operation.process):
         return f"process {operation.process!r} is not free"
     if not is_generator(step[1]):
-        return f"{step[1]!r} is no generator (see splitbrain.harness.generator.lift)"
+        return f"{step[1]!r} is not a generator (see splitbrain.harness.generator.lift)"
     return None
 
 

@@ -271,12 +271,12 @@ def lift(source: Source) -> Generator:
     if is_generator(source):
         return source
     if isinstance(source, str | bytes | dict):
-        raise GeneratorError(f"{source!r} is no generator: write Operation(f, value) for an operation")
+        raise GeneratorError(f"{source!r} is not a generator: write Operation(f, value) for an operation")
     if isinstance(source, Iterable):
         return Elements(Cell.first(iter(source)), None)
     if callable(source):
         return Function(source, _takes_context(source), None)
-    raise GeneratorError(f"{source!r} is no generator, Operation, iterable, function or None")
+    raise GeneratorError(f"{source!r} is not a generator, Operation, iterable, function or None")
 
 
 def _takes_context(function: Callable[..., Any]) -> bool:

@@ -67,7 +67,7 @@ class Simulation:
             if self._under_way:
                 self._end(*heapq.heappop(self._under_way))
             elif step is PENDING:
-                raise GeneratorError(f"pending for ever, with nothing under way: {self.generator!r}")
+                raise GeneratorError(f"pending forever, with no operation in flight: {self.generator!r}")
             else:
                 break
         return self.events

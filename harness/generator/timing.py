@@ -152,12 +152,12 @@ def cycle_times(*schedule: float | Source) -> Generator:
     It ends when the current source is exhausted.
     """
     if not schedule or len(schedule) % 2:
-        raise GeneratorError("cycle_times takes seconds and generators in turn")
+        raise GeneratorError("cycle_times takes alternating seconds and generators")
     durations: list[int] = []
     sources: list[Generator] = []
     for duration, source in zip(schedule[::2], schedule[1::2], strict=True):
         if not isinstance(duration, int | float) or duration <= 0 or isinstance(source, int | float):
-            raise GeneratorError("cycle_times takes seconds (more than 0) and generators in turn")
+            raise GeneratorError("cycle_times takes alternating seconds (more than 0) and generators")
         durations.append(nanoseconds(duration))
         sources.append(lift(source))
     return _CycleTimes(tuple(durations), tuple(sources), None)

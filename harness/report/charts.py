@@ -354,7 +354,7 @@ _OFFSETS = {
         (86400.0, "1 day"),
     )
     for sign in (1, -1)
-} | {0.0: "right"}
+} | {0.0: "0"}
 
 
 def _height(offset: float) -> float:

@@ -61,9 +61,9 @@ def unpack(page: Path, directory: Path) -> None:
     """Write the page's run into the directory. Raises NothingCarried, NewerFormat, LimitExceeded, OSError."""
     found = re.search(rb'<script type="text/plain" id="run">([A-Za-z0-9+/=]*)</script>', files.load(page))
     if found is None:
-        raise NothingCarried("this is no report of a run, or one of an older splitbrain")
+        raise NothingCarried("this is not a run's report, or it is from an older splitbrain")
     if not found[1]:
-        raise NothingCarried("the run was too long for its page: ask for its folder in the store")
+        raise NothingCarried("the run was too large to embed: check its directory in the store instead")
     try:
         packed = base64.b64decode(found[1])
         content = io.BufferedReader(files.Unpacked(io.BytesIO(packed), page))
@@ -73,7 +73,7 @@ def unpack(page: Path, directory: Path) -> None:
                 size += entry.size
                 limits.check_unpacked(size, len(packed), page)  # before any of it reaches the disk
                 if count >= _ENTRIES_MAX:
-                    raise NothingCarried("what it carries is damaged: it has more files than a run")
+                    raise NothingCarried("its embedded run is damaged: it has more files than a run")
                 data = archive.extractfile(entry) if entry.isfile() else None
                 if data is not None and entry.name == _FORMAT_FILE:
                     formats.check(page, data.read(_FORMAT_BYTES_MAX), formats.EMBEDDED_RUN)
@@ -81,4 +81,4 @@ def unpack(page: Path, directory: Path) -> None:
                     with (directory / entry.name).open("wb") as file:
                         shutil.copyfileobj(data, file)
     except (tarfile.TarError, EOFError, ValueError, RecursionError, gzip.BadGzipFile, zlib.error) as error:
-        raise NothingCarried(f"what it carries is damaged: {error}") from error
+        raise NothingCarried(f"its embedded run is damaged: {error}") from error

@@ -89,7 +89,7 @@ class Run:
 def load(directory: Path) -> Run:
     """Load all readable files of the run. Raises NotADirectoryError or NewerFormat."""
     if not directory.is_dir():
-        raise NotADirectoryError(f"{directory}: no such folder of a run")
+        raise NotADirectoryError(f"{directory}: no such run directory")
     formats.check_directory(directory)
     warnings: list[str] = []
     test = _record(directory / "test.json", TestRecord, "the run's settings are unknown", warnings)

@@ -279,7 +279,7 @@ class _Layout:
             return f"{said}. It fits nowhere in the order.{after}{why}"
         number = self.number.get(at)
         if number is None:
-            return f"{said}. Not in the order as far as it gets."
+            return f"{said}. Not part of the partial linearization."
         state = f", after which the state is {self.states[number]}" if self.states else ""
         return f"{said}. Step {number} of {len(self.order)}{state}."
 
@@ -288,7 +288,7 @@ def _states(states: list[Any], steps: int) -> list[str]:
     """Format the initial state and the state after each step. Return `[]` if their number is wrong."""
     texts = [value_text(state, 400) for state in states]
     if len(texts) == steps:
-        texts.insert(0, "not told")
+        texts.insert(0, "unknown")
     return texts if len(texts) == steps + 1 else []
 
 

@@ -45,7 +45,7 @@ def missing() -> str | None:
     except ImportError:
         return "selenium is not installed: pip install selenium"
     if not (shutil.which("chromium") and shutil.which("chromedriver")):
-        return "there is no Chromium here: apt-get install chromium chromium-driver"
+        return "Chromium is not installed: apt-get install chromium chromium-driver"
     return None
 
 
@@ -115,8 +115,8 @@ def main(arguments: list[str] | None = None) -> int:
     parser = argparse.ArgumentParser(
         prog="python -m splitbrain.harness.report.screenshot", description=__doc__
     )
-    parser.add_argument("store", type=Path, help="a run's folder, with its report.html")
-    parser.add_argument("out", type=Path, help="the picture to write (PNG)")
+    parser.add_argument("store", type=Path, help="a run's directory, with its report.html")
+    parser.add_argument("out", type=Path, help="the PNG file to write")
     parser.add_argument("--width", type=int, default=1440)
     parser.add_argument("--height", type=int, default=900)
     parser.add_argument("--dark", action="store_true")

@@ -305,7 +305,7 @@ def _worst(bands: list[Band]) -> list[Band]:
             )
             if now != worst:
                 if worst:
-                    merged.append(Band("anybody", target, worst, since, moment))
+                    merged.append(Band("any node", target, worst, since, moment))
                 worst, since = now, moment
     return merged
 

@@ -18,7 +18,7 @@ Tone = Literal["good", "bad", "doubt", "kept"]
 
 _HEADLINES: Mapping[Outcome, tuple[str, Tone]] = {
     "valid": ("Valid", "good"),
-    "allowed": ("Kept, and no more", "kept"),
+    "allowed": ("Allowed anomalies only", "kept"),
     "invalid": ("A promise was broken", "bad"),
     "unknown": ("Unknown", "doubt"),
     "no liveness": ("Did not recover", "bad"),
@@ -274,7 +274,7 @@ def leaders_text(leaders: Sequence[tuple[float, str | None]]) -> str:
     if not leaders:
         return ""
     (_, first), *later = leaders
-    shown = "".join(f", {node or 'nobody'} after {duration_text(at)}" for at, node in later[:3])
+    shown = "".join(f", {node or 'no leader'} after {duration_text(at)}" for at, node in later[:3])
     more = f", and {len(later) - 3} more changes" if len(later) > 3 else ""
     return (f"{first} led" if first else "no leader seen") + shown + more
 
@@ -291,11 +291,11 @@ def fault_text(nodes: Sequence[str], value: Any) -> str:
             return f"{_shape_text(value)} on {_links_text(nodes, shaped)}"
         clocks = value.get("clocks")
         if isinstance(clocks, dict):
-            return ", ".join(f"{node} {_clock_text(clock)}" for node, clock in clocks.items()) or "nobody"
+            return ", ".join(f"{node} {_clock_text(clock)}" for node, clock in clocks.items()) or "no node"
         hit = value.get("nodes")
         if isinstance(hit, list):
             how = " ".join(str(value[name]) for name in ("condition", "record", "step") if name in value)
-            return (" ".join(map(str, hit)) or "nobody") + (f": {how}" if how else "")
+            return (" ".join(map(str, hit)) or "no node") + (f": {how}" if how else "")
     return "" if value is None else value_text(value)
 
 
@@ -313,7 +313,7 @@ def _shape_text(shape: Mapping[str, Any]) -> str:
     if shape.get("rate_kbit"):
         parts.append(f"{shape['rate_kbit']:g} kbit/s")
     if parts and shape.get("protocol"):
-        parts[0] = f"{str(shape['protocol']).upper()} alone: {parts[0]}"
+        parts[0] = f"{str(shape['protocol']).upper()} only: {parts[0]}"
     if shape.get("flap_seconds"):
         parts.append(f"on and off every {shape['flap_seconds']:g} s")
     if shape.get("reset_seconds"):
@@ -337,7 +337,7 @@ def _clock_text(clock: Mapping[str, Any]) -> str:
         parts.append(f"{clock['strobe']:+g} s every other {duration_text(clock['period'])}")
     if clock["rate"] != 1.0:
         parts.append(f"{clock['rate']:g} times as fast")
-    return ", ".join(parts) or "right"
+    return ", ".join(parts) or "no skew"
 
 
 def cut_text(nodes: Sequence[str], links: Sequence[tuple[str, str]]) -> str:

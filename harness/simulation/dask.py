@@ -75,7 +75,9 @@ def _do(asked: bytes) -> bytes:
         whole = process.stdout.rpartition(b"\n")[0]
         done += [msgspec.json.decode(line, type=Seed) for line in whole.splitlines()]
         if process.returncode != 0:
-            said = process.stderr.decode(errors="replace").splitlines()[-1:] or ["it said nothing"]
+            said = process.stderr.decode(errors="replace").splitlines()[-1:] or [
+                "the process printed no error"
+            ]
             done.append(died(*share.work[len(done)], said[0], time.monotonic() - began))
     return msgspec.json.encode(done)
 

@@ -255,7 +255,7 @@ def _wrong(scenario: Scenario) -> Iterator[str]:
         if getattr(scenario, name) < least:
             yield f"{name} is {getattr(scenario, name)}; at least {least} is needed"
     if scenario.datacenters < 1 or scenario.nodes % scenario.datacenters:
-        yield f"{scenario.nodes} nodes cannot be shared out among {scenario.datacenters} datacenters"
+        yield f"{scenario.nodes} nodes cannot be divided evenly among {scenario.datacenters} datacenters"
     elif scenario.servers * scenario.datacenters > scenario.nodes:
         yield f"servers is {scenario.servers}; there are only {scenario.nodes} nodes"
     for name in ("rate", "time_limit", "operation_timeout"):

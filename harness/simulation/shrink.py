@@ -162,7 +162,7 @@ def _reproduced(scenario: Scenario) -> Played:
         if played.shown is not None and scenario.failure in (None, played.shown):
             return played
     raise NotFailing(
-        f"the failure did not come again in {REAL_ATTEMPTS} runs: it is mended, or depends on timing. "
+        f"the failure did not return in {REAL_ATTEMPTS} runs: it is fixed, or depends on timing. "
         "A race shrinks better from a run with harsher faults, in which it happens several times. "
         f"The last run was {played.results.outcome}: {played.results.summary}"
     )

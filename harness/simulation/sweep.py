@@ -241,7 +241,7 @@ def _run_alone(plan: Plan, workload: str, seed: int) -> Seed:
         try:
             return pool.submit(run_seed, plan, workload, seed).result()
         except BrokenProcessPool:
-            summary = "it was killed, or it crashed, as did its repetition"
+            summary = "the process crashed or was killed, and again when the seed ran alone"
             return died(workload, seed, summary, time.monotonic() - began)
 
 

@@ -30,7 +30,7 @@ def script(scenario: Scenario, played: Simulated | None = None) -> str:
         lines.append(f"            {departed.place} {departed.number}: {departed.kind}{late}")
     if scenario.left_out:
         lines.append(
-            f"{'then':>12}  {', '.join(scenario.left_out)} stay away until the others have recovered"
+            f"{'then':>12}  {', '.join(scenario.left_out)} stay down until the others have recovered"
         )
     if scenario.final:
         lines.append(f"{'at the end':>12}  every client reads once more")
@@ -71,7 +71,7 @@ def _value(value: Any) -> str:
     if "nodes" in value:
         nodes = value["nodes"]
         parts.append(
-            (", ".join(map(str, nodes)) or "nobody") if isinstance(nodes, list | tuple) else str(nodes)
+            (", ".join(map(str, nodes)) or "no node") if isinstance(nodes, list | tuple) else str(nodes)
         )
     for name, item in value.items():
         if name not in ("cut", "nodes", "target", "note", "links", "waited"):

@@ -37,7 +37,7 @@ class Night:
         """Return the lines to print before the night starts."""
         minutes = self._record.budget_seconds / 60
         return [
-            f"splitbrain: a night of {len(self.tests)} runs, {minutes:.0f} minutes at most, side by side; "
+            f"splitbrain: a night of {len(self.tests)} runs, {minutes:.0f} minutes at most, in parallel; "
             f"results in {self.root.resolve()}"
         ]
 

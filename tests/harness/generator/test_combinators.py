@@ -364,7 +364,7 @@ class Broken:
         ((READ, gen.lift(None)), "no process or no time"),
         ((Operation("a", process=0, time=-5), gen.lift(None)), "before now"),
         ((Operation("a", process=99, time=0), gen.lift(None)), "not free"),
-        ((Operation("a", process=0, time=0), READ), "no generator"),
+        ((Operation("a", process=0, time=0), READ), "not a generator"),
         (KeyError("lost"), "KeyError: 'lost'"),
     ],
 )

@@ -96,5 +96,5 @@ def test_a_string_or_dictionary_is_an_error() -> None:
 
 
 def test_pending_for_ever_is_an_error_in_a_simulation() -> None:
-    with pytest.raises(GeneratorError, match="pending for ever"):
+    with pytest.raises(GeneratorError, match="pending forever"):
         quick(lambda: PENDING)

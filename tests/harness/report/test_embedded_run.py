@@ -77,9 +77,9 @@ def test_a_stored_run_is_judged_where_its_adapter_is_gone(
 @pytest.mark.parametrize(
     ("damage", "said"),
     [
-        (lambda page: "<p>Hello", "this is no report of a run"),
-        (lambda page: re.sub(r'id="run">.{99}', 'id="run">', page), "what it carries is damaged"),
-        (lambda page: re.sub(r'id="run">[^<]*', 'id="run">', page), "the run was too long for its page"),
+        (lambda page: "<p>Hello", "this is not a run's report"),
+        (lambda page: re.sub(r'id="run">.{99}', 'id="run">', page), "its embedded run is damaged"),
+        (lambda page: re.sub(r'id="run">[^<]*', 'id="run">', page), "the run was too large to embed"),
     ],
     ids=["another page", "cut", "too long"],
 )

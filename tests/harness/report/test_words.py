@@ -86,7 +86,7 @@ def test_the_value_of_a_fault_nobody_foresaw_is_shown_as_it_is() -> None:
     lossy = {"links": every, "lost": 0.3, "late": 0.2, "delay_ms_max": 300.0}
     assert words.fault_text(NODES, lossy) == "30% lost, 20% late by up to 300 ms on all links"
     deaf = {"target": "udp", "links": every, "lost": 1.0, "protocol": "udp", "flap_seconds": 0.5}
-    assert words.fault_text(NODES, deaf) == "UDP alone: 100% lost, on and off every 0.5 s on all links"
+    assert words.fault_text(NODES, deaf) == "UDP only: 100% lost, on and off every 0.5 s on all links"
     narrow = {"links": every, "jitter_ms": 5.0, "rate_kbit": 1000.0, "reset_seconds": 3.0, "reset": 20}
     assert (
         words.fault_text(NODES, narrow) == "5 ms of jitter, 1000 kbit/s, streams reset every 3 s on all links"
@@ -186,7 +186,7 @@ def test_a_fault_is_told_in_a_line_with_its_sides_and_who_led() -> None:
     told = results("valid", Verdict(checker="faults", valid="valid", summary="", details={"faults": [fault]}))
     assert [words.fault_line(one) for one in words.faults_of(told)] == [
         "partition leader, 4.00 s: majority (n1 n2) 165 of 1,192 ok, minority (n3) 0 of 21 ok; "
-        "n3 led, nobody after 1.30 s, n1 after 1.80 s"
+        "n3 led, no leader after 1.30 s, n1 after 1.80 s"
     ]
     assert words.faults_of(None) == words.faults_of(results("valid")) == []
 
