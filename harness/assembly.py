@@ -21,7 +21,7 @@ import msgspec
 from splitbrain.harness.faults.kinds import KINDS
 from splitbrain.harness.store import ADAPTER, FORMAT, WORKLOAD, JudgingRecord, SaidRecord, TestRecord
 
-_VARIED = frozenset({"swarm", "all", *(name for name, kind in KINDS.items() if kind.depends_on_host)})
+_HOST_DEPENDENT = frozenset({"swarm", "all", *(name for name, kind in KINDS.items() if kind.depends_on_host)})
 """The nemeses whose available faults depend on the host, and not only on the world."""
 
 if TYPE_CHECKING:
@@ -49,7 +49,7 @@ def test_of(record: TestRecord, *, told: bool = False) -> Test:
     from splitbrain.nemesis import schedule
 
     options = record.options(record.nodes, adopted=record.adopted)
-    system, chosen, capabilities = _told(record) if told else _here(record)
+    system, chosen, capabilities = _recorded_parts(record) if told else _load_parts(record)
     timing = nemesis.Timing(
         record.time_limit, system.fault_seconds(options), chosen.long_fault_seconds(system, options)
     )
@@ -65,7 +65,7 @@ def test_of(record: TestRecord, *, told: bool = False) -> Test:
             record.nemesis,
             capabilities=capabilities.union(
                 record.besides,
-                () if record.adopted else _changeable(system, options),
+                () if record.adopted else _adapter_capabilities(system, options),
                 {schedule.SEVERAL_DATACENTERS} if record.datacenters > 1 else (),
             ),
             nodes=len(record.nodes),
@@ -103,7 +103,7 @@ def test_to_judge(record: TestRecord, *, untrusted: bool = False) -> Test:
     judging = record.judging
     assert judging is not None
     if untrusted or record.workload in workloads.registry():
-        system, chosen, _ = _told(record)
+        system, chosen, _ = _recorded_parts(record)
     else:
         chosen = workload(record.workload)
         system = _recorded_system(record, chosen)
@@ -138,12 +138,12 @@ def besides(world: World, nemesis: str) -> dict[str, Any]:
     from splitbrain.harness.worlds import Varied
 
     named = {name.strip().partition(":")[0] for name in nemesis.split(",")}
-    if not isinstance(world, Varied) or _VARIED.isdisjoint(named):
+    if not isinstance(world, Varied) or _HOST_DEPENDENT.isdisjoint(named):
         return {}
     return {"besides": sorted(world.besides()), "forbidden": dict(world.forbidden())}
 
 
-def _changeable(system: System, options: Options) -> frozenset[str]:
+def _adapter_capabilities(system: System, options: Options) -> frozenset[str]:
     """Return the capabilities that the adapter adds to the world's, such as membership changes."""
     from splitbrain.harness.systems import Operated, Reconfigurable, Renamable
     from splitbrain.nemesis.maintenance import OPERATION
@@ -154,7 +154,7 @@ def _changeable(system: System, options: Options) -> frozenset[str]:
     return frozenset(able | own | ({"upgrade"} if options.upgrade_to else set()))
 
 
-def _here(record: TestRecord) -> tuple[System, Workload, frozenset[str]]:
+def _load_parts(record: TestRecord) -> tuple[System, Workload, frozenset[str]]:
     """Return the record's adapter, workload and world capabilities, looked up in the registry."""
     from splitbrain.harness import registry
 
@@ -162,7 +162,7 @@ def _here(record: TestRecord) -> tuple[System, Workload, frozenset[str]]:
     return registry.system(record.system), workload(record.workload), world.capabilities
 
 
-def _told(record: TestRecord) -> tuple[System, Workload, frozenset[str]]:
+def _recorded_parts(record: TestRecord) -> tuple[System, Workload, frozenset[str]]:
     """Return a stand-in adapter, the workload and the capabilities, without importing users' code."""
     from splitbrain import workloads
     from splitbrain.harness import registry
@@ -220,7 +220,7 @@ def said_of(test: Test, world: World) -> SaidRecord:
         fault_seconds=system.fault_seconds(options),
         membership=system.membership_bounds(options),
         replicated=isinstance(system, Replicated),
-        capabilities=sorted(world.capabilities | _changeable(system, options)),
+        capabilities=sorted(world.capabilities | _adapter_capabilities(system, options)),
     )
 
 
@@ -259,19 +259,19 @@ def workload(name: str) -> Workload:
 def checkers_of(test: Test) -> list[Checker]:
     """Return the workload's checkers, plus those of every run, such as replica convergence and fault
     coverage."""
-    return _checkers(test, test.workload.checkers(test))
+    return _with_common_checkers(test, test.workload.checkers(test))
 
 
 def checkers_here(test: Test) -> list[Checker]:
     """Return the test's checkers without process isolation, which is too slow for many short runs."""
     from splitbrain.checkers.isolation import Isolation
 
-    return _checkers(
+    return _with_common_checkers(
         test, [one.here() if isinstance(one, Isolation) else one for one in test.workload.checkers(test)]
     )
 
 
-def _checkers(test: Test, own: Sequence[Checker]) -> list[Checker]:
+def _with_common_checkers(test: Test, own: Sequence[Checker]) -> list[Checker]:
     """Limit the workload's checkers (`own`) to the promise, and add the checkers of every run."""
     from splitbrain.checkers.faults import Faults
     from splitbrain.checkers.replicas import Replicas

@@ -6,8 +6,8 @@ import os
 import sysconfig
 import traceback
 
-_OURS = os.path.dirname(os.path.dirname(__file__)) + os.sep
-_LIBRARY = sysconfig.get_path("stdlib") + os.sep
+_PACKAGE_DIRECTORY = os.path.dirname(os.path.dirname(__file__)) + os.sep
+_STDLIB_DIRECTORY = sysconfig.get_path("stdlib") + os.sep
 
 
 class Refused(Exception):
@@ -64,15 +64,17 @@ def raised(error: BaseException) -> str:
         what, where = error.msg, f"{error.filename}:{error.lineno}"
     else:
         frames = traceback.extract_tb(error.__traceback__)
-        places = [f"{one.filename}:{one.lineno}" for one in frames if not _is_of_python(one.filename)]
+        places = [f"{one.filename}:{one.lineno}" for one in frames if not _is_stdlib(one.filename)]
         if places and _is_installed(places[-1]):
-            places += [one for one in places if not _is_installed(one) and not one.startswith(_OURS)]
+            places += [
+                one for one in places if not _is_installed(one) and not one.startswith(_PACKAGE_DIRECTORY)
+            ]
         where = places[-1] if places else ""
     return f"{type(error).__name__}: {what}" + (f" ({where})" if where else "")
 
 
-def _is_of_python(path: str) -> bool:
-    return path.startswith("<frozen ") or (path.startswith(_LIBRARY) and "site-packages" not in path)
+def _is_stdlib(path: str) -> bool:
+    return path.startswith("<frozen ") or (path.startswith(_STDLIB_DIRECTORY) and "site-packages" not in path)
 
 
 def _is_installed(path: str) -> bool:

@@ -38,13 +38,13 @@ from splitbrain.harness.options import (
 from splitbrain.harness.suite.run import OUTCOME, Promise
 
 if TYPE_CHECKING:
-    from splitbrain.harness.suite.night import Night, Planned
+    from splitbrain.harness.suite.night import Night, PlannedRun
     from splitbrain.harness.test import Test
 
 FIXTURE = "splitbrain_promise"
 """The name of the fixture that provides one run. The prefix avoids clashes with other plugins' fixtures."""
 
-_SHARED = "splitbrain"
+_WORKER_INPUT_KEY = "splitbrain"
 """The key of splitbrain's options in pytest-xdist's `workerinput`."""
 
 
@@ -55,7 +55,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 def pytest_configure(config: pytest.Config) -> None:
     """Resolve the options that all tests of a session share, so that one seed repeats the whole session."""
     worker = getattr(config, "workerinput", {})
-    vars(config.option).update(worker.get(_SHARED, {}))
+    vars(config.option).update(worker.get(_WORKER_INPUT_KEY, {}))
     # If a conftest.py loads the plugin during collection, pytest has parsed its options without ours.
     unparsed = [option for option in TABLE if not hasattr(config.option, option.destination)]
     for option in unparsed:
@@ -74,14 +74,16 @@ def pytest_configure(config: pytest.Config) -> None:
         same = worker["testrunuid"].encode() if worker else os.urandom(4)
         config.option.splitbrain_seed = zlib.crc32(same)
     if value(config.option, "nightly"):
-        config.stash[_NIGHT] = _night(config)
+        config.stash[_NIGHT] = _plan_night(config)
 
 
 @pytest.hookimpl(optionalhook=True)
 def pytest_configure_node(node: Any) -> None:
     """Send the controller's resolved options to a pytest-xdist worker."""
     options = vars(node.config.option).items()
-    node.workerinput[_SHARED] = {name: value for name, value in options if name.startswith("splitbrain_")}
+    node.workerinput[_WORKER_INPUT_KEY] = {
+        name: value for name, value in options if name.startswith("splitbrain_")
+    }
 
 
 _HEADER: pytest.StashKey[list[str]] = pytest.StashKey()
@@ -101,11 +103,11 @@ def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
         tests = list(metafunc.config.stash[_NIGHT].tests)
         metafunc.parametrize(FIXTURE, tests, ids=tests, indirect=True)
         return
-    plans = _plans(metafunc.config)
+    plans = _selected_runs(metafunc.config)
     metafunc.parametrize(FIXTURE, plans, ids=["-".join(plan) for plan in plans], indirect=True)
 
 
-def _night(config: pytest.Config) -> Night:
+def _plan_night(config: pytest.Config) -> Night:
     """Plan this session's night. Raises UsageError if the options or the plan are invalid."""
     from splitbrain.harness.night.plan import PlanError
     from splitbrain.harness.suite.night import Night
@@ -135,29 +137,29 @@ def pytest_collection_modifyitems(config: pytest.Config, items: Sequence[pytest.
         _choose_world(config)
         if not hasattr(config, "workerinput"):
             _check_options(config)
-            config.stash[_HEADER] = _header(config)
+            config.stash[_HEADER] = _header_lines(config)
 
 
 @pytest.hookimpl(optionalhook=True)
 def pytest_xdist_node_collection_finished(node: Any, ids: Sequence[str]) -> None:
     """Validate the options and print the header in the pytest-xdist controller, which collects no tests."""
     config: pytest.Config = node.config
-    plans = {"-".join(plan) for plan in _plans(config)}
+    plans = {"-".join(plan) for plan in _selected_runs(config)}
     if _HEADER in config.stash or not any(plan in one.partition("[")[2] for one in ids for plan in plans):
         return
     _choose_world(config)
     _check_options(config)
-    config.stash[_HEADER] = _header(config)
+    config.stash[_HEADER] = _header_lines(config)
     terminal: Any = config.pluginmanager.getplugin("terminalreporter")
     for line in ["", *config.stash[_HEADER]]:
         terminal.write_line(line)
 
 
-def _plans(config: pytest.Config) -> list[tuple[str, str]]:
-    return [(workload, value(config.option, "nemesis")) for workload in _workloads(config)]
+def _selected_runs(config: pytest.Config) -> list[tuple[str, str]]:
+    return [(workload, value(config.option, "nemesis")) for workload in _selected_workloads(config)]
 
 
-def _workloads(config: pytest.Config) -> list[str]:
+def _selected_workloads(config: pytest.Config) -> list[str]:
     from splitbrain import workloads
 
     asked = value(config.option, "workload")
@@ -175,8 +177,8 @@ def _check_options(config: pytest.Config) -> None:
 
     try:
         validate.check(config.option)
-        for number, (workload, nemesis) in enumerate(_plans(config)):
-            test = _test(config, workload, nemesis)
+        for number, (workload, nemesis) in enumerate(_selected_runs(config)):
+            test = _build_test(config, workload, nemesis)
             if number == 0 and (missing := execution.lacking(test, resolve.world(config.option))):
                 raise pytest.UsageError(missing)
             unpromised = assembly.unpromised(test)
@@ -187,7 +189,7 @@ def _check_options(config: pytest.Config) -> None:
         raise pytest.UsageError(str(error)) from error
 
 
-def _test(config: pytest.Config, workload: str, nemesis: str) -> Test:
+def _build_test(config: pytest.Config, workload: str, nemesis: str) -> Test:
     return assembly.test_of(resolve.record(config.option, workload, nemesis))
 
 
@@ -195,7 +197,7 @@ def _test(config: pytest.Config, workload: str, nemesis: str) -> Test:
 
 
 @pytest.fixture
-def splitbrain_promise(request: pytest.FixtureRequest) -> Promise | Planned:
+def splitbrain_promise(request: pytest.FixtureRequest) -> Promise | PlannedRun:
     """Provide one run: a workload under the selected nemesis. Call its `run()` method.
 
         def test_my_system(splitbrain_promise):
@@ -206,9 +208,9 @@ def splitbrain_promise(request: pytest.FixtureRequest) -> Promise | Planned:
     """
     config: pytest.Config = request.config
     if value(config.option, "nightly"):
-        from splitbrain.harness.suite.night import Planned
+        from splitbrain.harness.suite.night import PlannedRun
 
-        return Planned(config.stash[_NIGHT], request.param, request)
+        return PlannedRun(config.stash[_NIGHT], request.param, request)
     workload, nemesis = request.param
     record = resolve.record(config.option, workload, nemesis)
     test = assembly.test_of(record)
@@ -217,7 +219,7 @@ def splitbrain_promise(request: pytest.FixtureRequest) -> Promise | Planned:
     reason = config.stash.get(_NO_REAL_WORLD, None)
     if reason is not None:
         record.skipped[f"world {REAL_WORLD}"] = f"simulated instead: {reason}"
-    return Promise(config, record, test, request.node.user_properties, _workloads(config))
+    return Promise(config, record, test, request.node.user_properties, _selected_workloads(config))
 
 
 # --- Output ----------------------------------------------------------------------------------------------
@@ -228,7 +230,7 @@ def pytest_report_collectionfinish(config: pytest.Config) -> list[str]:
     return config.stash.get(_HEADER, [])
 
 
-def _header(config: pytest.Config) -> list[str]:
+def _header_lines(config: pytest.Config) -> list[str]:
     from splitbrain.harness.test import followers
     from splitbrain.harness.worlds import SetupError
 
@@ -247,7 +249,7 @@ def _header(config: pytest.Config) -> list[str]:
             f"start or initialize it{setting}"
         )
     with suppress(SetupError):  # the run reports it
-        shaped_by = _test(config, *_plans(config)[0]).shaped_by(resolve.world(config.option))
+        shaped_by = _build_test(config, *_selected_runs(config)[0]).shaped_by(resolve.world(config.option))
         lines += [f"splitbrain: links are shaped by {shaped_by}"] * (shaped_by is not None)
     if value(config.option, "nemesis") == "none":
         lines.append("splitbrain: no faults; add some with --nemesis=partition,kill,pause")
@@ -259,14 +261,16 @@ def _header(config: pytest.Config) -> list[str]:
     if value(config.option, "stop_on_violation"):
         lines += [
             f"splitbrain: {name} cannot be checked during the run{stale}: it is checked at the end"
-            for name in _workloads(config)
-            for test in [_test(config, name, "none")]
+            for name in _selected_workloads(config)
+            for test in [_build_test(config, name, "none")]
             for stale in ["" if test.fresh else " where reads may be stale"]
             if not followers(test)
         ]
-    unpromised = {name: assembly.unpromised(_test(config, name, "none")) for name in _workloads(config)}
+    unpromised = {
+        name: assembly.unpromised(_build_test(config, name, "none")) for name in _selected_workloads(config)
+    }
     skipped = {name: why for name, why in unpromised.items() if why is not None}
-    skipped.update(_test(config, *_plans(config)[0]).nemesis.skipped)
+    skipped.update(_build_test(config, *_selected_runs(config)[0]).nemesis.skipped)
     return lines + [f"splitbrain: skipping {name}: {why}" for name, why in skipped.items()]
 
 
@@ -288,12 +292,12 @@ def pytest_terminal_summary(terminalreporter: Any) -> None:
         return
     terminalreporter.section("splitbrain")
     width = max(len(name) for name, *_ in [*outcomes, *skipped])
-    for name, outcome, told in outcomes:
+    for name, outcome, lines in outcomes:
         colour = {"valid": "green", "allowed": "cyan", "unknown": "yellow"}.get(outcome, "red")
         terminalreporter.write(f"{name:<{width}}  ")
         terminalreporter.write(f"{outcome:<16}", **{colour: True})
-        terminalreporter.write(f"  {told[0]}\n")
-        for line in told[1:]:
+        terminalreporter.write(f"  {lines[0]}\n")
+        for line in lines[1:]:
             terminalreporter.write(f"{'':<{width}}  {line}\n")
     for name, reason in skipped:
         terminalreporter.write(f"{name:<{width}}  {reason}\n", yellow=True)

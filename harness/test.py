@@ -185,7 +185,7 @@ class Workload(Protocol):
 
 
 @runtime_checkable
-class Followed(Protocol):
+class HasOnlineCheckers(Protocol):
     """A workload that has online checkers, which can find a violation during the run."""
 
     def followers(self, test: Test) -> Sequence[Follower]: ...
@@ -193,7 +193,7 @@ class Followed(Protocol):
 
 def followers(test: Test) -> Sequence[Follower]:
     """Return the workload's online checkers; none if it can only be checked after the run."""
-    return test.workload.followers(test) if isinstance(test.workload, Followed) else ()
+    return test.workload.followers(test) if isinstance(test.workload, HasOnlineCheckers) else ()
 
 
 @dataclass(frozen=True, slots=True)

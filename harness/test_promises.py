@@ -11,10 +11,10 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from splitbrain.harness.suite.night import Planned
+    from splitbrain.harness.suite.night import PlannedRun
     from splitbrain.harness.suite.run import Promise
 
 
-def test_promise(splitbrain_promise: Promise | Planned) -> None:
+def test_promise(splitbrain_promise: Promise | PlannedRun) -> None:
     """Run the workload against the system under the nemesis; every checker must say `valid`."""
     splitbrain_promise.run()

@@ -36,9 +36,9 @@ from typing import NoReturn
 
 from splitbrain import __version__
 from splitbrain.harness.cli._output import BROKEN_INPUT as BROKEN_INPUT
-from splitbrain.harness.cli._output import OWN_BUG as OWN_BUG
+from splitbrain.harness.cli._output import INTERNAL_ERROR as OWN_BUG
 from splitbrain.harness.cli._output import USAGE_ERROR as USAGE_ERROR
-from splitbrain.harness.cli._output import complain, say
+from splitbrain.harness.cli._output import print_error, print_line
 from splitbrain.harness.limits import InvalidSetting
 from splitbrain.harness.terminal import printable
 
@@ -47,7 +47,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
     """Run the command line, and return the exit code."""
     words = list(sys.argv[1:] if arguments is None else arguments)
     if words[:1] == ["test"] and not {"-h", "--help"} & set(words):
-        return _test(words[1:])
+        return _run_test(words[1:])
     from splitbrain.harness.options import adjusted_limits
 
     options = _parser().parse_args(words)
@@ -55,7 +55,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
         with adjusted_limits(options):
             code: int = options.run(options)
     except InvalidSetting as error:
-        complain(printable(f"splitbrain {words[0]}: {error}"))
+        print_error(printable(f"splitbrain {words[0]}: {error}"))
         return USAGE_ERROR
     except KeyboardInterrupt:
         return 128 + signal.SIGINT
@@ -111,7 +111,7 @@ def _parser() -> argparse.ArgumentParser:
         metavar="SYSTEM",
         help="the system's name (default: proconsul)",
     )
-    bugs.set_defaults(run=_bugs)
+    bugs.set_defaults(run=_list_bugs)
 
     check.add_export(commands)
     index.add(commands)
@@ -125,7 +125,7 @@ def _parser() -> argparse.ArgumentParser:
 # --- splitbrain test -----------------------------------------------------------------------------------
 
 
-def _test(words: Sequence[str]) -> int:
+def _run_test(words: Sequence[str]) -> int:
     """Run the suite through pytest in the current directory. Suggest corrections for misspelled options."""
     import pytest
 
@@ -138,23 +138,23 @@ def _test(words: Sequence[str]) -> int:
             name = word.partition("=")[0]
             near = get_close_matches(name, [f"--{one}" for one in run_options.names()], 1, 0.8)
             if name.startswith("--") and near and near != [name]:
-                complain(f"splitbrain test: {name}: did you mean {near[0]}?")
+                print_error(f"splitbrain test: {name}: did you mean {near[0]}?")
     return int(code)
 
 
 # --- splitbrain bugs -----------------------------------------------------------------------------------
 
 
-def _bugs(options: argparse.Namespace) -> int:
+def _list_bugs(options: argparse.Namespace) -> int:
     from splitbrain.harness import registry
 
     try:
         found = registry.system(options.system).bugs()
     except registry.UnknownName as error:
-        complain(f"splitbrain bugs: {error}")
+        print_error(f"splitbrain bugs: {error}")
         return USAGE_ERROR
     for name, sentence in found.items():
-        say(f"{name}\n    {sentence}")
+        print_line(f"{name}\n    {sentence}")
     if not found:
-        say(f"{options.system} has no known bugs to inject.")
+        print_line(f"{options.system} has no known bugs to inject.")
     return 0

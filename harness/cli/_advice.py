@@ -24,7 +24,7 @@ _CHECKERS: Mapping[str, Collection[str]] = {
 """The functions of each checker that is not a linearizability model, and so does not declare them."""
 
 
-class NotJudged:
+class UnknownVerdictChecker:
     """A checker that returns `unknown`. It replaces the default model if the history may not be of a
     register."""
 
@@ -44,18 +44,18 @@ def advise(history: History, model: str, models: Mapping[str, Collection[str]]) 
     known = set(functions.get(model) or _CHECKERS.get(model.partition(":")[0], ()))
     if not known or used <= known:
         return None
-    if fitting := _fitting(history, used, functions):
+    if fitting := _suitable_models(history, used, functions):
         return f"try {' or '.join(f'--model={name}' for name in fitting[:_SHOWN_MAX])}"
-    strange = sorted(used - known)
-    meant = sorted(known - used or known, key=lambda f: (f != "read", f))
-    example = shlex.quote(f"--function={meant[0]}={strange[0][:40]}")
+    other = sorted(used - known)
+    likely = sorted(known - used or known, key=lambda f: (f != "read", f))
+    example = shlex.quote(f"--function={likely[0]}={other[0][:40]}")
     return (
-        f"if {strange[0][:40]} is another name for {' or '.join(meant)}, say so for each such function, as "
+        f"if {other[0][:40]} is another name for {' or '.join(likely)}, say so for each such function, as "
         f"in {example}; otherwise choose a --model from docs/checkers.md"
     )
 
 
-def doubt_register(history: History) -> str | None:
+def advise_if_not_register(history: History) -> str | None:
     """Return advice if the history's reads and writes are probably not those of a register, or else None.
 
     Jepsen's long-fork, comments and sequential tests use the same functions, and would all be `invalid`.
@@ -77,7 +77,7 @@ def doubt_register(history: History) -> str | None:
     return None
 
 
-def _fitting(history: History, used: set[str], functions: Mapping[str, Collection[str]]) -> list[str]:
+def _suitable_models(history: History, used: set[str], functions: Mapping[str, Collection[str]]) -> list[str]:
     """Return the checkers and models that have these functions and fit the values, the likeliest first."""
     names = [name for name in functions if used.issubset(functions[name])]
     values = (op.value for op in history.ops if op.type == "ok" and op.f in ("read", "txn"))

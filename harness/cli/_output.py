@@ -4,13 +4,13 @@ import sys
 
 USAGE_ERROR = 64
 BROKEN_INPUT = 65
-OWN_BUG = 70
+INTERNAL_ERROR = 70
 """EX_SOFTWARE of sysexits.h. Python exits with 1 after an exception, which is the code of `invalid`."""
 
 
-def say(line: str) -> None:
+def print_line(line: str) -> None:
     sys.stdout.write(line + "\n")
 
 
-def complain(line: str) -> None:
+def print_error(line: str) -> None:
     sys.stderr.write(line + "\n")

@@ -67,7 +67,7 @@ def add_check(commands: Any) -> None:
     arguments.add_arguments(check)
     add_trust(
         check,
-        partial(_within_limits, "check", _check),
+        partial(_run_with_limits, "check", _run_check),
         "import any code that a run names, and follow its symbolic links",
     )
 
@@ -87,10 +87,12 @@ def add_export(commands: Any) -> None:
         help="the output file; its extension selects the format",
     )
     arguments.add_arguments(export)
-    add_trust(export, partial(_within_limits, "export", _export), "follow symbolic links that leave a run")
+    add_trust(
+        export, partial(_run_with_limits, "export", _run_export), "follow symbolic links that leave a run"
+    )
 
 
-def _within_limits(
+def _run_with_limits(
     name: str, command: Callable[[argparse.Namespace], int], options: argparse.Namespace
 ) -> int:
     try:
@@ -116,11 +118,11 @@ def _usage_error(command: str, message: str) -> int:
 # --- splitbrain check ----------------------------------------------------------------------------------
 
 
-def _check(options: argparse.Namespace) -> int:
+def _run_check(options: argparse.Namespace) -> int:
     from splitbrain.checkers import catalogue
     from splitbrain.checkers.linearizability.models import UnknownModel
     from splitbrain.harness import registry
-    from splitbrain.harness.report.embedded_run import NothingCarried
+    from splitbrain.harness.report.embedded_run import NoEmbeddedRun
     from splitbrain.harness.run.checking import weightiest
     from splitbrain.harness.run.progress import kernels_told
     from splitbrain.harness.store import EXIT_CODES, StoreError
@@ -129,10 +131,10 @@ def _check(options: argparse.Namespace) -> int:
     from splitbrain.nemesis import NemesisError
 
     if options.model is not None or options.initial is not None:
-        if _is_custom(options.model or _DEFAULT_MODEL):
+        if _is_custom_model(options.model or _DEFAULT_MODEL):
             sys.path.insert(0, str(Path.cwd()))
         try:
-            _checker(options)
+            _build_checker(options)
         except UnknownModel as error:
             return _usage_error("check", f"{error}; or {', '.join(catalogue.NAMES)}")
         except ValueError as error:
@@ -143,7 +145,7 @@ def _check(options: argparse.Namespace) -> int:
     for path in options.paths:
         if not path.exists():
             return _usage_error("check", f"{path}: there is no such file or directory")
-        histories = _histories(path)
+        histories = _find_histories(path)
         if not histories:
             broken = True
             _warn(f"{path}: broken: no history.jsonl, history.edn or history.txt in it")
@@ -151,15 +153,15 @@ def _check(options: argparse.Namespace) -> int:
             try:
                 with (
                     kernels_told("splitbrain check:", sys.stderr),
-                    beside.searched(history, is_trusted=options.trust),
+                    beside.search_beside(history, is_trusted=options.trust),
                 ):
-                    results, advice = _judge(history, options)
+                    results, advice = _check_path(history, options)
             except (
                 BrokenHistory,
                 limits.LimitExceeded,
                 MemoryError,
                 StoreError,
-                NothingCarried,
+                NoEmbeddedRun,
                 registry.UnknownName,
                 NemesisError,
                 Untrusted,
@@ -169,7 +171,7 @@ def _check(options: argparse.Namespace) -> int:
                 _warn(f"{history}: broken: {describe_in_place(error) or 'out of memory'}")
                 continue
             outcomes.append(results.outcome)
-            headline, *details = _headline(results)
+            headline, *details = _summary_lines(results)
             _print(f"{history}: {results.outcome}: {headline}")
             for line in details:
                 _print(f"  {line}")
@@ -179,7 +181,7 @@ def _check(options: argparse.Namespace) -> int:
     return BROKEN_INPUT if broken else EXIT_CODES[weightiest(outcomes)]
 
 
-def _is_custom(model: str) -> bool:
+def _is_custom_model(model: str) -> bool:
     """Return whether `--model` names a class, which may be in the current directory."""
     from splitbrain.checkers.catalogue import NAMES
     from splitbrain.checkers.linearizability.models import MODELS
@@ -188,7 +190,7 @@ def _is_custom(model: str) -> bool:
     return bool(colon) and name not in (*NAMES, *MODELS, "semaphore")
 
 
-def _check_stored(path: Path) -> None:
+def _validate_stored_run(path: Path) -> None:
     """Raise StoreError if a run, or the run of a history file, has newer formats or links that leave it."""
     from splitbrain.harness.store import formats, paths
 
@@ -198,7 +200,7 @@ def _check_stored(path: Path) -> None:
         formats.check_directory(directory)
 
 
-def _headline(results: Results) -> list[str]:
+def _summary_lines(results: Results) -> list[str]:
     """Return the summary, and for transactions the first anomaly. The checker is named only once."""
     if len(results.verdicts) != 1 or results.problems:
         return [results.summary]
@@ -207,17 +209,19 @@ def _headline(results: Results) -> list[str]:
     return [summary, *(one.summary for one in verdict.evidence[:1] if verdict.checker == "transactions")]
 
 
-def _histories(path: Path) -> list[Path]:
+def _find_histories(path: Path) -> list[Path]:
     """Return the runs or history files at a path, which may be a store."""
     if not path.is_dir() or (path / "history.jsonl").exists():
         return [path]
     return files.runs_in(path)
 
 
-def _checker(options: argparse.Namespace, default: str = _DEFAULT_MODEL, *, ours: bool = False) -> Checker:
+def _build_checker(
+    options: argparse.Namespace, default: str = _DEFAULT_MODEL, *, is_own_run: bool = False
+) -> Checker:
     """Build the checker for `--model`. Raises UnknownModel or ValueError.
 
-    `ours` means that splitbrain recorded the history, so its objects began empty.
+    `is_own_run` means that splitbrain recorded the history, so its objects began empty.
     """
     from splitbrain.checkers._common.values import FOUND_OUT
     from splitbrain.checkers.catalogue import checker_named, holding
@@ -226,7 +230,7 @@ def _checker(options: argparse.Namespace, default: str = _DEFAULT_MODEL, *, ours
     from splitbrain.checkers.linearizability.models import model_named
 
     name = options.model or default
-    initial = None if ours else FOUND_OUT
+    initial = None if is_own_run else FOUND_OUT
     if options.initial is not None:
         try:
             initial = edn.value(options.initial)
@@ -251,7 +255,7 @@ def _checker(options: argparse.Namespace, default: str = _DEFAULT_MODEL, *, ours
     return CoarseClocks(checker)
 
 
-def _functions(model: str) -> Collection[str]:
+def _model_functions(model: str) -> Collection[str]:
     """Return the functions of a linearizability model. Other checkers declare none."""
     from splitbrain.checkers.catalogue import NAMES
     from splitbrain.checkers.linearizability.models import model_named
@@ -265,56 +269,58 @@ def _default_model(history: History) -> str:
     The reader has already renamed plain gets and puts to a register's reads and writes.
     """
     functions = {history.fs[f] for f in set(history.operations.f.tolist())} if "get" in history.fs else set()
-    return "kv" if functions and functions <= set(_functions("kv")) else _DEFAULT_MODEL
+    return "kv" if functions and functions <= set(_model_functions("kv")) else _DEFAULT_MODEL
 
 
 def _advise(history: History, model: str) -> str | None:
     from splitbrain.checkers.linearizability.models import MODELS
     from splitbrain.harness.cli._advice import advise
 
-    return advise(history, model, {name: _functions(name) for name in (*MODELS, model)})
+    return advise(history, model, {name: _model_functions(name) for name in (*MODELS, model)})
 
 
-def _judge(path: Path, options: argparse.Namespace) -> tuple[Results, str | None]:
+def _check_path(path: Path, options: argparse.Namespace) -> tuple[Results, str | None]:
     """Check one run, history or report. Return the results, and advice if the model did not fit."""
     from splitbrain.harness.report import embedded_run
 
     if path.suffix.lower() not in (".html", ".htm") or path.is_dir():
-        return _judge_stored(path, options)
+        return _check_run_or_history(path, options)
     with tempfile.TemporaryDirectory() as directory:
         embedded_run.unpack(path, Path(directory))
-        return _judge_stored(Path(directory), options, stranger=not options.trust)
+        return _check_run_or_history(Path(directory), options, untrusted=not options.trust)
 
 
-def _judge_stored(
-    path: Path, options: argparse.Namespace, *, stranger: bool = False
+def _check_run_or_history(
+    path: Path, options: argparse.Namespace, *, untrusted: bool = False
 ) -> tuple[Results, str | None]:
     """Check one run or history. A run that was killed before its check gets its results written.
 
-    If `stranger` is set, nothing that the run names is imported.
+    If `untrusted` is set, nothing that the run names is imported.
     """
     from splitbrain.harness import index, store
     from splitbrain.harness.assembly import checkers_of
     from splitbrain.harness.execution.recheck import stored_test
     from splitbrain.harness.run.checking import conclude, judge
 
-    _check_stored(path)
-    ours = (path / "test.json").exists() and (path / "history.jsonl").exists()
-    uses_model = options.model is not None or options.initial is not None or not ours
-    functions = _functions(options.model or _DEFAULT_MODEL) if uses_model else ()
+    _validate_stored_run(path)
+    is_own_run = (path / "test.json").exists() and (path / "history.jsonl").exists()
+    uses_model = options.model is not None or options.initial is not None or not is_own_run
+    functions = _model_functions(options.model or _DEFAULT_MODEL) if uses_model else ()
     history = formats.read_with(path, arguments.read_options(options, functions), keep=True)
     for warning in history.warnings:
         _warn(warning)
     if uses_model:
         default = _default_model(history) if options.initial is None else _DEFAULT_MODEL
-        results = judge(history, [_checker(options, default, ours=ours)], [])
-        if results.outcome == "invalid" and options.model is None and not ours:
-            from splitbrain.harness.cli._advice import NotJudged, doubt_register
+        results = judge(history, [_build_checker(options, default, is_own_run=is_own_run)], [])
+        if results.outcome == "invalid" and options.model is None and not is_own_run:
+            from splitbrain.harness.cli._advice import UnknownVerdictChecker, advise_if_not_register
 
-            if doubt := doubt_register(history):
-                return judge(history, [NotJudged()], []), f"{doubt}, or --model={default} for a register"
+            if doubt := advise_if_not_register(history):
+                return judge(
+                    history, [UnknownVerdictChecker()], []
+                ), f"{doubt}, or --model={default} for a register"
         return results, _advise(history, options.model or default) if results.outcome == "unknown" else None
-    test = stored_test(path, untrusted=stranger, own_code_only=not options.trust)
+    test = stored_test(path, untrusted=untrusted, own_code_only=not options.trust)
     checkers, safety_only = checkers_of(test), test.nemesis.safety_only
     try:
         earlier = store.read_results(path)
@@ -329,7 +335,7 @@ def _judge_stored(
 # --- splitbrain export ---------------------------------------------------------------------------------
 
 
-def _export(options: argparse.Namespace) -> int:
+def _run_export(options: argparse.Namespace) -> int:
     from splitbrain.harness.store import StoreError
 
     write = formats.WRITERS.get(options.target.suffix)
@@ -338,7 +344,7 @@ def _export(options: argparse.Namespace) -> int:
             "export", f"{options.target}: the name must end in {' or '.join(formats.WRITERS)}"
         )
     try:
-        _check_stored(options.path)
+        _validate_stored_run(options.path)
         history = formats.read_with(options.path, arguments.read_options(options))
     except FileNotFoundError as error:
         return _usage_error("export", f"{error.filename}: there is no such file or directory")

@@ -9,7 +9,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from splitbrain.harness.cli._output import BROKEN_INPUT, USAGE_ERROR, complain, say
+from splitbrain.harness.cli._output import BROKEN_INPUT, USAGE_ERROR, print_error, print_line
 from splitbrain.harness.terminal import printable
 
 
@@ -50,15 +50,15 @@ def _clean(options: argparse.Namespace) -> int:
     if options.machines:
         return _clean_machines(options.hosts)
     if options.hosts is not None:
-        complain("splitbrain clean: --hosts is for --machines; nothing was deleted")
+        print_error("splitbrain clean: --hosts is for --machines; nothing was deleted")
         return USAGE_ERROR
     if not options.store.is_dir():
-        complain(f"splitbrain clean: {options.store}: there is no such directory")
+        print_error(f"splitbrain clean: {options.store}: there is no such directory")
         return USAGE_ERROR
     try:
         formats.check_store(options.store)
     except NewerFormat as error:
-        complain(printable(f"splitbrain clean: {error}; nothing was deleted"))
+        print_error(printable(f"splitbrain clean: {error}; nothing was deleted"))
         return BROKEN_INPUT
     seen: dict[str, int] = {}
     for directory in runs(options.store):  # newest first
@@ -67,10 +67,10 @@ def _clean(options: argparse.Namespace) -> int:
         # A run that holds its lock is still in progress.
         if seen[test] > options.keep and not file_locks.held(directory / LOCK):
             shutil.rmtree(directory)
-            say(f"deleted {directory}")
-    for folder in [options.store, *options.store.iterdir()]:
-        link = folder / "latest"
-        if (folder == options.store or not folder.is_symlink()) and link.is_symlink() and not link.exists():
+            print_line(f"deleted {directory}")
+    for parent in [options.store, *options.store.iterdir()]:
+        link = parent / "latest"
+        if (parent == options.store or not parent.is_symlink()) and link.is_symlink() and not link.exists():
             link.unlink()
     if index.exists(options.store):
         index.refresh(options.store, sys.stderr, again=True)  # drop links to the deleted runs
@@ -87,17 +87,17 @@ def _clean_machines(hosts: str | None) -> int:
         world = registry.world(name)
         if isinstance(world, Cleanable):
             if isinstance(world, Configurable):
-                world.tell = partial(_say_of, name)
+                world.tell = partial(_print_for_world, name)
                 if "hosts" in world.options:
                     world.options["hosts"] = hosts
             try:
                 for removed in world.clean():
-                    _say_of(name, f"removed {removed}")
+                    _print_for_world(name, f"removed {removed}")
             except SetupError as error:
                 code = EXIT_CODES["setup failed"]
-                complain(f"splitbrain clean: {name}: {error}")
+                print_error(f"splitbrain clean: {name}: {error}")
     return code
 
 
-def _say_of(world: str, text: str) -> None:
-    say(f"{world}: {text}")
+def _print_for_world(world: str, text: str) -> None:
+    print_line(f"{world}: {text}")

@@ -27,7 +27,7 @@ def add(commands: Any) -> None:
         help="rebuild the index pages of a store",
         description="Rebuild the HTML pages that list a store's runs, and print the path of the index.",
     )
-    add_trust(index, _index, _TRUST)
+    add_trust(index, _rebuild_index, _TRUST)
 
     serve = commands.add_parser(
         "serve",
@@ -56,18 +56,18 @@ def add(commands: Any) -> None:
     add_trust(compare, _compare, _TRUST)
 
 
-def _index(options: argparse.Namespace) -> int:
+def _rebuild_index(options: argparse.Namespace) -> int:
     from splitbrain.harness import index
     from splitbrain.harness.store import StoreError, formats
     from splitbrain.harness.store.errors import describe_in_place
 
     if not options.store.is_dir():
-        return _no_store("index", options.store)
+        return _report_missing_store("index", options.store)
     try:
         formats.check_store(options.store)
-        _say(str(index.update(options.store, again=True)))
+        _print(str(index.update(options.store, again=True)))
     except StoreError as error:
-        return _complain(f"splitbrain index: {describe_in_place(error)}", BROKEN_INPUT)
+        return _fail(f"splitbrain index: {describe_in_place(error)}", BROKEN_INPUT)
     return 0
 
 
@@ -76,19 +76,19 @@ def _serve(options: argparse.Namespace) -> int:
     from splitbrain.harness.store import NewerFormat, formats
 
     if not options.store.is_dir():
-        return _no_store("serve", options.store)
+        return _report_missing_store("serve", options.store)
     try:
         formats.check_store(options.store)
         serving = server(options.store, options.port)
     except NewerFormat as error:
-        return _complain(f"splitbrain serve: {error}", BROKEN_INPUT)
+        return _fail(f"splitbrain serve: {error}", BROKEN_INPUT)
     except (OSError, OverflowError) as error:
         why = str(getattr(error, "strerror", None) or error).rstrip(".")
-        return _complain(
+        return _fail(
             f"splitbrain serve: --port={options.port}: {why}; --port=0 takes any free one", USAGE_ERROR
         )
     with serving:
-        _say(f"http://{HOST}:{serving.server_port}/ shows {options.store}, until Ctrl-C")
+        _print(f"http://{HOST}:{serving.server_port}/ shows {options.store}, until Ctrl-C")
         try:
             serving.serve_forever()
         except KeyboardInterrupt:
@@ -106,23 +106,23 @@ def _compare(options: argparse.Namespace) -> int:
         seen = nights.look(options.store)
         sides = [side(seen, name) for name in (options.before, options.after)]
     except NoSuchSide as error:
-        return _complain(f"splitbrain compare: {error}", USAGE_ERROR)
+        return _fail(f"splitbrain compare: {error}", USAGE_ERROR)
     except StoreError as error:
-        return _complain(f"splitbrain compare: {error}", BROKEN_INPUT)
+        return _fail(f"splitbrain compare: {error}", BROKEN_INPUT)
     for line in lines(*sides):
-        _say(line)
+        _print(line)
     return 0
 
 
-def _no_store(command: str, path: Path) -> int:
-    return _complain(f"splitbrain {command}: {path}: there is no such directory", USAGE_ERROR)
+def _report_missing_store(command: str, path: Path) -> int:
+    return _fail(f"splitbrain {command}: {path}: there is no such directory", USAGE_ERROR)
 
 
-def _say(line: str) -> None:
+def _print(line: str) -> None:
     sys.stdout.write(f"{printable(line)}\n")
     sys.stdout.flush()
 
 
-def _complain(line: str, code: int) -> int:
+def _fail(line: str, code: int) -> int:
     sys.stderr.write(f"{printable(line)}\n")
     return code

@@ -86,13 +86,13 @@ def add(commands: Any) -> None:
         help="the directory of results (default: store)",
     )
     add_limit_option(replay.add_argument)
-    add_trust(replay, partial(_with_modules_beside, _replay), _TRUST)
+    add_trust(replay, partial(_run_with_scenario_modules, _replay), _TRUST)
 
     shrink = commands.add_parser(
         "shrink",
         help="shrink a failing scenario, and print it as a test",
-        description="Search for the smallest scenario that fails for the same reason, and save it. A simulated "
-        "scenario is also printed as a pytest test.",
+        description="Search for the smallest scenario that fails for the same reason, and save it. A "
+        "simulated scenario is also printed as a pytest test.",
     )
     shrink.add_argument("scenario", metavar="SCENARIO|SEED", help="a scenario's JSON file, or a seed")
     shrink.add_argument(
@@ -108,12 +108,12 @@ def add(commands: Any) -> None:
         help="the file for the shrunk scenario (default: the input's name with .small.json)",
     )
     of_seed = shrink.add_argument_group("options of the run, only with a SEED")
-    add_options(of_seed.add_argument, "shrink", store=_StoreAndNote)
-    add_trust(shrink, partial(_with_modules_beside, _shrink), _TRUST)
+    add_options(of_seed.add_argument, "shrink", store=_RecordGivenOption)
+    add_trust(shrink, partial(_run_with_scenario_modules, _shrink), _TRUST)
     shrink.set_defaults(splitbrain_world=SIMULATED_WORLD, given=())
 
 
-class _StoreAndNote(argparse.Action):
+class _RecordGivenOption(argparse.Action):
     """Stores an option's value, and adds the option to `given` even if the value is its default."""
 
     def __call__(
@@ -127,14 +127,14 @@ class _StoreAndNote(argparse.Action):
         namespace.given = (*namespace.given, f"{option_string}={values}")
 
 
-def _with_modules_beside(command: Command, options: argparse.Namespace) -> int:
+def _run_with_scenario_modules(command: Command, options: argparse.Namespace) -> int:
     from splitbrain.harness.trust import beside
 
-    with beside.searched(Path(options.scenario), is_trusted=options.trust):
+    with beside.search_beside(Path(options.scenario), is_trusted=options.trust):
         return command(options)
 
 
-def _plan(options: argparse.Namespace) -> Plan:
+def _build_plan(options: argparse.Namespace) -> Plan:
     """Return the sweep's plan, with only the workloads that the system makes a promise for.
 
     Raises WrongOption, UnknownName or NemesisError.
@@ -155,25 +155,25 @@ def _plan(options: argparse.Namespace) -> Plan:
         if value(options, "workload") != "all" or not promised:
             raise WrongOption(f"--workload={name}: {why}")
     if refusals:
-        _say(f"skipped, since {plan.system} does not promise them here: {', '.join(refusals)}")
+        _print(f"skipped, since {plan.system} does not promise them here: {', '.join(refusals)}")
     return msgspec.structs.replace(plan, workloads=promised)
 
 
-def _say(line: str) -> None:
+def _print(line: str) -> None:
     sys.stdout.write(printable(line) + "\n")
 
 
-def _say_lines(text: str) -> None:
+def _print_lines(text: str) -> None:
     for line in text.split("\n"):
-        _say(line)
+        _print(line)
 
 
-def _complain(line: str, code: int) -> int:
+def _fail(line: str, code: int) -> int:
     sys.stderr.write(printable(line) + "\n")
     return code
 
 
-def _plainly(error: Exception) -> str:
+def _describe_error(error: Exception) -> str:
     """Format an error for the user. A file error gives the path and the reason, without the errno."""
     if isinstance(error, OSError) and error.filename is not None:
         return f"{error.filename}: {error.strerror}"
@@ -196,30 +196,30 @@ def _sweep(options: argparse.Namespace) -> int:
     from splitbrain.nemesis import NemesisError
 
     try:
-        seeds, plan = parse_seeds(options.seeds), _plan(options)
+        seeds, plan = parse_seeds(options.seeds), _build_plan(options)
     except (ValueError, WrongOption, UnknownName, NemesisError) as error:
-        return _complain(f"splitbrain sweep: {error}", USAGE_ERROR)
+        return _fail(f"splitbrain sweep: {error}", USAGE_ERROR)
     if options.on is not None and options.jobs is not None:
-        return _complain(
+        return _fail(
             "splitbrain sweep: --jobs: not allowed with --on, which uses every thread of the cluster",
             USAGE_ERROR,
         )
     if options.failures.exists() and not options.failures.is_dir():
-        return _complain(f"splitbrain sweep: --failures={options.failures}: is not a directory", USAGE_ERROR)
+        return _fail(f"splitbrain sweep: --failures={options.failures}: is not a directory", USAGE_ERROR)
     console = Console(highlight=False, markup=False, emoji=False)
-    told = 0.0
+    last_printed = 0.0
     tally, interrupted = Tally(), False
     with Live("", console=console, transient=True, refresh_per_second=4) as live:
 
         def on_seed(seed: Seed, tally: Tally) -> None:
-            nonlocal told
+            nonlocal last_printed
             if seed.failure is not None:
                 found = f"{seed.workload}, seed {seed.seed}: {seed.failure}: {seed.summary}"
                 console.print(printable(found), soft_wrap=True)
-            live.update(tally.line())
-            if not console.is_terminal and time.monotonic() - told > 10:
-                told = time.monotonic()
-                console.print(tally.line())
+            live.update(tally.progress_line())
+            if not console.is_terminal and time.monotonic() - last_printed > 10:
+                last_printed = time.monotonic()
+                console.print(tally.progress_line())
 
         try:
             sweep(
@@ -232,16 +232,16 @@ def _sweep(options: argparse.Namespace) -> int:
                 tally=tally,
             )
         except NoCluster as error:
-            return _complain(f"splitbrain sweep: {error}", USAGE_ERROR)
+            return _fail(f"splitbrain sweep: {error}", USAGE_ERROR)
         except KeyboardInterrupt:
             interrupted = True
-    for line in tally.lines():
-        _say(line)
+    for line in tally.summary_lines():
+        _print(line)
     if tally.last_kept is not None:
         command = shlex.join(["splitbrain", "shrink", *trust_flag(tally.last_kept)])
-        _say(f"their scenarios are in {options.failures}: {command} makes them small")
+        _print(f"their scenarios are in {options.failures}: {command} makes them small")
     if interrupted:
-        _say("stopped by Ctrl-C before all seeds were run")
+        _print("stopped by Ctrl-C before all seeds were run")
         if not tally.failures:
             return INTERRUPTED
     return EXIT_CODES[weightiest(tally.outcomes)]
@@ -266,18 +266,18 @@ def _replay(options: argparse.Namespace) -> int:
             check_trust(scenario, options.scenario, options.world)
         world = options.world or scenario.world
         scenario.test(world)  # report an invalid scenario before printing anything
-        _say_lines(words.script(scenario))
+        _print_lines(words.script(scenario))
         directory, results, notes = replay(scenario, world, options.store, trusted=options.trust)
     except (BrokenScenario, Untrusted) as error:
-        return _complain(f"splitbrain replay: {error}", BROKEN_INPUT)
+        return _fail(f"splitbrain replay: {error}", BROKEN_INPUT)
     except (registry.UnknownName, NemesisError, StoreError, Unwritable, OSError) as error:
-        return _complain(f"splitbrain replay: {_plainly(error)}", USAGE_ERROR)
+        return _fail(f"splitbrain replay: {_describe_error(error)}", USAGE_ERROR)
     except asyncio.CancelledError:  # before the first operation, or by a second Ctrl-C
-        return _complain("splitbrain replay: stopped by Ctrl-C", INTERRUPTED)
+        return _fail("splitbrain replay: stopped by Ctrl-C", INTERRUPTED)
     for note in notes:
-        _say(f"note: {note}")
-    _say(f"{results.outcome}: {results.summary}")
-    _say(f"report: {directory / 'report.html'}")
+        _print(f"note: {note}")
+    _print(f"{results.outcome}: {results.summary}")
+    _print(f"report: {directory / 'report.html'}")
     return EXIT_CODES[results.outcome]
 
 
@@ -314,7 +314,7 @@ def _shrink(options: argparse.Namespace) -> int:
     def command(name: str) -> str:
         # The result names only what this process has run: the user's options, or a scenario that passed.
         flag = ["--trust"] if options.trust else trust_flag(out, small or scenario)
-        return shlex.join([*beside.environment(out), "splitbrain", name, *flag, str(out)])
+        return shlex.join([*beside.pythonpath_prefix(out), "splitbrain", name, *flag, str(out)])
 
     def on_exhausted(runs: int) -> None:
         sys.stderr.write(f"\nstopped after {runs} runs (--runs); to go on: {printable(command('shrink'))}")
@@ -322,9 +322,9 @@ def _shrink(options: argparse.Namespace) -> int:
     path, record, interrupted = Path(options.scenario), None, False
     try:
         if options.scenario.isdecimal():
-            plan = _plan(options)
+            plan = _build_plan(options)
             if len(plan.workloads) != 1:
-                return _complain("splitbrain shrink: a seed needs one --workload", USAGE_ERROR)
+                return _fail("splitbrain shrink: a seed needs one --workload", USAGE_ERROR)
             record = plan.record(plan.workloads[0], int(options.scenario))
             path = Path(f"{file_stem(plan.workloads[0])}-{options.scenario}.json")
         elif given := [*options.given, *changed(options, "shrink")]:
@@ -334,12 +334,12 @@ def _shrink(options: argparse.Namespace) -> int:
             if not options.trust:
                 check_trust(scenario, path)
     except (BrokenScenario, Untrusted) as error:
-        return _complain(f"splitbrain shrink: {error}", BROKEN_INPUT)
+        return _fail(f"splitbrain shrink: {error}", BROKEN_INPUT)
     except (WrongOption, UnknownName, NemesisError, ValueError, OSError) as error:
-        return _complain(f"splitbrain shrink: {_plainly(error)}", USAGE_ERROR)
+        return _fail(f"splitbrain shrink: {_describe_error(error)}", USAGE_ERROR)
     out = options.out or path.with_suffix(".small.json")
     if not out.parent.is_dir():  # fail before the slow search
-        return _complain(f"splitbrain shrink: {out}: there is no directory {out.parent}", USAGE_ERROR)
+        return _fail(f"splitbrain shrink: {out}: there is no directory {out.parent}", USAGE_ERROR)
     try:
         if record is not None:
             scenario = simulate_seed(record).scenario
@@ -347,14 +347,14 @@ def _shrink(options: argparse.Namespace) -> int:
             sys.stderr.write(f"shrinking {scenario.size()} on real processes; Ctrl-C keeps the best so far\n")
         small = shrink(scenario, runs_max=options.runs, on_progress=on_progress, on_exhausted=on_exhausted)
     except (NotFailing, UnknownName, NemesisError) as error:
-        return _complain(f"splitbrain shrink: {error}", USAGE_ERROR)
+        return _fail(f"splitbrain shrink: {error}", USAGE_ERROR)
     except KeyboardInterrupt:
         if small is None:
-            return _complain("splitbrain shrink: stopped by Ctrl-C before anything was found", INTERRUPTED)
+            return _fail("splitbrain shrink: stopped by Ctrl-C before anything was found", INTERRUPTED)
         interrupted = True
     sys.stderr.write("\n")
     if scenario.failure not in (None, small.failure):
-        _say(
+        _print(
             f"note: the recorded failure did not return ({scenario.failure}); shrunk instead: {small.failure}"
         )
     try:
@@ -363,12 +363,14 @@ def _shrink(options: argparse.Namespace) -> int:
     except OSError as error:  # keep going: the printed test also contains the result
         kept = f"the scenario could not be written: {error}"
     if small.world == "sim":
-        _say_lines(f"{words.script(small, None if interrupted else simulate(small))}\n\n{words.test(small)}")
+        _print_lines(
+            f"{words.script(small, None if interrupted else simulate(small))}\n\n{words.test(small)}"
+        )
     else:
-        _say_lines(words.script(small))
-    _say(kept)
-    _say(f"for its report: {command('replay')}")
+        _print_lines(words.script(small))
+    _print(kept)
+    _print(f"for its report: {command('replay')}")
     if interrupted:
-        _say("stopped by Ctrl-C: the scenario may shrink further")
+        _print("stopped by Ctrl-C: the scenario may shrink further")
         return INTERRUPTED
     return 0

@@ -34,7 +34,7 @@ if TYPE_CHECKING:
 RUNS = 3
 FILE, TABLE = "survey.json", "survey.md"
 """The names of the survey's results and table in the store."""
-_MARK = "| system | known result |"
+_TABLE_HEADER = "| system | known result |"
 """The start of the table's header. It tells the table from others on the same page."""
 _DIFFERS, _UNTRIED, _USAGE_ERROR, _INTERRUPTED = 1, 2, 64, 130
 
@@ -62,15 +62,15 @@ class Row(msgspec.Struct, kw_only=True):
     """The reason why the row could not be run, if any."""
 
     @property
-    def contradicted(self) -> bool:
+    def is_contradicted(self) -> bool:
         """Whether a run did not confirm a promise, or accused a system that is known to keep its promises."""
         if self.known.expected == "valid":
             return not all(run.matches for run in self.runs)
         return self.known.expected == "allowed" and any(run.outcome == "invalid" for run in self.runs)
 
     @property
-    def confirmed(self) -> bool:
-        return any(run.matches for run in self.runs) and not self.contradicted
+    def is_confirmed(self) -> bool:
+        return any(run.matches for run in self.runs) and not self.is_contradicted
 
     @property
     def command(self) -> str:
@@ -104,45 +104,45 @@ def add(commands: Any) -> None:
         metavar="FILE.md",
         help=f"the Markdown file for the table (default: {TABLE} in the store)",
     )
-    survey.set_defaults(run=_survey)
+    survey.set_defaults(run=_run_survey)
 
 
-def _survey(options: argparse.Namespace) -> int:
+def _run_survey(options: argparse.Namespace) -> int:
     try:
         rows = [
             Row(system=name, known=known)
             for name, known in registry.known(options.systems)
             if (known.short or not options.short) and options.k in f"{known.sentence} {known.run}"
         ]
-        _stored(options.store)
+        _read_rows(options.store)
     except registry.UnknownName as error:
-        return _refuse(str(error))
+        return _usage_error(str(error))
     except msgspec.DecodeError as error:
-        return _refuse(f"{options.store / FILE}: {error}; delete it, or choose another --store")
+        return _usage_error(f"{options.store / FILE}: {error}; delete it, or choose another --store")
     if not rows:
-        return _refuse("no row is selected; `splitbrain survey --list` prints all rows")
+        return _usage_error("no row is selected; `splitbrain survey --list` prints all rows")
     if options.list:
         for row in rows:
             sys.stdout.write(f"{row.system}: {row.known.sentence}\n    {row.command}: {row.known.expected}\n")
         return 0
     try:
         for row in rows:
-            _try(row, options.runs, options.store)
-            write(row, options.store, options.table or options.store / TABLE)
-            sys.stdout.write(f"{row.system}: {row.known.sentence}: {_found(row)}\n")
+            _run_row(row, options.runs, options.store)
+            save_row(row, options.store, options.table or options.store / TABLE)
+            sys.stdout.write(f"{row.system}: {row.known.sentence}: {_format_outcomes(row)}\n")
     except KeyboardInterrupt:
         return _INTERRUPTED
-    if any(row.runs and not row.confirmed for row in rows):
+    if any(row.runs and not row.is_confirmed for row in rows):
         return _DIFFERS
     return 0 if all(row.runs for row in rows) else _UNTRIED
 
 
-def _refuse(reason: str) -> int:
+def _usage_error(reason: str) -> int:
     sys.stderr.write(f"splitbrain survey: {reason}\n")
     return _USAGE_ERROR
 
 
-def _try(row: Row, runs: int, root: Path) -> None:
+def _run_row(row: Row, runs: int, root: Path) -> None:
     """Add runs to the row until it is decided. Raises KeyboardInterrupt."""
     from splitbrain.harness import assembly
     from splitbrain.harness.execution import Missing, execute
@@ -162,12 +162,12 @@ def _try(row: Row, runs: int, root: Path) -> None:
             return
         if any(problem.kind == "interrupted" for problem in results.problems):
             raise KeyboardInterrupt
-        row.runs.append(_run(row, directory, results))
+        row.runs.append(_summarize_run(row, directory, results))
         if row.known.expected != "valid" and row.runs[-1].matches:
             return
 
 
-def _run(row: Row, directory: Path, results: Results) -> Run:
+def _summarize_run(row: Row, directory: Path, results: Results) -> Run:
     from splitbrain.harness.store import read_test
 
     return Run(
@@ -175,11 +175,11 @@ def _run(row: Row, directory: Path, results: Results) -> Run:
         version=read_test(directory).versions.get(row.system, "").partition(" ")[0],
         outcome=results.outcome,
         matches=row.known.matches(results),
-        findings=list(_findings(results)),
+        findings=list(_list_findings(results)),
     )
 
 
-def _findings(results: Results) -> Iterator[str]:
+def _list_findings(results: Results) -> Iterator[str]:
     yield from (problem.message for problem in results.problems)
     for verdict in results.verdicts:
         if verdict.valid == "valid" and verdict.checker in ("stats", "performance", "availability"):
@@ -199,13 +199,13 @@ def _findings(results: Results) -> Iterator[str]:
 # --- The table ---------------------------------------------------------------------------------------------
 
 
-def write(new: Row, root: Path, table: Path) -> None:
+def save_row(new: Row, root: Path, table: Path) -> None:
     """Save the row in the store's survey, and rewrite the table in the page `table`.
 
     A table in the store links to the runs' reports. A table elsewhere is published without the store, so it
     links to short reports, which are written beside it.
     """
-    stored = {(row.system, row.known.run): row for row in _stored(root)}
+    stored = {(row.system, row.known.run): row for row in _read_rows(root)}
     if new.runs or (new.system, new.known.run) not in stored:
         stored[new.system, new.known.run] = new
     rows = [stored[name, known.run] for name, known in registry.known(()) if (name, known.run) in stored]
@@ -213,36 +213,43 @@ def write(new: Row, root: Path, table: Path) -> None:
     table.parent.mkdir(parents=True, exist_ok=True)
     (root / FILE).write_bytes(msgspec.json.format(msgspec.json.encode(rows)) + b"\n")
     if table.resolve().is_relative_to(root.resolve()):
-        links = [_links(row, relpath(root, table.parent)) for row in rows]
+        links = [_format_report_links(row, relpath(root, table.parent)) for row in rows]
     else:
         reports = table.with_stem(f"{table.stem}-reports")
-        reports.write_text("\n".join(_reports(rows, table)) + "\n")
+        reports.write_text("\n".join(_format_reports(rows, table)) + "\n")
         links = [f"[report]({reports.name}#{number}-{row.system})" for number, row in enumerate(rows, 1)]
-    before, mark, rest = table.read_text().partition(_MARK) if table.exists() else ("", "", "")
+    before, mark, rest = table.read_text().partition(_TABLE_HEADER) if table.exists() else ("", "", "")
     after = "".join(dropwhile(lambda line: line.startswith("|"), (mark + rest).splitlines(keepends=True)))
-    table.write_text(before + "\n".join(_table(rows, links)) + "\n" + after)
+    table.write_text(before + "\n".join(_format_table(rows, links)) + "\n" + after)
 
 
-def _stored(root: Path) -> list[Row]:
+def _read_rows(root: Path) -> list[Row]:
     return msgspec.json.decode((root / FILE).read_bytes(), type=list[Row]) if (root / FILE).exists() else []
 
 
-def _links(row: Row, root: str) -> str:
+def _format_report_links(row: Row, root: str) -> str:
     return " ".join(f"[{seed}]({root}/{run.folder}/report.html)" for seed, run in enumerate(row.runs, 1))
 
 
-def _table(rows: Sequence[Row], links: Sequence[str]) -> Iterator[str]:
-    yield f"{_MARK} options | expected | found, run by run | report |"
+def _format_table(rows: Sequence[Row], links: Sequence[str]) -> Iterator[str]:
+    yield f"{_TABLE_HEADER} options | expected | found, run by run | report |"
     yield "|---|---|---|---|---|---|"
     for row, link in zip(rows, links, strict=True):
         known = row.known
         source = f"[source]({known.source})" if "://" in known.source else known.source
         system = " ".join([row.system, *sorted({run.version for run in row.runs if run.version})])
-        cells = [system, f"{known.sentence} ({source})", f"`{known.run}`", known.expected, _found(row), link]
+        cells = [
+            system,
+            f"{known.sentence} ({source})",
+            f"`{known.run}`",
+            known.expected,
+            _format_outcomes(row),
+            link,
+        ]
         yield f"| {' | '.join(cell.replace('|', '/') for cell in cells)} |"
 
 
-def _found(row: Row) -> str:
+def _format_outcomes(row: Row) -> str:
     if not row.runs:
         return f"not run: {row.missing}"
     outcomes = ", ".join(
@@ -251,16 +258,16 @@ def _found(row: Row) -> str:
         else run.outcome
         for run in row.runs
     )
-    return outcomes if row.confirmed else f"**{outcomes}; expected {row.known.expected}**"
+    return outcomes if row.is_confirmed else f"**{outcomes}; expected {row.known.expected}**"
 
 
-def _reports(rows: Sequence[Row], table: Path) -> Iterator[str]:
+def _format_reports(rows: Sequence[Row], table: Path) -> Iterator[str]:
     yield "# Reports of the survey\n"
     yield f"`splitbrain survey` writes this page: the verdicts of each run in [the table]({table.name})."
     for number, row in enumerate(rows, 1):
         yield f"\n## {number}. {row.system}\n\n{row.known.sentence}.\n\n    {row.command}\n"
         if not row.runs:
-            yield _found(row)
+            yield _format_outcomes(row)
         for seed, run in enumerate(row.runs, 1):
             yield f"- `--seed={seed}`: **{run.outcome}**"
             yield from (f"  - {' '.join(finding.split())}" for finding in run.findings)

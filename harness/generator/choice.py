@@ -22,14 +22,14 @@ from splitbrain.harness.generator.core import (
     Thread,
     Wrapper,
     lift,
-    put,
+    replace_at,
     update_all,
 )
 from splitbrain.harness.history import NEMESIS, Op
 
 
 # --- Choosing a generator ----------------------------------------------------------------------------
-class _Soonest:
+class _EarliestStep:
     """A selector of the earliest step offered. Ties are broken at random, in proportion to their weights."""
 
     __slots__ = ("context", "pending", "step", "weight", "which")
@@ -65,7 +65,7 @@ class _AnyOf(msgspec.Struct, frozen=True):
     ends: Literal["all", "first"]
 
     def op(self, context: Context) -> Step:
-        soonest = _Soonest(context)
+        soonest = _EarliestStep(context)
         for index, source in enumerate(self.sources):
             step = source.op(context)
             if step is None and self.ends == "first":
@@ -74,7 +74,7 @@ class _AnyOf(msgspec.Struct, frozen=True):
         if soonest.step is None:
             return PENDING if soonest.pending else None
         operation, source = soonest.step
-        return operation, _AnyOf(put(self.sources, soonest.which, source), self.ends)
+        return operation, _AnyOf(replace_at(self.sources, soonest.which, source), self.ends)
 
     def update(self, context: Context, event: Op) -> Generator:
         sources = update_all(self.sources, context, event)
@@ -104,7 +104,7 @@ class _Mix(msgspec.Struct, frozen=True):
                 index = (first + offset) % count
                 step = sources[index].op(context)
                 if isinstance(step, tuple):
-                    rest = put(sources, index, step[1])
+                    rest = replace_at(sources, index, step[1])
                     return step[0], self if rest is self.sources else _Mix(rest)
                 if step is None:
                     ended = index
@@ -134,7 +134,7 @@ class _FlipFlop(msgspec.Struct, frozen=True):
         step = self.sources[self.turn].op(context)
         if not isinstance(step, tuple):
             return step
-        sources = put(self.sources, self.turn, step[1])
+        sources = replace_at(self.sources, self.turn, step[1])
         return step[0], _FlipFlop(sources, (self.turn + 1) % len(sources))
 
     def update(self, context: Context, event: Op) -> Generator:
@@ -151,7 +151,7 @@ def flip_flop(first: Source, second: Source) -> Generator:
 # --- Choosing threads --------------------------------------------------------------------------------
 
 
-def _mask(predicate: Callable[[Thread], bool], concurrency: int, threads: int) -> int:
+def _select_threads(predicate: Callable[[Thread], bool], concurrency: int, threads: int) -> int:
     """Return the mask of those `threads` that satisfy the predicate."""
     names = [*range(concurrency), NEMESIS]
     return sum(1 << i for i, name in enumerate(names) if threads >> i & 1 and predicate(name))
@@ -182,7 +182,7 @@ def on_threads(predicate: Callable[[Thread], bool], source: Source) -> Generator
     The predicate must be pure, because its results are cached.
     """
     # The cache belongs to the generator. A global one would keep alive all that a predicate refers to.
-    return _OnThreads(lift(source), cache(partial(_mask, predicate)))
+    return _OnThreads(lift(source), cache(partial(_select_threads, predicate)))
 
 
 def _is_client(thread: Thread) -> bool:
@@ -203,7 +203,7 @@ def nemesis(source: Source) -> Generator:
     return on_threads(_is_nemesis, source)
 
 
-class _Each(msgspec.Struct, frozen=True):
+class _CopyPerThread(msgspec.Struct, frozen=True):
     """A generator that gives each thread or process its own copy of `fresh`, created on first use."""
 
     fresh: Generator
@@ -211,48 +211,50 @@ class _Each(msgspec.Struct, frozen=True):
     copies: dict[Thread, Generator]
 
     def op(self, context: Context) -> Step:
-        soonest = _Soonest(context)
+        soonest = _EarliestStep(context)
         for name in context.names(context.free):
             bit = context.bit(name)
-            who = name if self.by == "thread" else context.processes[bit.bit_length() - 1]
-            soonest.offer(self.copies.get(who, self.fresh).op(context.narrow(bit)), who)
+            owner = name if self.by == "thread" else context.processes[bit.bit_length() - 1]
+            soonest.offer(self.copies.get(owner, self.fresh).op(context.narrow(bit)), owner)
         if soonest.step is not None:
             operation, source = soonest.step
-            return operation, _Each(self.fresh, self.by, {**self.copies, soonest.which: source})
+            return operation, _CopyPerThread(self.fresh, self.by, {**self.copies, soonest.which: source})
         if soonest.pending or context.free != context.threads:
             return PENDING  # a busy thread's copy may have more
         return None
 
     def update(self, context: Context, event: Op) -> Generator:
         thread = context.thread(event.process)
-        who = thread if self.by == "thread" else event.process
-        copy = self.copies.get(who)
+        owner = thread if self.by == "thread" else event.process
+        copy = self.copies.get(owner)
         if copy is None:
             return self
         updated = copy.update(context.narrow(context.bit(thread)), event)
-        return self if updated is copy else _Each(self.fresh, self.by, {**self.copies, who: updated})
+        return (
+            self if updated is copy else _CopyPerThread(self.fresh, self.by, {**self.copies, owner: updated})
+        )
 
 
 def each_thread(source: Source) -> Generator:
     """Run an independent copy of the source on every thread."""
-    return _Each(lift(source), "thread", {})
+    return _CopyPerThread(lift(source), "thread", {})
 
 
 def each_process(source: Source) -> Generator:
     """Run an independent copy of the source in every process. After a crash, a thread starts a new copy."""
-    return _Each(lift(source), "process", {})
+    return _CopyPerThread(lift(source), "process", {})
 
 
 class _Reserve(msgspec.Struct, frozen=True):
     counts: tuple[int, ...]
     sources: tuple[Generator, ...]
     """One generator for each count, followed by the default generator."""
-    everyone: int = 0
+    masked_threads: int = 0
     masks: tuple[int, ...] = ()
 
     def op(self, context: Context) -> Step:
         masks = self._masks(context)
-        soonest = _Soonest(context)
+        soonest = _EarliestStep(context)
         for index, (mask, source) in enumerate(zip(masks, self.sources, strict=True)):
             if mask:
                 soonest.offer(source.op(context.narrow(mask)), index, mask.bit_count())
@@ -260,7 +262,7 @@ class _Reserve(msgspec.Struct, frozen=True):
             return PENDING if soonest.pending else None
         operation, source = soonest.step
         return operation, _Reserve(
-            self.counts, put(self.sources, soonest.which, source), context.threads, masks
+            self.counts, replace_at(self.sources, soonest.which, source), context.threads, masks
         )
 
     def update(self, context: Context, event: Op) -> Generator:
@@ -268,11 +270,11 @@ class _Reserve(msgspec.Struct, frozen=True):
         for index, mask in enumerate(self._masks(context)):
             if mask & bit:
                 source = self.sources[index].update(context.narrow(mask), event)
-                return msgspec.structs.replace(self, sources=put(self.sources, index, source))
+                return msgspec.structs.replace(self, sources=replace_at(self.sources, index, source))
         return self
 
     def _masks(self, context: Context) -> tuple[int, ...]:
-        if context.threads == self.everyone:
+        if context.threads == self.masked_threads:
             return self.masks
         left = context.threads
         masks = []

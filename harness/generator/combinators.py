@@ -159,7 +159,7 @@ class _ConcurrencyLimit(Wrapper, frozen=True):
 
     def update(self, context: Context, event: Op) -> Generator:
         busy = self.busy
-        if event.process in busy and _completes(event):
+        if event.process in busy and _is_completion(event):
             busy = busy - {event.process}
         return _ConcurrencyLimit(self.source.update(context, event), self.count, busy)
 
@@ -169,7 +169,7 @@ def concurrency_limit(count: int, source: Source) -> Generator:
     return _ConcurrencyLimit(lift(source), count, frozenset())
 
 
-def _completes(event: Op) -> bool:
+def _is_completion(event: Op) -> bool:
     return event.type != "invoke"
 
 
@@ -188,7 +188,7 @@ class _UntilOk(Wrapper, frozen=True):
 
     def update(self, context: Context, event: Op) -> Generator:
         source, active, done = self.source.update(context, event), self.active, self.done
-        if event.process in active and _completes(event):
+        if event.process in active and _is_completion(event):
             active, done = active - {event.process}, done or event.type == "ok"
         return _UntilOk(source, active, done)
 
@@ -311,7 +311,7 @@ class _Validate(Wrapper, frozen=True):
             ) from error
         if step is None or step is PENDING:
             return step
-        fault = _fault_of(step, context)
+        fault = _find_step_error(step, context)
         if fault:
             raise GeneratorError(f"{fault}\nin {step!r}\nfrom {self.source!r}")
         assert isinstance(step, tuple)
@@ -327,7 +327,7 @@ class _Validate(Wrapper, frozen=True):
         return self if source is self.source else _Validate(source)
 
 
-def _fault_of(step: Any, context: Context) -> str | None:
+def _find_step_error(step: Any, context: Context) -> str | None:
     """Describe how a step breaks the generator contract, or return None if it is valid."""
     if not isinstance(step, tuple) or len(step) != 2 or not isinstance(step[0], Operation):
         return "op must return (Operation, Generator), PENDING or None"

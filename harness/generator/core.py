@@ -57,27 +57,27 @@ class Operation(msgspec.Struct, frozen=True, gc=False):
     """The kind of action. `sleep` and `log` occupy a thread, but are not recorded in the history."""
 
 
-class _Draws(Random):
+class _SplitMix64(Random):
     """A random number generator that is cheap to reseed. `Random` fills 2.5 KB of state for each seed.
 
     The algorithm is SplitMix64 (Steele et al., Fast Splittable Pseudorandom Number Generators, OOPSLA 2014).
     """
 
-    def begin(self, position: int) -> None:
+    def seek(self, position: int) -> None:
         """Move to a position in the stream. Equal positions give equal draws."""
         self._x = position
         self.gauss_next = None  # discard the value that `gauss` has cached
 
     def random(self) -> float:
-        return (self._bits() >> 11) * 2.0**-53
+        return (self._next_bits() >> 11) * 2.0**-53
 
     def getrandbits(self, k: int, /) -> int:
         bits = 0
         for _ in range(0, k, 64):
-            bits = bits << 64 | self._bits()
+            bits = bits << 64 | self._next_bits()
         return bits >> -k % 64
 
-    def _bits(self) -> int:
+    def _next_bits(self) -> int:
         """Return the next 64 random bits."""
         self._x = x = (self._x + 0x9E3779B97F4A7C15) & 0xFFFFFFFFFFFFFFFF
         x = ((x ^ (x >> 30)) * 0xBF58476D1CE4E5B9) & 0xFFFFFFFFFFFFFFFF
@@ -91,7 +91,7 @@ class Streams:
     def __init__(self, seed: int) -> None:
         self.seed = seed
         self._bases: dict[str, int] = {}
-        self._stream = _Draws(0)
+        self._stream = _SplitMix64(0)
 
     def at(self, name: str, position: int) -> Random:
         """Return the stream `name`, set to `position`. The same arguments always give the same draws.
@@ -102,7 +102,7 @@ class Streams:
         if base is None:
             # Seeding with a string hashes it with SHA-512: the same in every process and version.
             base = self._bases[name] = Random(f"{self.seed}/{name}").getrandbits(64)
-        self._stream.begin(base + position)
+        self._stream.seek(base + position)
         return self._stream
 
 
@@ -125,9 +125,15 @@ class Context(msgspec.Struct, frozen=True, gc=False):
     @staticmethod
     def initial(concurrency: int, seed: int = 0) -> Context:
         """Return the context at the start of a run: the time is 0, and all threads are free."""
-        everyone = (1 << (concurrency + 1)) - 1
+        all_threads = (1 << (concurrency + 1)) - 1
         return Context(
-            0, concurrency, everyone, everyone, (*range(concurrency), NEMESIS), Random(seed), Streams(seed)
+            0,
+            concurrency,
+            all_threads,
+            all_threads,
+            (*range(concurrency), NEMESIS),
+            Random(seed),
+            Streams(seed),
         )
 
     def narrow(self, mask: int) -> Context:
@@ -273,9 +279,9 @@ def lift(source: Source) -> Generator:
     if isinstance(source, str | bytes | dict):
         raise GeneratorError(f"{source!r} is not a generator: write Operation(f, value) for an operation")
     if isinstance(source, Iterable):
-        return Elements(Cell.first(iter(source)), None)
+        return IterableGenerator(LazyCell.first(iter(source)), None)
     if callable(source):
-        return Function(source, _takes_context(source), None)
+        return FunctionGenerator(source, _takes_context(source), None)
     raise GeneratorError(f"{source!r} is not a generator, Operation, iterable, function or None")
 
 
@@ -318,7 +324,7 @@ class Once(msgspec.Struct, frozen=True):
         return self
 
 
-class Cell:
+class LazyCell:
     """A node of a lazy linked list over an iterator.
 
     The list can be read repeatedly, unlike the iterator. Cells that no generator refers to are freed.
@@ -329,29 +335,29 @@ class Cell:
     def __init__(self, element: Any, source: Iterator[Any]) -> None:
         self.element = element
         self._source: Iterator[Any] | None = source
-        self._rest: Cell | None = None
+        self._rest: LazyCell | None = None
 
     @property
-    def rest(self) -> Cell | None:
+    def rest(self) -> LazyCell | None:
         """The next cell; None after the last element."""
         if self._source is not None:
-            self._rest = Cell.first(self._source)
+            self._rest = LazyCell.first(self._source)
             self._source = None
         return self._rest
 
     @staticmethod
-    def first(source: Iterator[Any]) -> Cell | None:
+    def first(source: Iterator[Any]) -> LazyCell | None:
         """Return a cell with the iterator's next element, or None if the iterator is exhausted."""
         try:
-            return Cell(next(source), source)
+            return LazyCell(next(source), source)
         except StopIteration:
             return None
 
 
-class Elements(msgspec.Struct, frozen=True):
+class IterableGenerator(msgspec.Struct, frozen=True):
     """A generator that emits each source of an iterable in turn. Only the current source receives events."""
 
-    cell: Cell | None
+    cell: LazyCell | None
     current: Generator | None
     """The generator of the cell's element, once it has started."""
 
@@ -362,12 +368,14 @@ class Elements(msgspec.Struct, frozen=True):
                 if isinstance(cell.element, Operation):
                     operation = fill(cell.element, context)
                     return (
-                        PENDING if isinstance(operation, Pending) else (operation, Elements(cell.rest, None))
+                        PENDING
+                        if isinstance(operation, Pending)
+                        else (operation, IterableGenerator(cell.rest, None))
                     )
                 current = lift(cell.element)
             step = current.op(context)
             if isinstance(step, tuple):
-                return step[0], Elements(cell, step[1])
+                return step[0], IterableGenerator(cell, step[1])
             if step is PENDING:
                 return PENDING
             cell, current = cell.rest, None
@@ -377,10 +385,10 @@ class Elements(msgspec.Struct, frozen=True):
         if self.current is None:
             return self
         current = self.current.update(context, event)
-        return self if current is self.current else Elements(self.cell, current)
+        return self if current is self.current else IterableGenerator(self.cell, current)
 
 
-class Function(msgspec.Struct, frozen=True):
+class FunctionGenerator(msgspec.Struct, frozen=True):
     """A generator that calls a function for each next source, until the function returns None."""
 
     function: Callable[..., Any]
@@ -397,7 +405,9 @@ class Function(msgspec.Struct, frozen=True):
                 result = self.function(context) if self.takes_context else self.function()
                 if isinstance(result, Operation):
                     operation = fill(result, context)
-                    return PENDING if isinstance(operation, Pending) else (operation, self._with(None))
+                    return (
+                        PENDING if isinstance(operation, Pending) else (operation, self._with_current(None))
+                    )
                 if result is None:
                     return None
                 if isinstance(result, Pending):
@@ -405,17 +415,19 @@ class Function(msgspec.Struct, frozen=True):
                 current = lift(result)
             step = current.op(context)
             if isinstance(step, tuple):
-                return step[0], self._with(step[1])
+                return step[0], self._with_current(step[1])
             if step is PENDING:
                 return PENDING
             current = None
         raise GeneratorError(f"{self.function!r} returned 1000 exhausted generators: return None to end")
 
     def update(self, context: Context, event: Op) -> Generator:
-        return self if self.current is None else self._with(self.current.update(context, event))
+        return self if self.current is None else self._with_current(self.current.update(context, event))
 
-    def _with(self, current: Generator | None) -> Function:
-        return self if current is self.current else Function(self.function, self.takes_context, current)
+    def _with_current(self, current: Generator | None) -> FunctionGenerator:
+        return (
+            self if current is self.current else FunctionGenerator(self.function, self.takes_context, current)
+        )
 
 
 class Wrapper(msgspec.Struct, frozen=True):
@@ -431,7 +443,7 @@ class Wrapper(msgspec.Struct, frozen=True):
         return self if source is self.source else msgspec.structs.replace(self, source=source)
 
 
-def put(sources: tuple[Generator, ...], index: int, source: Generator) -> tuple[Generator, ...]:
+def replace_at(sources: tuple[Generator, ...], index: int, source: Generator) -> tuple[Generator, ...]:
     """Return the tuple with the element at `index` replaced; the same tuple if nothing changes."""
     if sources[index] is source:
         return sources
@@ -443,5 +455,5 @@ def update_all(sources: tuple[Generator, ...], context: Context, event: Op) -> t
     for index, source in enumerate(sources):
         updated = source.update(context, event)
         if updated is not source:
-            sources = put(sources, index, updated)
+            sources = replace_at(sources, index, updated)
     return sources

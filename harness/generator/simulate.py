@@ -50,7 +50,7 @@ class Simulation:
         self.complete = complete
         self.context = context
         self.events: list[Op] = []
-        self._under_way: list[tuple[int, int, Op | None, int | str]] = []
+        self._in_flight: list[tuple[int, int, Op | None, int | str]] = []
         """Heap of (time, order, completion or None after a sleep, process)."""
         self._order = itertools.count()
 
@@ -60,19 +60,19 @@ class Simulation:
             if isinstance(step, tuple):
                 operation, generator = step
                 assert operation.time is not None
-                if not self._under_way or operation.time < self._under_way[0][0]:
+                if not self._in_flight or operation.time < self._in_flight[0][0]:
                     self.generator = generator
-                    self._begin(operation)
+                    self._start_operation(operation)
                     continue
-            if self._under_way:
-                self._end(*heapq.heappop(self._under_way))
+            if self._in_flight:
+                self._finish_operation(*heapq.heappop(self._in_flight))
             elif step is PENDING:
                 raise GeneratorError(f"pending forever, with no operation in flight: {self.generator!r}")
             else:
                 break
         return self.events
 
-    def _begin(self, operation: Operation) -> None:
+    def _start_operation(self, operation: Operation) -> None:
         process, time = operation.process, operation.time
         assert process is not None and time is not None
         self.context = self.context.at(time).busy(self.context.thread(process))
@@ -81,12 +81,12 @@ class Simulation:
             invocation = Op(0, time, kind, process, operation.f, operation.key, operation.value)
             self._record(invocation)
             completion = self.complete(invocation)
-            heapq.heappush(self._under_way, (completion.time, next(self._order), completion, process))
+            heapq.heappush(self._in_flight, (completion.time, next(self._order), completion, process))
         else:
             until = time + operation.value if operation.kind == "sleep" else time
-            heapq.heappush(self._under_way, (until, next(self._order), None, process))
+            heapq.heappush(self._in_flight, (until, next(self._order), None, process))
 
-    def _end(self, time: int, _order: int, completion: Op | None, process: int | str) -> None:
+    def _finish_operation(self, time: int, _order: int, completion: Op | None, process: int | str) -> None:
         thread = self.context.thread(process)
         self.context = self.context.at(time).freed(thread)
         if completion is not None:
@@ -100,7 +100,7 @@ class Simulation:
         self.generator = self.generator.update(self.context, event)
 
 
-def _completion(invocation: Op, latency: int, outcome: OpType) -> Op:
+def _make_completion(invocation: Op, latency: int, outcome: OpType) -> Op:
     kind: OpType = "info" if invocation.process == NEMESIS else outcome
     time = invocation.time + latency
     return Op(0, time, kind, invocation.process, invocation.f, invocation.key, invocation.value)
@@ -122,7 +122,7 @@ def perfect(
     """Simulate the source against a system in which every operation succeeds after `latency` nanoseconds."""
     return simulate(
         source,
-        lambda invocation: _completion(invocation, latency, "ok"),
+        lambda invocation: _make_completion(invocation, latency, "ok"),
         concurrency=concurrency,
         seed=seed,
         limit=limit,
@@ -147,7 +147,7 @@ def imperfect(
         process = invocation.process
         thread = process if isinstance(process, str) else process % concurrency
         cycle = outcomes.setdefault(thread, itertools.cycle(("fail", "info", "ok")))
-        return _completion(invocation, latency, next(cycle))
+        return _make_completion(invocation, latency, next(cycle))
 
     return simulate(source, complete, concurrency=concurrency, seed=seed, limit=limit)
 

@@ -18,7 +18,7 @@ from splitbrain.harness.generator.core import (
     Step,
     Wrapper,
     lift,
-    put,
+    replace_at,
     update_all,
 )
 from splitbrain.harness.history import Op
@@ -61,7 +61,7 @@ class _Stagger(Wrapper, frozen=True):
         operation, source = step
         assert operation.time is not None
         if operation.time < self.next_time:
-            operation = _at(operation, self.next_time)
+            operation = _with_time(operation, self.next_time)
         time = operation.time
         assert time is not None
         gap = int(context.random.random() * 2 * self.interval)
@@ -89,7 +89,7 @@ class _Delay(Wrapper, frozen=True):
         assert operation.time is not None
         next_time = operation.time if self.next_time is None else self.next_time
         if operation.time < next_time:
-            operation = _at(operation, next_time)
+            operation = _with_time(operation, next_time)
         return operation, _Delay(source, self.interval, next_time + self.interval)
 
 
@@ -98,7 +98,7 @@ def delay(seconds: float, source: Source) -> Generator:
     return _Delay(lift(source), nanoseconds(seconds), None)
 
 
-def _at(operation: Operation, time: int) -> Operation:
+def _with_time(operation: Operation, time: int) -> Operation:
     return Operation(operation.f, operation.value, operation.key, operation.process, time, operation.kind)
 
 
@@ -136,7 +136,7 @@ class _CycleTimes(msgspec.Struct, frozen=True):
                 return None
             assert step[0].time is not None
             if step[0].time < window_end:
-                return step[0], _CycleTimes(self.durations, put(self.sources, current, step[1]), start)
+                return step[0], _CycleTimes(self.durations, replace_at(self.sources, current, step[1]), start)
             time = window_end
         return PENDING
 

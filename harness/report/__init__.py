@@ -53,8 +53,8 @@ def page(run: Run) -> str:
     """Render the run's report as HTML."""
     from splitbrain.harness.report import figures
 
-    data, shown = _content(run)
-    bokeh = figures.script() if "charts" in data else ""
+    data, shown = _build_content(run)
+    bokeh = figures.read_bokeh_script() if "charts" in data else ""
     word, tone, why = words.headline(run.results)
     scripts = {name: (_HERE / f"{name}.js").read_text(encoding="utf-8") for name in ("page", "protocol")}
     return pages.render(
@@ -70,8 +70,8 @@ def page(run: Run) -> str:
         faults=words.faults_of(run.results),
         models=list(words.models_texts(run.results)),
         command=shlex.join(run.test.command) if run.test is not None else "",
-        bokeh=_packed(bokeh.encode()),
-        data=_packed(_json(data)),
+        bokeh=_compress(bokeh.encode()),
+        data=_compress(_encode_json(data)),
         protocol=data.get("protocol"),
         carried=embedded_run.pack(run.directory),
         texts=texts(run),
@@ -79,7 +79,7 @@ def page(run: Run) -> str:
     )
 
 
-def _content(run: Run) -> tuple[dict[str, Any], dict[str, Any]]:
+def _build_content(run: Run) -> tuple[dict[str, Any], dict[str, Any]]:
     """Return the data for the page's scripts, and the variables for its template."""
     from splitbrain.harness.report import (
         cycle,
@@ -93,7 +93,7 @@ def _content(run: Run) -> tuple[dict[str, Any], dict[str, Any]]:
     )
 
     history = run.history
-    seconds = series.seconds(history) if history is not None else 0.0
+    seconds = series.duration_seconds(history) if history is not None else 0.0
     data: dict[str, Any] = {"seconds": seconds}
     shown: dict[str, Any] = {
         "seconds": seconds, "marks": [], "functions": [], "latencies": [], "operations": 0, "ended": {},
@@ -101,13 +101,13 @@ def _content(run: Run) -> tuple[dict[str, Any], dict[str, Any]]:
         "has": dict.fromkeys(("faults", "operations", "membership"), False), "events": 0,
     }  # fmt: skip
     if history is not None:
-        shown |= _history_content(run, data)
+        shown |= _build_history_content(run, data)
     pictures = []
-    lasted: list[shades.Lasting] = shown.pop("lasted", [])
+    lasted: list[shades.LabelledFault] = shown.pop("lasted", [])
     for verdict in run.results.verdicts if run.results is not None else []:
         for one in verdict.evidence:
-            drawn = evidence.picture(history, one, lasted) if history is not None else None
-            order, cyclic = linearization.picture(history, one, lasted), cycle.picture(history, one)
+            drawn = evidence.lay_out(history, one, lasted) if history is not None else None
+            order, cyclic = linearization.lay_out(history, one, lasted), cycle.lay_out(history, one)
             pictures.append((verdict, one, drawn, order, cyclic))
     if "operations" in data:
         data["operations"]["offending"] = sorted(
@@ -121,8 +121,8 @@ def _content(run: Run) -> tuple[dict[str, Any], dict[str, Any]]:
     shown["pictures"] = pictures
     found = [logs.read(path, node, len(run.logs), run.began, seconds) for node, path in run.logs]
     shown["logs"] = found
-    if steps := run.steps or log_events.steps(found, history):
-        data["protocol"] = protocol.picture(steps, run.nodes, lasted, run.results, history)
+    if steps := run.steps or log_events.extract_steps(found, history):
+        data["protocol"] = protocol.build_view(steps, run.nodes, lasted, run.results, history)
     shown["levels"] = logs.LEVELS
     data["logs"] = [
         {"node": log.node, "lines": log.lines, "levels": log.levels, "times": log.times, "head": log.head,
@@ -132,34 +132,47 @@ def _content(run: Run) -> tuple[dict[str, Any], dict[str, Any]]:
     return data, shown
 
 
-def _history_content(run: Run, data: dict[str, Any]) -> dict[str, Any]:
+def _build_history_content(run: Run, data: dict[str, Any]) -> dict[str, Any]:
     """Add the history's charts and operations to `data`, and return the history's template variables."""
     from splitbrain.harness.report import charts, series, shades
 
     assert run.history is not None
     history, nodes = run.history, run.nodes
     marks = run.test.marks if run.test is not None else []
-    operations = series.operations(history, run.test, nodes)
-    faults = series.faults(history, marks, nodes)
-    bands = series.membership(history, nodes)
-    answers = series.answers(history)
-    offsets = series.offsets(history)
-    latencies = series.latencies(history)
+    operations = series.operation_columns(history, run.test, nodes)
+    faults = series.fault_intervals(history, marks, nodes)
+    bands = series.membership_intervals(history, nodes)
+    answers = series.datacenter_intervals(history)
+    offsets = series.clock_offsets(history)
+    latencies = series.latency_table(history)
     if len(history):
-        data["charts"] = charts.document(
-            series.seconds(history), operations, faults, marks, series.rates(history), bands, answers,
-            offsets, nodes,
-        )  # fmt: skip
+        data["charts"] = charts.build_document(
+            series.duration_seconds(history),
+            operations,
+            faults,
+            marks,
+            series.compute_rates(history),
+            bands,
+            answers,
+            offsets,
+            nodes,
+        )
         data["operations"] = {
-            **_times(operations), "outcome": _column(operations.outcome), "f": _column(operations.f),
-            "process": _column(operations.process), "row": _column(operations.row),
-            "fs": operations.fs, "rows": operations.rows, "text": operations.text, "hints": operations.hints,
+            **_encode_times(operations),
+            "outcome": _encode_column(operations.outcome),
+            "f": _encode_column(operations.f),
+            "process": _encode_column(operations.process),
+            "row": _encode_column(operations.row),
+            "fs": operations.fs,
+            "rows": operations.rows,
+            "text": operations.text,
+            "hints": operations.hints,
             "markers": list(charts.MARKERS),
-        }  # fmt: skip
+        }
     used = {operations.fs[code] for code in set(operations.f.tolist())}
     return {
         "marks": [mark for number, mark in enumerate(marks) if any(fault.mark == number for fault in faults)],
-        "lasted": shades.lasting(faults, marks),
+        "lasted": shades.label_faults(faults, marks),
         "functions": [(code, f) for code, f in enumerate(operations.fs) if f in used],
         "latencies": latencies,
         "operations": len(operations.start),
@@ -168,33 +181,33 @@ def _history_content(run: Run, data: dict[str, Any]) -> dict[str, Any]:
             outcome: sum(getattr(row, outcome) for row in latencies if row.f != "all" or len(latencies) == 1)
             for outcome in ("ok", "fail", "info")
         },
-        "answered_by": charts.answered_by(answers),
+        "answered_by": charts.datacenter_colours(answers),
         "clocks": charts.clock_colours(offsets),
         "has": {"faults": bool(faults), "operations": bool(len(operations.start)), "membership": bool(bands)},
     }
 
 
-def _times(operations: series.Operations) -> dict[str, dict[str, str]]:
+def _encode_times(operations: series.Operations) -> dict[str, dict[str, str]]:
     """Encode start times as deltas, and durations, in whole microseconds. Small numbers compress well."""
     import numpy as np
 
     start, end = (np.rint(times * 1e6).astype(np.int64) for times in (operations.start, operations.end))
     return {
-        "since": _column(np.diff(start, prepend=0).astype(np.uint32)),
-        "took": _column((end - start).astype(np.uint32)),
+        "since": _encode_column(np.diff(start, prepend=0).astype(np.uint32)),
+        "took": _encode_column((end - start).astype(np.uint32)),
     }
 
 
-def _column(values: NDArray[np.generic]) -> dict[str, str]:
+def _encode_column(values: NDArray[np.generic]) -> dict[str, str]:
     return {"type": values.dtype.name, "base64": base64.b64encode(values.tobytes()).decode()}
 
 
-def _json(data: dict[str, Any]) -> bytes:
+def _encode_json(data: dict[str, Any]) -> bytes:
     import msgspec
 
     return msgspec.json.encode(data)
 
 
-def _packed(data: bytes) -> str:
+def _compress(data: bytes) -> str:
     """Compress with gzip and encode as base64. The result is a third of the size, and contains no markup."""
     return base64.b64encode(gzip.compress(data, compresslevel=6, mtime=0)).decode()

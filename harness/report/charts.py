@@ -21,8 +21,8 @@ from typing import TYPE_CHECKING, Any
 import numpy as np
 
 from splitbrain.harness.report import series
-from splitbrain.harness.report.figures import Figure, Model, Source, columns, fixed
-from splitbrain.harness.report.figures import document as bokeh_document
+from splitbrain.harness.report.figures import Figure, Model, Source, fixed_ticker, map_columns
+from splitbrain.harness.report.figures import serialize_document as bokeh_document
 from splitbrain.harness.report.words import duration_text
 
 if TYPE_CHECKING:
@@ -34,21 +34,21 @@ MARKERS = ("circle", "square", "triangle", "diamond")
 """The scatter marker of each operation function, in order. Further functions share the last marker."""
 DATACENTERS = ("#4477aa", "#ccbb44", "#228833", "#aa3377", "#66ccee", "#ee8866")
 """Paul Tol's colour-blind-safe colours. They are distinct on light and dark backgrounds."""
-_SIDES = columns("left", "right", "top", "bottom")
+_SIDES = map_columns("left", "right", "top", "bottom")
 _TIP = (
     '<div style="max-width:26rem;font:13px/1.45 system-ui,sans-serif"><b>@what</b><br>@when<br>'
     '<span style="opacity:.8">@who @hint</span></div>'
 )
 
 
-def document(
+def build_document(
     seconds: float,
     operations: series.Operations,
-    faults: Sequence[series.Fault],
+    faults: Sequence[series.FaultInterval],
     marks: Sequence[MarkRecord],
     rates: series.Rates,
-    bands: Sequence[series.Band],
-    answers: Sequence[series.Band],
+    bands: Sequence[series.StatusInterval],
+    answers: Sequence[series.StatusInterval],
     offsets: series.Offsets,
     nodes: Sequence[str],
 ) -> dict[str, Any]:
@@ -57,39 +57,41 @@ def document(
     span = Model(
         "Range1d", name="span", start=0, end=whole, bounds=(-0.02 * whole, 1.02 * whole), min_interval=2e-6
     )
-    damage = [
+    fault_sources = [
         Source(
             {
                 "left": [fault.start for fault in faults if fault.mark == number],
                 "right": [fault.end for fault in faults if fault.mark == number],
                 "what": [f"{mark.name}: {fault.text}" for fault in faults if fault.mark == number],
-                "when": [_when(fault.start, fault.end) for fault in faults if fault.mark == number],
+                "when": [
+                    _format_interval(fault.start, fault.end) for fault in faults if fault.mark == number
+                ],
                 "text": [fault.text for fault in faults if fault.mark == number],
             }
         )
         for number, mark in enumerate(marks)
     ]
-    charts = _Charts(span, marks, damage)
+    charts = _Charts(span, marks, fault_sources)
     roots = []
     if any(faults):
-        roots.append(charts.faults())
+        roots.append(charts.draw_faults())
     if len(operations.start):
         roots += [
-            charts.latency(operations),
+            charts.draw_latency(operations),
             charts.quantiles(rates),
-            charts.rate(rates),
-            charts.timeline(operations),
+            charts.draw_rate(rates),
+            charts.draw_timeline(operations),
         ]
     if offsets:
-        roots.append(charts.clocks(offsets))
+        roots.append(charts.draw_clocks(offsets))
     if bands:
-        roots.append(charts.membership(bands, nodes))
+        roots.append(charts.draw_membership(bands, nodes))
     if answers:
-        roots.append(charts.answers(answers, nodes))
+        roots.append(charts.draw_datacenters(answers, nodes))
     return bokeh_document(roots)
 
 
-def answered_by(bands: Sequence[series.Band]) -> dict[str, str]:
+def datacenter_colours(bands: Sequence[series.StatusInterval]) -> dict[str, str]:
     """Return the colour of each datacenter that responded to a query."""
     names = sorted({band.status for band in bands} - {series.NOWHERE})
     colours = {name: DATACENTERS[number % len(DATACENTERS)] for number, name in enumerate(names)}
@@ -101,18 +103,18 @@ def answered_by(bands: Sequence[series.Band]) -> dict[str, str]:
 class _Charts:
     """A factory of charts that share one time range and shade the same faults."""
 
-    def __init__(self, span: Model, marks: Sequence[MarkRecord], damage: list[Source]) -> None:
+    def __init__(self, span: Model, marks: Sequence[MarkRecord], fault_sources: list[Source]) -> None:
         self.span = span
         self.marks = marks
-        self.damage = damage
+        self.fault_sources = fault_sources
 
-    def faults(self) -> Figure:
+    def draw_faults(self) -> Figure:
         """Draw one lane for each kind of fault. The browser hides labels that do not fit."""
-        lanes = [number for number, source in enumerate(self.damage) if len(source)]
-        plot = Figure("faults", 24 * len(lanes) + 54, self.span, _range(-0.5, len(lanes) - 0.5))
+        lanes = [number for number, source in enumerate(self.fault_sources) if len(source)]
+        plot = Figure("faults", 24 * len(lanes) + 54, self.span, _axis_range(-0.5, len(lanes) - 0.5))
         drawn = []
         for lane, number in enumerate(reversed(lanes)):
-            source = self.damage[number]
+            source = self.fault_sources[number]
             rows = len(source)
             source.columns.update(
                 top=[lane + 0.4] * rows, bottom=[lane - 0.4] * rows, middle=[lane] * rows, shown=[""] * rows
@@ -122,27 +124,27 @@ class _Charts:
             drawn.append(
                 plot.draw("Quad", source, _SIDES, fill_color=colour, fill_alpha=0.32, line_color=colour)
             )
-            words = columns(x="left", y="middle", text="shown")
+            words = map_columns(x="left", y="middle", text="shown")
             plot.draw(
                 "Text", source, words, tag="text", x_offset=5, text_font_size="12px", text_baseline="middle"
             )
-        plot.explain(drawn, "<b>@what</b><br>@when")
+        plot.add_tooltips(drawn, "<b>@what</b><br>@when")
         names = {lane: self.marks[number].name for lane, number in enumerate(reversed(lanes))}
-        plot.tick(range(len(lanes)), names)
+        plot.set_ticks(range(len(lanes)), names)
         plot.grid.attributes["visible"] = False
         return plot
 
-    def latency(self, operations: series.Operations) -> Figure:
+    def draw_latency(self, operations: series.Operations) -> Figure:
         """Draw each operation's latency against the time of its completion."""
         took = operations.end - operations.start
-        plot = self._shaded("latency", 300, _latencies(took[took > 0]), label="latency", log=True)
-        density = _empty("latency-density", "image", "x", "y", "dw", "dh")
-        plot.draw("ImageRGBA", density, columns("image", "x", "y", "dw", "dh"))
+        plot = self._new_figure("latency", 300, _latency_range(took[took > 0]), label="latency", log=True)
+        density = _empty_source("latency-density", "image", "x", "y", "dw", "dh")
+        plot.draw("ImageRGBA", density, map_columns("image", "x", "y", "dw", "dh"))
         points = [
             plot.draw(
                 "Scatter",
-                _empty(f"latency-{outcome}", "x", "y", "marker"),
-                columns("x", "y", "marker"),
+                _empty_source(f"latency-{outcome}", "x", "y", "marker"),
+                map_columns("x", "y", "marker"),
                 tag=outcome,
                 size=size,
                 fill_alpha=0.55 if outcome == "ok" else 0.9,
@@ -150,42 +152,42 @@ class _Charts:
             )
             for outcome, size in (("ok", 4), ("fail", 6), ("info", 6), ("offence", 12))
         ]
-        plot.explain(points, _TIP)
+        plot.add_tooltips(points, _TIP)
         return plot
 
     def quantiles(self, rates: series.Rates) -> Figure:
         finite = np.concatenate(
             [values[np.isfinite(values) & (values > 0)] for values in rates.quantiles.values()]
         )
-        y_range = _latencies(finite)
-        plot = self._shaded("quantiles", 190, y_range, label="latency", log=True)
+        y_range = _latency_range(finite)
+        plot = self._new_figure("quantiles", 190, y_range, label="latency", log=True)
         middle = (rates.edges[1:] + rates.edges[:-1]) / 2
         for (name, values), dash in zip(rates.quantiles.items(), ([], [], [6, 3], [2, 2]), strict=True):
             source = Source({"x": middle, "y": np.maximum(values, y_range.attributes["start"] / 10)})
-            plot.draw("Line", source, columns("x", "y"), tag=name, line_width=2, line_dash=dash)
+            plot.draw("Line", source, map_columns("x", "y"), tag=name, line_width=2, line_dash=dash)
             # A bin between two empty bins has no line segment, so also draw points.
-            plot.draw("Scatter", source, columns("x", "y"), tag=name, size=3)
+            plot.draw("Scatter", source, map_columns("x", "y"), tag=name, size=3)
         return plot
 
-    def rate(self, rates: series.Rates) -> Figure:
+    def draw_rate(self, rates: series.Rates) -> Figure:
         high = max(1.0, *(float(values.max()) for values in (rates.ok, rates.fail, rates.info)))
-        plot = self._shaded("rate", 190, _range(0, high * 1.08), label="operations per second")
+        plot = self._new_figure("rate", 190, _axis_range(0, high * 1.08), label="operations per second")
         edges = np.repeat(rates.edges, 2)[1:-1]
         for outcome in ("ok", "fail", "info"):
             source = Source({"x": edges, "y": np.repeat(getattr(rates, outcome), 2)})
             width = 2 if outcome == "ok" else 1.5
-            plot.draw("Line", source, columns("x", "y"), tag=outcome, line_width=width)
+            plot.draw("Line", source, map_columns("x", "y"), tag=outcome, line_width=width)
         return plot
 
-    def timeline(self, operations: series.Operations) -> Figure:
+    def draw_timeline(self, operations: series.Operations) -> Figure:
         """Draw one row per client thread, with a bar for each operation from invocation to completion."""
         count = len(operations.rows)
         height = int(min(max(count * 18, 160), max(480, count * 8))) + 44
-        plot = self._shaded("timeline", height, _range(count - 0.5, -0.5))
+        plot = self._new_figure("timeline", height, _axis_range(count - 0.5, -0.5))
         bars = [
             plot.draw(
                 "Quad",
-                _empty(f"timeline-{outcome}", *_SIDES),
+                _empty_source(f"timeline-{outcome}", *_SIDES),
                 _SIDES,
                 tag=outcome,
                 line_width=2 if outcome == "offence" else 0.5,
@@ -194,57 +196,59 @@ class _Charts:
         ]
         flags = plot.draw(
             "Scatter",
-            _empty("timeline-flag", "x", "y"),
-            columns("x", "y"),
+            _empty_source("timeline-flag", "x", "y"),
+            map_columns("x", "y"),
             tag="offence",
             marker="inverted_triangle",
             size=11,
         )
         plot.draw(
             "Text",
-            _empty("timeline-words", "left", "middle", "text", "ink"),
-            columns("text", x="left", y="middle", text_color="ink"),
+            _empty_source("timeline-words", "left", "middle", "text", "ink"),
+            map_columns("text", x="left", y="middle", text_color="ink"),
             x_offset=4,
             text_baseline="middle",
             text_font_size="11px",
         )
-        plot.explain([*bars, flags], _TIP)
+        plot.add_tooltips([*bars, flags], _TIP)
         first: dict[str, int] = {}
         for row, node in enumerate(operations.rows):
             first.setdefault(node, row)
         starts = [*first.values(), count]
         centres = [(a + b - 1) / 2 for a, b in pairwise(starts)]
         every = len(centres) // 40 + 1
-        plot.tick(centres[::every], dict(zip(centres, first, strict=True)))
-        plot.grid.attributes["ticker"] = fixed(row - 0.5 for row in starts[1:-1])
+        plot.set_ticks(centres[::every], dict(zip(centres, first, strict=True)))
+        plot.grid.attributes["ticker"] = fixed_ticker(row - 0.5 for row in starts[1:-1])
         return plot
 
-    def clocks(self, offsets: series.Offsets) -> Figure:
+    def draw_clocks(self, offsets: series.Offsets) -> Figure:
         """Draw each node's wall clock offset, on a scale that shows both small and large offsets."""
-        ticks = {_height(seconds): words for seconds, words in _OFFSETS.items()}
-        heights = [_height(one) for _, values in offsets.values() for one in values if np.isfinite(one)]
+        ticks = {_offset_to_y(seconds): words for seconds, words in _OFFSETS.items()}
+        heights = [_offset_to_y(one) for _, values in offsets.values() for one in values if np.isfinite(one)]
         low, high = min([*heights, -1.0]), max([*heights, 1.0])
-        plot = self._shaded("clocks", 240, _range(low * 1.08, high * 1.08), label="offset")
-        plot.tick(ticks, ticks)
+        plot = self._new_figure("clocks", 240, _axis_range(low * 1.08, high * 1.08), label="offset")
+        plot.set_ticks(ticks, ticks)
         drawn = []
         for node, colour in clock_colours(offsets).items():
             times, values = offsets[node]
             source = Source(
                 {
                     "x": np.array(times),
-                    "y": np.array([_height(one) for one in values]),
+                    "y": np.array([_offset_to_y(one) for one in values]),
                     "what": [f"{node}: {one:+.6f} s" for one in values],
                     "when": [f"{at:.3f} s" for at in times],
                 }
             )
-            plot.draw("Line", source, columns("x", "y"), line_color=colour, line_width=1.5)
+            plot.draw("Line", source, map_columns("x", "y"), line_color=colour, line_width=1.5)
             drawn.append(
-                plot.draw("Scatter", source, columns("x", "y"), size=5, fill_color=colour, line_color=colour)
+                plot.draw(
+                    "Scatter", source, map_columns("x", "y"), size=5, fill_color=colour, line_color=colour
+                )
             )
-        plot.explain(drawn, "<b>@what</b><br>@when")
+        plot.add_tooltips(drawn, "<b>@what</b><br>@when")
         return plot
 
-    def membership(self, bands: Sequence[series.Band], nodes: Sequence[str]) -> Figure:
+    def draw_membership(self, bands: Sequence[series.StatusInterval], nodes: Sequence[str]) -> Figure:
         """Draw each member's status, with one line per observer. A large cluster gets one line per member."""
         single = len(nodes) > series.OBSERVERS_MAX
         pairs = {(band.target, band.observer) for band in bands}
@@ -253,23 +257,23 @@ class _Charts:
         factors: list[Any] = [target for target, _ in ordered] if single else ordered
         rows = Model("FactorRange", factors=factors[::-1], range_padding=0.02, group_padding=0.7)
         height = max(120, len(factors) * (14 if single else 17) + (0 if single else 8 * len(nodes))) + 44
-        plot = self._shaded("membership", height, rows)
+        plot = self._new_figure("membership", height, rows)
         drawn = []
         for status in series.STATUSES:
-            chosen = [band for band in bands if _known(band.status) == status]
+            chosen = [band for band in bands if _normalize_status(band.status) == status]
             source = Source(
                 {
                     "y": [band.target if single else (band.target, band.observer) for band in chosen],
                     "left": [band.start for band in chosen],
                     "right": [band.end for band in chosen],
                     "what": [f"{band.observer} sees {band.target}: {band.status}" for band in chosen],
-                    "when": [_when(band.start, band.end) for band in chosen],
+                    "when": [_format_interval(band.start, band.end) for band in chosen],
                 }
             )
             bars = plot.draw(
                 "HBar",
                 source,
-                columns("y", "left", "right"),
+                map_columns("y", "left", "right"),
                 tag=status,
                 height=0.82,
                 line_width=0,
@@ -280,7 +284,7 @@ class _Charts:
                 hatch_color="black",
             )
             drawn.append(bars)
-        plot.explain(drawn, "<b>@what</b><br>@when")
+        plot.add_tooltips(drawn, "<b>@what</b><br>@when")
         plot.grid.attributes["visible"] = False
         if not single:
             plot.axis.attributes |= {
@@ -292,14 +296,14 @@ class _Charts:
             }
         return plot
 
-    def answers(self, bands: Sequence[series.Band], nodes: Sequence[str]) -> Figure:
+    def draw_datacenters(self, bands: Sequence[series.StatusInterval], nodes: Sequence[str]) -> Figure:
         """Draw one line per node that shows which datacenter served its clients."""
         asked = {band.observer for band in bands}
         lanes = [node for node in nodes if node in asked]
         rows = Model("FactorRange", factors=lanes[::-1], range_padding=0.02)
-        plot = self._shaded("answers", max(120, 19 * len(lanes)) + 44, rows)
+        plot = self._new_figure("answers", max(120, 19 * len(lanes)) + 44, rows)
         drawn = []
-        for datacenter, colour in answered_by(bands).items():
+        for datacenter, colour in datacenter_colours(bands).items():
             chosen = [band for band in bands if band.status == datacenter]
             source = Source(
                 {
@@ -307,29 +311,29 @@ class _Charts:
                     "left": [band.start for band in chosen],
                     "right": [band.end for band in chosen],
                     "what": [f"{band.observer} finds {band.target} in {datacenter}" for band in chosen],
-                    "when": [_when(band.start, band.end) for band in chosen],
+                    "when": [_format_interval(band.start, band.end) for band in chosen],
                 }
             )
-            sides = columns("y", "left", "right")
+            sides = map_columns("y", "left", "right")
             drawn.append(plot.draw("HBar", source, sides, height=0.8, fill_color=colour, line_color=colour))
-        plot.explain(drawn, "<b>@what</b><br>@when")
+        plot.add_tooltips(drawn, "<b>@what</b><br>@when")
         plot.grid.attributes["visible"] = False
         return plot
 
-    def _shaded(
+    def _new_figure(
         self, name: str, height: int, y_range: Model, *, label: str = "", log: bool = False
     ) -> Figure:
         """Return an empty figure with the faults shaded in its background."""
         plot = Figure(name, height, self.span, y_range, label=label, log=log)
         if log:
             decades = [10.0**power for power in range(-9, 5)]
-            plot.tick(decades, {decade: _tick(decade) for decade in decades})
-        for mark, source in zip(self.marks, self.damage, strict=True):
+            plot.set_ticks(decades, {decade: _format_tick(decade) for decade in decades})
+        for mark, source in zip(self.marks, self.fault_sources, strict=True):
             if len(source):
                 plot.draw(
                     "VStrip",
                     source,
-                    columns(x0="left", x1="right"),
+                    map_columns(x0="left", x1="right"),
                     level="underlay",
                     fill_color=mark.colour,
                     fill_alpha=0.13,
@@ -357,36 +361,36 @@ _OFFSETS = {
 } | {0.0: "0"}
 
 
-def _height(offset: float) -> float:
+def _offset_to_y(offset: float) -> float:
     """Map a clock offset to its y coordinate: logarithmic, but linear within a few milliseconds of zero."""
     return math.copysign(math.log10(1 + abs(offset) / 0.003), offset)
 
 
-def _range(start: float, end: float) -> Model:
+def _axis_range(start: float, end: float) -> Model:
     return Model("Range1d", start=start, end=end)
 
 
-def _latencies(values: NDArray[np.float64]) -> Model:
+def _latency_range(values: NDArray[np.float64]) -> Model:
     """Return an axis range that covers all the latencies."""
     low, high = (float(values.min()), float(values.max())) if len(values) else (1e-3, 1.0)
-    return _range(low / 1.5, high * 1.5)
+    return _axis_range(low / 1.5, high * 1.5)
 
 
-def _empty(name: str, *names: str) -> Source:
+def _empty_source(name: str, *names: str) -> Source:
     """Return a data source with empty columns, which the browser fills."""
     return Source({column: [] for column in (*names, "what", "when", "who", "hint")}, name)
 
 
-def _known(status: str) -> str:
+def _normalize_status(status: str) -> str:
     return status if status in series.STATUSES else "unknown"
 
 
-def _tick(decade: float) -> str:
+def _format_tick(decade: float) -> str:
     unit, size = next(
         one for one in (("s", 1.0), ("ms", 1e-3), ("µs", 1e-6), ("ns", 1e-9)) if decade >= one[1] * 0.99
     )
     return f"{decade / size:.0f} {unit}"
 
 
-def _when(start: float, end: float) -> str:
+def _format_interval(start: float, end: float) -> str:
     return f"{start:.3f} s to {end:.3f} s ({duration_text(end - start)})"

@@ -18,7 +18,7 @@ from textwrap import wrap
 import msgspec
 
 from splitbrain.harness.history import History
-from splitbrain.harness.report.evidence import CHARACTER
+from splitbrain.harness.report.evidence import CHARACTER_WIDTH
 from splitbrain.harness.report.words import value_text
 from splitbrain.harness.verdict import Evidence
 
@@ -33,7 +33,7 @@ _ARROW = 112.0  # the minimum length, which fits the label "realtime" and the ar
 _BEND = 34.0  # how far the two arrows between two boxes curve apart
 
 
-class _Given(msgspec.Struct):
+class _RecordedStep(msgspec.Struct):
     """One step of the cycle, as the checker recorded it."""
 
     op: int = -1
@@ -69,7 +69,7 @@ class Arrow:
 
 
 @dataclass(frozen=True, slots=True)
-class Word:
+class StepDescription:
     """The description of one transaction, and of its edge to the next one."""
 
     name: str
@@ -86,29 +86,29 @@ class Cycle:
     boxes: list[Box]
     """Empty if there are too many transactions to draw."""
     arrows: list[Arrow]
-    words: list[Word]
+    words: list[StepDescription]
 
 
-def picture(history: History | None, evidence: Evidence) -> Cycle | None:
+def lay_out(history: History | None, evidence: Evidence) -> Cycle | None:
     """Lay out the evidence's cycle. Return None if it has none."""
     try:
-        steps = msgspec.convert(evidence.details.get("cycle"), list[_Given])
+        steps = msgspec.convert(evidence.details.get("cycle"), list[_RecordedStep])
     except msgspec.ValidationError:
         return None
     if not steps:
         return None
-    names = _names(history, steps)
+    names = _name_transactions(history, steps)
     words = [
-        Word(name, step.text, following, step.edge, step.why)
+        StepDescription(name, step.text, following, step.edge, step.why)
         for step, name, following in zip(steps, names, [*names[1:], names[0]], strict=True)
     ]
     if not 2 <= len(words) <= BOXES_MAX:
         return Cycle(0, 0, [], [], words)
-    lines = [_lines(word.text) if len(words) <= WORDS_MAX else [] for word in words]
+    lines = [_wrap_text(word.text) if len(words) <= WORDS_MAX else [] for word in words]
     characters = max(4, *(len(line) for each in lines for line in each)) if any(lines) else 4
-    width = characters * CHARACTER + 2 * _PAD
+    width = characters * CHARACTER_WIDTH + 2 * _PAD
     height = (1 + max(map(len, lines))) * _LINE + _PAD
-    centres = _centres(len(words), width, height)
+    centres = _place_boxes(len(words), width, height)
     left, top = min(x for x, _ in centres) - width / 2 - 2, min(y for _, y in centres) - height / 2 - 2
     if len(words) == 2:
         top -= _BEND
@@ -119,14 +119,14 @@ def picture(history: History | None, evidence: Evidence) -> Cycle | None:
     ]
     around = list(pairwise([*centres, centres[0]]))
     arrows = [
-        _arrow(word, *ends, width, height, bend=_BEND if len(words) == 2 else 0.0)
+        _lay_out_arrow(word, *ends, width, height, bend=_BEND if len(words) == 2 else 0.0)
         for word, ends in zip(words, around, strict=True)
     ]
     bottom = max(y for _, y in centres) + height / 2 + 2 + (_BEND if len(words) == 2 else 0)
     return Cycle(max(x for x, _ in centres) + width / 2 + 2, bottom, boxes, arrows, words)
 
 
-def _names(history: History | None, steps: list[_Given]) -> list[str]:
+def _name_transactions(history: History | None, steps: list[_RecordedStep]) -> list[str]:
     """Name the transactions T1, T2, ... by invocation order, or by completion order without a history."""
     began = [step.op for step in steps]
     if history is not None:
@@ -140,12 +140,12 @@ def _names(history: History | None, steps: list[_Given]) -> list[str]:
     return [step.name or f"T{number[at]}" for at, step in enumerate(steps)]
 
 
-def _lines(text: str) -> list[str]:
+def _wrap_text(text: str) -> list[str]:
     lines = wrap(text, _CHARACTERS) if text else []
     return lines if len(lines) <= _LINES_MAX else [*lines[: _LINES_MAX - 1], "…"]
 
 
-def _centres(count: int, width: float, height: float) -> list[tuple[float, float]]:
+def _place_boxes(count: int, width: float, height: float) -> list[tuple[float, float]]:
     if count == 2:
         return [(0.0, 0.0), (width + 1.4 * _ARROW, 0.0)]
     across, down = width * 0.6 + 40, height + 40.0
@@ -153,24 +153,26 @@ def _centres(count: int, width: float, height: float) -> list[tuple[float, float
         angles = [2 * pi * at / count - pi / 2 for at in range(count)]
         centres = [(across * cos(angle), down * sin(angle)) for angle in angles]
         around = pairwise([*centres, centres[0]])
-        if all(_between(*ends, width, height) >= _ARROW for ends in around):
+        if all(_gap_between_boxes(*ends, width, height) >= _ARROW for ends in around):
             return centres
         across, down = across * 1.08, down * 1.08
 
 
-def _edge(dx: float, dy: float, width: float, height: float) -> float:
+def _fraction_inside_box(dx: float, dy: float, width: float, height: float) -> float:
     """Return the fraction of the vector (dx, dy), starting at a box's centre, that lies inside the box."""
     return min(width / 2 / abs(dx) if dx else 1.0, height / 2 / abs(dy) if dy else 1.0, 1.0)
 
 
-def _between(one: tuple[float, float], other: tuple[float, float], width: float, height: float) -> float:
+def _gap_between_boxes(
+    one: tuple[float, float], other: tuple[float, float], width: float, height: float
+) -> float:
     """Return the length of the line between two boxes' centres, without the parts inside the boxes."""
     dx, dy = other[0] - one[0], other[1] - one[1]
-    return hypot(dx, dy) * (1 - 2 * _edge(dx, dy, width, height))
+    return hypot(dx, dy) * (1 - 2 * _fraction_inside_box(dx, dy, width, height))
 
 
-def _arrow(
-    word: Word,
+def _lay_out_arrow(
+    word: StepDescription,
     one: tuple[float, float],
     other: tuple[float, float],
     width: float,
@@ -180,7 +182,7 @@ def _arrow(
 ) -> Arrow:
     """Lay out an arrow between the borders of two boxes. It bends left, so opposite arrows do not overlap."""
     dx, dy = other[0] - one[0], other[1] - one[1]
-    within = _edge(dx, dy, width, height)
+    within = _fraction_inside_box(dx, dy, width, height)
     length = hypot(dx, dy)
     start = one[0] + dx * within, one[1] + dy * within
     end = other[0] - dx * (within + 4 / length), other[1] - dy * (within + 4 / length)
@@ -200,7 +202,7 @@ def _arrow(
         x=middle[0],
         y=middle[1],
         label=label,
-        width=len(label) * CHARACTER + 12,
+        width=len(label) * CHARACTER_WIDTH + 12,
         note=f"{word.name} is before {word.following} ({word.edge or 'before'})"
         + (f": {word.why}" if word.why else ""),
     )

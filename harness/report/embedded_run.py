@@ -30,7 +30,7 @@ _FORMAT_FILE = "format.json"
 _FORMAT_BYTES_MAX = 1 << 16
 
 
-class NothingCarried(Exception):
+class NoEmbeddedRun(Exception):
     """An error for a page that has no usable embedded run. The message says why."""
 
 
@@ -41,29 +41,29 @@ def pack(directory: Path) -> str:
         gzip.GzipFile(fileobj=packed, mode="wb", compresslevel=6, mtime=0) as compressed,
         tarfile.open(fileobj=compressed, mode="w", format=tarfile.PAX_FORMAT) as archive,
     ):
-        _add(archive, _FORMAT_FILE, b'{"format": %d}\n' % formats.EMBEDDED_RUN)
+        _add_file(archive, _FORMAT_FILE, b'{"format": %d}\n' % formats.EMBEDDED_RUN)
         for name in FILES:
             try:
                 data = paths.check(directory / name).read_bytes()
             except (OSError, StoreError):
                 continue  # the page reports missing files
-            _add(archive, name, data)
+            _add_file(archive, name, data)
     return base64.b64encode(packed.getvalue()).decode() if packed.tell() <= PACKED_MAX else ""
 
 
-def _add(archive: tarfile.TarFile, name: str, data: bytes) -> None:
+def _add_file(archive: tarfile.TarFile, name: str, data: bytes) -> None:
     entry = tarfile.TarInfo(name)
     entry.size = len(data)
     archive.addfile(entry, io.BytesIO(data))
 
 
 def unpack(page: Path, directory: Path) -> None:
-    """Write the page's run into the directory. Raises NothingCarried, NewerFormat, LimitExceeded, OSError."""
+    """Write the page's run into the directory. Raises NoEmbeddedRun, NewerFormat, LimitExceeded, OSError."""
     found = re.search(rb'<script type="text/plain" id="run">([A-Za-z0-9+/=]*)</script>', files.load(page))
     if found is None:
-        raise NothingCarried("this is not a run's report, or it is from an older splitbrain")
+        raise NoEmbeddedRun("this is not a run's report, or it is from an older splitbrain")
     if not found[1]:
-        raise NothingCarried("the run was too large to embed: check its directory in the store instead")
+        raise NoEmbeddedRun("the run was too large to embed: check its directory in the store instead")
     try:
         packed = base64.b64decode(found[1])
         content = io.BufferedReader(files.Unpacked(io.BytesIO(packed), page))
@@ -73,7 +73,7 @@ def unpack(page: Path, directory: Path) -> None:
                 size += entry.size
                 limits.check_unpacked(size, len(packed), page)  # before any of it reaches the disk
                 if count >= _ENTRIES_MAX:
-                    raise NothingCarried("its embedded run is damaged: it has more files than a run")
+                    raise NoEmbeddedRun("its embedded run is damaged: it has more files than a run")
                 data = archive.extractfile(entry) if entry.isfile() else None
                 if data is not None and entry.name == _FORMAT_FILE:
                     formats.check(page, data.read(_FORMAT_BYTES_MAX), formats.EMBEDDED_RUN)
@@ -81,4 +81,4 @@ def unpack(page: Path, directory: Path) -> None:
                     with (directory / entry.name).open("wb") as file:
                         shutil.copyfileobj(data, file)
     except (tarfile.TarError, EOFError, ValueError, RecursionError, gzip.BadGzipFile, zlib.error) as error:
-        raise NothingCarried(f"its embedded run is damaged: {error}") from error
+        raise NoEmbeddedRun(f"its embedded run is damaged: {error}") from error

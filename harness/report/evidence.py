@@ -17,7 +17,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from splitbrain.harness.history import OK, History
-from splitbrain.harness.report.shades import Lasting, Shade, shades
+from splitbrain.harness.report.shades import LabelledFault, Shade, lay_out_shades
 from splitbrain.harness.report.words import duration_text, operation_text, outcome_hint, value_text
 from splitbrain.harness.verdict import Evidence
 
@@ -25,7 +25,7 @@ OPERATIONS_MAX = 40
 """The maximum number of operations in a diagram. The rest are only counted."""
 BREAK_SECONDS = 0.05
 
-CHARACTER = 7.3  # the width of one character, in pixels
+CHARACTER_WIDTH = 7.3  # the width of one character, in pixels
 _ROW, _BAR = 54, 26
 _TOP, _PAD = 22, 12
 _STEP = 16.0
@@ -60,7 +60,7 @@ class Row:
 
 
 @dataclass(frozen=True, slots=True)
-class Break:
+class AxisBreak:
     """A marker for a gap in the time axis."""
 
     x: float
@@ -68,12 +68,12 @@ class Break:
 
 
 @dataclass(frozen=True, slots=True)
-class Picture:
+class Diagram:
     width: float
     height: float
     bars: list[Bar]
     rows: list[Row]
-    breaks: list[Break]
+    breaks: list[AxisBreak]
     shades: list[Shade]
     omitted: int
     """The number of operations that are not drawn."""
@@ -84,9 +84,9 @@ class Picture:
     """`start` and `end` are the operations' span on the timeline, in seconds since the run began."""
 
 
-def picture(history: History, evidence: Evidence, faults: Sequence[Lasting] = ()) -> Picture | None:
+def lay_out(history: History, evidence: Evidence, faults: Sequence[LabelledFault] = ()) -> Diagram | None:
     """Lay out the evidence's operations. Return None if it names no client operation of the history."""
-    all_places = places(history, evidence)
+    all_places = operation_indices(history, evidence)
     if not all_places:
         return None
     shown = all_places[:OPERATIONS_MAX]
@@ -96,10 +96,10 @@ def picture(history: History, evidence: Evidence, faults: Sequence[Lasting] = ()
         (int(columns.invoke[i]), int(columns.complete[i]) if columns.complete[i] >= 0 else horizon)
         for i in shown
     ]
-    culprit = _culprit(evidence, all_places, columns.invoke)
-    labels = [_label(history, place, evidence, place == culprit) for place in shown]
-    widths = [len(label) * CHARACTER + 2 * _PAD for label in labels]
-    x, breaks = _positions(history, spans, widths)
+    culprit = _find_culprit(evidence, all_places, columns.invoke)
+    labels = [_bar_label(history, place, evidence, place == culprit) for place in shown]
+    widths = [len(label) * CHARACTER_WIDTH + 2 * _PAD for label in labels]
+    x, breaks = _place_events(history, spans, widths)
     by_node = sorted(shown, key=lambda place: _node_and_process(history, place))
     names = list(dict.fromkeys(_row_label(history, place) for place in by_node))
     rows = [Row(_TOP + number * _ROW + _BAR / 2, name) for number, name in enumerate(names)]
@@ -111,20 +111,20 @@ def picture(history: History, evidence: Evidence, faults: Sequence[Lasting] = ()
             label=label,
             outcome=("", "ok", "fail", "info", "info")[int(columns.outcome[place])],
             culprit=place == culprit,
-            title=_title(history, place),
+            title=_bar_tooltip(history, place),
         )
         for place, (begin, end), label in zip(shown, spans, labels, strict=True)
     ]
     times = [history.time[columns.invoke[i]] / 1e9 for i in all_places]
     ends = [history.time[columns.complete[i]] / 1e9 for i in all_places if columns.complete[i] >= 0]
     width = max(x.values()) + 4
-    return Picture(
+    return Diagram(
         width=max(width, rows_width(names)),
         height=_TOP + len(names) * _ROW,
         bars=bars,
         rows=rows,
         breaks=breaks,
-        shades=shades(((int(history.time[at]), x[at]) for at in x if at < horizon), width, faults),
+        shades=lay_out_shades(((int(history.time[at]), x[at]) for at in x if at < horizon), width, faults),
         omitted=len(all_places) - len(shown),
         places=all_places,
         start=min(times),
@@ -134,10 +134,10 @@ def picture(history: History, evidence: Evidence, faults: Sequence[Lasting] = ()
 
 def rows_width(labels: Sequence[str]) -> float:
     """Return the width in which no row's label is clipped."""
-    return max(map(len, labels), default=0) * CHARACTER + 4
+    return max(map(len, labels), default=0) * CHARACTER_WIDTH + 4
 
 
-def places(history: History, evidence: Evidence) -> list[int]:
+def operation_indices(history: History, evidence: Evidence) -> list[int]:
     """Return the indices of the client operations that the evidence refers to, in order of invocation."""
     columns = history.operations
     named = [event for event in evidence.operations if 0 <= event < len(history)]
@@ -152,9 +152,9 @@ def places(history: History, evidence: Evidence) -> list[int]:
     return sorted(found)
 
 
-def _positions(
+def _place_events(
     history: History, spans: list[tuple[int, int]], widths: list[float]
-) -> tuple[dict[int, float], list[Break]]:
+) -> tuple[dict[int, float], list[AxisBreak]]:
     """Return the x coordinate of each event, and the breaks in the time axis."""
     events = sorted({event for span in spans for event in span})
     horizon = len(history)
@@ -167,7 +167,7 @@ def _positions(
             if event < horizon:
                 gap = float(history.time[event] - history.time[previous]) / 1e9
                 if gap >= BREAK_SECONDS:
-                    breaks.append(Break(at + _STEP, duration_text(gap)))
+                    breaks.append(AxisBreak(at + _STEP, duration_text(gap)))
                     at += 3 * _STEP
             previous_of_same = [
                 x[b] + width for (b, e), width in zip(spans, widths, strict=True) if e == event
@@ -188,7 +188,7 @@ def _row_label(history: History, place: int) -> str:
     return f"{op.node} · process {op.process}" if op.node else f"process {op.process}"
 
 
-def _label(history: History, place: int, evidence: Evidence, culprit: bool) -> str:
+def _bar_label(history: History, place: int, evidence: Evidence, culprit: bool) -> str:
     columns = history.operations
     complete = int(columns.complete[place])
     outcome = int(columns.outcome[place])
@@ -202,7 +202,7 @@ def _label(history: History, place: int, evidence: Evidence, culprit: bool) -> s
     return label if outcome == OK else f"{label} ({'failed' if outcome == 2 else 'unknown'})"
 
 
-def _culprit(evidence: Evidence, named: list[int], invoke: NDArray[np.int64]) -> int | None:
+def _find_culprit(evidence: Evidence, named: list[int], invoke: NDArray[np.int64]) -> int | None:
     """Return the index of the operation to highlight, if there is one.
 
     This is the operation that the evidence accuses. Otherwise, if the checker describes each operation in
@@ -213,11 +213,11 @@ def _culprit(evidence: Evidence, named: list[int], invoke: NDArray[np.int64]) ->
     words = evidence.details.get("operations")
     if not isinstance(words, list) or len(words) != len(named):
         return None
-    found = [(evidence.summary.find(str(said)), place) for said, place in zip(words, named, strict=True)]
+    found = [(evidence.summary.find(str(text)), place) for text, place in zip(words, named, strict=True)]
     return min(((at, place) for at, place in found if at >= 0), default=(0, None))[1]
 
 
-def _title(history: History, place: int) -> str:
+def _bar_tooltip(history: History, place: int) -> str:
     columns = history.operations
     complete = int(columns.complete[place])
     outcome = int(columns.outcome[place])

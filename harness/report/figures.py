@@ -37,7 +37,7 @@ class Source(Model):
         return max(map(len, self.columns.values()))
 
 
-def columns(*same: str, **others: str) -> Mapping[str, str]:
+def map_columns(*same: str, **others: str) -> Mapping[str, str]:
     """Map glyph attributes to column names. Each positional name maps to the column of the same name."""
     return {name: name for name in same} | others
 
@@ -50,9 +50,9 @@ class Figure(Model):
     ) -> None:
         categories = y_range.kind == "FactorRange"
         kind = "Log" if log else "Categorical" if categories else "Linear"
-        below = _axis("Linear", "time since the run began (s)")
+        below = _make_axis("Linear", "time since the run began (s)")
         below.attributes["formatter"] = Model("BasicTickFormatter", use_scientific=False)
-        self.axis = _axis(kind, label)
+        self.axis = _make_axis(kind, label)
         """The vertical axis."""
         self.axis.attributes |= {"axis_line_color": None, "major_tick_line_color": None}
         self.grid = Model("Grid", dimension=1, axis=self.axis)
@@ -112,21 +112,21 @@ class Figure(Model):
         self._renderers.append(Model("GlyphRenderer", data_source=source, glyph=drawn, level=level))
         return self._renderers[-1]
 
-    def explain(self, renderers: Sequence[Model], tooltips: str) -> None:
+    def add_tooltips(self, renderers: Sequence[Model], tooltips: str) -> None:
         """Show `tooltips` when the pointer is over one of the renderers' glyphs."""
         tool = Model("HoverTool", renderers=renderers, tooltips=tooltips, point_policy="follow_mouse")
         self._tools.append(tool)
 
-    def tick(self, ticks: Iterable[float], words: Mapping[Any, str]) -> None:
+    def set_ticks(self, ticks: Iterable[float], words: Mapping[Any, str]) -> None:
         """Set the ticks of the vertical axis, and their labels."""
-        self.axis.attributes |= {"ticker": fixed(ticks), "major_label_overrides": words}
+        self.axis.attributes |= {"ticker": fixed_ticker(ticks), "major_label_overrides": words}
 
 
-def fixed(ticks: Iterable[float]) -> Model:
+def fixed_ticker(ticks: Iterable[float]) -> Model:
     return Model("FixedTicker", ticks=list(ticks), minor_ticks=[])
 
 
-def _axis(kind: str, label: str) -> Model:
+def _make_axis(kind: str, label: str) -> Model:
     return Model(
         f"{kind}Axis",
         axis_label=label or None,
@@ -149,7 +149,7 @@ class Literal:
         self.value = value
 
 
-def document(roots: Sequence[Model]) -> dict[str, Any]:
+def serialize_document(roots: Sequence[Model]) -> dict[str, Any]:
     """Serialize the roots and all models that they refer to as JSON values. A shared model is written
     once."""
     written: dict[int, str] = {}
@@ -178,7 +178,7 @@ def document(roots: Sequence[Model]) -> dict[str, Any]:
     return {"version": version, "title": "splitbrain", **config, "roots": encode(list(roots))}
 
 
-def script() -> str:
+def read_bokeh_script() -> str:
     """Return the source of BokehJS from the installed Bokeh package."""
     found = importlib.util.find_spec("bokeh")
     assert found is not None

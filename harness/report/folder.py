@@ -30,7 +30,7 @@ from splitbrain.harness.store.protocol_trace import Step
 from splitbrain.harness.worlds import node_logs
 
 _Record = TypeVar("_Record")
-_TEXTS = frozenset(
+_CONFIG_SUFFIXES = frozenset(
     (".json", ".yaml", ".yml", ".toml", ".conf", ".cfg", ".ini", ".properties", ".hcl", ".xml")
 )
 """The suffixes of configuration files."""
@@ -79,7 +79,7 @@ class Run:
         if self.test is not None:
             return tuple(self.test.nodes)
         names = {op.node for op in self.history.ops if op.node} if self.history is not None else set()
-        return tuple(sorted(names | {node for node, _ in self.logs}, key=_natural))
+        return tuple(sorted(names | {node for node, _ in self.logs}, key=_natural_sort_key))
 
     @property
     def name(self) -> str:
@@ -92,14 +92,14 @@ def load(directory: Path) -> Run:
         raise NotADirectoryError(f"{directory}: no such run directory")
     formats.check_directory(directory)
     warnings: list[str] = []
-    test = _record(directory / "test.json", TestRecord, "the run's settings are unknown", warnings)
-    results = _record(
+    test = _read_record(directory / "test.json", TestRecord, "the run's settings are unknown", warnings)
+    results = _read_record(
         directory / "verdicts.json",
         Results,
         "the run ended before it was judged; `splitbrain check` judges the recorded history",
         warnings,
     )
-    history = _history(directory / "history.jsonl", warnings)
+    history = _read_history(directory / "history.jsonl", warnings)
     order = {node: place for place, node in enumerate(test.nodes)} if test is not None else {}
     logs = []
     for path in directory.glob("nodes/*/log"):
@@ -112,8 +112,8 @@ def load(directory: Path) -> Run:
                 f"{path.relative_to(directory)} is not shown: it links to a file outside the run."
             )
     warnings += [f"{line[0].upper()}{line[1:]}." for line in node_logs.describe_cuts(directory)]
-    logs.sort(key=lambda item: (order.get(item[0], len(order)), _natural(item[0])))
-    return Run(directory, test, history, results, _steps(directory, warnings), tuple(logs), warnings)
+    logs.sort(key=lambda item: (order.get(item[0], len(order)), _natural_sort_key(item[0])))
+    return Run(directory, test, history, results, _read_steps(directory, warnings), tuple(logs), warnings)
 
 
 def texts(run: Run) -> Sequence[tuple[str, str]]:
@@ -125,7 +125,9 @@ def texts(run: Run) -> Sequence[tuple[str, str]]:
     sources = [run.directory / name for name in (ADAPTER, WORKLOAD)]
     # The name comes from a file, so it is compared with the directories that exist and never used as a path.
     homes = [home for home in run.directory.glob("nodes/*") if (home.name,) == run.nodes[:1]]
-    configuration = sorted(path for home in homes for path in home.glob("*") if path.suffix in _TEXTS)
+    configuration = sorted(
+        path for home in homes for path in home.glob("*") if path.suffix in _CONFIG_SUFFIXES
+    )
     found = []
     for path in [*sources, *configuration]:
         try:
@@ -138,7 +140,7 @@ def texts(run: Run) -> Sequence[tuple[str, str]]:
     return found
 
 
-def _record(path: Path, kind: type[_Record], without: str, warnings: list[str]) -> _Record | None:
+def _read_record(path: Path, kind: type[_Record], without: str, warnings: list[str]) -> _Record | None:
     try:
         return msgspec.json.decode(paths.check(path).read_bytes(), type=kind)
     except FileNotFoundError:
@@ -148,7 +150,7 @@ def _record(path: Path, kind: type[_Record], without: str, warnings: list[str]) 
     return None
 
 
-def _history(path: Path, warnings: list[str]) -> History | None:
+def _read_history(path: Path, warnings: list[str]) -> History | None:
     try:
         history = History.read(paths.check(path))
     except FileNotFoundError:
@@ -161,7 +163,7 @@ def _history(path: Path, warnings: list[str]) -> History | None:
     return None
 
 
-def _steps(directory: Path, warnings: list[str]) -> Sequence[Step]:
+def _read_steps(directory: Path, warnings: list[str]) -> Sequence[Step]:
     try:
         return protocol.read(directory)
     except (OSError, StoreError, msgspec.MsgspecError) as error:
@@ -169,6 +171,6 @@ def _steps(directory: Path, warnings: list[str]) -> Sequence[Step]:
         return ()
 
 
-def _natural(name: str) -> tuple[int, str]:
+def _natural_sort_key(name: str) -> tuple[int, str]:
     """Return a sort key that puts n2 before n10."""
     return len(name), name

@@ -26,8 +26,8 @@ from typing import Any
 import msgspec
 
 from splitbrain.harness.history import History
-from splitbrain.harness.report.evidence import BREAK_SECONDS, CHARACTER, Break, Row, rows_width
-from splitbrain.harness.report.shades import Lasting, Shade, shades
+from splitbrain.harness.report.evidence import BREAK_SECONDS, CHARACTER_WIDTH, AxisBreak, Row, rows_width
+from splitbrain.harness.report.shades import LabelledFault, Shade, lay_out_shades
 from splitbrain.harness.report.words import duration_text, value_text
 from splitbrain.harness.verdict import Evidence
 
@@ -51,7 +51,7 @@ class _Operation(msgspec.Struct):
     finish: float | None = None
 
 
-class _Given(msgspec.Struct):
+class _RecordedLinearization(msgspec.Struct):
     """The partial linearization, as the checker recorded it."""
 
     operations: list[_Operation]
@@ -93,7 +93,7 @@ class Linearization:
     height: float
     bars: list[Bar]
     rows: list[Row]
-    breaks: list[Break]
+    breaks: list[AxisBreak]
     before: Step | None
     """The state before the first step that is drawn."""
     path: str
@@ -106,21 +106,21 @@ class Linearization:
     shades: list[Shade]
 
 
-def picture(
-    history: History | None, evidence: Evidence, faults: Sequence[Lasting] = ()
+def lay_out(
+    history: History | None, evidence: Evidence, faults: Sequence[LabelledFault] = ()
 ) -> Linearization | None:
     """Lay out the evidence's partial linearization. Return None if it has none."""
     try:
-        given = msgspec.convert(evidence.details.get("picture"), _Given)
+        given = msgspec.convert(evidence.details.get("picture"), _RecordedLinearization)
     except msgspec.ValidationError:
         return None
     if given.kind != "linearization" or not given.operations:
         return None
-    return _Layout(history, given, evidence.summary).drawn(faults)
+    return _Layout(history, given, evidence.summary).build(faults)
 
 
 class _Layout:
-    def __init__(self, history: History | None, given: _Given, summary: str) -> None:
+    def __init__(self, history: History | None, given: _RecordedLinearization, summary: str) -> None:
         self.given = given
         self.summary = summary
         """The evidence's summary. Notes do not repeat what it says."""
@@ -128,32 +128,34 @@ class _Layout:
         count = len(self.operations)
         self.stuck = given.stuck if given.stuck is not None and 0 <= given.stuck < count else None
         self.order = [at for at in dict.fromkeys(given.order) if 0 <= at < count and at != self.stuck]
-        self.states = _states(given.states, len(given.order)) if self.order == given.order else []
+        self.states = _format_states(given.states, len(given.order)) if self.order == given.order else []
         self.number = {at: number for number, at in enumerate(self.order, 1)}
-        self.places = _places(history, self.operations)
-        self.moments = _moments(history, self.operations, self.places)
+        self.places = _operation_indices(history, self.operations)
+        self.moments = _sort_keys(history, self.operations, self.places)
         self.names = [
-            _name(history, one, place) for one, place in zip(self.operations, self.places, strict=True)
+            _row_key(history, one, place) for one, place in zip(self.operations, self.places, strict=True)
         ]
         self.timed = any(one.start or one.finish for one in self.operations)
-        self.shown = self._nearest()
+        self.shown = self._select_operations()
 
-    def drawn(self, faults: Sequence[Lasting]) -> Linearization:
-        labels = {at: self._label(at) for at in self.shown}
-        x, dots, breaks, width = self._positions(labels)
+    def build(self, faults: Sequence[LabelledFault]) -> Linearization:
+        labels = {at: self._bar_label(at) for at in self.shown}
+        x, dots, breaks, width = self._place_events(labels)
         by_node = sorted(self.shown, key=lambda at: self.names[at])
         rows = list(dict.fromkeys(self.names[at][2] for at in by_node))
         y = {name: _LANE + number * _ROW + _BAR_AT for number, name in enumerate(rows)}
         steps = [at for at in self.order if at in dots]
         ends = [*(dots[at] for at in steps[1:]), width]
         step = {
-            at: Step(self.number[at], dots[at], end - dots[at], self._state(self.number[at]))
+            at: Step(self.number[at], dots[at], end - dots[at], self._state_label(self.number[at]))
             for at, end in zip(steps, ends, strict=False)  # one end is left over if there is no step
         }
         first = step[steps[0]] if steps else None
         before = None
         if self.states:
-            before = Step(0, 0.0, first.x if first else width, self._state(first.number - 1 if first else 0))
+            before = Step(
+                0, 0.0, first.x if first else width, self._state_label(first.number - 1 if first else 0)
+            )
         bars = []
         for at in self.shown:
             start, finish = self.moments[at]
@@ -161,7 +163,15 @@ class _Layout:
             kind = "stuck" if at == self.stuck else "info" if finish is None else "ok"
             name = self.names[at][2]
             bars.append(
-                Bar(x[start], y[name], end - x[start], labels[at], kind, self._note(at), step.get(at))
+                Bar(
+                    x[start],
+                    y[name],
+                    end - x[start],
+                    labels[at],
+                    kind,
+                    self._describe_operation(at),
+                    step.get(at),
+                )
             )
         finish = self.moments[self.stuck][1] if self.stuck is not None else None
         return Linearization(
@@ -173,24 +183,27 @@ class _Layout:
             before=before,
             path=" ".join(f"{dots[at]:.1f},{y[self.names[at][2]] - 2}" for at in steps),
             stuck=x[finish] if finish is not None else None,
-            words=[self._note(at) for at in (*self.order, *([self.stuck] if self.stuck is not None else []))],
+            words=[
+                self._describe_operation(at)
+                for at in (*self.order, *([self.stuck] if self.stuck is not None else []))
+            ],
             omitted=len(self.operations) - len(self.shown),
-            shades=shades(self._timed(x), width, faults),
+            shades=lay_out_shades(self._times_and_positions(x), width, faults),
         )
 
-    def _timed(self, x: dict[_Moment, float]) -> Iterator[tuple[int, float]]:
+    def _times_and_positions(self, x: dict[_Moment, float]) -> Iterator[tuple[int, float]]:
         """Yield (time, x) for each start and end that is drawn, unless the history has no times."""
         for at in self.shown if self.timed else ():
             for moment in self.moments[at]:
-                if moment is not None and (time := self._time(moment, at)) is not None:
+                if moment is not None and (time := self._time_of(moment, at)) is not None:
                     yield round(time), x[moment]
 
-    def _nearest(self) -> list[int]:
+    def _select_operations(self) -> list[int]:
         """Return the operations to draw, which are those nearest to the stuck one, in order of invocation."""
-        everyone = range(len(self.operations))
-        if len(everyone) <= OPERATIONS_MAX:
-            return sorted(everyone, key=lambda at: self.moments[at][0])
-        start, finish = self.moments[self.stuck if self.stuck is not None else everyone[-1]]
+        indices = range(len(self.operations))
+        if len(indices) <= OPERATIONS_MAX:
+            return sorted(indices, key=lambda at: self.moments[at][0])
+        start, finish = self.moments[self.stuck if self.stuck is not None else indices[-1]]
 
         def distance(at: int) -> tuple[float, float]:
             began, ended = self.moments[at]
@@ -198,12 +211,12 @@ class _Layout:
             after = began[0] - finish[0] if finish is not None else 0.0
             return max(before, after, 0.0), abs(start[0] - began[0])
 
-        nearest = sorted(everyone, key=distance)[:OPERATIONS_MAX]
+        nearest = sorted(indices, key=distance)[:OPERATIONS_MAX]
         return sorted(nearest, key=lambda at: self.moments[at][0])
 
-    def _positions(
+    def _place_events(
         self, labels: dict[int, str]
-    ) -> tuple[dict[_Moment, float], dict[int, float], list[Break], float]:
+    ) -> tuple[dict[_Moment, float], dict[int, float], list[AxisBreak], float]:
         """Return the x of each start and end, the x of each step, the breaks in the axis, and the total
         width."""
         owner = {moment: at for at in self.shown for moment in self.moments[at] if moment is not None}
@@ -219,13 +232,13 @@ class _Layout:
         )
         for moment in moments:
             at_x += _STEP
-            who = owner[moment]
-            gap = self._gap(previous, moment, owner)
+            operation = owner[moment]
+            gap = self._seconds_between(previous, moment, owner)
             if gap >= BREAK_SECONDS:
-                breaks.append(Break(at_x + _STEP, duration_text(gap)))
+                breaks.append(AxisBreak(at_x + _STEP, duration_text(gap)))
                 at_x += _BREAK
-            if moment == self.moments[who][1]:
-                at_x = max(at_x, x[self.moments[who][0]] + _width(labels[who]))
+            if moment == self.moments[operation][1]:
+                at_x = max(at_x, x[self.moments[operation][0]] + _label_width(labels[operation]))
             x[moment] = at_x
             while waiting and self.moments[waiting[0]][0] <= moment:
                 step = waiting.pop(0)
@@ -234,29 +247,31 @@ class _Layout:
                 at_x += _DOT - _STEP + 6
             previous = moment
         # An indeterminate operation extends past all completed ones.
-        ends = [x[self.moments[at][0]] + _width(labels[at]) for at in self.shown if not self._ended(at)]
+        ends = [
+            x[self.moments[at][0]] + _label_width(labels[at]) for at in self.shown if not self._has_ended(at)
+        ]
         open_end = max([*x.values(), *ends]) + 40 if ends else 0.0
         return x, dots, breaks, max([*x.values(), open_end, lane])
 
-    def _ended(self, at: int) -> bool:
+    def _has_ended(self, at: int) -> bool:
         return self.moments[at][1] is not None
 
-    def _gap(self, one: _Moment | None, other: _Moment, owner: dict[_Moment, int]) -> float:
+    def _seconds_between(self, one: _Moment | None, other: _Moment, owner: dict[_Moment, int]) -> float:
         """Return the seconds between two adjacent starts or ends, or 0 if a time is unknown."""
         if one is None:
             return 0.0
-        before, after = (self._time(moment, owner[moment]) for moment in (one, other))
+        before, after = (self._time_of(moment, owner[moment]) for moment in (one, other))
         return 0.0 if before is None or after is None else (after - before) / 1e9
 
-    def _time(self, moment: _Moment, at: int) -> float | None:
+    def _time_of(self, moment: _Moment, at: int) -> float | None:
         one = self.operations[at]
         return one.start if moment == self.moments[at][0] else one.finish
 
-    def _label(self, at: int) -> str:
+    def _bar_label(self, at: int) -> str:
         text = value_text(self.operations[at].text, LABEL_MAX)
-        return f"✕ {text}" if at == self.stuck else text if self._ended(at) else f"{text} (unknown)"
+        return f"✕ {text}" if at == self.stuck else text if self._has_ended(at) else f"{text} (unknown)"
 
-    def _state(self, number: int) -> str:
+    def _state_label(self, number: int) -> str:
         """Return the label of the state after `number` steps, or "" if the evidence has no states."""
         if not self.states:
             return ""
@@ -265,26 +280,26 @@ class _Layout:
         return value_text(self.states[number], STATE_MAX) + (" …" if cut else "")
 
     def _state_width(self, number: int) -> float:
-        return _width(self._state(number)) if self.states else 0.0
+        return _label_width(self._state_label(number)) if self.states else 0.0
 
-    def _note(self, at: int) -> str:
+    def _describe_operation(self, at: int) -> str:
         one = self.operations[at]
-        said = f"{self.names[at][2]}: {one.text}"
+        text = f"{self.names[at][2]}: {one.text}"
         if self.timed and one.start is not None:
             until = ", outcome unknown" if one.finish is None else f" to {one.finish / 1e9:.6f} s"
-            said += f", {'from ' if one.finish is None else ''}{one.start / 1e9:.6f} s{until}"
+            text += f", {'from ' if one.finish is None else ''}{one.start / 1e9:.6f} s{until}"
         if at == self.stuck:
             after = f" The state is {self.states[-1]} after the last step." if self.states else ""
             why = f" {self.given.why}" if self.given.why not in self.summary else ""
-            return f"{said}. It fits nowhere in the order.{after}{why}"
+            return f"{text}. It fits nowhere in the order.{after}{why}"
         number = self.number.get(at)
         if number is None:
-            return f"{said}. Not part of the partial linearization."
+            return f"{text}. Not part of the partial linearization."
         state = f", after which the state is {self.states[number]}" if self.states else ""
-        return f"{said}. Step {number} of {len(self.order)}{state}."
+        return f"{text}. Step {number} of {len(self.order)}{state}."
 
 
-def _states(states: list[Any], steps: int) -> list[str]:
+def _format_states(states: list[Any], steps: int) -> list[str]:
     """Format the initial state and the state after each step. Return `[]` if their number is wrong."""
     texts = [value_text(state, 400) for state in states]
     if len(texts) == steps:
@@ -292,7 +307,7 @@ def _states(states: list[Any], steps: int) -> list[str]:
     return texts if len(texts) == steps + 1 else []
 
 
-def _places(history: History | None, operations: list[_Operation]) -> list[int | None]:
+def _operation_indices(history: History | None, operations: list[_Operation]) -> list[int | None]:
     """Return each operation's index in `History.operations`, or None for one that is not there."""
     if history is None or not len(history.operations):
         return [None] * len(operations)
@@ -305,7 +320,7 @@ def _places(history: History | None, operations: list[_Operation]) -> list[int |
     ]
 
 
-def _moments(
+def _sort_keys(
     history: History | None, operations: list[_Operation], places: list[int | None]
 ) -> list[tuple[_Moment, _Moment | None]]:
     """Return the sort keys of each operation's start and end. An indeterminate operation's end is None."""
@@ -324,7 +339,7 @@ def _moments(
     return made
 
 
-def _name(history: History | None, one: _Operation, place: int | None) -> tuple[str, int, str]:
+def _row_key(history: History | None, one: _Operation, place: int | None) -> tuple[str, int, str]:
     """Return (node, process, label) for an operation's row. Rows are sorted by this tuple."""
     node = history.ops[int(history.operations.invoke[place])].node if history and place is not None else None
     number = one.process if isinstance(one.process, int) else -1
@@ -332,5 +347,5 @@ def _name(history: History | None, one: _Operation, place: int | None) -> tuple[
     return node or "", number, f"{node} · {name}" if node else name
 
 
-def _width(text: str) -> float:
-    return len(text) * CHARACTER + 2 * _PAD
+def _label_width(text: str) -> float:
+    return len(text) * CHARACTER_WIDTH + 2 * _PAD

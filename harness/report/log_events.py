@@ -17,21 +17,23 @@ from splitbrain.harness.systems import etcd, proconsul
 
 _PATTERNS = (proconsul.LOG_PATTERNS, etcd.LOG_PATTERNS)
 """The log patterns to try. All are tried on every system, because many systems use etcd's Raft library."""
-_OF_TERMS = ("role", "vote", "leader")
+_TERM_EVENTS = ("role", "vote", "leader")
 """The kinds of log event that include a Raft term."""
 
 
-def steps(logs: Iterable[Log], history: History | None) -> Sequence[Step]:
+def extract_steps(logs: Iterable[Log], history: History | None) -> Sequence[Step]:
     """Return the protocol steps in the logs, sorted by time. Kills are taken from the history."""
     logs = list(logs)
-    ids = {found[1]: log.node for log in logs for line in log.lines if (found := _search("started", line))}
-    told = [step for log in logs for step in _of(log, ids)]
-    if told and history is not None:
-        told += _ended(history)
-    return sorted(told, key=lambda step: step.at)
+    ids = {
+        found[1]: log.node for log in logs for line in log.lines if (found := _match_event("started", line))
+    }
+    found_steps = [step for log in logs for step in _parse_log(log, ids)]
+    if found_steps and history is not None:
+        found_steps += _kill_steps(history)
+    return sorted(found_steps, key=lambda step: step.at)
 
 
-def _ended(history: History) -> Iterator[Step]:
+def _kill_steps(history: History) -> Iterator[Step]:
     dead: frozenset[str] = frozenset()
     for condition in conditions(history):
         yield from (
@@ -40,7 +42,7 @@ def _ended(history: History) -> Iterator[Step]:
         dead = condition.dead
 
 
-def _search(event: str, line: str) -> re.Match[str] | None:
+def _match_event(event: str, line: str) -> re.Match[str] | None:
     """Match the line against every system's pattern for one field of `LogPatterns`."""
     for patterns in _PATTERNS:
         pattern: re.Pattern[str] | None = getattr(patterns, event)
@@ -49,17 +51,17 @@ def _search(event: str, line: str) -> re.Match[str] | None:
     return None
 
 
-def _of(log: Log, ids: Mapping[str, str]) -> Iterator[Step]:
+def _parse_log(log: Log, ids: Mapping[str, str]) -> Iterator[Step]:
     role, term, vote, leader = "follower", 0, "", ""
     for at, line in zip(log.times, log.lines, strict=True):
         if at is None:
             continue
-        if found := _search("member", line):
+        if found := _match_event("member", line):
             yield Step(at, log.node, member=found[1], believes=found[2])
             continue
-        if _search("started", line):
+        if _match_event("started", line):
             role, term, vote, leader = "follower", 0, "", ""
-        elif events := [(name, match) for name in _OF_TERMS if (match := _search(name, line))]:
+        elif events := [(name, match) for name in _TERM_EVENTS if (match := _match_event(name, line))]:
             event, found = events[0]
             what, of_term = found.groups()
             if int(of_term) != term:  # a new term resets the vote and the leader

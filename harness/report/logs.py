@@ -27,7 +27,7 @@ _LEVEL = re.compile(
     | ^(Traceback)\b""",
     re.VERBOSE,
 )
-_MEANT = {
+_LEVEL_ALIASES = {
     "d": "debug", "i": "info", "n": "info", "w": "warn", "e": "error", "c": "error", "warning": "warn",
     "err": "error", "critical": "error", "fatal": "error", "panic": "error", "dpanic": "error",
     "traceback": "error",
@@ -68,7 +68,7 @@ def read(path: Path, node: str, logs: int, began: datetime | None, seconds: floa
     relative = f"nodes/{node}/log"
     keep = min(NODE_BYTES_MAX, BUDGET_BYTES // max(logs, 1))
     try:
-        head, tail, size = _ends(path, keep)
+        head, tail, size = _read_head_and_tail(path, keep)
     except OSError as error:
         return Log(node, relative, 0, [], [], [], 0, 0, str(error))
     omitted = size - len(head) - len(tail)
@@ -77,15 +77,15 @@ def read(path: Path, node: str, logs: int, began: datetime | None, seconds: floa
         head = head[: head.rfind(b"\n") + 1] or head
         tail = tail[tail.find(b"\n") + 1 :] or tail
         omitted = size - len(head) - len(tail)
-    before, after = _lines(head), _lines(tail)
+    before, after = _decode_lines(head), _decode_lines(tail)
     lines = before + after
     return Log(
-        node, relative, size, lines, [_level(line) for line in lines],
-        _times(lines, began, seconds), omitted, len(before),
+        node, relative, size, lines, [_parse_level(line) for line in lines],
+        _parse_times(lines, began, seconds), omitted, len(before),
     )  # fmt: skip
 
 
-def _ends(path: Path, keep: int) -> tuple[bytes, bytes, int]:
+def _read_head_and_tail(path: Path, keep: int) -> tuple[bytes, bytes, int]:
     with path.open("rb") as file:
         size = file.seek(0, 2)
         file.seek(0)
@@ -96,7 +96,7 @@ def _ends(path: Path, keep: int) -> tuple[bytes, bytes, int]:
         return head, file.read(keep - len(head)), size
 
 
-def _lines(data: bytes) -> list[str]:
+def _decode_lines(data: bytes) -> list[str]:
     lines = data.decode("utf-8", "replace").removesuffix("\n").split("\n") if data else []
     return [
         line
@@ -106,25 +106,25 @@ def _lines(data: bytes) -> list[str]:
     ]
 
 
-def _level(line: str) -> int:
+def _parse_level(line: str) -> int:
     match = _LEVEL.search(line[:200])
     if match is None:
         return -1
     word = next(group for group in match.groups() if group).lower()
-    return LEVELS.index(_MEANT.get(word, word))
+    return LEVELS.index(_LEVEL_ALIASES.get(word, word))
 
 
-def _times(lines: list[str], began: datetime | None, seconds: float) -> list[float | None]:
+def _parse_times(lines: list[str], began: datetime | None, seconds: float) -> list[float | None]:
     """Return each line's time in seconds since the run began.
 
     A timestamp without a zone is read in the zone of `began` or in UTC, whichever places it within the run.
     """
     if began is None:
         return [None] * len(lines)
-    return [_time(line, began, [began.tzinfo or UTC, UTC], seconds) for line in lines]
+    return [_parse_time(line, began, [began.tzinfo or UTC, UTC], seconds) for line in lines]
 
 
-def _time(line: str, zero: datetime, zones: list[tzinfo], seconds: float) -> float | None:
+def _parse_time(line: str, zero: datetime, zones: list[tzinfo], seconds: float) -> float | None:
     match = _TIME.match(line)
     if match is None:
         return None

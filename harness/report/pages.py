@@ -32,7 +32,7 @@ def render(
     style = (_HERE / "base.css").read_text(encoding="utf-8") + styles.read_text(encoding="utf-8")
     policy = [
         "default-src 'none'",
-        "script-src " + " ".join(_hash(script) for script in scripts.values() if script),
+        "script-src " + " ".join(_csp_hash(script) for script in scripts.values() if script),
         "style-src 'unsafe-inline'",
         "img-src data:",
         *(["connect-src 'self'"] if live else []),
@@ -40,7 +40,7 @@ def render(
         "form-action 'none'",
     ]
     return (
-        _environment(template.parent)
+        _template_environment(template.parent)
         .get_template(template.name)
         .render(
             policy="; ".join(policy),
@@ -59,11 +59,11 @@ def write(path: Path, text: str) -> Path:
 
 
 @cache  # a template is compiled once
-def _environment(folder: Path) -> Environment:
+def _template_environment(directory: Path) -> Environment:
     from jinja2 import Environment, FileSystemLoader, StrictUndefined
 
     environment = Environment(
-        loader=FileSystemLoader([folder, _HERE]),
+        loader=FileSystemLoader([directory, _HERE]),
         autoescape=True,
         undefined=StrictUndefined,
         trim_blocks=True,
@@ -72,10 +72,10 @@ def _environment(folder: Path) -> Environment:
     environment.filters |= {
         "duration": words.duration_text,
         "size": words.size_text,
-        "moment": words.moment_text,
+        "moment": words.timestamp_text,
         # Faults have a table of their own.
         "figures": lambda verdict: (
-            words.figures({name: one for name, one in verdict.details.items() if name != "faults"})
+            words.flatten_details({name: one for name, one in verdict.details.items() if name != "faults"})
             if verdict.details.keys() - {"faults"}
             else []
         ),
@@ -86,5 +86,5 @@ def _environment(folder: Path) -> Environment:
     return environment
 
 
-def _hash(script: str) -> str:
+def _csp_hash(script: str) -> str:
     return f"'sha256-{base64.b64encode(hashlib.sha256(script.encode()).digest()).decode()}'"

@@ -7,7 +7,7 @@ from collections.abc import Iterable, Sequence
 from typing import Any
 
 from splitbrain.harness.history import History, Op
-from splitbrain.harness.report.shades import Lasting
+from splitbrain.harness.report.shades import LabelledFault
 from splitbrain.harness.report.words import value_text
 from splitbrain.harness.store import Results
 from splitbrain.harness.store.protocol_trace import Step
@@ -25,34 +25,39 @@ RULES = {
 """An explanation of each Raft invariant, for a reader who does not know Raft."""
 
 
-def picture(
+def build_view(
     steps: Sequence[Step],
     nodes: Sequence[str],
-    faults: Iterable[Lasting],
+    faults: Iterable[LabelledFault],
     results: Results | None,
     history: History | None,
 ) -> dict[str, Any]:
     """Return the data that `protocol.js` draws. Times are in seconds."""
-    broken = _broken(steps, results, history)
+    broken = _violation_time(steps, results, history)
     messages = steps[0].about == "message"
-    drawn = _around(steps, broken) if messages else steps
+    drawn = _select_steps(steps, broken) if messages else steps
     return {
         "nodes": nodes,
         "steps": drawn,
-        "messages": _traffic(steps, nodes, results) if messages else "",
-        "evidence": _evidence(results, history),
+        "messages": _describe_traffic(steps, nodes, results) if messages else "",
+        "evidence": _evidence_responses(results, history),
         "faults": [
-            {"start": one.begin_ns / 1e9, "end": _end(one, history), "colour": one.colour, "text": one.text}
+            {
+                "start": one.begin_ns / 1e9,
+                "end": _fault_end(one, history),
+                "colour": one.colour,
+                "text": one.text,
+            }
             for one in faults
         ],
         "broken": broken,
-        "why": _why(results),
+        "why": _explain_violation(results),
         "omitted": steps[0].left_out + len(steps) - len(drawn),
         "looked_into": any(step.terms for step in steps),
     }
 
 
-def _why(results: Results | None) -> str:
+def _explain_violation(results: Results | None) -> str:
     """Return an explanation of the violation, or "" if there is none."""
     if results is None:
         return ""
@@ -64,14 +69,14 @@ def _why(results: Results | None) -> str:
     return "" if evidence is None else evidence.summary
 
 
-def _around(steps: Sequence[Step], broken: float | None) -> Sequence[Step]:
+def _select_steps(steps: Sequence[Step], broken: float | None) -> Sequence[Step]:
     """Return at most MESSAGES_MAX steps: those that lead up to the violation, or else the first ones."""
     end = 0 if broken is None else bisect_right(steps, broken, key=lambda step: step.at) + MESSAGES_MAX // 10
     start = max(0, min(end, len(steps)) - MESSAGES_MAX)
     return steps[start : start + MESSAGES_MAX]
 
 
-def _traffic(steps: Sequence[Step], nodes: Sequence[str], results: Results | None) -> str:
+def _describe_traffic(steps: Sequence[Step], nodes: Sequence[str], results: Results | None) -> str:
     count = sum(step.node in nodes and step.to in nodes for step in steps)
     least = "more than " if steps[0].left_out else ""
     each = (
@@ -82,15 +87,15 @@ def _traffic(steps: Sequence[Step], nodes: Sequence[str], results: Results | Non
     return f"The nodes sent each other {least}{count:,} messages{each}."
 
 
-def _evidence(results: Results | None, history: History | None) -> list[dict[str, Any]]:
+def _evidence_responses(results: Results | None, history: History | None) -> list[dict[str, Any]]:
     """Return the time and text of the last few successful responses in the evidence."""
     if results is None or history is None or (evidence := _first_evidence(results)) is None:
         return []
     answers = [op for index in sorted(evidence.operations) if (op := history.ops[index]).type == "ok"]
-    return [{"at": op.time / 1e9, "text": _answer(op)} for op in answers[-EVIDENCE_MAX:]]
+    return [{"at": op.time / 1e9, "text": _describe_response(op)} for op in answers[-EVIDENCE_MAX:]]
 
 
-def _answer(op: Op) -> str:
+def _describe_response(op: Op) -> str:
     key = "" if op.key is None else f" {op.key}"
     return f"{op.node} answers {op.f}{key}: {value_text(op.value, 24)}"
 
@@ -100,13 +105,13 @@ def _first_evidence(results: Results) -> Evidence | None:
     return next((one for verdict in broken for one in verdict.evidence if one.operations), None)
 
 
-def _end(fault: Lasting, history: History | None) -> float:
+def _fault_end(fault: LabelledFault, history: History | None) -> float:
     """Return the fault's end in seconds. A fault that was never healed extends past the last operation."""
     undone = history is not None and fault.end_ns < int(history.time[-1])
     return fault.end_ns / 1e9 if undone else 1e9
 
 
-def _broken(steps: Sequence[Step], results: Results | None, history: History | None) -> float | None:
+def _violation_time(steps: Sequence[Step], results: Results | None, history: History | None) -> float | None:
     """Return the time of the violation: the last step if it stopped the run, or the accused operation's
     end."""
     if results is None:

@@ -95,7 +95,7 @@ def console(driver: Chrome) -> list[dict[str, Any]]:
     return [entry for entry in entries if not entry["message"].startswith("chrome://")]
 
 
-def requests(driver: Chrome) -> list[str]:
+def requested_urls(driver: Chrome) -> list[str]:
     """Return the URLs that pages have requested since the previous call, without Chromium's own."""
     entries = driver.get_log("performance")  # type: ignore[no-untyped-call]
     messages = [json.loads(entry["message"])["message"] for entry in entries]
@@ -105,7 +105,7 @@ def requests(driver: Chrome) -> list[str]:
     return [address for address in asked if not address.startswith("chrome:")]
 
 
-def take(driver: Chrome, out: Path, *, full: bool = False) -> None:
+def save_screenshot(driver: Chrome, out: Path, *, full: bool = False) -> None:
     """Save a PNG of the viewport, or of the whole page if `full` is set."""
     shot = driver.execute_cdp_cmd("Page.captureScreenshot", {"format": "png", "captureBeyondViewport": full})
     out.write_bytes(base64.b64decode(shot["data"]))
@@ -122,9 +122,9 @@ def main(arguments: list[str] | None = None) -> int:
     parser.add_argument("--dark", action="store_true")
     parser.add_argument("--full", action="store_true", help="the whole page instead of its first screen")
     options = parser.parse_args(arguments)
-    lacking = missing()
-    if lacking is not None:
-        sys.stderr.write(f"{lacking}\n")
+    problem = missing()
+    if problem is not None:
+        sys.stderr.write(f"{problem}\n")
         return 5
     with browser() as driver:
         show(
@@ -134,7 +134,7 @@ def main(arguments: list[str] | None = None) -> int:
             height=options.height,
             dark=options.dark,
         )
-        take(driver, options.out, full=options.full)
+        save_screenshot(driver, options.out, full=options.full)
     return 0
 
 

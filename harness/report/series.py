@@ -50,7 +50,7 @@ class Operations:
 
 
 @dataclass(frozen=True, slots=True)
-class Fault:
+class FaultInterval:
     """An interval during which one fault was active."""
 
     mark: int
@@ -87,7 +87,7 @@ class Latencies:
 
 
 @dataclass(frozen=True, slots=True)
-class Band:
+class StatusInterval:
     """An interval during which an observer reported the same status for a target."""
 
     observer: str
@@ -97,17 +97,17 @@ class Band:
     end: float
 
 
-def seconds(history: History) -> float:
+def duration_seconds(history: History) -> float:
     """Return the time of the history's last event, in seconds."""
     return float(history.time[-1]) / 1e9 if len(history) else 0.0
 
 
-def operations(history: History, test: TestRecord | None, nodes: Sequence[str]) -> Operations:
+def operation_columns(history: History, test: TestRecord | None, nodes: Sequence[str]) -> Operations:
     columns = history.operations
     start = history.time[columns.invoke] / 1e9
     completed = columns.complete >= 0
-    end = np.where(completed, history.time[columns.complete] / 1e9, seconds(history))
-    row, rows = _rows(history, test, nodes)
+    end = np.where(completed, history.time[columns.complete] / 1e9, duration_seconds(history))
+    row, rows = _assign_rows(history, test, nodes)
     text: list[str] = []
     hints: dict[int, str] = {}
     for place, ((invoke, complete), outcome) in enumerate(
@@ -131,7 +131,7 @@ def operations(history: History, test: TestRecord | None, nodes: Sequence[str]) 
     )
 
 
-def _rows(
+def _assign_rows(
     history: History, test: TestRecord | None, nodes: Sequence[str]
 ) -> tuple[NDArray[np.uint16], list[str]]:
     """Return each operation's row, and each row's node. Rows are per thread, or per node above ROWS_MAX."""
@@ -150,12 +150,14 @@ def _rows(
     return row.astype(np.uint16), [names[i] for i in places.tolist()]
 
 
-def faults(history: History, marks: Sequence[MarkRecord], nodes: Sequence[str]) -> list[Fault]:
+def fault_intervals(
+    history: History, marks: Sequence[MarkRecord], nodes: Sequence[str]
+) -> list[FaultInterval]:
     """Return the intervals of all faults, sorted by start.
 
     A fault lasts from when it took effect until its mark's next `stop` or `start` completes, or the run ends.
     """
-    found: list[Fault] = []
+    found: list[FaultInterval] = []
     for number, mark in enumerate(marks):
         since: tuple[float, str] | None = None
         for order, completion in history.nemesis:
@@ -164,11 +166,11 @@ def faults(history: History, marks: Sequence[MarkRecord], nodes: Sequence[str]) 
             if order.f not in mark.start and order.f not in mark.stop:
                 continue
             if since is not None:
-                found.append(Fault(number, since[0], at, since[1]))
+                found.append(FaultInterval(number, since[0], at, since[1]))
             began = began_ns(order, done) / 1e9
             since = (began, fault_text(nodes, done.value)) if order.f in mark.start else None
         if since is not None:
-            found.append(Fault(number, since[0], seconds(history), since[1]))
+            found.append(FaultInterval(number, since[0], duration_seconds(history), since[1]))
     return sorted(found, key=lambda fault: fault.start)
 
 
@@ -176,22 +178,22 @@ Offsets = Mapping[str, tuple[list[float], list[float]]]
 """For each node, the times at which its wall clock was read, and its offsets in seconds (NaN if unknown)."""
 
 
-def offsets(history: History) -> Offsets:
+def clock_offsets(history: History) -> Offsets:
     found: dict[str, tuple[list[float], list[float]]] = {}
-    for _, told in history.nemesis:
-        if told is not None and told.f == CHECK_OFFSETS and isinstance(told.value, dict):
-            read = told.value.get("offsets", {})
+    for _, completed in history.nemesis:
+        if completed is not None and completed.f == CHECK_OFFSETS and isinstance(completed.value, dict):
+            read = completed.value.get("offsets", {})
             for node in found.keys() | read.keys():
                 times, values = found.setdefault(node, ([], []))
-                times.append(told.time / 1e9)
+                times.append(completed.time / 1e9)
                 values.append(float(read.get(node, np.nan)))
     return found
 
 
-def rates(history: History) -> Rates:
+def compute_rates(history: History) -> Rates:
     columns = history.operations
-    total = max(seconds(history), 1e-6)
-    width = _nice(total / min(max(len(columns) / BIN_OPERATIONS_MIN, 10), BINS_MAX))
+    total = max(duration_seconds(history), 1e-6)
+    width = _round_up_bin_width(total / min(max(len(columns) / BIN_OPERATIONS_MIN, 10), BINS_MAX))
     count = max(1, round(total / width))
     edges = np.append(np.arange(count, dtype=np.float64) * width, total)  # the last bin takes the remainder
     done = columns.complete >= 0
@@ -213,7 +215,7 @@ def rates(history: History) -> Rates:
     return Rates(edges, per_second(OK), per_second(FAIL), per_second(INFO), quantiles)
 
 
-def latencies(history: History) -> list[Latencies]:
+def latency_table(history: History) -> list[Latencies]:
     """Return a table row for each function, plus a total row if there are several functions."""
     columns = history.operations
     latency = (history.time[columns.complete] - history.time[columns.invoke]) / 1e9
@@ -231,7 +233,7 @@ def latencies(history: History) -> list[Latencies]:
     return table
 
 
-def membership(history: History, nodes: Sequence[str]) -> list[Band]:
+def membership_intervals(history: History, nodes: Sequence[str]) -> list[StatusInterval]:
     """Return the intervals of each observer's view of each member, from the `members` operations.
 
     A status lasts until the observer's next sample. After a failed sample, it is unknown until the next one.
@@ -241,9 +243,9 @@ def membership(history: History, nodes: Sequence[str]) -> list[Band]:
         return []
     columns = history.operations
     chosen = columns.take(columns.f == history.fs.index("members"))
-    end = seconds(history)
+    end = duration_seconds(history)
     held: dict[str, dict[str, tuple[str, float]]] = {}
-    bands: list[Band] = []
+    bands: list[StatusInterval] = []
     order = np.argsort(np.where(chosen.complete >= 0, chosen.complete, chosen.invoke), kind="stable").tolist()
     for i in order:
         complete = int(chosen.complete[i])
@@ -253,22 +255,25 @@ def membership(history: History, nodes: Sequence[str]) -> list[Band]:
         opinions = held.setdefault(observer, {})
         for target, (status, since) in list(opinions.items()):
             if status != seen.get(target):
-                bands.append(Band(observer, target, status, since, at))
+                bands.append(StatusInterval(observer, target, status, since, at))
                 del opinions[target]
         for target, status in seen.items():
             opinions.setdefault(target, (str(status), at))
     for observer, opinions in held.items():
-        bands += [Band(observer, target, status, since, end) for target, (status, since) in opinions.items()]
-    return bands if len(nodes) <= OBSERVERS_MAX else _worst(bands)
+        bands += [
+            StatusInterval(observer, target, status, since, end)
+            for target, (status, since) in opinions.items()
+        ]
+    return bands if len(nodes) <= OBSERVERS_MAX else _merge_worst_status(bands)
 
 
 NOWHERE = "nowhere"
 
 
-def answers(history: History) -> list[Band]:
+def datacenter_intervals(history: History) -> list[StatusInterval]:
     """Return the intervals during which each node's `nearest` queries were served by one datacenter."""
-    bands: dict[tuple[str, str], Band] = {}
-    found: list[Band] = []
+    bands: dict[tuple[str, str], StatusInterval] = {}
+    found: list[StatusInterval] = []
     for asked, answered in history.pairs():
         if asked.f != "nearest" or answered is None or answered.type != "ok":
             continue
@@ -280,11 +285,11 @@ def answers(history: History) -> list[Band]:
             continue
         if known is not None:
             found.append(replace(known, end=at))
-        bands[lane] = Band(*lane, datacenter, at, at)
+        bands[lane] = StatusInterval(*lane, datacenter, at, at)
     return [*found, *bands.values()]
 
 
-def _worst(bands: list[Band]) -> list[Band]:
+def _merge_worst_status(bands: list[StatusInterval]) -> list[StatusInterval]:
     """Merge the observers' bands into one row per target, with the worst status that any other node
     reported."""
     changes: dict[str, dict[float, list[tuple[str, int]]]] = {}
@@ -293,7 +298,7 @@ def _worst(bands: list[Band]) -> list[Band]:
             at = changes.setdefault(band.target, {})
             at.setdefault(band.start, []).append((band.status, 1))
             at.setdefault(band.end, []).append((band.status, -1))
-    merged: list[Band] = []
+    merged: list[StatusInterval] = []
     for target, moments in changes.items():
         held = dict.fromkeys(_WORST, 0)
         worst, since = "", 0.0
@@ -305,12 +310,12 @@ def _worst(bands: list[Band]) -> list[Band]:
             )
             if now != worst:
                 if worst:
-                    merged.append(Band("any node", target, worst, since, moment))
+                    merged.append(StatusInterval("any node", target, worst, since, moment))
                 worst, since = now, moment
     return merged
 
 
-def _nice(least: float) -> float:
+def _round_up_bin_width(least: float) -> float:
     """Round up to 1, 2 or 5 times a power of ten."""
     power = 10.0 ** np.floor(np.log10(least))
     return float(next(step * power for step in (1, 2, 5, 10) if step * power >= least * 0.999999))

@@ -10,12 +10,12 @@ from bisect import bisect_left
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
-from splitbrain.harness.report.series import Fault
+from splitbrain.harness.report.series import FaultInterval
 from splitbrain.harness.store import MarkRecord
 
 
 @dataclass(frozen=True, slots=True)
-class Lasting:
+class LabelledFault:
     """A fault's interval, colour and label, shared by all diagrams of a run."""
 
     begin_ns: int
@@ -35,9 +35,9 @@ class Shade:
     text: str
 
 
-def lasting(faults: Iterable[Fault], marks: Sequence[MarkRecord]) -> list[Lasting]:
+def label_faults(faults: Iterable[FaultInterval], marks: Sequence[MarkRecord]) -> list[LabelledFault]:
     return [
-        Lasting(
+        LabelledFault(
             round(one.start * 1e9),
             round(one.end * 1e9),
             marks[one.mark].colour,
@@ -47,7 +47,9 @@ def lasting(faults: Iterable[Fault], marks: Sequence[MarkRecord]) -> list[Lastin
     ]
 
 
-def shades(events: Iterable[tuple[int, float]], width: float, faults: Iterable[Lasting]) -> list[Shade]:
+def lay_out_shades(
+    events: Iterable[tuple[int, float]], width: float, faults: Iterable[LabelledFault]
+) -> list[Shade]:
     """Return the bands of the faults that overlap the diagram. `events` has the time and x of each event."""
     ordered = sorted(events)
     times = [time for time, _ in ordered]

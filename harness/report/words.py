@@ -52,7 +52,7 @@ _BROKEN_PROMISES = {
 }
 """The headlines of invalid verdicts. A key is a checker's name, optionally with its first evidence's kind."""
 
-FIGURES_MAX = 40
+DETAILS_MAX = 40
 _OUTCOMES = ("", "ok", "fail", "info", "open")
 _NOT_JUDGED = "The run ended before it was judged. The history up to then is shown below."
 
@@ -64,11 +64,11 @@ def headline(results: Results | None) -> tuple[str, Tone, str]:
     words, tone = _HEADLINES[results.outcome]
     if results.outcome == "invalid":
         broken = [one for one in results.verdicts if one.valid == "invalid" and one.outcome == "safety"]
-        words = next(filter(None, map(_broken, broken)), words)
+        words = next(filter(None, map(_violation_headline, broken)), words)
     elif results.outcome == "allowed":
         allowed = [one for one in results.verdicts if one.valid == "allowed"]
-        words = next((_allowed(one) for one in allowed), words)
-    why = brief(results.summary, results.verdicts)
+        words = next((_allowed_headline(one) for one in allowed), words)
+    why = strip_evidence(results.summary, results.verdicts)
     for verdict in results.verdicts:
         why = why.removeprefix(f"{verdict.checker}: ")
         if why == f"{verdict.checker}.":  # the summary consisted only of the evidence
@@ -76,21 +76,21 @@ def headline(results: Results | None) -> tuple[str, Tone, str]:
     return words, tone, why[:1].upper() + why[1:]
 
 
-def _broken(verdict: Verdict) -> str | None:
+def _violation_headline(verdict: Verdict) -> str | None:
     """Return the specific headline for a violated promise, or None if the checker has none."""
     kind = str(verdict.evidence[0].details.get("kind")) if verdict.evidence else ""
     return _BROKEN_PROMISES.get(f"{verdict.checker} {kind}", _BROKEN_PROMISES.get(verdict.checker))
 
 
-def _allowed(verdict: Verdict) -> str:
+def _allowed_headline(verdict: Verdict) -> str:
     if verdict.hoped:
-        return f"{_broken(verdict) or 'Something went wrong'}: nobody promised otherwise"
+        return f"{_violation_headline(verdict) or 'Something went wrong'}: nobody promised otherwise"
     kept = " and ".join(map(model_text, verdict.models.promised if verdict.models is not None else ()))
     general = f"{kept[:1].upper()}{kept[1:]} held" if kept else _HEADLINES["allowed"][0]
     return _ALLOWED.get(verdict.checker, general)
 
 
-def brief(summary: str, verdicts: Iterable[Verdict]) -> str:
+def strip_evidence(summary: str, verdicts: Iterable[Verdict]) -> str:
     """Remove the quoted evidence and the bounds from a summary, for places that show them separately."""
     for verdict in verdicts:
         for one in verdict.evidence[:1]:
@@ -110,9 +110,9 @@ def models_texts(results: Results | None) -> Iterator[str]:
         models = verdict.models
         if models is None or verdict.valid not in ("valid", "allowed"):
             continue
-        said = [("Promised, and kept", models.promised), ("Held as well", models.held)]
-        said.append(("Did not hold, and nobody promised it", models.broken))
-        yield " ".join(f"{what}: {', '.join(map(model_text, names))}." for what, names in said if names)
+        described = [("Promised, and kept", models.promised), ("Held as well", models.held)]
+        described.append(("Did not hold, and nobody promised it", models.broken))
+        yield " ".join(f"{what}: {', '.join(map(model_text, names))}." for what, names in described if names)
 
 
 def value_text(value: Any, limit: int = 48) -> str:
@@ -125,39 +125,39 @@ def value_text(value: Any, limit: int = 48) -> str:
         shown = ", ".join(value_text(item, limit // 4) for item in value[:4])
         return f"[{shown}, … {len(value):,} in all]"
     if isinstance(value, dict) and value and all(isinstance(item, str) for item in value.values()):
-        return _grouped(value, limit)
+        return _format_by_value(value, limit)
     text = value if isinstance(value, str) else json.dumps(value, ensure_ascii=False)
     return text if len(text) <= limit else f"{text[: limit - 12]}… ({len(text):,} characters)"
 
 
-def figures(details: Mapping[str, Any]) -> list[tuple[str, str]]:
+def flatten_details(details: Mapping[str, Any]) -> list[tuple[str, str]]:
     """Flatten a verdict's details into (name, text) pairs. Nested keys are joined into one name.
 
-    After FIGURES_MAX pairs, a last pair says how many are omitted.
+    After DETAILS_MAX pairs, a last pair says how many are omitted.
     """
-    found = list(_flat("", details))
-    left_out = len(found) - FIGURES_MAX
-    return found if left_out <= 0 else [*found[:FIGURES_MAX], ("and", f"{left_out:,} more in verdicts.json")]
+    found = list(_flatten("", details))
+    left_out = len(found) - DETAILS_MAX
+    return found if left_out <= 0 else [*found[:DETAILS_MAX], ("and", f"{left_out:,} more in verdicts.json")]
 
 
-def _flat(name: str, value: Any) -> Iterator[tuple[str, str]]:
+def _flatten(name: str, value: Any) -> Iterator[tuple[str, str]]:
     if isinstance(value, Mapping) and value:
         for inner, one in value.items():
-            yield from _flat(f"{name} · {inner}" if name else str(inner), one)
+            yield from _flatten(f"{name} · {inner}" if name else str(inner), one)
     elif isinstance(value, list):
-        shown = ", ".join(_figure(one) for one in value[:6])
+        shown = ", ".join(_format_detail(one) for one in value[:6])
         yield name, (f"{shown}, … {len(value):,} in all" if len(value) > 6 else shown) or "none"
     else:
-        yield name, _figure(value)
+        yield name, _format_detail(value)
 
 
-def _figure(value: Any) -> str:
+def _format_detail(value: Any) -> str:
     if isinstance(value, float):
         return f"{value:,.4g}" if abs(value) < 1e4 else f"{value:,.0f}"
     return f"{value:,}" if isinstance(value, int) and not isinstance(value, bool) else value_text(value, 200)
 
 
-def _grouped(value: dict[str, str], limit: int) -> str:
+def _format_by_value(value: dict[str, str], limit: int) -> str:
     """Format a mapping with its keys grouped by value: "alive: n1 n2 n3, failed: n4"."""
     groups: defaultdict[str, list[str]] = defaultdict(list)
     for name, status in value.items():
@@ -172,8 +172,8 @@ def operation_text(invoke: Op, complete: Op | None, outcome: int) -> str:
     """Format an operation without its process and time: "read 4", "cas 3 → 4", "r x [1 2], append y 3"."""
     f, argument = invoke.f, invoke.value
     result = complete.value if complete is not None and outcome == OK else None
-    if (said := _transaction_text(argument if result is None else result, outcome == OK)) is not None:
-        return said
+    if (described := _transaction_text(argument if result is None else result, outcome == OK)) is not None:
+        return described
     if f == "cas" and isinstance(argument, list) and len(argument) == 2:
         return f"cas {value_text(argument[0], 20)} → {value_text(argument[1], 20)}"
     if argument is None:
@@ -229,7 +229,7 @@ def duration_text(seconds: float) -> str:
     return f"{seconds * 1e9:.0f} ns"
 
 
-def moment_text(iso: str) -> str:
+def timestamp_text(iso: str) -> str:
     """Format an ISO timestamp to the second, with its UTC offset. Return any other text unchanged."""
     try:
         return datetime.fromisoformat(iso).isoformat(sep=" ", timespec="seconds")
@@ -254,8 +254,8 @@ def fault_line(fault: Mapping[str, Any]) -> str:
     """Summarize a fault in one line: its name, its length, each side's successful operations, and the
     leaders."""
     sides = ", ".join(
-        f"{side['side']} ({_names(side['nodes'])}) {side['ok']:,} of {side['begun']:,} ok"
-        + (f" ({_names(side['down'])} down meanwhile)" if "down" in side else "")
+        f"{side['side']} ({_format_nodes(side['nodes'])}) {side['ok']:,} of {side['begun']:,} ok"
+        + (f" ({_format_nodes(side['down'])} down meanwhile)" if "down" in side else "")
         for side in fault["sides"]
     )
     led = leaders_text(fault["leaders"])
@@ -285,7 +285,7 @@ def fault_text(nodes: Sequence[str], value: Any) -> str:
     if isinstance(value, dict):
         links = value.get("cut")
         if isinstance(links, list) and all(isinstance(link, list) and len(link) == 2 for link in links):
-            return cut_text(nodes, [(str(sender), str(receiver)) for sender, receiver in links])
+            return partition_text(nodes, [(str(sender), str(receiver)) for sender, receiver in links])
         shaped = value.get("links")
         if isinstance(shaped, list) and all(isinstance(link, list) and len(link) == 2 for link in shaped):
             return f"{_shape_text(value)} on {_links_text(nodes, shaped)}"
@@ -340,7 +340,7 @@ def _clock_text(clock: Mapping[str, Any]) -> str:
     return ", ".join(parts) or "no skew"
 
 
-def cut_text(nodes: Sequence[str], links: Sequence[tuple[str, str]]) -> str:
+def partition_text(nodes: Sequence[str], links: Sequence[tuple[str, str]]) -> str:
     """Describe the directed links that a partition cuts.
 
     Separate groups give "n1 n2 | n3 n4 n5", and a few links give "n1 ↛ n3". Otherwise the text lists the
@@ -349,50 +349,51 @@ def cut_text(nodes: Sequence[str], links: Sequence[tuple[str, str]]) -> str:
     cut = set(links)
     if not cut:
         return "nothing cut"
-    everybody = sorted(
+    all_nodes = sorted(
         {*nodes, *(node for link in links for node in link)}, key=lambda node: (len(node), node)
     )
-    groups = _groups(everybody, cut)
-    apart = {(one, other) for one in everybody for other in everybody if groups[one] != groups[other]}
+    groups = _connected_components(all_nodes, cut)
+    apart = {(one, other) for one in all_nodes for other in all_nodes if groups[one] != groups[other]}
     if cut == apart:
         members: defaultdict[str, list[str]] = defaultdict(list)
-        for node in everybody:
+        for node in all_nodes:
             members[groups[node]].append(node)
-        return " | ".join(map(_names, members.values()))
+        return " | ".join(map(_format_nodes, members.values()))
     receivers: defaultdict[tuple[str, ...], list[str]] = defaultdict(list)
-    for sender in everybody:
-        unreached = tuple(node for node in everybody if (sender, node) in cut)
+    for sender in all_nodes:
+        unreached = tuple(node for node in all_nodes if (sender, node) in cut)
         if unreached:
             receivers[unreached].append(sender)
     if len(receivers) <= 2:
         return ", ".join(
-            f"{_names(senders)} ↛ {_names(unreached)}" for unreached, senders in receivers.items()
+            f"{_format_nodes(senders)} ↛ {_format_nodes(unreached)}"
+            for unreached, senders in receivers.items()
         )
-    reaches = (f"{one}–{_names(_peers(one, everybody, cut))}" for one in everybody)
+    reaches = (f"{one}–{_format_nodes(_reachable_peers(one, all_nodes, cut))}" for one in all_nodes)
     text = "still linked: " + ", ".join(reaches)
-    return text if len(text) <= 90 else f"{len(cut)} of {len(everybody) * (len(everybody) - 1)} links cut"
+    return text if len(text) <= 90 else f"{len(cut)} of {len(all_nodes) * (len(all_nodes) - 1)} links cut"
 
 
-def _peers(node: str, everybody: Iterable[str], cut: set[tuple[str, str]]) -> list[str]:
-    return [other for other in everybody if other != node and (node, other) not in cut]
+def _reachable_peers(node: str, all_nodes: Iterable[str], cut: set[tuple[str, str]]) -> list[str]:
+    return [other for other in all_nodes if other != node and (node, other) not in cut]
 
 
-def _groups(everybody: list[str], cut: set[tuple[str, str]]) -> dict[str, str]:
+def _connected_components(all_nodes: list[str], cut: set[tuple[str, str]]) -> dict[str, str]:
     """Map each node to the first node of its connected component, using links that work in both
     directions."""
     found: dict[str, str] = {}
-    for first in everybody:
+    for first in all_nodes:
         reached = [] if first in found else [first]
         while reached:
             node = reached.pop()
             found[node] = first
             reached += [
                 other
-                for other in everybody
+                for other in all_nodes
                 if other not in found and (node, other) not in cut and (other, node) not in cut
             ]
     return found
 
 
-def _names(nodes: Sequence[str]) -> str:
+def _format_nodes(nodes: Sequence[str]) -> str:
     return " ".join(nodes) if len(nodes) <= 6 else f"{' '.join(nodes[:2])} … {nodes[-1]} ({len(nodes)} nodes)"

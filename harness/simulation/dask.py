@@ -20,15 +20,15 @@ from typing import Any
 
 import msgspec
 
-from splitbrain.harness.simulation.seeds import Plan, Seed, died, run_seed
+from splitbrain.harness.simulation.seeds import Plan, Seed, dead_process_result, run_seed
 from splitbrain.harness.workers import dask
 
-_SEEDS_AT_ONCE = 16
+_BATCH_SIZE = 16
 """The batch size: large enough to amortize a process start, and small enough that a lost batch costs
 little."""
 
 
-class Share(msgspec.Struct):
+class Batch(msgspec.Struct):
     """A batch of seeds for one worker."""
 
     plan: Plan
@@ -45,8 +45,8 @@ def run_all(address: str, plan: Plan, work: Iterator[tuple[str, int]]) -> Iterat
         results: Any = as_completed(loop=client.loop)  # type: ignore[no-untyped-call]
         waiting = 0
         while True:
-            while waiting < 2 * dask.threads(client) and (share := [*islice(work, _SEEDS_AT_ONCE)]):
-                results.add(client.submit(_do, msgspec.json.encode(Share(plan, share)), pure=False))
+            while waiting < 2 * dask.threads(client) and (batch := [*islice(work, _BATCH_SIZE)]):
+                results.add(client.submit(_run_batch, msgspec.json.encode(Batch(plan, batch)), pure=False))
                 waiting += 1
             if not waiting:
                 return
@@ -59,36 +59,36 @@ def run_all(address: str, plan: Plan, work: Iterator[tuple[str, int]]) -> Iterat
 # --- On the worker's machine -------------------------------------------------------------------------------
 
 
-def _do(asked: bytes) -> bytes:
+def _run_batch(encoded: bytes) -> bytes:
     """Run an encoded batch in subprocesses, and return the encoded results."""
-    share = msgspec.json.decode(asked, type=Share)
+    batch = msgspec.json.decode(encoded, type=Batch)
     done: list[Seed] = []
-    while left := share.work[len(done) :]:
+    while left := batch.work[len(done) :]:
         began = time.monotonic()
         process = subprocess.run(
             [sys.executable, "-P", "-m", "splitbrain.harness.simulation.dask"],
-            input=msgspec.json.encode(Share(share.plan, left)),
+            input=msgspec.json.encode(Batch(batch.plan, left)),
             capture_output=True,
             env=os.environ | {"PYTHONPATH": os.pathsep.join(filter(None, sys.path))},
             check=False,
         )
-        whole = process.stdout.rpartition(b"\n")[0]
-        done += [msgspec.json.decode(line, type=Seed) for line in whole.splitlines()]
+        complete_lines = process.stdout.rpartition(b"\n")[0]
+        done += [msgspec.json.decode(line, type=Seed) for line in complete_lines.splitlines()]
         if process.returncode != 0:
-            said = process.stderr.decode(errors="replace").splitlines()[-1:] or [
+            last_error = process.stderr.decode(errors="replace").splitlines()[-1:] or [
                 "the process printed no error"
             ]
-            done.append(died(*share.work[len(done)], said[0], time.monotonic() - began))
+            done.append(dead_process_result(*batch.work[len(done)], last_error[0], time.monotonic() - began))
     return msgspec.json.encode(done)
 
 
 def _main() -> None:
-    told = os.fdopen(os.dup(1), "wb")
+    output = os.fdopen(os.dup(1), "wb")
     os.dup2(2, 1)
-    share = msgspec.json.decode(sys.stdin.buffer.read(), type=Share)
-    for workload, seed in share.work:
-        told.write(msgspec.json.encode(run_seed(share.plan, workload, seed)) + b"\n")
-        told.flush()
+    batch = msgspec.json.decode(sys.stdin.buffer.read(), type=Batch)
+    for workload, seed in batch.work:
+        output.write(msgspec.json.encode(run_seed(batch.plan, workload, seed)) + b"\n")
+        output.flush()
 
 
 if __name__ == "__main__":

@@ -17,7 +17,7 @@ RecordedFault = tuple[int, str, Any]
 
 
 @dataclass(frozen=True, slots=True)
-class Course:
+class PhaseTimes:
     """When a run went from one phase to the next, in seconds since its first operation.
 
     The run waits for events that a scenario does not list, so a replay takes these times from the scenario.
@@ -32,23 +32,23 @@ class Course:
     """When the final phase began, or the run ended without one."""
 
     @staticmethod
-    def of(phases: Phases, history: History) -> Course:
+    def of(phases: Phases, history: History) -> PhaseTimes:
         names = [name for name, _, _ in phases.began]
         if "main" not in names:
-            return Course(0, 0.0, 0.0, 0.0)
+            return PhaseTimes(0, 0.0, 0.0, 0.0)
         start = phases.began[names.index("main")][2]
         times = [round(time - start, 9) for _, _, time in phases.began]
-        calm = next(
+        after_faults = next(
             (i for i, name in enumerate(names) if name not in ("setup", "main", "redraw", "heal")), len(names)
         )
-        heals = [i for i, name in enumerate(names) if name == "heal" and i > calm]
+        heals = [i for i, name in enumerate(names) if name == "heal" and i > after_faults]
         # A violation may have ended the run. The replay must not begin the next phase at that very instant.
         end = round(times[-1] + 0.001, 9)
         rejoined = 0.0 if "core" not in names else times[heals[0]] if heals else end
         recovered = next((times[i] for i, name in enumerate(names) if name == "final"), end)
-        if names[calm - 1] == "heal":
-            return Course(phases.began[calm - 1][1], times[calm - 1], rejoined, recovered)
-        return Course(len(history), end, rejoined, recovered)
+        if names[after_faults - 1] == "heal":
+            return PhaseTimes(phases.began[after_faults - 1][1], times[after_faults - 1], rejoined, recovered)
+        return PhaseTimes(len(history), end, rejoined, recovered)
 
 
 def recorded_faults(history: History, heal_event: int) -> tuple[list[RecordedFault], list[str]]:
@@ -59,13 +59,13 @@ def recorded_faults(history: History, heal_event: int) -> tuple[list[RecordedFau
         if not is_fault(begun.f):
             continue
         if begun.index < heal_event:
-            faults += _orders(begun, completed)
+            faults += _faults_to_repeat(begun, completed)
         elif is_start(begun.f) and completed is not None and completed.error is None:
             left_out = list(completed.value["nodes"])
     return faults, left_out
 
 
-def _orders(begun: Op, completed: Op | None) -> Iterator[RecordedFault]:
+def _faults_to_repeat(begun: Op, completed: Op | None) -> Iterator[RecordedFault]:
     """Yield the scenario faults that reproduce one recorded nemesis operation."""
     if not is_start(begun.f):
         yield begun.time, begun.f, None

@@ -42,12 +42,12 @@ def replay(
         notes.append("a real world has its own timing: a failure may not come every time")
     directory = store.create(root, scenario.record(world_name).name).resolve()
     with store.at_work(directory):
-        results = _replay(scenario, world_name, test, world, directory, trusted)
+        results = _run_and_check(scenario, world_name, test, world, directory, trusted)
     index.refresh(directory.parents[1], sys.stderr)
-    return directory, results, [*notes, compare(scenario, results)]
+    return directory, results, [*notes, compare_with_recorded(scenario, results)]
 
 
-def compare(scenario: Scenario, results: Results) -> str:
+def compare_with_recorded(scenario: Scenario, results: Results) -> str:
     """Return a sentence that compares the results of a replay with the failure that the scenario records."""
     recorded, shown = scenario.failure, shown_by(results, scenario.safety_only)
     if recorded is None:
@@ -65,7 +65,7 @@ def compare(scenario: Scenario, results: Results) -> str:
     return f"{what} did not return ({recorded}); this run shows {other} ({shown})"
 
 
-def _replay(
+def _run_and_check(
     scenario: Scenario, world_name: str, test: Test, world: World, directory: Path, trusted: bool
 ) -> Results:
     """Run the scenario's test in `directory`, check the history, and return the results."""
@@ -75,7 +75,7 @@ def _replay(
     record = msgspec.structs.replace(
         scenario.record(world_name),
         started=store.now(),
-        command=[*beside.environment(file), "splitbrain", "replay", *flags, str(file)],
+        command=[*beside.pythonpath_prefix(file), "splitbrain", "replay", *flags, str(file)],
     )
     store.write_test(directory, described(record, test, world))
     write_sources(directory, test)

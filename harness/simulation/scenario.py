@@ -37,7 +37,7 @@ from splitbrain.harness.run.loop import run_in
 from splitbrain.harness.run.progress import Phases
 from splitbrain.harness.simulation.functions import FUNCTIONS
 from splitbrain.harness.simulation.names import file_stem
-from splitbrain.harness.simulation.recording import Course, recorded_faults, recorded_lookups
+from splitbrain.harness.simulation.recording import PhaseTimes, recorded_faults, recorded_lookups
 from splitbrain.harness.simulation.script import Invocation, Scripted
 from splitbrain.harness.store import KEPT, Results, TestRecord, paths
 from splitbrain.harness.store.signatures import symptoms
@@ -212,7 +212,7 @@ def read(path: Path) -> Scenario:
             raise BrokenScenario(f"{path}: {error}") from error
         line = data.count(b"\n", 0, int(offset[1])) + 1
         raise BrokenScenario(f"{path}:{line}: {str(error).removesuffix(offset[0])}") from error
-    for wrong in _wrong(scenario):
+    for wrong in _find_errors(scenario):
         raise BrokenScenario(f"{path}: {wrong}")
     return scenario
 
@@ -249,7 +249,7 @@ def _check_limits(path: Path, scenario: Scenario) -> None:
         run_limits.check_schedule(scenario.time_limit, None, f"{path}: time_limit")
 
 
-def _wrong(scenario: Scenario) -> Iterator[str]:
+def _find_errors(scenario: Scenario) -> Iterator[str]:
     """Yield a message for each value that has the right type but is invalid."""
     for name, least in (("nodes", 1), ("servers", 1), ("concurrency", 1)):
         if getattr(scenario, name) < least:
@@ -386,7 +386,7 @@ def play(scenario: Scenario) -> Played:
     """Run the scenario in its own world, without keeping files. Raises the same exceptions as `simulate`."""
     if scenario.world == Sim.name:
         return simulate(scenario)
-    return _play(
+    return _run_and_check(
         scenario.test(scenario.world), scenario.record(scenario.world), registry.world(scenario.world)
     )
 
@@ -410,7 +410,7 @@ def _simulate(
     test: Test, record: TestRecord, departures: dict[tuple[str, int], Departure] | None
 ) -> Simulated:
     world = Sim(departures, tells=False)
-    played = _play(test, record, world)
+    played = _run_and_check(test, record, world)
     assert world.cluster is not None and world.loop is not None
     return Simulated(
         **vars(played),
@@ -420,10 +420,10 @@ def _simulate(
     )
 
 
-def _play(test: Test, record: TestRecord, world: World) -> Played:
+def _run_and_check(test: Test, record: TestRecord, world: World) -> Played:
     phases = Phases()
-    with TemporaryDirectory(prefix="splitbrain-") as folder:
-        directory = Path(folder)
+    with TemporaryDirectory(prefix="splitbrain-") as scratch:
+        directory = Path(scratch)
         try:
             problems = run_in(test, world, directory, phases)
         except asyncio.CancelledError:  # Ctrl-C during setup, or a second Ctrl-C
@@ -462,7 +462,7 @@ def spell_out(
 ) -> Scenario:
     """Build the scenario that repeats a finished run."""
     departures = world.cluster.departures.happened if isinstance(world, Sim) and world.cluster else {}
-    course = Course.of(phases, history)
+    course = PhaseTimes.of(phases, history)
     faults, left_out = recorded_faults(history, course.heal_event)
     final = phases.first.get("final", len(history))
     return Scenario(

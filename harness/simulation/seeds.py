@@ -109,7 +109,7 @@ def play_seed(plan: Plan, workload: str, seed: int) -> Swept:
     except Exception as error:
         summary = "".join(traceback.format_exception(error)[-3:])
         failure = f"simulator: {type(error).__name__}"
-        return Swept(_without_result(workload, seed, failure, summary, time.monotonic() - began), None)
+        return Swept(_crash_result(workload, seed, failure, summary, time.monotonic() - began), None)
     result = Seed(
         workload,
         seed,
@@ -125,12 +125,12 @@ def play_seed(plan: Plan, workload: str, seed: int) -> Swept:
     return Swept(result, played)
 
 
-def died(workload: str, seed: int, summary: str, seconds: float) -> Seed:
+def dead_process_result(workload: str, seed: int, summary: str, seconds: float) -> Seed:
     """Return the result for a seed that killed its process."""
-    return _without_result(workload, seed, "simulator: its process died", summary, seconds)
+    return _crash_result(workload, seed, "simulator: its process died", summary, seconds)
 
 
-def _without_result(workload: str, seed: int, failure: str, summary: str, seconds: float) -> Seed:
+def _crash_result(workload: str, seed: int, failure: str, summary: str, seconds: float) -> Seed:
     return Seed(workload, seed, "unknown", failure, summary, None, 0, {}, 0.0, seconds)
 
 

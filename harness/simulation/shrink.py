@@ -60,7 +60,7 @@ class NotFailing(Exception):
 
 
 @dataclass
-class Shrinking:
+class Shrinker:
     """The state of a shrink: the smallest failing scenario so far, and the budget of runs."""
 
     best: Scenario
@@ -71,20 +71,20 @@ class Shrinking:
     enough: Callable[[], bool] = lambda: False
     """Called before each run. Shrinking stops when it returns True."""
     entropies: range = range(0)
-    """The other `entropy` values that `reduce` tries."""
+    """The other `entropy` values that `try_smaller` tries."""
     runs: int = 0
     seen: set[bytes] = field(default_factory=set)
     """The hashes of the candidates that have been tried."""
 
-    def try_(self, candidate: Scenario) -> bool:
+    def try_candidate(self, candidate: Scenario) -> bool:
         """Run the candidate, and make it `best` if it fails for the same reason. Return whether it did."""
         # Keep only a hash: there may be thousands of candidates, each of megabytes.
         key = blake2b(msgspec.json.encode(candidate)).digest()
         if self.runs >= self.runs_max or key in self.seen or self.enough():
             return False
         self.seen.add(key)
-        played = self._fails(candidate)
-        if played is None or (candidate.world != "sim" and self._fails(candidate) is None):
+        played = self._reproduce(candidate)
+        if played is None or (candidate.world != "sim" and self._reproduce(candidate) is None):
             return False
         self.played = played
         met = {(departed.place, departed.number) for departed in played.scenario.departures}
@@ -94,7 +94,7 @@ class Shrinking:
         self.on_progress(self.best, self.runs)
         return True
 
-    def _fails(self, candidate: Scenario) -> Played | None:
+    def _reproduce(self, candidate: Scenario) -> Played | None:
         self.runs += 1
         try:
             played = play(candidate)
@@ -102,21 +102,22 @@ class Shrinking:
             return None
         return played if played.reason == self.played.reason else None
 
-    def change(self, **fields: Any) -> bool:
+    def try_change(self, **fields: Any) -> bool:
         """Try `best` with these fields replaced. Return whether that changed `best`."""
         candidate = msgspec.structs.replace(self.best, **fields)
-        return candidate != self.best and self.try_(candidate)
+        return candidate != self.best and self.try_candidate(candidate)
 
-    def reduce(self, candidate: Scenario) -> bool:
+    def try_smaller(self, candidate: Scenario) -> bool:
         """Try a smaller candidate with its own entropy, then with each of `entropies`. Return whether one
         failed."""
-        return self.try_(candidate) or any(
-            self.try_(msgspec.structs.replace(candidate, entropy=entropy)) for entropy in self.entropies
+        return self.try_candidate(candidate) or any(
+            self.try_candidate(msgspec.structs.replace(candidate, entropy=entropy))
+            for entropy in self.entropies
         )
 
-    def leave_out(self, **fields: Any) -> bool:
-        """Call `reduce` on `best` with these fields replaced. The new values must be smaller."""
-        return self.reduce(msgspec.structs.replace(self.best, **fields))
+    def try_removal(self, **fields: Any) -> bool:
+        """Call `try_smaller` on `best` with these fields replaced. The new values must be smaller."""
+        return self.try_smaller(msgspec.structs.replace(self.best, **fields))
 
 
 def shrink(
@@ -133,29 +134,29 @@ def shrink(
     last case it calls `on_exhausted`. It calls `on_progress` with each new best scenario.
     """
     real = scenario.world != "sim"
-    played = _reproduced(scenario) if real else play(scenario)
+    played = _reproduce_on_real_processes(scenario) if real else play(scenario)
     if played.shown is None:
         raise NotFailing("the scenario does not fail: there is nothing to shrink")
     runs_max = runs_max if runs_max is not None else REAL_RUNS_MAX if real else RUNS_MAX
-    state = Shrinking(
+    state = Shrinker(
         msgspec.structs.replace(scenario, failure=played.shown), played, runs_max, on_progress, enough
     )
     if real:
-        _repeat(state, _ON_REAL_PROCESSES)
+        _run_passes(state, _ON_REAL_PROCESSES)
     else:
-        _cut_the_end(state)
+        _drop_after_evidence(state)
         _drop_other_keys(state)
-        _repeat(state, _REDUCTIONS)
+        _run_passes(state, _REDUCTIONS)
         state.entropies = range(ENTROPIES)
-        _repeat(state, _REDUCTIONS)
+        _run_passes(state, _REDUCTIONS)
         state.entropies = range(0)
-        _repeat(state, (*_SIMPLIFICATIONS, *_REDUCTIONS))
+        _run_passes(state, (*_SIMPLIFICATIONS, *_REDUCTIONS))
     if state.runs >= runs_max:
         on_exhausted(state.runs)
     return state.best
 
 
-def _reproduced(scenario: Scenario) -> Played:
+def _reproduce_on_real_processes(scenario: Scenario) -> Played:
     """Run the scenario on real processes until its recorded failure returns. Raises NotFailing."""
     for _ in range(REAL_ATTEMPTS):
         played = play(scenario)
@@ -168,7 +169,7 @@ def _reproduced(scenario: Scenario) -> Played:
     )
 
 
-def _repeat(state: Shrinking, passes: Sequence[Callable[[Shrinking], None]]) -> None:
+def _run_passes(state: Shrinker, passes: Sequence[Callable[[Shrinker], None]]) -> None:
     before = None
     while state.best != before and state.runs < state.runs_max:
         before = state.best
@@ -179,14 +180,14 @@ def _repeat(state: Shrinking, passes: Sequence[Callable[[Shrinking], None]]) -> 
 # --- Passes -------------------------------------------------------------------------------------------------
 
 
-def _cut_the_end(state: Shrinking) -> None:
+def _drop_after_evidence(state: Shrinker) -> None:
     """Remove everything that happens after the evidence of the failure."""
     played = state.played
     last_ns = int(played.history.time[-1]) if len(played.history) else 0
     if played.evidence is not None and played.evidence.operations:
         last_ns = played.history.ops[max(played.evidence.operations)].time
     end = last_ns / 1e9
-    state.change(
+    state.try_change(
         operations=[one for one in state.best.operations if one.at <= end],
         faults=[one for one in state.best.faults if one.at <= end],
         lookups=[one for one in state.best.lookups if one.at <= end],
@@ -194,13 +195,13 @@ def _cut_the_end(state: Shrinking) -> None:
     )
 
 
-def _drop_other_keys(state: Shrinking) -> None:
+def _drop_other_keys(state: Shrinker) -> None:
     evidence = state.played.evidence
     if evidence is not None and evidence.key is not None:
-        state.change(operations=[one for one in state.best.operations if one.key in (evidence.key, None)])
+        state.try_change(operations=[one for one in state.best.operations if one.key in (evidence.key, None)])
 
 
-def _keep_the_evidence(state: Shrinking) -> None:
+def _keep_only_evidence(state: Shrinker) -> None:
     """Try keeping only the operations in the evidence, and the faults that began before their end.
 
     The operations are first tried sequentially: ordered by completion, and then by invocation. A sequential
@@ -229,16 +230,16 @@ def _keep_the_evidence(state: Shrinking) -> None:
         (begun, done, STEP_SECONDS),
         (begun, due, 0.0),
     ):
-        end = max(map(_at, (*operations, *faults))) + STEP_SECONDS
+        end = max(map(_time_of, (*operations, *faults))) + STEP_SECONDS
         operations = [*operations, *(msgspec.structs.replace(one, at=end) for one in witnesses)]
         few = msgspec.structs.replace(
             scenario, operations=operations, faults=faults, time_limit=end + STEP_SECONDS
         )
-        if state.try_(_spaced(few, shortest, math.inf)):
+        if state.try_candidate(_clamp_gaps(few, shortest, math.inf)):
             return
 
 
-def _keep_its_surroundings(state: Shrinking) -> None:
+def _keep_near_evidence(state: Shrinker) -> None:
     """Try keeping only the operations near the evidence, or else all operations up to shortly after it."""
     played, scenario = state.played, state.best
     if played.evidence is None or not played.evidence.operations:
@@ -247,7 +248,7 @@ def _keep_its_surroundings(state: Shrinking) -> None:
     end = max(times) + MARGIN_SECONDS
     for start in (min(times) - MARGIN_SECONDS, 0.0):
         operations = [one for one in scenario.operations if start <= one.at <= end]
-        if len(operations) < len(scenario.operations) and state.change(
+        if len(operations) < len(scenario.operations) and state.try_change(
             operations=operations,
             faults=[one for one in scenario.faults if one.at <= end],
             time_limit=min(scenario.time_limit, round(end + STEP_SECONDS, 1)),
@@ -256,23 +257,23 @@ def _keep_its_surroundings(state: Shrinking) -> None:
             return
 
 
-def _close_gaps(state: Shrinking) -> None:
+def _close_gaps(state: Shrinker) -> None:
     """Shorten the idle time between steps to almost nothing, or else to enough for an election."""
     for longest in (STEP_SECONDS, 3.0):
-        sooner = _spaced(state.best, 0.0, longest)
-        if sooner.time_limit < state.best.time_limit - longest and state.try_(sooner):
+        sooner = _clamp_gaps(state.best, 0.0, longest)
+        if sooner.time_limit < state.best.time_limit - longest and state.try_candidate(sooner):
             return
 
 
-def _spaced(scenario: Scenario, shortest: float, longest: float) -> Scenario:
+def _clamp_gaps(scenario: Scenario, shortest: float, longest: float) -> Scenario:
     """Return the scenario with each gap between steps clamped to between `shortest` and `longest` seconds."""
-    times = sorted({0.0, scenario.time_limit, *map(_at, (*scenario.operations, *scenario.faults))})
+    times = sorted({0.0, scenario.time_limit, *map(_time_of, (*scenario.operations, *scenario.faults))})
     gaps = (min(max(later - earlier, shortest), longest) for earlier, later in pairwise(times))
     moved = {old: round(new, 4) for old, new in zip(times, accumulate(gaps, initial=0.0), strict=True)}
     return msgspec.structs.replace(
         scenario,
         operations=sorted(
-            (msgspec.structs.replace(one, at=moved[one.at]) for one in scenario.operations), key=_at
+            (msgspec.structs.replace(one, at=moved[one.at]) for one in scenario.operations), key=_time_of
         ),
         faults=[msgspec.structs.replace(one, at=moved[one.at]) for one in scenario.faults],
         time_limit=moved[scenario.time_limit],
@@ -280,38 +281,38 @@ def _spaced(scenario: Scenario, shortest: float, longest: float) -> Scenario:
     )
 
 
-def _drop_the_rest_of_the_run(state: Shrinking) -> None:
-    state.change(healed=0.0, rejoined=0.0)
-    state.change(final=False)
-    state.change(left_out=[])
+def _drop_final_phases(state: Shrinker) -> None:
+    state.try_change(healed=0.0, rejoined=0.0)
+    state.try_change(final=False)
+    state.try_change(left_out=[])
 
 
-def _drop_departures(state: Shrinking) -> None:
+def _drop_departures(state: Shrinker) -> None:
     """Remove the departures of one place at a time, and then chunks. Chunks get smaller as the list does."""
     for place in dict.fromkeys(one.place for one in state.best.departures):
         kept = [one for one in state.best.departures if one.place != place]
         if len(kept) < len(state.best.departures):
-            state.change(departures=kept)
-    _fewer(state, "departures", state.change, size_min=len(state.best.departures) // PARTS_MAX)
+            state.try_change(departures=kept)
+    _remove_chunks(state, "departures", state.try_change, size_min=len(state.best.departures) // PARTS_MAX)
 
 
-def _drop_lookups(state: Shrinking) -> None:
-    _fewer(state, "lookups", state.leave_out, size_min=len(state.best.lookups) // 8)
+def _drop_lookups(state: Shrinker) -> None:
+    _remove_chunks(state, "lookups", state.try_removal, size_min=len(state.best.lookups) // 8)
 
 
-def _drop_faults(state: Shrinking) -> None:
-    _fewer(state, "faults", state.leave_out)
+def _drop_faults(state: Shrinker) -> None:
+    _remove_chunks(state, "faults", state.try_removal)
 
 
-def _drop_operations(state: Shrinking) -> None:
+def _drop_operations(state: Shrinker) -> None:
     for key in dict.fromkeys(one.key for one in state.best.operations):
         kept = [one for one in state.best.operations if one.key == key]
         if len(kept) < len(state.best.operations):
-            state.leave_out(operations=kept)
-    _fewer(state, "operations", state.leave_out)
+            state.try_removal(operations=kept)
+    _remove_chunks(state, "operations", state.try_removal)
 
 
-def _fewer(state: Shrinking, field: str, leave_out: Callable[..., bool], size_min: int = 0) -> None:
+def _remove_chunks(state: Shrinker, field: str, leave_out: Callable[..., bool], size_min: int = 0) -> None:
     """Try removing chunks of a list: the whole list, then halves, and so on while they exceed `size_min`."""
     if not getattr(state.best, field) or leave_out(**{field: []}):
         return
@@ -325,19 +326,19 @@ def _fewer(state: Shrinking, field: str, leave_out: Callable[..., bool], size_mi
         size //= 2
 
 
-def _soften_faults(state: Shrinking) -> None:
+def _narrow_faults(state: Shrinker) -> None:
     """Make each fault affect fewer links, nodes and clocks."""
     for position, fault in enumerate(state.best.faults):
         if not isinstance(fault.value, dict):
             continue
         for name in ("cut", "nodes", "links"):
             if len(fault.value.get(name) or ()) > 1:
-                _fewer_in_fault(state, position, name)
+                _drop_fault_targets(state, position, name)
         for node in fault.value.get("clocks", ()):
-            _mend_clock(state, position, node)
+            _reduce_clock_skew(state, position, node)
 
 
-def _mend_clock(state: Shrinking, position: int, node: str) -> None:
+def _reduce_clock_skew(state: Shrinker, position: int, node: str) -> None:
     """Try removing a node's clock skew, or else only its drift or its offset. Real clocks cannot drift."""
     for right in ({"offset": 0.0, "rate": 1.0}, {"rate": 1.0}, {"offset": 0.0}):
         faults = list(state.best.faults)
@@ -347,11 +348,11 @@ def _mend_clock(state: Shrinking, position: int, node: str) -> None:
         clocks = others if len(right) == 2 and others else {**value["clocks"], node: clock}
         if clocks != value["clocks"]:
             faults[position] = Fault(at, f, {**value, "clocks": clocks})
-            if state.change(faults=faults) and node not in clocks:
+            if state.try_change(faults=faults) and node not in clocks:
                 return
 
 
-def _fewer_in_fault(state: Shrinking, position: int, name: str) -> None:
+def _drop_fault_targets(state: Shrinker, position: int, name: str) -> None:
     at = 0
     while True:
         fault = state.best.faults[position]
@@ -361,18 +362,18 @@ def _fewer_in_fault(state: Shrinking, position: int, name: str) -> None:
         value = {**fault.value, name: [*items[:at], *items[at + 1 :]]}
         faults = list(state.best.faults)
         faults[position] = Fault(fault.at, fault.f, value)
-        if not state.change(faults=faults):
+        if not state.try_change(faults=faults):
             at += 1
 
 
-def _drop_nodes(state: Shrinking) -> None:
+def _drop_nodes(state: Shrinker) -> None:
     """Remove nodes while the failure remains, down to three."""
     while state.best.nodes > 3 and state.best.datacenters == 1:  # datacenters must have equal sizes
-        if not any(state.reduce(smaller) for smaller in _without_a_node(state.best)):
+        if not any(state.try_smaller(smaller) for smaller in _candidates_with_fewer_nodes(state.best)):
             return
 
 
-def _without_a_node(scenario: Scenario) -> Iterator[Scenario]:
+def _candidates_with_fewer_nodes(scenario: Scenario) -> Iterator[Scenario]:
     """Yield the scenario without each node in turn. Servers are removed in pairs, to keep their number
     odd."""
     names = node_names(scenario.nodes)
@@ -382,10 +383,10 @@ def _without_a_node(scenario: Scenario) -> Iterator[Scenario]:
         gone = [{one, other} for one in reversed(names) for other in names if one > other]
     for nodes in gone:
         kept = [name for name in names if name not in nodes]
-        yield _renamed(scenario, kept, len([name for name in kept if name in names[: scenario.servers]]))
+        yield _keep_nodes(scenario, kept, len([name for name in kept if name in names[: scenario.servers]]))
 
 
-def _renamed(scenario: Scenario, kept: Sequence[str], servers: int) -> Scenario:
+def _keep_nodes(scenario: Scenario, kept: Sequence[str], servers: int) -> Scenario:
     """Return the scenario with only the `kept` nodes, renamed n1, n2, ..., and without the others' events."""
     new = {name: f"n{number}" for number, name in enumerate(kept, 1)}
     count = len(kept)
@@ -413,7 +414,7 @@ def _renamed(scenario: Scenario, kept: Sequence[str], servers: int) -> Scenario:
             if one.thread in threads
         ],
         faults=[
-            Fault(fault.at, fault.f, _renamed_value(fault.value, new)) for fault in scenario.faults
+            Fault(fault.at, fault.f, _rename_nodes_in_value(fault.value, new)) for fault in scenario.faults
         ],
         departures=departures,
     )  # fmt: skip
@@ -424,7 +425,7 @@ def _next_thread(threads: dict[int, int], place: int, nodes: int) -> int:
     return place + nodes * sum(thread % nodes == place for thread in threads.values())
 
 
-def _renamed_value(value: Any, new: dict[str, str]) -> Any:
+def _rename_nodes_in_value(value: Any, new: dict[str, str]) -> Any:
     """Return a fault's value with nodes renamed according to `new`, and all other nodes removed."""
     if not isinstance(value, dict):
         return value
@@ -446,14 +447,14 @@ def _renamed_value(value: Any, new: dict[str, str]) -> Any:
     return renamed
 
 
-def _drop_clients(state: Shrinking) -> None:
+def _drop_clients(state: Shrinker) -> None:
     """Remove unused client threads, keeping each operation on the same node."""
     scenario = state.best
     threads: dict[int, int] = {}
     for one in scenario.operations:
         if one.thread not in threads:
             threads[one.thread] = _next_thread(threads, one.thread % scenario.nodes, scenario.nodes)
-    state.change(
+    state.try_change(
         concurrency=max(threads.values(), default=0) + 1,
         operations=[
             msgspec.structs.replace(one, thread=threads[one.thread]) for one in scenario.operations
@@ -461,97 +462,97 @@ def _drop_clients(state: Shrinking) -> None:
     )  # fmt: skip
 
 
-def _merge_clients(state: Shrinking) -> None:
+def _merge_clients(state: Shrinker) -> None:
     """Move each operation to the lowest-numbered thread on which the failure remains."""
     for position in range(len(state.best.operations)):
         for thread in range(state.best.operations[position].thread):
             operations = list(state.best.operations)
             operations[position] = msgspec.structs.replace(operations[position], thread=thread)
-            if state.change(operations=operations):
+            if state.try_change(operations=operations):
                 break
 
 
-def _have_all_meet(state: Shrinking) -> None:
+def _start_all_at_once(state: Shrinker) -> None:
     """Start all operations at once, without faults or departures. A plain race needs nothing else."""
     operations = [msgspec.structs.replace(one, at=0.0) for one in state.best.operations]
-    state.change(operations=operations, faults=[], departures=[])
+    state.try_change(operations=operations, faults=[], departures=[])
 
 
-def _begin_at_once(state: Shrinking) -> None:
+def _shift_to_zero(state: Shrinker) -> None:
     """Shift all times so that the first step happens at 0."""
-    first = min(map(_at, (*state.best.operations, *state.best.faults)), default=0.0)
-    state.change(
-        operations=[_moved(one, -first) for one in state.best.operations],
-        faults=[_moved(one, -first) for one in state.best.faults],
-        lookups=[_moved(one, -first) for one in state.best.lookups if one.at >= first],
+    first = min(map(_time_of, (*state.best.operations, *state.best.faults)), default=0.0)
+    state.try_change(
+        operations=[_shift_time(one, -first) for one in state.best.operations],
+        faults=[_shift_time(one, -first) for one in state.best.faults],
+        lookups=[_shift_time(one, -first) for one in state.best.lookups if one.at >= first],
     )
 
 
-def _round_times(state: Shrinking) -> None:
+def _round_times(state: Shrinker) -> None:
     """Round times to the fewest digits that keep the failure."""
     for digits in (1, 2, 3):
-        state.change(
-            operations=[_rounded(one, digits) for one in state.best.operations],
-            faults=[_rounded(one, digits) for one in state.best.faults],
+        state.try_change(
+            operations=[_round_time(one, digits) for one in state.best.operations],
+            faults=[_round_time(one, digits) for one in state.best.faults],
         )
         for name in ("faults", "operations"):
             for position in range(len(getattr(state.best, name))):
                 items: list[Any] = list(getattr(state.best, name))
-                if items[position] == _rounded(items[position], digits - 1):
+                if items[position] == _round_time(items[position], digits - 1):
                     continue
-                items[position] = _rounded(items[position], digits)
-                state.change(**{name: sorted(items, key=_at)})
+                items[position] = _round_time(items[position], digits)
+                state.try_change(**{name: sorted(items, key=_time_of)})
 
 
-def _at(item: Any) -> float:
+def _time_of(item: Any) -> float:
     at: float = item.at
     return at
 
 
-def _moved(item: Any, seconds: float) -> Any:
-    changed: Any = msgspec.structs.replace(item, at=_at(item) + seconds)
+def _shift_time(item: Any, seconds: float) -> Any:
+    changed: Any = msgspec.structs.replace(item, at=_time_of(item) + seconds)
     return changed
 
 
-def _rounded(item: Any, digits: int) -> Any:
-    changed: Any = msgspec.structs.replace(item, at=round(_at(item), digits))
+def _round_time(item: Any, digits: int) -> Any:
+    changed: Any = msgspec.structs.replace(item, at=round(_time_of(item), digits))
     return changed
 
 
-def _shorten(state: Shrinking) -> None:
+def _lower_time_limit(state: Shrinker) -> None:
     """Lower the time limit to shortly after the last step."""
-    last = max(map(_at, (*state.best.operations, *state.best.faults)), default=0.0)
+    last = max(map(_time_of, (*state.best.operations, *state.best.faults)), default=0.0)
     for time_limit in (round(last + 0.1, 1), round(last + 1.0), round(last + 2.0)):
-        if time_limit < state.best.time_limit and state.change(time_limit=float(time_limit)):
+        if time_limit < state.best.time_limit and state.try_change(time_limit=float(time_limit)):
             return
 
 
-_REDUCTIONS: Sequence[Callable[[Shrinking], None]] = (
+_REDUCTIONS: Sequence[Callable[[Shrinker], None]] = (
     _drop_lookups,
     _drop_faults,
-    _drop_the_rest_of_the_run,
+    _drop_final_phases,
     _drop_nodes,
     _drop_operations,
     _drop_departures,
     _drop_clients,
 )
 
-_ON_REAL_PROCESSES: Sequence[Callable[[Shrinking], None]] = (
-    _keep_the_evidence,
-    _keep_its_surroundings,
+_ON_REAL_PROCESSES: Sequence[Callable[[Shrinker], None]] = (
+    _keep_only_evidence,
+    _keep_near_evidence,
     _drop_other_keys,
     _close_gaps,
-    _drop_the_rest_of_the_run,
+    _drop_final_phases,
     _drop_faults,
     _drop_operations,
 )
 
-_SIMPLIFICATIONS: Sequence[Callable[[Shrinking], None]] = (
-    _have_all_meet,
-    _soften_faults,
+_SIMPLIFICATIONS: Sequence[Callable[[Shrinker], None]] = (
+    _start_all_at_once,
+    _narrow_faults,
     _merge_clients,
     _drop_clients,
-    _begin_at_once,
-    _shorten,
+    _shift_to_zero,
+    _lower_time_limit,
     _round_times,
 )

@@ -27,14 +27,14 @@ from splitbrain.harness.simulation.seeds import RATES as RATES
 from splitbrain.harness.simulation.seeds import Plan as Plan
 from splitbrain.harness.simulation.seeds import Seed as Seed
 from splitbrain.harness.simulation.seeds import Swept as Swept
-from splitbrain.harness.simulation.seeds import died as died
+from splitbrain.harness.simulation.seeds import dead_process_result as died
 from splitbrain.harness.simulation.seeds import play_seed as play_seed
 from splitbrain.harness.simulation.seeds import reached as reached
 from splitbrain.harness.simulation.seeds import run_seed as run_seed
 from splitbrain.harness.store import Outcome
 from splitbrain.harness.workers import capacity
 
-RUNS_OF_A_PROCESS = 100
+RUNS_PER_PROCESS = 100
 """The number of runs after which worker processes are replaced, because each run leaks a few megabytes."""
 
 
@@ -76,7 +76,7 @@ class Tally:
     def seconds(self) -> float:
         return time.monotonic() - self.began
 
-    def line(self) -> str:
+    def progress_line(self) -> str:
         """Return a one-line progress report."""
         failed, allowed = (sum(map(len, kinds.values())) for kinds in (self.failures, self.allowed))
         unknown = self.outcomes["unknown"]
@@ -88,9 +88,9 @@ class Tally:
             + (f", {allowed} allowed" if allowed else "")
         )
 
-    def lines(self) -> Iterator[str]:
+    def summary_lines(self) -> Iterator[str]:
         """Yield the lines of the final summary."""
-        yield self.line()
+        yield self.progress_line()
         yield f"{self.operations:,} operations in {self.virtual_seconds:,.0f} s of virtual time"
         reached = ", ".join(f"{what} {count:,}" for what, count in sorted(self.reached.items()))
         yield f"reached: {reached or 'no faults'}"
@@ -129,11 +129,13 @@ def sweep(
     """
     tally = Tally() if tally is None else tally
     work = ((workload, seed) for seed in seeds for workload in plan.workloads)
-    with _ctrl_c() as pressed:
-        for done in _results(plan, work, jobs or capacity.cores(), on):
+    with _watch_ctrl_c() as pressed:
+        for done in _run_seeds(plan, work, jobs or capacity.cores(), on):
             tally.add(done)
             if done.scenario is not None and failures is not None:
-                _keep(done.scenario, failures / f"{file_stem(done.workload)}-{done.seed}.json", tally)
+                _save_scenario(
+                    done.scenario, failures / f"{file_stem(done.workload)}-{done.seed}.json", tally
+                )
             on_seed(done, tally)
             if pressed.is_set():
                 raise KeyboardInterrupt
@@ -141,7 +143,7 @@ def sweep(
 
 
 @contextmanager
-def _ctrl_c() -> Iterator[Event]:
+def _watch_ctrl_c() -> Iterator[Event]:
     """Yield an event that Ctrl-C sets. Python swallows a KeyboardInterrupt that is raised in a finalizer."""
     pressed = Event()
     if (
@@ -151,18 +153,18 @@ def _ctrl_c() -> Iterator[Event]:
         yield pressed
         return
 
-    def hear(number: int, frame: FrameType | None) -> None:
+    def on_sigint(number: int, frame: FrameType | None) -> None:
         pressed.set()
         signal.default_int_handler(number, frame)
 
-    signal.signal(signal.SIGINT, hear)
+    signal.signal(signal.SIGINT, on_sigint)
     try:
         yield pressed
     finally:
         signal.signal(signal.SIGINT, signal.default_int_handler)
 
 
-def _keep(scenario: Scenario, path: Path, tally: Tally) -> None:
+def _save_scenario(scenario: Scenario, path: Path, tally: Tally) -> None:
     """Write the scenario. A write error, such as a full disk, goes into the tally and does not end the
     sweep."""
     try:
@@ -175,20 +177,20 @@ def _keep(scenario: Scenario, path: Path, tally: Tally) -> None:
         tally.last_kept = path
 
 
-def _results(plan: Plan, work: Iterator[tuple[str, int]], jobs: int, on: str | None) -> Iterator[Seed]:
+def _run_seeds(plan: Plan, work: Iterator[tuple[str, int]], jobs: int, on: str | None) -> Iterator[Seed]:
     if on is None:
-        return _run_all(plan, work, jobs)
+        return _run_locally(plan, work, jobs)
     from splitbrain.harness.simulation import dask
 
     return dask.run_all(on, plan, work)
 
 
-def _run_all(plan: Plan, work: Iterator[tuple[str, int]], jobs: int) -> Iterator[Seed]:
+def _run_locally(plan: Plan, work: Iterator[tuple[str, int]], jobs: int) -> Iterator[Seed]:
     if jobs == 1:
         for workload, seed in work:
             yield run_seed(plan, workload, seed)
         return
-    pool = _pool(jobs)
+    pool = _start_pool(jobs)
     pending: dict[Future[Seed], tuple[str, int]] = {}
     given = 0
     try:
@@ -198,7 +200,7 @@ def _run_all(plan: Plan, work: Iterator[tuple[str, int]], jobs: int) -> Iterator
             while (
                 not suspects
                 and len(pending) < 2 * jobs
-                and given < jobs * RUNS_OF_A_PROCESS
+                and given < jobs * RUNS_PER_PROCESS
                 and (item := next(work, None)) is not None
             ):
                 given += 1
@@ -207,10 +209,10 @@ def _run_all(plan: Plan, work: Iterator[tuple[str, int]], jobs: int) -> Iterator
                 except BrokenProcessPool:
                     suspects.append(item)
             if not pending and not suspects:
-                if given < jobs * RUNS_OF_A_PROCESS:
+                if given < jobs * RUNS_PER_PROCESS:
                     return
                 pool.shutdown()
-                pool, given = _pool(jobs), 0
+                pool, given = _start_pool(jobs), 0
                 continue
             for future in wait(pending, return_when=FIRST_COMPLETED).done:
                 item = pending.pop(future)
@@ -227,7 +229,7 @@ def _run_all(plan: Plan, work: Iterator[tuple[str, int]], jobs: int) -> Iterator
                 pool.shutdown()
                 for item in suspects:
                     yield _run_alone(plan, *item)
-                pool, given = _pool(jobs), 0
+                pool, given = _start_pool(jobs), 0
     finally:
         for future in pending:
             future.cancel()
@@ -237,7 +239,7 @@ def _run_all(plan: Plan, work: Iterator[tuple[str, int]], jobs: int) -> Iterator
 def _run_alone(plan: Plan, workload: str, seed: int) -> Seed:
     """Run one seed in its own process. If the process dies, return that as the seed's failure."""
     began = time.monotonic()
-    with _pool(1) as pool:
+    with _start_pool(1) as pool:
         try:
             return pool.submit(run_seed, plan, workload, seed).result()
         except BrokenProcessPool:
@@ -245,18 +247,18 @@ def _run_alone(plan: Plan, workload: str, seed: int) -> Seed:
             return died(workload, seed, summary, time.monotonic() - began)
 
 
-def _pool(jobs: int) -> ProcessPoolExecutor:
-    return ProcessPoolExecutor(jobs, multiprocessing.get_context("spawn"), _begin_work)
+def _start_pool(jobs: int) -> ProcessPoolExecutor:
+    return ProcessPoolExecutor(jobs, multiprocessing.get_context("spawn"), _init_worker)
 
 
-def _begin_work() -> None:
+def _init_worker() -> None:
     """Initialize a worker process of the pool."""
     # The parent handles Ctrl-C. A run in progress installs its own handler, and ends.
     signal.signal(signal.SIGINT, signal.SIG_IGN)
-    threading.Thread(target=_end_with_parent, daemon=True).start()
+    threading.Thread(target=_exit_with_parent, daemon=True).start()
 
 
-def _end_with_parent() -> None:
+def _exit_with_parent() -> None:
     """Exit when the parent dies. The worker would otherwise wait forever: its siblings keep the queue
     open."""
     parent = multiprocessing.parent_process()

@@ -22,8 +22,8 @@ def script(scenario: Scenario, played: Simulated | None = None) -> str:
     if scenario.agent:
         lines.append(f"agent: {' '.join(scenario.agent)}")
     events: list[tuple[float, str]] = []
-    events += [(one.at, _operation(scenario, one)) for one in scenario.operations]
-    events += [(one.at, _fault(one)) for one in scenario.faults]
+    events += [(one.at, _format_operation(scenario, one)) for one in scenario.operations]
+    events += [(one.at, _format_fault(one)) for one in scenario.faults]
     lines += [f"{at:10.3f} s  {text}" for at, text in sorted(events, key=lambda event: event[0])]
     for departed in scenario.departures:
         late = f" by {departed.delay_ms:g} ms" if departed.delay_ms else ""
@@ -44,7 +44,7 @@ def script(scenario: Scenario, played: Simulated | None = None) -> str:
     return "\n".join(map(printable, lines))
 
 
-def _operation(scenario: Scenario, one: Invocation) -> str:
+def _format_operation(scenario: Scenario, one: Invocation) -> str:
     node = node_names(scenario.nodes, scenario.datacenters)[one.thread % scenario.nodes]
     what = f"{one.f}"
     if one.key is not None:
@@ -58,16 +58,16 @@ def _operation(scenario: Scenario, one: Invocation) -> str:
     return f"client {one.thread} of {node}: {what}"
 
 
-def _fault(fault: Fault) -> str:
-    return f"{fault.f.replace('-', ' ', 1)} {_value(fault.value)}".rstrip()
+def _format_fault(fault: Fault) -> str:
+    return f"{fault.f.replace('-', ' ', 1)} {_format_fault_value(fault.value)}".rstrip()
 
 
-def _value(value: Any) -> str:
+def _format_fault_value(value: Any) -> str:
     if not isinstance(value, Mapping):
         return "" if value is None else str(value)
     parts = []
     if "cut" in value:
-        parts.append(_links(value["cut"]))
+        parts.append(_format_links(value["cut"]))
     if "nodes" in value:
         nodes = value["nodes"]
         parts.append(
@@ -77,11 +77,11 @@ def _value(value: Any) -> str:
         if name not in ("cut", "nodes", "target", "note", "links", "waited"):
             parts.append(f"{name} {item}")
     if "links" in value:
-        parts.append(f"on {_links(value['links'])}")
+        parts.append(f"on {_format_links(value['links'])}")
     return "; ".join(parts)
 
 
-def _links(links: Any) -> str:
+def _format_links(links: Any) -> str:
     """Format a list of links, or a name for some, such as "all"."""
     if not _are_lists_of(links, 2):
         return str(links)
@@ -99,7 +99,7 @@ def _are_lists_of(values: Any, length: int) -> bool:
 
 def test(scenario: Scenario) -> str:
     """Return the source of a pytest test that fails until the scenario's bug is fixed."""
-    name = _identifier(f"{scenario.workload} {scenario.failure or 'holds'}")
+    name = _to_identifier(f"{scenario.workload} {scenario.failure or 'holds'}")
     fields = []
     defaults = Scenario(workload="", time_limit=0.0)
     for name_of_field, value in msgspec.to_builtins(scenario).items():
@@ -107,7 +107,9 @@ def test(scenario: Scenario) -> str:
             continue
         if name_of_field in _TYPES:
             if value:
-                fields.append(f"        {name_of_field}=[\n{_items(name_of_field, value)}        ],")
+                fields.append(
+                    f"        {name_of_field}=[\n{_format_constructor_calls(name_of_field, value)}        ],"
+                )
         elif name_of_field in ("workload", "time_limit") or value != getattr(defaults, name_of_field):
             fields.append(f"        {name_of_field}={value!r},")
     body = "\n".join(fields)
@@ -121,7 +123,7 @@ def test(scenario: Scenario) -> str:
     )
 
 
-def _identifier(text: str) -> str:
+def _to_identifier(text: str) -> str:
     """Return the text as the end of a Python name. Some word characters, such as "²", are not allowed."""
     allowed = "".join(one if f"_{one}".isidentifier() else " " for one in text.lower())
     return re.sub(r"\W+", "_", allowed).strip("_")
@@ -130,7 +132,7 @@ def _identifier(text: str) -> str:
 _TYPES = {"operations": "Invocation", "faults": "Fault", "departures": "Departed", "lookups": "Lookup"}
 
 
-def _items(field: str, values: list[list[Any]]) -> str:
+def _format_constructor_calls(field: str, values: list[list[Any]]) -> str:
     return "".join(
         f"            {_TYPES[field]}({', '.join(repr(item) for item in value)}),\n" for value in values
     )

@@ -16,7 +16,7 @@ from splitbrain.harness.options import value
 from splitbrain.harness.store import StoreError
 from splitbrain.harness.store import night as record
 from splitbrain.harness.store.night import EntryRecord
-from splitbrain.harness.suite.run import explain, tell
+from splitbrain.harness.suite.run import explain_failure, record_outcome
 
 
 class Night:
@@ -27,11 +27,11 @@ class Night:
         path = value(config.option, "plan")
         self.root = Path(value(config.option, "store"))
         self._record = planned(config.option, None if path is None else Path(path))
-        self.tests = {_id(entry): entry for entry in self._record.entries}
+        self.tests = {_test_id(entry): entry for entry in self._record.entries}
         """The entries by test ID, in the order of the plan."""
-        self._keeper: record.Keeper | None = None
+        self._record_keeper: record.Keeper | None = None
         self._finished: Generator[EntryRecord, None, None] | None = None
-        self._over: dict[tuple[str, ...], EntryRecord] = {}
+        self._done: dict[tuple[str, ...], EntryRecord] = {}
 
     def header(self) -> list[str]:
         """Return the lines to print before the night starts."""
@@ -47,13 +47,13 @@ class Night:
             selected = [getattr(item, "callspec", None) for item in session.items]
             ids = {one for spec in selected if spec is not None for one in spec.params.values()}
             self._record.entries = [one for name, one in self.tests.items() if name in ids]
-            self._keeper = record.create(self.root, self._record)
-            self._finished = Conductor(self._keeper, self.root, ThisMachine()).finished()
+            self._record_keeper = record.create(self.root, self._record)
+            self._finished = Conductor(self._record_keeper, self.root, ThisMachine()).finished()
         assert self._finished is not None
-        while entry.key not in self._over:
+        while entry.key not in self._done:
             done = next(self._finished)
-            self._over[done.key] = done
-        return self._over[entry.key]
+            self._done[done.key] = done
+        return self._done[entry.key]
 
     def close(self) -> None:
         """Stop any runs in progress, and close the night's record."""
@@ -61,11 +61,11 @@ class Night:
             if all(entry.state not in ("planned", "running") for entry in self._record.entries):
                 next(self._finished, None)  # every entry has finished: let the night complete
             self._finished.close()
-        if self._keeper is not None:
-            self._keeper.close()
+        if self._record_keeper is not None:
+            self._record_keeper.close()
 
 
-class Planned:
+class PlannedRun:
     """The value of the `splitbrain_promise` fixture under `--nightly`: one entry of the night."""
 
     def __init__(self, night: Night, name: str, request: pytest.FixtureRequest) -> None:
@@ -84,11 +84,13 @@ class Planned:
             pytest.exit(str(error), returncode=store.EXIT_CODES["setup failed"])
         if entry.state == "skipped":
             pytest.skip(f"skipped: {entry.reason}")
-        telling = [run for run in entry.runs if run.folder and run.outcome == entry.outcome]
-        if entry.outcome is None or not telling:
+        matching = [run for run in entry.runs if run.folder and run.outcome == entry.outcome]
+        if entry.outcome is None or not matching:
             pytest.fail(f"{self._name}: {entry.state}: {entry.reason}", pytrace=False)
-        directory = (self._night.root / str(telling[0].folder)).resolve()
-        tell(self._request.node.user_properties, self._name, directory, store.read_results(directory))
+        directory = (self._night.root / str(matching[0].folder)).resolve()
+        record_outcome(
+            self._request.node.user_properties, self._name, directory, store.read_results(directory)
+        )
         if entry.failures:
             self._fail(entry, directory)
         if entry.outcome != "valid":
@@ -99,7 +101,7 @@ class Planned:
         self.run()
 
     def _fail(self, entry: EntryRecord, directory: Path) -> NoReturn:
-        lines = [explain(store.read_test(directory), directory, store.read_results(directory))]
+        lines = [explain_failure(store.read_test(directory), directory, store.read_results(directory))]
         lines += [
             f"the same again: {run.outcome}: {self._night.root / run.folder}"
             for run in entry.runs
@@ -110,7 +112,7 @@ class Planned:
         pytest.fail("\n".join(lines), pytrace=False)
 
 
-def _id(entry: EntryRecord) -> str:
+def _test_id(entry: EntryRecord) -> str:
     others = (word.removeprefix("--") for word in entry.shown)
     system = [entry.system] if entry.known else []
     return "-".join([*system, entry.workload, entry.nemesis, entry.world, *others])

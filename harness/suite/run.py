@@ -41,7 +41,7 @@ class Promise:
         """The test's user properties. pytest-xdist sends them to the controller with the report."""
         self._record = record
         self._test = test
-        self._soon = soon
+        self._later_workloads = soon
         """The workloads of later runs. Their checkers are compiled during this run."""
 
     def run(self) -> None:
@@ -58,13 +58,13 @@ class Promise:
             pytest.fail(f"{self._record.name}: setup failed: {missing}", pytrace=False)
         except (store.StoreError, Unwritable) as error:
             pytest.exit(str(error), returncode=store.EXIT_CODES["setup failed"])
-        tell(self._properties, self._record.name, directory, results)
+        record_outcome(self._properties, self._record.name, directory, results)
         if any(problem.kind == "interrupted" for problem in results.problems):
             pytest.exit(f"interrupted; {self._record.name} so far: {results.outcome}, see {directory}")
         if results.outcome == "allowed":
             pytest.xfail(results.summary)
         if results.outcome not in store.KEPT:
-            pytest.fail(explain(self._record, directory, results), pytrace=False)
+            pytest.fail(explain_failure(self._record, directory, results), pytrace=False)
 
     def keep(self) -> None:
         """Call `run`. This is its older name."""
@@ -86,16 +86,18 @@ class Promise:
                 resolve.world(options),
                 Path(value(options, "store")),
                 sys.stdout,
-                soon=self._soon,
+                soon=self._later_workloads,
                 stop_on_violation=self._record.stop_on_violation,
             )
 
 
-def tell(properties: list[tuple[str, object]], name: str, directory: Path, results: Results) -> None:
+def record_outcome(
+    properties: list[tuple[str, object]], name: str, directory: Path, results: Results
+) -> None:
     """Add a run's outcome to the test's user properties, from which the terminal summary is printed."""
     from splitbrain.harness.worlds import node_logs
 
-    told = f"{results.operations:>7,} ops in {results.seconds:5.1f} s  {_report(directory)}"
+    totals = f"{results.operations:>7,} ops in {results.seconds:5.1f} s  {_report_path(directory)}"
     cuts = node_logs.describe_cuts(directory)
     allowed = [results.summary] if results.outcome == "allowed" else []
     properties.append(
@@ -104,32 +106,39 @@ def tell(properties: list[tuple[str, object]], name: str, directory: Path, resul
             [
                 name,
                 results.outcome,
-                [told, *allowed, *_unexpected(results), *_faults(results), *_size(directory), *cuts],
+                [
+                    totals,
+                    *allowed,
+                    *_warning_lines(results),
+                    *_fault_lines(results),
+                    *_disk_usage_warning(directory),
+                    *cuts,
+                ],
             ],
         )
     )
 
 
-def _report(directory: Path) -> Path:
+def _report_path(directory: Path) -> Path:
     """Return the path of the run's report, or of its directory if the report could not be written."""
     page = directory / "report.html"
     return page if page.exists() else directory
 
 
-def explain(record: TestRecord, directory: Path, results: Results) -> str:
+def explain_failure(record: TestRecord, directory: Path, results: Results) -> str:
     """Describe a failed run, which the user has just made, and the next steps."""
-    from splitbrain.harness.report.words import brief
+    from splitbrain.harness.report.words import strip_evidence
     from splitbrain.harness.simulation.scenario import trust_flag
 
-    lines = [f"{record.name}: {results.outcome}: {brief(results.summary, results.verdicts)}"]
-    again = ["", f"report: {_report(directory)}", f"again:  {shlex.join(record.command)}"]
+    lines = [f"{record.name}: {results.outcome}: {strip_evidence(results.summary, results.verdicts)}"]
+    again = ["", f"report: {_report_path(directory)}", f"again:  {shlex.join(record.command)}"]
     if results.outcome == "setup failed" and not results.operations:  # checkers have nothing to add
         return "\n".join(lines + again)
-    if (promise := _promise(directory)) is not None:
+    if (promise := _read_promise(directory)) is not None:
         lines += ["", f"promise: {promise}"]
     for verdict in results.verdicts:
         if verdict.valid != "valid":
-            lines += ["", f"{verdict.checker}: {verdict.valid}: {brief(verdict.summary, [verdict])}"]
+            lines += ["", f"{verdict.checker}: {verdict.valid}: {strip_evidence(verdict.summary, [verdict])}"]
             for evidence in verdict.evidence:
                 lines.append(f"  - {evidence.summary}")
                 if evidence.operations:
@@ -141,7 +150,7 @@ def explain(record: TestRecord, directory: Path, results: Results) -> str:
     return "\n".join(lines)
 
 
-def _promise(directory: Path) -> str | None:
+def _read_promise(directory: Path) -> str | None:
     """Return the promise in the run's record, or None if the record cannot be read."""
     from splitbrain.harness import store
 
@@ -150,7 +159,7 @@ def _promise(directory: Path) -> str | None:
     return None
 
 
-def _unexpected(results: Results) -> list[str]:
+def _warning_lines(results: Results) -> list[str]:
     """Return warnings about events that the user should know of, even if they do not change the outcome."""
     lines = [problem.message for problem in results.problems if problem.kind in ("recovery", "crash")]
     for verdict in results.verdicts:
@@ -160,7 +169,7 @@ def _unexpected(results: Results) -> list[str]:
     return lines
 
 
-def _size(directory: Path) -> list[str]:
+def _disk_usage_warning(directory: Path) -> list[str]:
     """Return a warning if the nodes left more than `_LARGE_BYTES` of data."""
     with suppress(OSError):
         size = sum(file.lstat().st_blocks * 512 for file in directory.glob("nodes/*/data/**/*"))
@@ -169,7 +178,7 @@ def _size(directory: Path) -> list[str]:
     return []
 
 
-def _faults(results: Results) -> list[str]:
+def _fault_lines(results: Results) -> list[str]:
     """Return one line for each of the first few faults, which says what was tested during it."""
     from splitbrain.harness.report.words import fault_line, faults_of
 

@@ -56,7 +56,7 @@ def flag_for(check: Callable[[], object]) -> list[str]:
     Use it only to print a command for a file that the user has just made.
     """
     try:
-        with modules.predicting():
+        with modules.as_new_process():
             check()
     except (Untrusted, registry.UnknownName):
         return ["--trust"]
@@ -112,10 +112,10 @@ def _check_class(file: Path, kind: str, name: str, protocol: type) -> None:
     found = modules.find(module)
     if found is None:
         error = registry.no_module(kind, name, module.partition(".")[0])
-        if (directory := beside.directory_of(module, file)) is None:
+        if (directory := beside.find_module_directory(module, file)) is None:
             raise error
         raise registry.UnknownName(f"{error}, but in {directory}; if you trust this file, add --trust")
-    if (reason := modules.refusal(found, file)) is not None:
+    if (reason := modules.refusal_reason(found, file)) is not None:
         raise Untrusted(file, kind, name, reason)
     named = registry.load(kind, name, search_here=found.needs_current_directory)
     if not registry.is_implementation(named, protocol):

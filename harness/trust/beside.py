@@ -8,38 +8,40 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from splitbrain.harness import registry
-from splitbrain.harness.trust.modules import surroundings
+from splitbrain.harness.trust.modules import unpack_directories
 
 
-def directories(file: Path) -> list[Path]:
+def search_directories(file: Path) -> list[Path]:
     """Return where the modules of a scenario, report or run may lie, nearest first."""
     path = file.resolve()
     directory = path if path.is_dir() else path.parent
-    around = surroundings(directory)
+    around = unpack_directories(directory)
     # A project keeps its modules next to its store and to a sweep's failures.
     is_in_project = len(around) > 2 or directory.name == "failures"
     return [*around, around[-1].parent] if is_in_project else around
 
 
-def directory_of(module: str, file: Path) -> Path | None:
+def find_module_directory(module: str, file: Path) -> Path | None:
     """Return the directory beside `file` that has the module or its package. Nothing is imported."""
     top = module.partition(".")[0]
     names = (f"{top}.py", f"{top}/__init__.py") if top.isidentifier() else ()
-    return next((one for one in directories(file) for name in names if os.path.isfile(one / name)), None)
+    return next(
+        (one for one in search_directories(file) for name in names if os.path.isfile(one / name)), None
+    )
 
 
 @contextmanager
-def searched(file: Path, *, is_trusted: bool) -> Iterator[None]:
+def search_beside(file: Path, *, is_trusted: bool) -> Iterator[None]:
     """Let the registry find modules beside `file` within a block, if the file is trusted."""
-    with registry.also_searching(directories(file) if is_trusted else []):
+    with registry.also_searching(search_directories(file) if is_trusted else []):
         yield
 
 
-def environment(file: Path) -> list[str]:
+def pythonpath_prefix(file: Path) -> list[str]:
     """Return an `env PYTHONPATH=...` prefix for a command on `file`, or `[]` if it needs none.
 
     The prefix lets the command import modules that this process found beside another file.
     """
-    missed = [str(one) for one in registry.also_used() if one not in directories(file)]
+    missed = [str(one) for one in registry.also_used() if one not in search_directories(file)]
     own = filter(None, [os.environ.get("PYTHONPATH")])
     return ["env", f"PYTHONPATH={os.pathsep.join([*own, *missed])}"] if missed else []

@@ -22,7 +22,7 @@ from dataclasses import dataclass
 from importlib.machinery import ModuleSpec, PathFinder
 from pathlib import Path
 
-_OURS = frozenset({"splitbrain", "harness", "workloads", "nemesis", "checkers"})
+_OWN_PACKAGES = frozenset({"splitbrain", "harness", "workloads", "nemesis", "checkers"})
 """The package, and the top-level names that its parts had in the first release."""
 _MODULES_MAX = 100
 """How many modules are read in the search for an import of splitbrain."""
@@ -32,7 +32,7 @@ _is_predicting = False
 
 
 @dataclass(frozen=True, slots=True)
-class Found:
+class ModuleLocation:
     """The location of a module and of its parent packages, found without importing them."""
 
     name: str
@@ -49,13 +49,13 @@ class Found:
         return [Path(spec.origin) for spec in self.specs if spec.has_location and spec.origin]
 
 
-def find(name: str) -> Found | None:
+def find(name: str) -> ModuleLocation | None:
     """Find a module as `registry.load` would. Return None if even its outermost package is missing."""
-    found = Found(name, tuple(_specs(name)))
+    found = ModuleLocation(name, tuple(_find_specs(name)))
     if not found.is_complete:
         sys.path.append(os.getcwd())
         try:
-            here = Found(name, tuple(_specs(name)), needs_current_directory=True)
+            here = ModuleLocation(name, tuple(_find_specs(name)), needs_current_directory=True)
         finally:
             sys.path.pop()
         found = here if len(here.specs) > len(found.specs) else found
@@ -63,8 +63,9 @@ def find(name: str) -> Found | None:
 
 
 @contextmanager
-def predicting() -> Iterator[None]:
-    """Make `refusal` answer for a new process, which has neither this one's modules nor its import path."""
+def as_new_process() -> Iterator[None]:
+    """Make `refusal_reason` answer for a new process, which has neither this one's modules nor its import
+    path."""
     global _is_predicting
     before, _is_predicting = _is_predicting, True
     try:
@@ -73,7 +74,7 @@ def predicting() -> Iterator[None]:
         _is_predicting = before
 
 
-def refusal(found: Found, file: Path) -> str | None:
+def refusal_reason(found: ModuleLocation, file: Path) -> str | None:
     """Return the reason why the untrusted `file` may not import the module, or None if it may."""
     parts = found.name.split(".")
     if parts[0] in sys.stdlib_module_names or "__main__" in parts:
@@ -81,7 +82,7 @@ def refusal(found: Found, file: Path) -> str | None:
     # Old names of splitbrain's modules are aliases without a file.
     is_alias = not found.files and not any(spec.submodule_search_locations for spec in found.specs)
     is_loaded = found.name in sys.modules and not _is_predicting
-    if is_loaded or parts[0] == "splitbrain" or (parts[0] in _OURS and is_alias):
+    if is_loaded or parts[0] == "splitbrain" or (parts[0] in _OWN_PACKAGES and is_alias):
         return None
     for source in found.files:
         if _has_arrived_with(file, source, found):
@@ -93,7 +94,7 @@ def refusal(found: Found, file: Path) -> str | None:
     return None
 
 
-def _specs(name: str) -> Iterator[ModuleSpec]:
+def _find_specs(name: str) -> Iterator[ModuleSpec]:
     top, *rest = parts = name.split(".")
     if not all(parts):
         return
@@ -113,7 +114,7 @@ def _specs(name: str) -> Iterator[ModuleSpec]:
 # --- Rule 1 -------------------------------------------------------------------------------------------------
 
 
-def _has_arrived_with(file: Path, source: Path, found: Found) -> bool:
+def _has_arrived_with(file: Path, source: Path, found: ModuleLocation) -> bool:
     source = Path(os.path.abspath(source))
     depth = len(found.specs) if found.specs[-1].submodule_search_locations else len(found.specs) - 1
     root = Path(os.path.abspath(found.files[-1])).parents[min(depth, len(found.files[-1].parents) - 1)]
@@ -127,14 +128,14 @@ def _has_arrived_with(file: Path, source: Path, found: Found) -> bool:
     if (source.parent / "test.json").exists() and (source.parent / "history.jsonl").exists():
         return True
     for directory in {Path(os.path.abspath(file)).parent, file.parent.resolve(), file.resolve().parent}:
-        if is_implicit and here in surroundings(directory):
+        if is_implicit and here in unpack_directories(directory):
             return True
         if directory.is_relative_to(package) and (root == here or source.is_relative_to(directory)):
             return True
     return False
 
 
-def surroundings(directory: Path) -> list[Path]:
+def unpack_directories(directory: Path) -> list[Path]:
     """Return the directories that an archive with a file in `directory` has probably been unpacked into."""
     if not any((directory / name).exists() for name in ("test.json", "night.json")):
         return [directory]
@@ -145,14 +146,14 @@ def surroundings(directory: Path) -> list[Path]:
 # --- Rule 2 -------------------------------------------------------------------------------------------------
 
 
-def _has_splitbrain_import(start: Found) -> bool:
+def _has_splitbrain_import(start: ModuleLocation) -> bool:
     waiting, seen = deque([start]), {start.name}
     for _ in range(_MODULES_MAX):
         if not waiting:
             break
-        for name in _imports(waiting.popleft()):
+        for name in _imported_names(waiting.popleft()):
             top = name.partition(".")[0]
-            if top in _OURS:
+            if top in _OWN_PACKAGES:
                 return True
             if name not in seen and top not in sys.stdlib_module_names:
                 seen.add(name)
@@ -161,7 +162,7 @@ def _has_splitbrain_import(start: Found) -> bool:
     return False
 
 
-def _imports(found: Found) -> Iterator[str]:
+def _imported_names(found: ModuleLocation) -> Iterator[str]:
     """Yield the absolute names that the module's source imports. Some of them are not modules."""
     spec = found.specs[-1]
     try:

@@ -56,10 +56,10 @@ def _bridge_promises(cls: Any) -> None:
             "System.promise is deprecated: use splitbrain.System.promises", DeprecationWarning, stacklevel=2
         )
         found = cls.promises(self, options).get(workload)
-        return None if found is None else _Sentence(found)
+        return None if found is None else _PromiseText(found)
 
     def promises(self: System, options: Options) -> Mapping[str, Promise]:
-        return _Promises(cls, self, options)
+        return _LegacyPromises(cls, self, options)
 
     defined = {"promise", "promises"} & vars(cls).keys()
     if defined == {"promises"}:
@@ -75,18 +75,18 @@ def _bridge_promises(cls: Any) -> None:
             cls.settings = None  # ba1630d passed every --setting to the adapter
 
 
-class _Sentence(str):
+class _PromiseText(str):
     """A promise as text. It keeps the promise whole for a subclass that returns `super().promise(...)`."""
 
     promise: Promise
 
-    def __new__(cls, promise: Promise) -> _Sentence:
+    def __new__(cls, promise: Promise) -> _PromiseText:
         sentence = super().__new__(cls, promise)
         sentence.promise = promise
         return sentence
 
 
-class _Promises(Mapping[str, Promise]):
+class _LegacyPromises(Mapping[str, Promise]):
     """Asks the old method for each workload on demand, because a user's workload can have any name."""
 
     def __init__(self, owner: Any, system: System, options: Options) -> None:
@@ -97,23 +97,23 @@ class _Promises(Mapping[str, Promise]):
     def __getitem__(self, workload: str) -> Promise:
         # An adapter that answers for "every workload but gossip" does not mean those that were added later.
         is_newer = workload in workloads.registry() and workload not in _OLD_WORKLOADS
-        if is_newer and workload not in _users_workloads():
+        if is_newer and workload not in _custom_workload_names():
             raise KeyError(workload)
         sentence = self._owner.promise(self._system, workload, self._options)
         if sentence is None:
             raise KeyError(workload)
-        if isinstance(sentence, _Sentence):
+        if isinstance(sentence, _PromiseText):
             return sentence.promise
         return Promise(sentence, model=_WEAKER_MODELS.get((workload, self._options.reads)))
 
     def __iter__(self) -> Iterator[str]:
-        return (name for name in dict.fromkeys([*_OLD_WORKLOADS, *_users_workloads()]) if name in self)
+        return (name for name in dict.fromkeys([*_OLD_WORKLOADS, *_custom_workload_names()]) if name in self)
 
     def __len__(self) -> int:
         return sum(1 for _ in self)
 
 
-def _users_workloads() -> list[str]:
+def _custom_workload_names() -> list[str]:
     own = (one for one in _subclasses(Workload) if not one.__module__.startswith("splitbrain."))
     return [one.name for one in own if isinstance(getattr(one, "name", None), str)]
 

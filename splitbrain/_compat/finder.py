@@ -36,29 +36,29 @@ class _Finder:
         top, _, below = name.partition(".")
         if top in TOP_LEVEL:
             is_ours = _is_our_submodule(name) if below else path is None and self._is_unclaimed(name)
-            return _alias(name, _PREFIX + name) if is_ours else None
+            return _alias_spec(name, _PREFIX + name) if is_ours else None
         if top != "splitbrain":
             return None
         parent, _, child = name.rpartition(".")
         if (package := getattr(sys.modules.get(parent), "__name__", parent)) != parent:
-            return _alias(name, f"{package}.{child}")  # the whole package has moved
+            return _alias_spec(name, f"{package}.{child}")  # the whole package has moved
         if below not in MOVED and name not in _WITH_MOVED_NAMES:
             return None
-        spec = self._ask_others(name, path)
+        spec = self._find_with_other_finders(name, path)
         # A directory that holds only the bytecode of an earlier checkout has no origin.
         if spec is None or spec.origin is None:
-            return _alias(name, _PREFIX + MOVED[below]) if below in MOVED else None
+            return _alias_spec(name, _PREFIX + MOVED[below]) if below in MOVED else None
         if name in _WITH_MOVED_NAMES:
             spec.loader = _ForwardingLoader(spec.loader)  # type: ignore[assignment]
         return spec
 
-    def _ask_others(self, name: str, path: Sequence[str] | None) -> ModuleSpec | None:
+    def _find_with_other_finders(self, name: str, path: Sequence[str] | None) -> ModuleSpec | None:
         others = [one for one in sys.meta_path if one is not self and hasattr(one, "find_spec")]
         return next(filter(None, (one.find_spec(name, path) for one in others)), None)
 
     def _is_unclaimed(self, name: str) -> bool:
         """Return whether the user has no module or package with this top-level name."""
-        spec = self._ask_others(name, None)
+        spec = self._find_with_other_finders(name, None)
         return spec is None or (_is_in_clone(spec.origin) and not _is_pytest_collecting())
 
 
@@ -92,7 +92,7 @@ def _is_our_submodule(name: str) -> bool:
     )
 
 
-def _alias(old: str, path: str) -> ModuleSpec | None:
+def _alias_spec(old: str, path: str) -> ModuleSpec | None:
     """Return the spec that serves `old` by the module at `path`, which may itself have moved."""
     from importlib.util import find_spec
 

@@ -19,7 +19,7 @@ from splitbrain.harness.index.view import next_step
 from splitbrain.harness.report import embedded_run
 from splitbrain.harness.simulation.scenario import Fault, Scenario, check_trust, encode, trust_flag
 from splitbrain.harness.store import night, software_versions
-from splitbrain.harness.suite.run import explain
+from splitbrain.harness.suite.run import explain_failure
 
 STORED = Path(__file__).parent / "execution" / "stored"
 FORMATS = ["register-ba1630d", "replay-d0c180e", "replay-format-2"]
@@ -421,7 +421,9 @@ def test_the_hint_after_a_run_has_trust_only_if_it_needs_it(fields, flag):
     run = Path(stored_run(RUN))
     file = scenario(run / "scenario.json", **fields)
     results = msgspec.structs.replace(store.read_results(run), outcome="invalid")
-    assert explain(store.read_test(run), run, results).endswith(f"shrink: splitbrain shrink {flag}{file}")
+    assert explain_failure(store.read_test(run), run, results).endswith(
+        f"shrink: splitbrain shrink {flag}{file}"
+    )
 
 
 @pytest.mark.parametrize(("file", "flag"), [("failures/s.json", []), ("s.json", ["--trust"])])

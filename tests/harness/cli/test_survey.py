@@ -8,7 +8,7 @@ import pytest
 
 from splitbrain.harness import registry
 from splitbrain.harness.cli import main
-from splitbrain.harness.cli.survey import Row, Run, write
+from splitbrain.harness.cli.survey import Row, Run, save_row
 
 
 def row(system: str, expected: str, *outcomes: str) -> Row:
@@ -25,7 +25,7 @@ def test_a_survey_of_one_system_leaves_the_others_and_the_page_around_the_table(
     before = "Before.\n\n| system | setting |\n|---|---|\n| kept | x |\n\n"
     table.write_text(before + "| system | known result |\n|---|---|\n| gone | x |\n\nAfter.\n")
     for system in ("redis", "etcd"):
-        write(row(system, "valid", "valid", "invalid"), tmp_path / "store", table)
+        save_row(row(system, "valid", "valid", "invalid"), tmp_path / "store", table)
     text = table.read_text()
     assert text.startswith(before + "| system |") and text.endswith("|\n\nAfter.\n")
     assert "gone" not in text and "**valid, invalid; expected valid**" in text
@@ -35,13 +35,13 @@ def test_a_survey_of_one_system_leaves_the_others_and_the_page_around_the_table(
 
 
 def test_a_table_in_the_store_links_to_the_full_reports(tmp_path: Path) -> None:
-    write(row("etcd", "valid", "valid"), tmp_path, tmp_path / "survey.md")
+    save_row(row("etcd", "valid", "valid"), tmp_path, tmp_path / "survey.md")
     assert "[1](./set/1/report.html)" in (tmp_path / "survey.md").read_text()
 
 
 def test_a_later_run_that_shows_the_weakness_hides_no_false_alarm() -> None:
-    assert row("etcd", "allowed", "valid", "allowed").confirmed
-    assert not row("etcd", "allowed", "invalid", "allowed").confirmed
+    assert row("etcd", "allowed", "valid", "allowed").is_confirmed
+    assert not row("etcd", "allowed", "invalid", "allowed").is_confirmed
 
 
 def test_a_survey_of_nothing_is_no_success(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:

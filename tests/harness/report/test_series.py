@@ -42,7 +42,7 @@ def test_a_fault_lasts_from_the_completion_of_its_start_to_that_of_its_stop() ->
         (1.0, "start-kill", "one"), (1.5, "start-kill", {"nodes": ["n1"]}),
         (4.0, "stop-kill", None), (4.5, "stop-kill", {"nodes": ["n1"]}),
     )  # fmt: skip
-    assert series.faults(recorded, MARKS, NODES) == [series.Fault(0, 1.5, 4.5, "n1")]
+    assert series.fault_intervals(recorded, MARKS, NODES) == [series.FaultInterval(0, 1.5, 4.5, "n1")]
 
 
 def test_a_fault_that_takes_a_while_is_drawn_from_when_it_had_found_whom_it_hits() -> None:
@@ -50,7 +50,9 @@ def test_a_fault_that_takes_a_while_is_drawn_from_when_it_had_found_whom_it_hits
         (1.0, "start-kill", "one"), (5.0, "start-kill", {"nodes": ["n1"], "waited": 0.5}),
         (6.0, "stop-kill", None), (6.5, "stop-kill", {"nodes": ["n1"]}),
     )  # fmt: skip
-    assert [(fault.start, fault.end) for fault in series.faults(recorded, MARKS, NODES)] == [(1.5, 6.5)]
+    assert [(fault.start, fault.end) for fault in series.fault_intervals(recorded, MARKS, NODES)] == [
+        (1.5, 6.5)
+    ]
 
 
 def test_a_second_fault_before_the_stop_begins_a_stretch_of_its_own() -> None:
@@ -59,7 +61,9 @@ def test_a_second_fault_before_the_stop_begins_a_stretch_of_its_own() -> None:
         (2.0, "start-kill", "one"), (2.0, "start-kill", {"nodes": ["n2"]}),
         (4.0, "stop-kill", None), (4.0, "stop-kill", {"nodes": ["n1", "n2"]}),
     )  # fmt: skip
-    assert [(fault.start, fault.end, fault.text) for fault in series.faults(recorded, MARKS, NODES)] == [
+    assert [
+        (fault.start, fault.end, fault.text) for fault in series.fault_intervals(recorded, MARKS, NODES)
+    ] == [
         (1.0, 2.0, "n1"),
         (2.0, 4.0, "n2"),
     ]
@@ -69,7 +73,9 @@ def test_a_fault_that_nobody_ended_lasts_to_the_end() -> None:
     recorded = nemesis(
         (1.0, "start-kill", "one"), (1.5, "start-kill", {"nodes": ["n1"]}), (9.0, "other", None)
     )
-    assert [(fault.start, fault.end) for fault in series.faults(recorded, MARKS, NODES)] == [(1.5, 9.0)]
+    assert [(fault.start, fault.end) for fault in series.fault_intervals(recorded, MARKS, NODES)] == [
+        (1.5, 9.0)
+    ]
 
 
 def test_an_opinion_lasts_until_the_next_sample_that_differs() -> None:
@@ -77,9 +83,9 @@ def test_an_opinion_lasts_until_the_next_sample_that_differs() -> None:
         *sample(1, 1, {"n2": "alive"}), *sample(2, 1, {"n2": "alive"}), *sample(3, 1, {"n2": "failed"}),
         *sample(5, 1, {"n2": "failed"}),
     )  # fmt: skip
-    assert series.membership(recorded, NODES) == [
-        series.Band("n1", "n2", "alive", 1, 3),
-        series.Band("n1", "n2", "failed", 3, 5),
+    assert series.membership_intervals(recorded, NODES) == [
+        series.StatusInterval("n1", "n2", "alive", 1, 3),
+        series.StatusInterval("n1", "n2", "failed", 3, 5),
     ]
 
 
@@ -87,7 +93,7 @@ def test_nothing_is_known_after_a_sample_that_failed() -> None:
     recorded = history(
         *sample(1, 1, {"n2": "alive"}), *sample(2, 1, None), *sample(4, 1, {"n2": "alive"}), *sample(5, 2, {})
     )
-    bands = [(band.start, band.end) for band in series.membership(recorded, NODES)]
+    bands = [(band.start, band.end) for band in series.membership_intervals(recorded, NODES)]
     assert bands == [(1, 2), (4, 5)]
 
 
@@ -98,7 +104,8 @@ def test_a_large_cluster_shows_the_worst_that_another_node_held() -> None:
         *sample(2, 3, {"n2": "suspect"}), *sample(3, 3, {"n2": "alive"}), *sample(4, 1, {"n2": "alive"}),
     )  # fmt: skip
     assert [
-        (band.target, band.status, band.start, band.end) for band in series.membership(recorded, nodes)
+        (band.target, band.status, band.start, band.end)
+        for band in series.membership_intervals(recorded, nodes)
     ] == [
         ("n2", "alive", 0, 2),
         ("n2", "suspect", 2, 3),
@@ -110,7 +117,7 @@ def test_a_node_is_answered_from_one_datacenter_until_it_is_from_another() -> No
     rows: list[tuple[float, str, int | str, str, Any, str | None]] = []
     for at, datacenter in ((1, "dc1"), (2, "dc1"), (3, "dc2"), (5, "")):
         rows += [(at, "invoke", 0, "nearest", None, "n11"), (at, "ok", 0, "nearest", [datacenter, []], "n11")]
-    bands = [(band.status, band.start, band.end) for band in series.answers(history(*rows))]
+    bands = [(band.status, band.start, band.end) for band in series.datacenter_intervals(history(*rows))]
     assert bands == [("dc1", 1, 3), ("dc2", 3, 5), (series.NOWHERE, 5, 5)]
 
 
@@ -123,7 +130,7 @@ def test_a_clock_is_drawn_from_when_it_was_first_read_and_has_a_gap_where_it_was
             for row in ((at, "check-offsets", None), (at + 0.5, "check-offsets", {"offsets": offsets}))
         )
     )
-    drawn = series.offsets(recorded)
+    drawn = series.clock_offsets(recorded)
     assert drawn.keys() == {"n1", "n2"}
     np.testing.assert_equal(drawn["n1"], ([1.5, 2.5], [3.0, np.nan]))
     assert drawn["n2"] == ([2.5], [-1.0])
@@ -135,7 +142,7 @@ def test_rates_count_every_completion_once() -> None:
         at = number / 100
         ended = "fail" if number % 10 == 0 else "ok"
         rows += [(at, "invoke", 0, "read", None, "n1"), (at + 0.001, ended, 0, "read", 1, "n1")]
-    rates = series.rates(history(*rows))
+    rates = series.compute_rates(history(*rows))
     assert round(float((rates.ok * np.diff(rates.edges)).sum())) == 900
     assert round(float((rates.fail * np.diff(rates.edges)).sum())) == 100
     assert np.nanmax(np.abs(rates.quantiles["p99"] - 0.001)) < 1e-6
@@ -145,7 +152,7 @@ def test_rows_of_one_node_stand_together() -> None:
     rows: list[tuple[float, str, int | str, str, Any, str | None]] = [
         (0.0, "invoke", process, "read", None, f"n{process % 3 + 1}") for process in range(6)
     ]
-    drawn = series.operations(history(*rows), None, NODES)
+    drawn = series.operation_columns(history(*rows), None, NODES)
     assert drawn.rows == ["n1", "n1", "n2", "n2", "n3", "n3"]
     assert drawn.row.tolist() == [0, 2, 4, 1, 3, 5]
     assert drawn.hints[0] == "no completion was recorded"

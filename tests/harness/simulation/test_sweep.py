@@ -44,7 +44,7 @@ def test_no_seed_breaks_proconsul(tmp_path: Path) -> None:
     if not campaigns.IS_NIGHTLY:  # few operations beside many faults find more than many do
         plan = msgspec.structs.replace(plan, time_limit=6.0, rate=20.0)
     tally = sweep(plan, seeds, jobs=None if campaigns.IS_NIGHTLY else 1, failures=tmp_path)
-    assert not tally.failures, "\n".join(tally.lines())
+    assert not tally.failures, "\n".join(tally.summary_lines())
     assert tally.seeds == len(seeds) * len(WORKLOADS)
     reached = {
         "partition",
@@ -84,8 +84,8 @@ def test_what_is_allowed_is_no_failure_and_is_told_and_kept_all_the_same(tmp_pat
     )
     tally = sweep(plan, range(1), jobs=1, failures=tmp_path)
     assert (tally.failures, list(tally.allowed), tally.kept) == ({}, ["allowed: linearizable"], 1)
-    assert "0 failed, 1 allowed" in tally.line()
-    assert any(line.startswith("allowed: linearizable: 1 of 1") for line in tally.lines())
+    assert "0 failed, 1 allowed" in tally.progress_line()
+    assert any(line.startswith("allowed: linearizable: 1 of 1") for line in tally.summary_lines())
     stale = read(tmp_path / "register-0.json")
     smaller = shrink(stale, runs_max=2)
     assert smaller.failure == "allowed: linearizable"
@@ -121,7 +121,7 @@ def test_the_death_of_a_worker_is_the_failure_of_its_seed_alone(
 
 def test_processes_that_have_done_their_part_have_successors(monkeypatch: pytest.MonkeyPatch) -> None:
     """They grew by some megabytes a run, without end."""
-    monkeypatch.setattr("splitbrain.harness.simulation.sweep.RUNS_OF_A_PROCESS", 1)
+    monkeypatch.setattr("splitbrain.harness.simulation.sweep.RUNS_PER_PROCESS", 1)
     plan = Plan(workloads=("register",), nemesis="none", time_limit=1.0, rate=20.0)
     assert sweep(plan, range(5), jobs=2).outcomes == {"valid": 5}
 
@@ -133,7 +133,7 @@ def test_a_scenario_that_cannot_be_written_does_not_end_the_sweep(tmp_path: Path
     tally = sweep(plan, range(2), jobs=1, failures=tmp_path / "file" / "failures")
     assert [len(seeds) for seeds in tally.failures.values()] == [2]
     assert tally.kept == 0 and len(tally.lost) == 2
-    (told,) = (line for line in tally.lines() if "could not be written" in line)
+    (told,) = (line for line in tally.summary_lines() if "could not be written" in line)
     assert "register-0.json: Not a directory" in told
 
 
@@ -345,7 +345,7 @@ def test_unknown_is_counted_apart_from_failures() -> None:
     tally = Tally()
     for outcome in ("unknown", "unknown", "invalid"):
         tally.add(Seed("register", 0, outcome, outcome, "", None, 0, {}, 0.0, 0.0))
-    assert tally.line().endswith("1 failed, 2 unknown")
+    assert tally.progress_line().endswith("1 failed, 2 unknown")
 
 
 def test_an_unknown_run_without_a_scenario_is_named():
@@ -353,5 +353,5 @@ def test_an_unknown_run_without_a_scenario_is_named():
 
     tally = Tally()
     tally.add(Seed("set", 7, "unknown", None, "no final read", None, 0, {}, 0.0, 0.0))
-    assert "0 failed, 1 unknown" in tally.line()
-    assert any(line.startswith("unknown") and "seed 7" in line for line in tally.lines())
+    assert "0 failed, 1 unknown" in tally.progress_line()
+    assert any(line.startswith("unknown") and "seed 7" in line for line in tally.summary_lines())
