@@ -71,7 +71,7 @@ class Checker(Protocol):
 
         def check(self, history):
             reads = [op for op in history.ops if op.type == "ok" and op.f == "read"]
-            if any(op.value < 0 for op in reads):
+            if any((op.value or 0) < 0 for op in reads):
                 return Verdict(checker=self.name, valid="invalid", summary="A read was negative.")
             return Verdict(checker=self.name, valid="valid", summary="No read was negative.")
     """

@@ -27,7 +27,7 @@ from splitbrain.harness.simulation.seeds import RATES as RATES
 from splitbrain.harness.simulation.seeds import Plan as Plan
 from splitbrain.harness.simulation.seeds import Seed as Seed
 from splitbrain.harness.simulation.seeds import Swept as Swept
-from splitbrain.harness.simulation.seeds import dead_process_result as died
+from splitbrain.harness.simulation.seeds import dead_process_result
 from splitbrain.harness.simulation.seeds import play_seed as play_seed
 from splitbrain.harness.simulation.seeds import reached as reached
 from splitbrain.harness.simulation.seeds import run_seed as run_seed
@@ -244,7 +244,7 @@ def _run_alone(plan: Plan, workload: str, seed: int) -> Seed:
             return pool.submit(run_seed, plan, workload, seed).result()
         except BrokenProcessPool:
             summary = "the process crashed or was killed, and again when the seed ran alone"
-            return died(workload, seed, summary, time.monotonic() - began)
+            return dead_process_result(workload, seed, summary, time.monotonic() - began)
 
 
 def _start_pool(jobs: int) -> ProcessPoolExecutor:
