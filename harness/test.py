@@ -64,7 +64,9 @@ class Client(Protocol):
 
 
 class Checker(Protocol):
-    """A check of one property of a finished history. Any object with `name` and `check` is a checker.
+    """A check of one property of a finished history.
+
+    Any object with `name` and `check` is a checker:
 
     class NonNegative:
         name = "non-negative"

@@ -272,7 +272,7 @@ def _default_model(history: History) -> str:
     return "kv" if functions and functions <= set(_model_functions("kv")) else _DEFAULT_MODEL
 
 
-def _advise(history: History, model: str) -> str | None:
+def _suggest_model(history: History, model: str) -> str | None:
     from splitbrain.checkers.linearizability.models import MODELS
     from splitbrain.harness.cli._advice import advise
 
@@ -319,7 +319,9 @@ def _check_run_or_history(
                 return judge(
                     history, [UnknownVerdictChecker()], []
                 ), f"{doubt}, or --model={default} for a register"
-        return results, _advise(history, options.model or default) if results.outcome == "unknown" else None
+        return results, _suggest_model(
+            history, options.model or default
+        ) if results.outcome == "unknown" else None
     test = stored_test(path, untrusted=untrusted, own_code_only=not options.trust)
     checkers, safety_only = checkers_of(test), test.nemesis.safety_only
     try:

@@ -253,7 +253,7 @@ class _Reserve(msgspec.Struct, frozen=True):
     masks: tuple[int, ...] = ()
 
     def op(self, context: Context) -> Step:
-        masks = self._masks(context)
+        masks = self._compute_masks(context)
         soonest = _EarliestStep(context)
         for index, (mask, source) in enumerate(zip(masks, self.sources, strict=True)):
             if mask:
@@ -267,13 +267,13 @@ class _Reserve(msgspec.Struct, frozen=True):
 
     def update(self, context: Context, event: Op) -> Generator:
         bit = context.bit(context.thread(event.process))
-        for index, mask in enumerate(self._masks(context)):
+        for index, mask in enumerate(self._compute_masks(context)):
             if mask & bit:
                 source = self.sources[index].update(context.narrow(mask), event)
                 return msgspec.structs.replace(self, sources=replace_at(self.sources, index, source))
         return self
 
-    def _masks(self, context: Context) -> tuple[int, ...]:
+    def _compute_masks(self, context: Context) -> tuple[int, ...]:
         if context.threads == self.masked_threads:
             return self.masks
         left = context.threads

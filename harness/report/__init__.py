@@ -119,7 +119,7 @@ def _build_content(run: Run) -> tuple[dict[str, Any], dict[str, Any]]:
             }
         )
     shown["pictures"] = pictures
-    found = [logs.read(path, node, len(run.logs), run.began, seconds) for node, path in run.logs]
+    found = [logs.read(path, node, len(run.logs), run.start_time, seconds) for node, path in run.logs]
     shown["logs"] = found
     if steps := run.steps or log_events.extract_steps(found, history):
         data["protocol"] = protocol.build_view(steps, run.nodes, lasted, run.results, history)

@@ -78,7 +78,7 @@ def build_document(
     if len(operations.start):
         roots += [
             charts.draw_latency(operations),
-            charts.quantiles(rates),
+            charts.draw_quantiles(rates),
             charts.draw_rate(rates),
             charts.draw_timeline(operations),
         ]
@@ -155,7 +155,7 @@ class _Charts:
         plot.add_tooltips(points, _TIP)
         return plot
 
-    def quantiles(self, rates: series.Rates) -> Figure:
+    def draw_quantiles(self, rates: series.Rates) -> Figure:
         finite = np.concatenate(
             [values[np.isfinite(values) & (values > 0)] for values in rates.quantiles.values()]
         )

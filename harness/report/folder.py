@@ -55,7 +55,7 @@ class Run:
     warnings: list[str] = field(default_factory=list)
 
     @property
-    def began(self) -> datetime | None:
+    def start_time(self) -> datetime | None:
         """The wall-clock time of the history's time 0, which aligns the logs with the history.
 
         It is derived from the history file's modification time, which is the time of the last event. If a

@@ -32,7 +32,7 @@ class PhaseTimes:
     """When the final phase began, or the run ended without one."""
 
     @staticmethod
-    def of(phases: Phases, history: History) -> PhaseTimes:
+    def from_run(phases: Phases, history: History) -> PhaseTimes:
         names = [name for name, _, _ in phases.began]
         if "main" not in names:
             return PhaseTimes(0, 0.0, 0.0, 0.0)

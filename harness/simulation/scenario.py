@@ -90,7 +90,9 @@ class Departed(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fiel
 
 
 class Scenario(BaseSpec, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """The operations, faults and parameters of one run. Only the simulator repeats it exactly.
+    """The operations, faults and parameters of one run.
+
+    Only the simulator repeats it exactly. A regression test builds a scenario and simulates it:
 
     scenario = Scenario(
         workload="register",
@@ -462,7 +464,7 @@ def spell_out(
 ) -> Scenario:
     """Build the scenario that repeats a finished run."""
     departures = world.cluster.departures.happened if isinstance(world, Sim) and world.cluster else {}
-    course = PhaseTimes.of(phases, history)
+    course = PhaseTimes.from_run(phases, history)
     faults, left_out = recorded_faults(history, course.heal_event)
     final = phases.first.get("final", len(history))
     return Scenario(

@@ -34,7 +34,7 @@ def pytest_load_initial_conftests(
         from splitbrain.harness.options import names
 
         if ours := sorted(unknown & {f"--{name}" for name in names()}):
-            with _explaining_conflicts(f"{ours[0]} is an option"):
+            with _explain_option_conflicts(f"{ours[0]} is an option"):
                 load(early_config.pluginmanager)
                 parser.parse_known_args([])  # some versions of pytest notice a conflict only here
     return result
@@ -45,14 +45,14 @@ def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
     manager = metafunc.config.pluginmanager
     if _FIXTURE not in metafunc.fixturenames or is_loaded(manager):
         return
-    with _explaining_conflicts(f"{_FIXTURE} is a fixture"):
+    with _explain_option_conflicts(f"{_FIXTURE} is a fixture"):
         plugin = load(manager)
     if plugin:
         plugin.pytest_generate_tests(metafunc)  # pytest listed this hook's implementations before the load
 
 
 @contextmanager
-def _explaining_conflicts(cause: str) -> Generator[None, None, None]:
+def _explain_option_conflicts(cause: str) -> Generator[None, None, None]:
     try:
         yield
     except (ValueError, argparse.ArgumentError) as error:
