@@ -68,14 +68,14 @@ class Checker(Protocol):
 
     Any object with `name` and `check` is a checker:
 
-    class NonNegative:
-        name = "non-negative"
+        class NonNegative:
+            name = "non-negative"
 
-        def check(self, history):
-            reads = [op for op in history.ops if op.type == "ok" and op.f == "read"]
-            if any((op.value or 0) < 0 for op in reads):
-                return Verdict(checker=self.name, valid="invalid", summary="A read was negative.")
-            return Verdict(checker=self.name, valid="valid", summary="No read was negative.")
+            def check(self, history):
+                reads = [op for op in history.ops if op.type == "ok" and op.f == "read"]
+                if any((op.value or 0) < 0 for op in reads):
+                    return Verdict(checker=self.name, valid="invalid", summary="A read was negative.")
+                return Verdict(checker=self.name, valid="valid", summary="No read was negative.")
     """
 
     @property

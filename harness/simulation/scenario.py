@@ -94,13 +94,13 @@ class Scenario(BaseSpec, frozen=True, kw_only=True, forbid_unknown_fields=True):
 
     Only the simulator repeats it exactly. A regression test builds a scenario and simulates it:
 
-    scenario = Scenario(
-        workload="register",
-        time_limit=2.0,
-        operations=[Invocation(0.1, 0, "write", "x", 1), Invocation(1.0, 1, "read", "x")],
-        faults=[Fault(0.5, "start-kill", {"nodes": ["n1"]})],
-    )
-    assert simulate(scenario).failure is None
+        scenario = Scenario(
+            workload="register",
+            time_limit=2.0,
+            operations=[Invocation(0.1, 0, "write", "x", 1), Invocation(1.0, 1, "read", "x")],
+            faults=[Fault(0.5, "start-kill", {"nodes": ["n1"]})],
+        )
+        assert simulate(scenario).failure is None
     """
 
     version: int = VERSION
