@@ -228,7 +228,7 @@ def test_a_repository_in_the_current_directory_runs_no_command(ran):
         subprocess.run(["git", *identity, *words], check=True, capture_output=True)
 
     def checkout():
-        return software_versions._checkout.__wrapped__()[store.CHECKOUT]
+        return software_versions._describe_checkout.__wrapped__()[store.CHECKOUT]
 
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(software_versions, "_GIT_SECONDS", 60)

@@ -298,10 +298,10 @@ def test_a_majority_recovers_without_the_rest() -> None:
 
 KILLED = """
 import os, signal
-from splitbrain.harness.simulation.sweep import _pool
+from splitbrain.harness.simulation.sweep import _start_pool
 
 if __name__ == "__main__":
-    pool = _pool(2)
+    pool = _start_pool(2)
     for asked in [pool.submit(os.getpid) for _ in range(4)]:
         asked.result()
     print(*pool._processes, flush=True)
