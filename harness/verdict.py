@@ -51,7 +51,7 @@ class Evidence(msgspec.Struct, kw_only=True, omit_defaults=True):
 
 
 class Models(msgspec.Struct, kw_only=True, omit_defaults=True):
-    """The consistency models that a history was checked against, by their names in docs/checkers.md."""
+    """The consistency models that were checked, by their names in docs/reference/transactions.md."""
 
     promised: list[str]
     """The models that the system promises. They decide the verdict."""

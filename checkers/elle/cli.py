@@ -9,7 +9,7 @@ verdict added.
 The exit code is 0 if no result is false, and 1 if one is or if the options are wrong. It is 255 if a file is
 missing, damaged or over a limit, or if elle-py itself fails.
 
-A file's format is detected from its content (docs/histories.md). --format requires a particular one.
+A file's format is detected from its content (docs/reference/histories.md). --format requires a given one.
 """
 
 from __future__ import annotations

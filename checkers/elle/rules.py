@@ -1,4 +1,4 @@
-"""The method that decides each consistency model. docs/checkers.md shows these tables.
+"""The method that decides each consistency model. docs/reference/transactions.md shows these tables.
 
 Rules
 -----
@@ -139,7 +139,7 @@ def stronger(model: str) -> Iterator[str]:
 
 
 def page() -> str:
-    """Return the tables of methods and models as Markdown, for docs/checkers.md."""
+    """Return the tables of methods and models as Markdown, for docs/reference/transactions.md."""
     names: dict[str, list[str]] = {}
     for other, name in consistency.SYNONYMS.items():
         names.setdefault(name, []).append(other)

@@ -15,8 +15,8 @@ Does not verify
     stays the same while nothing changes. Responses without an index are ignored.
 
 Algorithm and source
-    docs/proconsul.md, "Promises". Consul's documentation of blocking queries lets an index decrease, so for
-    Consul a violation is `allowed`.
+    docs/proconsul/consul.md, "Promises". Consul's documentation of blocking queries lets an index decrease,
+    so for Consul a violation is `allowed`.
 
 Complexity
     O(n log n) for n responses.

@@ -35,7 +35,7 @@ def add_check(commands: Any) -> None:
     )
     check.add_argument(
         "--model",
-        help="the model or checker to use: a name from docs/checkers.md, or your own as module:Class "
+        help="the model or checker: a name from docs/reference/checkers.md, or your own as module:Class "
         "(default: the run's own checkers; cas-register or kv for a history file)",
     )
     check.add_argument(

@@ -1,4 +1,4 @@
-"""`splitbrain hunt`: short trials with drawn options, until the budget is spent. See docs/hunt.md."""
+"""`splitbrain hunt`: short trials with drawn options, until the budget is spent. See docs/how-to/hunt.md."""
 
 from __future__ import annotations
 

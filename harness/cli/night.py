@@ -1,7 +1,7 @@
 """`splitbrain night`: a plan done in one go, or what is left of an interrupted one.
 
-Exit codes are those of `splitbrain check`, of the weightiest outcome; 130 after Ctrl-C. docs/nightly.md lists
-them.
+Exit codes are those of `splitbrain check`, of the weightiest outcome; 130 after Ctrl-C.
+docs/how-to/nightly.md lists them.
 """
 
 from __future__ import annotations

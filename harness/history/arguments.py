@@ -13,7 +13,7 @@ from splitbrain.harness.history.roles import ROLES
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     """Add the options. The caller applies `--limit` with `limits.adjusted(arguments.limit)`."""
-    add = parser.add_argument_group("reading histories (docs/histories.md)").add_argument
+    add = parser.add_argument_group("reading histories (docs/reference/histories.md)").add_argument
     add("--keyed", action="store_true", help="values are [key value] tuples of jepsen.independent")
     add(
         "--field",

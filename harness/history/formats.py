@@ -1,4 +1,4 @@
-"""Reads a history in any supported format, which is recognised by content. docs/histories.md lists them.
+"""Reads a history in any format of docs/reference/histories.md. The format is recognised by content.
 
 A file passes through these modules:
 

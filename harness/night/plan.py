@@ -180,7 +180,7 @@ def _parse(text: str, name: str) -> dict[str, Any]:
         if _YAML.match(next((line for line in lines if line and not line.startswith("#")), "")):
             raise PlanError(
                 f'{name}: this looks like YAML, but plans are TOML: write budget = "8h", and a [[runs]] '
-                "table for each group of runs (docs/nightly.md)"
+                "table for each group of runs (docs/how-to/nightly.md)"
             ) from error
         raise PlanError(f"{name}: {error}{_describe_pasted_character(text, error)}") from error
     except RecursionError:

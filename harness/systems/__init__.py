@@ -190,7 +190,7 @@ class Promise:
     model: str | None = None
     """The consistency model to check; None for the workload's strictest. Registers and sets accept
     "linearizable" and "consistent-prefix" (reads may be stale). Transactions accept the models of
-    docs/transactions.md, such as "snapshot-isolation"."""
+    docs/reference/transactions.md, such as "snapshot-isolation"."""
     staleness: float | None = None
     """The greatest age of a stale read, in seconds; None for no limit. Sets and counters apply the limit only
     after the last write."""

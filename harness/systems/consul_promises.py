@@ -1,8 +1,8 @@
 """What proconsul and Consul promise of each workload.
 
-proconsul's promises are those of docs/proconsul.md. Consul's documentation promises less: it bounds neither
-the staleness of default reads nor the error of coordinates, it does not guarantee the delivery of events, and
-it lets the index of a blocking query go back.
+proconsul's promises are those of docs/proconsul/consul.md. Consul's documentation promises less: it bounds
+neither the staleness of default reads nor the error of coordinates, it does not guarantee the delivery of
+events, and it lets the index of a blocking query go back.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from dataclasses import replace
 
 from splitbrain.harness.systems import MembershipBounds, Options, Promise
 
-MANUAL = "docs/proconsul.md, Promises"
+MANUAL = "docs/proconsul/consul.md, Promises"
 
 
 def _build_url(path: str) -> str:

@@ -42,7 +42,7 @@ SETS = {
     "0+add 0, 1+read, 0=add 0, 1=read []": "unknown",
     "0+add 0, 1+add 1, 2+read, 2=read [1], 0=add 0, 1=add 1, 2+read, 2=read [0,1], 2+read, 2=read [0], "
     "2+read, 2=read []": "invalid",
-    # Jepsen: valid, and then invalid. docs/checkers.md says why not.
+    # Jepsen: valid, and then invalid. docs/validation.md says why not.
     "1+read, 0+add 0, 1=read [0], 0=add 0": "unknown",
     "1+read, 0+add 0, 0=add 0, 1=read [0]": "unknown",
     "0+add 0, 1+read, 1=read [0], 0=add 0": "unknown",

@@ -52,6 +52,18 @@ def test_a_missing_file_and_a_missing_anchor_are_found(tmp_path):
     assert find_broken_links(page) == [("gone.md", ""), ("page.md", "code")]
 
 
+def test_every_page_that_the_source_mentions_exists():
+    directories = ("benchmarks", "checkers", "harness", "impl", "nemesis", "workloads", "tests", "docs")
+    files = [file for name in (*directories, "splitbrain/_compat") for file in (ROOT / name).rglob("*.py")]
+    mentions = [
+        (file.name, page)
+        for file in [*files, *PAGES]
+        for page in re.findall(r"(?<![\w/])docs/[\w/-]+\.md", file.read_text())
+    ]
+    assert mentions
+    assert [(name, page) for name, page in mentions if not (ROOT / page).exists()] == []
+
+
 def test_every_page_is_within_two_clicks_of_the_readme():
     first = {file for file, _ in list_links(README) if file.suffix == ".md"}
     second = {file for page in first for file, _ in list_links(page)}

@@ -1,4 +1,4 @@
-"""The guide's chapter on one's own system: the adapter is built, the command is run, and the bug is found."""
+"""The tutorial on testing your own system: the adapter is built, the command is run, and the bug is found."""
 
 from __future__ import annotations
 

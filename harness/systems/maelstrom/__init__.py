@@ -1,4 +1,4 @@
-"""The adapter for programs that speak Maelstrom's protocol, in any language: docs/challenges.md.
+"""The adapter for programs that speak Maelstrom's protocol, in any language: docs/tutorials/challenges.md.
 
     splitbrain test --system=maelstrom --agent=./broadcast.py --workload=set --nemesis=partition
 

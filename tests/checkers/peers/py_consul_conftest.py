@@ -1,6 +1,6 @@
 """For py-consul's own tests, in place of its `conftest.py`: they run on the `consul` that is on PATH.
 
-docs/proconsul.md ("Test it with Consul's own clients") has the commands.
+docs/proconsul/consul.md ("Consul's own clients") has the commands.
 """
 
 from __future__ import annotations

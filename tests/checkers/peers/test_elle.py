@@ -170,7 +170,7 @@ REGISTERS = {
     "reads in a circle": Case(concurrent("rx0 wx1", "rx1 wx0"), {"G1": "G1c"}),
     "reads in a circle over two": Case(concurrent("rx0 wy1", "ry1 wx0"), {"G1": "G1c"}),
     "write skew": Case(concurrent("rx0 ry0 wx1", "rx0 ry0 wy1"), {"G1": "-"}),
-    # --- Where Elle says something else, for reasons that docs/checkers.md has ---
+    # --- Where Elle says something else, for reasons that docs/validation.md has ---
     # Cyclic versions: we say by which transactions, and how.
     "a stale read": Case(by_processes("0: wx1, 0: wx2, 0: rx1"), {STRICT: "G-single-item-realtime"}),
     "written in two orders": Case(

@@ -164,7 +164,7 @@ def test_causal_reverse(judged: Judged, events: str, verdict: str) -> None:
     assert judged("comments", events).valid == verdict
 
 
-# --- Where we say something else, for reasons that docs/checkers.md has -------------------------------------
+# --- Where we say something else, for reasons that docs/validation.md has ----------------------------------
 
 
 @pytest.mark.parametrize("checker", ["unordered-queue", "unique-ids", "counter-bounds", "delivery"])

@@ -52,7 +52,7 @@ def test_what_does_not_pair_is_refused(judged: Judged, events: str, why: str) ->
         judged("register", events)
 
 
-# --- Where we say something else, for reasons that docs/checkers.md has -------------------------------------
+# --- Where we say something else, for reasons that docs/validation.md has ----------------------------------
 
 
 def test_a_read_of_nothing_is_one_and_not_a_read_that_tells_nothing(judged: Judged) -> None:

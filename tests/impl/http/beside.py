@@ -23,7 +23,7 @@ OTHERWISE = frozenset(
         *("Proxy", "Connect", "ServiceProxy", "ServiceConnect"),
         *("grpc_port", "grpc_tls_port", "non_voter", "read_replica"),
         *("serf_protocol_current", "serf_protocol_max", "serf_protocol_min"),
-        # What docs/proconsul.md says of it: LockIndex fences, and the rest is told of fewer, or of more.
+        # See docs/proconsul/consul.md: LockIndex fences, and the rest is told of fewer, or of more.
         *("LockIndex", "Definition", "Type", "Interval", "Timeout", "StableSince", "Alive"),
         # What Consul says of some transactions and queries besides.
         *("ConsistencyLevel", "NotModified", "Backend", "ResultsFilteredByACLs", "Index"),

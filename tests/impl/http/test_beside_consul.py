@@ -1,7 +1,7 @@
 """proconsul responds to random requests as a real Consul does.
 
 One test compares it with a recording, and the others with the `consul` on the PATH. `beside` defines what is
-compared, and docs/proconsul.md lists the known differences.
+compared, and docs/proconsul/consul.md lists the known differences.
 """
 
 from __future__ import annotations
@@ -188,7 +188,7 @@ def on_queries(r: random.Random) -> Step:
 
 
 def on_the_agent(r: random.Random) -> Step:
-    """Each id has one name and one form: whoever changes these begins anew here (docs/proconsul.md)."""
+    """Each id has one name and one form: changing these starts afresh here (docs/proconsul/consul.md)."""
     id_, known = r.choice(("own-1", "own-2", "own-3")), r.choice(("c1", "c2"))
     check = r.choice(("c1", "c2", "service:own-1", "service:own-1:2", "nobody"))
     tags = ["a", "b"] if id_ == "own-1" else []
