@@ -20,6 +20,10 @@ from splitbrain.nemesis.schedule import Timing, faults
 OPERATION = "operation: "
 """The prefix that turns the name of an adapter's operation into a capability."""
 
+BACKGROUND_SECONDS = 30.0
+"""The timeout of an operation that other faults overlap. It may be waiting for a killed node, which does not
+restart while `stop-maintenance` waits."""
+
 
 class Maintenance:
     """The nemesis: `start-maintenance` takes [target, operation]. A refusal is recorded as such.
@@ -56,7 +60,7 @@ class Maintenance:
         waited = round(loop.time() - began, 9)
         fields = {"target": targets.name(target), "nodes": nodes, "condition": work, "waited": waited, **note}
         if background:
-            self._working.append(loop.create_task(_operate(environment, nodes, work)))
+            self._working.append(loop.create_task(_operate(environment, nodes, work, BACKGROUND_SECONDS)))
             return {**fields, "background": True}
         environment.plans.append((loop.time(), operation.f, fields))
         done, refused = await _operate(environment, nodes, work)
@@ -64,14 +68,16 @@ class Maintenance:
 
 
 async def _operate(
-    environment: Environment, nodes: Sequence[str], work: str
+    environment: Environment, nodes: Sequence[str], work: str, timeout: float | None = None
 ) -> tuple[list[str], dict[str, Any]]:
     """Return the nodes that completed the work, and the field `refused` if any did not."""
     system: Any = environment.system  # it is `Operated`, or the run would lack the capability
-    outcomes = await asyncio.gather(
-        *(system.operate(environment.cluster, environment.runs(node), node, work) for node in nodes),
-        return_exceptions=True,
-    )
+
+    async def operate(node: str) -> None:
+        async with asyncio.timeout(timeout):
+            await system.operate(environment.cluster, environment.runs(node), node, work)
+
+    outcomes = await asyncio.gather(*map(operate, nodes), return_exceptions=True)
     refused = {}
     for node, outcome in zip(nodes, outcomes, strict=True):
         if isinstance(outcome, (Refused, Indeterminate, OSError)):

@@ -37,9 +37,10 @@ async def connect(address: str, padding: int = 0, is_admin: bool = False) -> Nat
 
     credentials = f"{ADMIN}:{ADMIN}@" if is_admin else ""
     try:
-        connection = await nats.connect(
-            f"nats://{credentials}{address}:{CLIENT_PORT}", allow_reconnect=False, error_cb=ignore
-        )
+        async with asyncio.timeout(REQUEST_SECONDS):  # the library retries a refused connection for minutes
+            connection = await nats.connect(
+                f"nats://{credentials}{address}:{CLIENT_PORT}", allow_reconnect=False, error_cb=ignore
+            )
     except (nats.errors.Error, OSError) as error:
         raise Refused(f"no connection: {str(error) or type(error).__name__}") from error
     return NatsClient(connection, padding)

@@ -22,7 +22,7 @@ from splitbrain.harness.generator.simulate import simulate
 from splitbrain.harness.history import Op
 from splitbrain.harness.options import resolve, validate
 from splitbrain.harness.systems import Options, System
-from splitbrain.harness.systems.clients import Indeterminate, Refused
+from splitbrain.harness.systems.clients import Refused
 from splitbrain.harness.systems.etcd import Etcd
 from splitbrain.harness.systems.http import HttpClient
 from splitbrain.harness.systems.memory import Memory
@@ -226,6 +226,23 @@ def test_a_system_is_maintained_as_its_adapter_declares_and_who_refuses_is_told(
     on_cluster(tmp_path, work)
 
 
+def test_an_operation_that_hangs_beside_other_faults_is_given_up(tmp_path, monkeypatch):
+    monkeypatch.setattr("splitbrain.nemesis.maintenance.BACKGROUND_SECONDS", 0.01)
+
+    class Hanging(Kept):
+        async def operate(self, cluster, options, node, operation):
+            if node == "n2":
+                await asyncio.Event().wait()
+
+    async def work(cluster, environment):
+        environment, maintenance = replace(environment, system=Hanging()), Maintenance(background=True)
+        await maintenance.invoke(environment, Operation("start-maintenance", ["all", "reload"]))
+        ended = await maintenance.invoke(environment, Operation("stop-maintenance"))
+        assert ended == {"done": ["n1", "n3", "n4", "n5"], "refused": {"n2": "no answer in time"}}
+
+    on_cluster(tmp_path, work)
+
+
 @pytest.mark.skipif(shutil.which("etcd") is None, reason="etcd is not installed")
 def test_etcd_is_compacted_defragmented_and_read_out(tmp_path: Path) -> None:
     async def work(cluster: Cluster, environment: Environment) -> None:
@@ -237,7 +254,7 @@ def test_etcd_is_compacted_defragmented_and_read_out(tmp_path: Path) -> None:
         assert (await system._request(cluster, "n1", "kv/range", past))["kvs"]
         for operation in (*system.operations, "compaction"):
             await system.operate(cluster, options, "n1", operation)
-        with pytest.raises(Indeterminate, match="has been compacted"):
+        with pytest.raises(Refused, match="has been compacted"):
             await system._request(cluster, "n1", "kv/range", past)
         assert await kv.read("x") == 2
         await kv.close()
