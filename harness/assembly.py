@@ -323,6 +323,6 @@ def unpromised(test: Test) -> str | None:
         )
         return f"{test.system.name} promises {test.workload.name} only with {kept}"
     return (
-        f"{test.system.name} promises nothing of {test.workload.name} with --reads={test.options.reads}; it "
-        f"promises {promised}"
+        f"{test.system.name} makes no promise for {test.workload.name} with --reads={test.options.reads}; "
+        f"it promises {promised}"
     )

@@ -397,7 +397,7 @@ class Test:
                 )
             if not inspect.iscoroutinefunction(method):
                 raise SetupError(
-                    f"`{name}` of {client_type.__name__} is not `async def`: a client that blocks is made "
+                    f"`{name}` of {client_type.__name__} is not `async def`: create a blocking client "
                     "with `await cluster.client(...)`"
                 )
 

@@ -239,7 +239,7 @@ def _sweep(options: argparse.Namespace) -> int:
         _print(line)
     if tally.last_kept is not None:
         command = shlex.join(["splitbrain", "shrink", *trust_flag(tally.last_kept)])
-        _print(f"their scenarios are in {options.failures}: {command} makes them small")
+        _print(f"their scenarios are in {options.failures}: minimize them with {command}")
     if interrupted:
         _print("stopped by Ctrl-C before all seeds were run")
         if not tally.failures:

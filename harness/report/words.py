@@ -84,7 +84,9 @@ def _violation_headline(verdict: Verdict) -> str | None:
 
 def _allowed_headline(verdict: Verdict) -> str:
     if verdict.hoped:
-        return f"{_violation_headline(verdict) or 'Something went wrong'}: nobody promised otherwise"
+        return (
+            f"{_violation_headline(verdict) or 'Something went wrong'}: the system does not promise otherwise"
+        )
     kept = " and ".join(map(model_text, verdict.models.promised if verdict.models is not None else ()))
     general = f"{kept[:1].upper()}{kept[1:]} held" if kept else _HEADLINES["allowed"][0]
     return _ALLOWED.get(verdict.checker, general)
@@ -111,7 +113,7 @@ def models_texts(results: Results | None) -> Iterator[str]:
         if models is None or verdict.valid not in ("valid", "allowed"):
             continue
         described = [("Promised, and kept", models.promised), ("Held as well", models.held)]
-        described.append(("Did not hold, and nobody promised it", models.broken))
+        described.append(("Not promised, and did not hold", models.broken))
         yield " ".join(f"{what}: {', '.join(map(model_text, names))}." for what, names in described if names)
 
 

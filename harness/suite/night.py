@@ -103,7 +103,7 @@ class PlannedRun:
     def _fail(self, entry: EntryRecord, directory: Path) -> NoReturn:
         lines = [explain_failure(store.read_test(directory), directory, store.read_results(directory))]
         lines += [
-            f"the same again: {run.outcome}: {self._night.root / run.folder}"
+            f"repeated: {run.outcome}: {self._night.root / run.folder}"
             for run in entry.runs
             if run.folder and not directory.samefile(self._night.root / run.folder)
         ]

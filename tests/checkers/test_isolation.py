@@ -59,7 +59,7 @@ def test_snapshot_isolation_that_was_promised_is_kept_whatever_else_is_not(
     assert headline(results)[:2] == ("Snapshot isolation held", "kept")
     assert list(models_texts(results)) == [
         "Promised, and kept: snapshot isolation. Held as well: strong snapshot isolation. "
-        "Did not hold, and nobody promised it: serializable."
+        "Not promised, and did not hold: serializable."
     ]
     assert "G2-item" in results.verdicts[0].evidence[0].summary
 

@@ -34,7 +34,7 @@ def test_a_hope_that_is_broken_is_allowed_to_be() -> None:
     results = judge(counter(0), [Hoped(Counter())], [])
     assert results.outcome == "allowed"
     assert results.verdicts[0].evidence == Counter().check(counter(0)).evidence != []
-    assert headline(results)[:2] == ("The counter is wrong: nobody promised otherwise", "kept")
+    assert headline(results)[:2] == ("The counter is wrong: the system does not promise otherwise", "kept")
 
 
 def test_a_hope_that_is_kept_is_valid() -> None:

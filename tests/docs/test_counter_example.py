@@ -129,7 +129,7 @@ def test_a_workload_that_the_system_promises_nothing_of_is_wrong_usage(
 ) -> None:
     assert main([*command, f"--system={RACY}", "--workload=set"]) == USAGE_ERROR
     assert (
-        "--workload=set: counter promises nothing of set with --reads=consistent" in capsys.readouterr().err
+        "--workload=set: counter makes no promise for set with --reads=consistent" in capsys.readouterr().err
     )
 
 

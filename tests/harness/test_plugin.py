@@ -157,7 +157,7 @@ def test_a_system_that_does_not_come_up_fails_with_the_reason(tmp_path: Path) ->
         ("--system=moon", "no system 'moon'; there are proconsul, consul, "),
         (
             "--workload=set,watch",
-            "--workload=watch: memory promises nothing of watch with --reads=consistent",
+            "--workload=watch: memory makes no promise for watch with --reads=consistent",
         ),
         ("--servers=6", "--servers=6: there are only 5 nodes"),
         (
@@ -210,7 +210,7 @@ def test_what_is_not_promised_and_not_asked_for_by_name_is_skipped_aloud(tmp_pat
     for options, names in (((), workloads.DEFAULT), (("--workload=all",), workloads.registry())):
         done = run("--system=modest:Modest", *options, store=results)
         for name in names:
-            why = f"modest promises nothing of {name} with --reads=consistent; it promises nothing at all"
+            why = f"modest makes no promise for {name} with --reads=consistent; it promises nothing at all"
             assert f"splitbrain: skipping {name}: {why}\n" in done.stdout
             assert re.search(rf"^{name}-none +skipped: {why}$", done.stdout, re.M)
         assert f"{len(names)} skipped" in done.stdout and not results.exists()
@@ -335,7 +335,7 @@ def test_workers_of_xdist_share_one_seed_and_a_wrong_command_line_is_told_once(t
     wrong = shell(f"{PYTEST} -n 2 {SUITE} {options} --workload=watch", tmp_path)
     assert wrong.returncode == pytest.ExitCode.USAGE_ERROR
     assert (wrong.stdout + wrong.stderr).count(
-        "memory promises nothing of watch with --reads=consistent"
+        "memory makes no promise for watch with --reads=consistent"
     ) == 1
     assert "Traceback" not in wrong.stdout + wrong.stderr
 

@@ -439,7 +439,7 @@ def test_the_hint_after_a_sweep_has_trust_for_an_agent(capsys, monkeypatch):
 
     monkeypatch.setattr("splitbrain.harness.simulation.sweep.sweep", sweep)
     main(["sweep", "--seeds=1", "--workload=register"])
-    assert "in failures: splitbrain shrink --trust makes" in capsys.readouterr().out
+    assert "in failures: minimize them with splitbrain shrink --trust" in capsys.readouterr().out
 
 
 def test_the_hint_after_a_night_has_its_store_and_trust(monkeypatch, capsys):

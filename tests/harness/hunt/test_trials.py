@@ -181,5 +181,5 @@ def test_a_mistake_in_a_search_space_is_one_error(declare, space, message):
 
 
 def test_a_workload_that_is_not_promised_is_refused():
-    with pytest.raises(PlanError, match="promises nothing of kafka"):
+    with pytest.raises(PlanError, match="makes no promise for kafka"):
         explore([*SIMULATED, "--workload=set,kafka"])

@@ -220,6 +220,6 @@ def test_pytest_does_the_same_night(tmp_path: Path) -> None:
     assert done.returncode == 1, done.stdout + done.stderr
     assert "test_promise[set-none-memory-time-limit=1] PASSED" in done.stdout
     assert "test_promise[set-none-memory-time-limit=1-setting=fault=lose-writes] FAILED" in done.stdout
-    assert "\nthe same again: invalid: " in done.stdout
+    assert "\nrepeated: invalid: " in done.stdout
     night = last(tmp_path)
     assert night.finished is not None and [entry.state for entry in night.entries] == ["done", "done"]

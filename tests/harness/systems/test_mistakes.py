@@ -146,7 +146,7 @@ def test_the_adapter_is_right(tmp_path: Path) -> None:
         ),
         pytest.param(
             '{"set":', '{"sets":',
-            r"--workload=set: store promises nothing of set with --reads=consistent; it promises sets",
+            r"--workload=set: store makes no promise for set with --reads=consistent; it promises sets",
             id="a promise of a workload that there is not",
         ),
         pytest.param(
@@ -182,7 +182,7 @@ def test_the_adapter_is_right(tmp_path: Path) -> None:
         ),
         pytest.param(
             "async def scan(self, prefix):\n        return await", "def scan(self, prefix):\n        return",
-            r"`scan` of Client is not `async def`: a client that blocks is made with `await cluster\.client",
+            r"`scan` of Client is not `async def`: create a blocking client with `await cluster\.client",
             id="a client that blocks",
         ),
         pytest.param(
