@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
+from random import Random
 
 from splitbrain.harness.store import FAILED
 from splitbrain.harness.store.night import EntryRecord
@@ -19,8 +20,11 @@ class Experience:
         self.trials_by_event: defaultdict[str, list[EntryRecord]] = defaultdict(list)
         self._tried: Counter[str] = Counter()
         self._wasted: Counter[str] = Counter()
+        self._drawn: Counter[str] = Counter()
         known: set[str] = set()
         for entry in entries:
+            is_aimed = any(word.startswith("--moment=") for word in entry.options)
+            self._drawn.update([entry.workload, *(entry.nemesis.split(",") if is_aimed else ())])
             for run in entry.trial_runs[:1]:
                 assert run.trial is not None
                 choices = {entry.workload, *(name.partition(":")[0] for name in entry.nemesis.split(","))}
@@ -36,3 +40,11 @@ class Experience:
         """Return the factor for a workload or a kind of fault: the share of its trials that were not wasted
         on a known failure."""
         return max(WEIGHT_MIN, 1 - self._wasted[choice] / (self._tried[choice] + 1))
+
+    def draw_evenly(self, weights: Mapping[str, float], random: Random) -> str:
+        """Draw a workload, or an action to aim at, preferring the one that is furthest behind its share.
+
+        Independent draws would leave some choices out of a short hunt. Without earlier trials, each choice's
+        probability is proportional to its weight.
+        """
+        return min(weights, key=lambda name: (self._drawn[name] + random.expovariate(1)) / weights[name])

@@ -124,7 +124,7 @@ class _FaultStyles:
         ]
         if not actions or not self._isolating:
             return None
-        action = self._random.choice(actions)
+        action = self._experience.draw_evenly(dict.fromkeys(actions, 1.0), self._random)
         # A crash interrupts the work for good, and any other fault only delays it.
         killing = [kind for kind in self._isolating if kind_of(kind).kills]
         [kind] = self._draw_kinds(self._random.choice([killing or self._isolating, self._isolating]), 1)

@@ -93,11 +93,11 @@ def draw(
 
 def _draw_workload(space: Space, experience: Experience, random: Random) -> str:
     """Draw a workload. A long one is drawn less often, so that it gets no more than its share of the time."""
-    weights = [
-        space.shares[name] * experience.weigh(name) / assembly.workload(name).time_limit
+    weights = {
+        name: space.shares[name] * experience.weigh(name) / assembly.workload(name).time_limit
         for name in space.workloads
-    ]
-    return random.choices(space.workloads, weights)[0]
+    }
+    return experience.draw_evenly(weights, random)
 
 
 def _draw_load(

@@ -138,7 +138,21 @@ def test_a_workload_that_keeps_failing_in_a_known_way_is_drawn_less():
     wasted = Experience([judged(failing, "Lost")] * 9)
     fruitful = Experience([judged(failing, "Lost", str(number)) for number in range(9)])
     assert (wasted.weigh("set"), fruitful.weigh("set")) == (0.25, 1.0)
-    assert 0 < sum(draw(space, seed, "some", wasted).workload == "set" for seed in range(60)) < 20
+    entries = []
+    for seed in range(60):
+        trial = draw(space, seed, "some", Experience(entries))
+        entries.append(judged(trial, *["Lost"] * (trial.workload == "set")))
+    assert 0 < sum(entry.workload == "set" for entry in entries) < 20
+
+
+def test_a_short_hunt_leaves_no_workload_out():
+    names = ["register", "lock", "append", "gossip"]
+    space = explore([*SIMULATED, f"--workload={','.join(names)}"])
+    for hunt in range(3):
+        entries = []
+        for number in range(24):
+            entries.append(draw(space, 100 * hunt + number, experience=Experience(entries)))
+        assert min(sum(entry.workload == name for entry in entries) for name in names) >= 2
 
 
 def test_faults_aim_at_an_event_with_the_settings_that_made_it_happen(declare):
