@@ -31,7 +31,7 @@ from itertools import pairwise
 from pathlib import Path
 from typing import NamedTuple
 
-from splitbrain.harness.worlds import RIGHT, SetupError, Skew
+from splitbrain.harness.worlds import NO_SKEW, SetupError, Skew
 from splitbrain.harness.worlds.netns.cluster import Netns, NetnsCluster
 
 JUMP, DRIFT, STROBE, PERIOD = 3600.0, 0.1, 100.0, 0.02
@@ -168,7 +168,7 @@ async def measure(cluster: NetnsCluster, argv: Sequence[str], seconds: float) ->
     sides = [round(one / STROBE) for one in watched.offsets("n1", strobed)]
     jumps = sum(a != b for a, b in pairwise(sides))
     wanted = (strobed[-1].monotonic_ns - strobed[0].monotonic_ns) / 1e9 / PERIOD
-    after = await off(RIGHT)
+    after = await off(NO_SKEW)
     looks = [min(one.took_ns for one in told["n1"]) for told in (before, during, after)]
     other = min(one.took_ns for one in during["n2"])
     return (

@@ -19,7 +19,7 @@ from time import process_time
 
 from splitbrain.harness.simulation.scenario import encode
 from splitbrain.harness.simulation.shrink import RUNS_MAX, shrink
-from splitbrain.harness.simulation.sweep import Seed, run_seed
+from splitbrain.harness.simulation.sweep import SeedResult, run_seed
 from tests.support.mutants.catalogue import KEPT, MISSED, MUTANTS, Mutant
 from tests.support.mutants.document import IN_WHOLE_AGENTS, put
 
@@ -42,7 +42,7 @@ def short(mutant: Mutant) -> str:
     return mutant.name.rpartition(":")[2]
 
 
-def first_found(mutant: Mutant, seeds: int) -> tuple[Seed | None, int, float]:
+def first_found(mutant: Mutant, seeds: int) -> tuple[SeedResult | None, int, float]:
     """Return the first seed that finds the mutant (or None), the number of seeds tried, and the CPU time."""
     plan, began = mutant.plan(), process_time()
     for seed in range(seeds):

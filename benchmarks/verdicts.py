@@ -52,12 +52,12 @@ def draw_run(seed: int) -> TestRecord:
             return record
 
 
-def client_events(played: scenario.Played) -> list[Op]:
+def client_events(played: scenario.RunResult) -> list[Op]:
     """Return the clients' events without indexes: a replay omits the stops of faults that never began."""
     return [msgspec.structs.replace(op, index=0) for op in played.history.ops if isinstance(op.process, int)]
 
 
-def run_twice(record: TestRecord) -> tuple[scenario.Simulated, scenario.Simulated]:
+def run_twice(record: TestRecord) -> tuple[scenario.SimulatedRun, scenario.SimulatedRun]:
     """Run the seed, and then its scenario as read from a file."""
     seeded = scenario.simulate_seed(record)
     saved = msgspec.json.decode(scenario.encode(seeded.scenario), type=scenario.Scenario)

@@ -33,15 +33,15 @@ if TYPE_CHECKING:
 
 def record_of(spec: Spec) -> TestRecord:
     """Return the record of a run that has not started. Raises `registry.UnknownName`."""
-    name = re.sub(r"[^\w.-]+", "-", f"{workload(spec.workload).name}-{spec.nemesis}")
+    name = re.sub(r"[^\w.-]+", "-", f"{find_workload(spec.workload).name}-{spec.nemesis}")
     return TestRecord(**msgspec.structs.asdict(spec), name=name, started="", command=[], promise="", marks=[])
 
 
-def test_of(record: TestRecord, *, told: bool = False) -> Test:
+def test_of(record: TestRecord, *, from_record: bool = False) -> Test:
     """Build the test that a record describes. Raises `registry.UnknownName` or `nemesis.NemesisError`.
 
-    If `told` is set, the record's declarations replace the adapter and the world. No code that the record
-    names is imported then, so the record may be untrusted.
+    If `from_record` is set, the record's declarations replace the adapter and the world. No code that the
+    record names is imported then, so the record may be untrusted.
     """
     from splitbrain import nemesis
     from splitbrain.harness import registry
@@ -49,13 +49,13 @@ def test_of(record: TestRecord, *, told: bool = False) -> Test:
     from splitbrain.nemesis import schedule
 
     options = record.options(record.nodes, adopted=record.adopted)
-    system, chosen, capabilities = _recorded_parts(record) if told else _load_parts(record)
+    system, chosen, capabilities = _recorded_parts(record) if from_record else _load_parts(record)
     timing = nemesis.Timing(
         record.time_limit, system.fault_seconds(options), chosen.long_fault_seconds(system, options)
     )
     timing = replace(timing, interval=record.interval or 0.0, duration=record.fault_duration or 0.0)
     if record.world == "sim":  # Simulated time is cheap, so each seed draws its own fault timing.
-        timing = schedule.varied(timing, Random(f"{record.seed}/timing"))
+        timing = schedule.vary_timing(timing, Random(f"{record.seed}/timing"))
     test = Test(
         name=record.name,
         system=system,
@@ -71,7 +71,7 @@ def test_of(record: TestRecord, *, told: bool = False) -> Test:
             nodes=len(record.nodes),
             timing=timing,
             seed=record.seed,
-            told=told,
+            from_record=from_record,
             moment=record.moment,
             forbidden=record.forbidden,
         ),
@@ -105,7 +105,7 @@ def test_to_judge(record: TestRecord, *, untrusted: bool = False) -> Test:
     if untrusted or record.workload in workloads.registry():
         system, chosen, _ = _recorded_parts(record)
     else:
-        chosen = workload(record.workload)
+        chosen = find_workload(record.workload)
         system = _recorded_system(record, chosen)
         # The checkers of a user's workload may call any method of the user's adapter.
         with suppress(registry.UnknownName):
@@ -130,15 +130,15 @@ def test_to_judge(record: TestRecord, *, untrusted: bool = False) -> Test:
     )
 
 
-def besides(world: World, nemesis: str) -> dict[str, Any]:
+def probe_capabilities(world: World, nemesis: str) -> dict[str, Any]:
     """Return the record fields that list the hosts' extra capabilities, and why others are unavailable.
 
     The hosts are only probed if the nemesis may need such a capability. Raises SetupError.
     """
-    from splitbrain.harness.worlds import Varied
+    from splitbrain.harness.worlds import HostDependent
 
     named = {name.strip().partition(":")[0] for name in nemesis.split(",")}
-    if not isinstance(world, Varied) or _HOST_DEPENDENT.isdisjoint(named):
+    if not isinstance(world, HostDependent) or _HOST_DEPENDENT.isdisjoint(named):
         return {}
     return {"besides": sorted(world.besides()), "forbidden": dict(world.forbidden())}
 
@@ -159,7 +159,7 @@ def _load_parts(record: TestRecord) -> tuple[System, Workload, frozenset[str]]:
     from splitbrain.harness import registry
 
     world = registry.world(record.world)
-    return registry.system(record.system), workload(record.workload), world.capabilities
+    return registry.system(record.system), find_workload(record.workload), world.capabilities
 
 
 def _recorded_parts(record: TestRecord) -> tuple[System, Workload, frozenset[str]]:
@@ -177,20 +177,20 @@ def _recorded_parts(record: TestRecord) -> tuple[System, Workload, frozenset[str
             f"the workload {record.workload} is not built in, and a report's code is not imported: judge the "
             "history with --model, or if you trust this file, add --trust"
         )
-    chosen = workload(record.workload)
+    chosen = find_workload(record.workload)
     return _recorded_system(record, chosen), chosen, frozenset(record.said.capabilities)
 
 
 def _recorded_system(record: TestRecord, chosen: Workload) -> System:
     """Return a stand-in for the adapter that declares what the record says."""
-    from splitbrain.harness.store.recorded_system import Told, ToldReplicated
+    from splitbrain.harness.store.recorded_system import RecordedReplicatedSystem, RecordedSystem
 
     assert record.said is not None
-    kind = ToldReplicated if record.said.replicated else Told
+    kind = RecordedReplicatedSystem if record.said.replicated else RecordedSystem
     return kind(record.system, chosen.name, record.said)
 
 
-def described(record: TestRecord, test: Test, world: World) -> TestRecord:
+def complete_record(record: TestRecord, test: Test, world: World) -> TestRecord:
     """Return the record as it is stored: with everything that the run's verdict and report depend on."""
     from splitbrain.harness.store import MarkRecord, versions
 
@@ -204,12 +204,12 @@ def described(record: TestRecord, test: Test, world: World) -> TestRecord:
         ],
         skipped={**record.skipped, **test.nemesis.skipped},
         versions=versions(),
-        said=said_of(test, world),
+        said=record_declarations(test, world),
         judging=judging_of(test),
     )
 
 
-def said_of(test: Test, world: World) -> SaidRecord:
+def record_declarations(test: Test, world: World) -> SaidRecord:
     """Return what the adapter and the world declare about themselves."""
     from splitbrain.harness.systems import Replicated
 
@@ -246,7 +246,7 @@ def write_sources(directory: Path, test: Test) -> None:
             shutil.copyfile(inspect.getfile(type(part)), directory / name)
 
 
-def workload(name: str) -> Workload:
+def find_workload(name: str) -> Workload:
     """Return the workload with this name, which may be `module:Class`. Raises `registry.UnknownName`."""
     from splitbrain import workloads
     from splitbrain.harness import registry
@@ -262,7 +262,7 @@ def checkers_of(test: Test) -> list[Checker]:
     return _with_common_checkers(test, test.workload.checkers(test))
 
 
-def checkers_here(test: Test) -> list[Checker]:
+def in_process_checkers(test: Test) -> list[Checker]:
     """Return the test's checkers without process isolation, which is too slow for many short runs."""
     from splitbrain.checkers.isolation import Isolation
 
@@ -305,7 +305,7 @@ def _with_common_checkers(test: Test, own: Sequence[Checker]) -> list[Checker]:
     return [*judges, faults]
 
 
-def unpromised(test: Test) -> str | None:
+def explain_missing_promise(test: Test) -> str | None:
     """Return a message if the system makes no promise for the test's workload, or else None."""
     from splitbrain.harness.store.spec import node_names
 

@@ -51,7 +51,7 @@ class ClientError(Exception):
     """An unexpected exception of a client inside the cluster. The message gives its type and location."""
 
 
-def raised(error: BaseException) -> str:
+def describe_exception(error: BaseException) -> str:
     """Format an exception as one line: `ValueError: why (/the/file.py:7)`.
 
     The location is the innermost frame outside the standard library. If an installed package raised the

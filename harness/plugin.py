@@ -24,6 +24,7 @@ import pytest
 
 from splitbrain.harness import assembly
 from splitbrain.harness.limits import InvalidSetting
+from splitbrain.harness.options import NIGHTLY as NIGHTLY  # pytest's import hook bypasses `_compat.finder`
 from splitbrain.harness.options import (
     REAL_WORLD,
     TABLE,
@@ -62,7 +63,9 @@ def pytest_configure(config: pytest.Config) -> None:
         setattr(config.option, option.destination, option.default_for("test"))
     if not hasattr(config.option, rerun.TYPED):
         arguments = list(map(str, config.invocation_params.args))
-        setattr(config.option, rerun.TYPED, rerun.typed(arguments, load_plugin=bool(unparsed)))
+        setattr(
+            config.option, rerun.TYPED, rerun.recover_pytest_command(arguments, load_plugin=bool(unparsed))
+        )
     cleanup = ExitStack()
     config.add_cleanup(cleanup.close)
     try:
@@ -179,9 +182,9 @@ def _check_options(config: pytest.Config) -> None:
         validate.check(config.option)
         for number, (workload, nemesis) in enumerate(_selected_runs(config)):
             test = _build_test(config, workload, nemesis)
-            if number == 0 and (missing := execution.lacking(test, resolve.world(config.option))):
+            if number == 0 and (missing := execution.find_missing(test, resolve.world(config.option))):
                 raise pytest.UsageError(missing)
-            unpromised = assembly.unpromised(test)
+            unpromised = assembly.explain_missing_promise(test)
             if unpromised and value(config.option, "workload") not in (None, "all"):
                 # The user named this workload, and could mistake a skip for a pass.
                 raise pytest.UsageError(f"--workload={workload}: {unpromised}")
@@ -215,7 +218,7 @@ def splitbrain_promise(request: pytest.FixtureRequest) -> Promise | PlannedRun:
     record = resolve.record(config.option, workload, nemesis)
     test = assembly.test_of(record)
     if test.promise is None:
-        pytest.skip(f"skipped: {assembly.unpromised(test)}")
+        pytest.skip(f"skipped: {assembly.explain_missing_promise(test)}")
     reason = config.stash.get(_NO_REAL_WORLD, None)
     if reason is not None:
         record.skipped[f"world {REAL_WORLD}"] = f"simulated instead: {reason}"
@@ -231,7 +234,7 @@ def pytest_report_collectionfinish(config: pytest.Config) -> list[str]:
 
 
 def _header_lines(config: pytest.Config) -> list[str]:
-    from splitbrain.harness.test import followers
+    from splitbrain.harness.test import online_checkers
     from splitbrain.harness.worlds import SetupError
 
     lines = [
@@ -242,7 +245,7 @@ def _header_lines(config: pytest.Config) -> list[str]:
     if places is not None:
         named = zip(resolve.nodes(config.option), places, strict=False)
         lines.append(f"splitbrain: {', '.join(f'{node} is {place}' for node, place in named)}")
-    if resolve.adopts(config.option):
+    if resolve.is_adopting(config.option):
         setting = ", and --setting affects only its clients" if value(config.option, "setting") else ""
         lines.append(
             f"splitbrain: {value(config.option, 'system')} runs there already: its adapter does not install, "
@@ -253,7 +256,7 @@ def _header_lines(config: pytest.Config) -> list[str]:
         lines += [f"splitbrain: links are shaped by {shaped_by}"] * (shaped_by is not None)
     if value(config.option, "nemesis") == "none":
         lines.append("splitbrain: no faults; add some with --nemesis=partition,kill,pause")
-    if (unused := validate.unused_interval(config.option)) is not None:
+    if (unused := validate.explain_unused_interval(config.option)) is not None:
         lines.append(f"splitbrain: {unused}")
     reason = config.stash.get(_NO_REAL_WORLD, None)
     if reason is not None:
@@ -264,10 +267,11 @@ def _header_lines(config: pytest.Config) -> list[str]:
             for name in _selected_workloads(config)
             for test in [_build_test(config, name, "none")]
             for stale in ["" if test.fresh else " where reads may be stale"]
-            if not followers(test)
+            if not online_checkers(test)
         ]
     unpromised = {
-        name: assembly.unpromised(_build_test(config, name, "none")) for name in _selected_workloads(config)
+        name: assembly.explain_missing_promise(_build_test(config, name, "none"))
+        for name in _selected_workloads(config)
     }
     skipped = {name: why for name, why in unpromised.items() if why is not None}
     skipped.update(_build_test(config, *_selected_runs(config)[0]).nemesis.skipped)

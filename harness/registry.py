@@ -21,7 +21,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
-from splitbrain.harness.errors import raised
+from splitbrain.harness.errors import describe_exception
 from splitbrain.harness.systems import System
 from splitbrain.harness.systems.known import Known
 from splitbrain.harness.worlds import World
@@ -89,7 +89,9 @@ def find(kind: str, name: str, table: Mapping[str, str], protocol: type) -> Any:
         try:
             made = factory()
         except Exception as error:
-            raise UnknownName(f"{kind} {name!r} cannot be made without arguments: {raised(error)}") from error
+            raise UnknownName(
+                f"{kind} {name!r} cannot be made without arguments: {describe_exception(error)}"
+            ) from error
         members = {*protocol.__annotations__, *(n for n in vars(protocol) if not n.startswith("_"))}
         lacking = sorted(
             member for member in members if not hasattr(made, member) and member not in _OPTIONAL
@@ -128,10 +130,10 @@ def load(kind: str, name: str, target: str | None = None, *, search_here: bool) 
         module = importlib.import_module(module_name)
     except ModuleNotFoundError as error:
         if error.name is None or not f"{module_name}.".startswith(f"{error.name}."):
-            raise UnknownName(f"{kind} {name!r}: {raised(error)}") from error
+            raise UnknownName(f"{kind} {name!r}: {describe_exception(error)}") from error
         raise no_module(kind, name, error.name) from error
     except Exception as error:
-        raise UnknownName(f"{kind} {name!r}: {raised(error)}") from error
+        raise UnknownName(f"{kind} {name!r}: {describe_exception(error)}") from error
     made: Callable[[], Any] | None = getattr(module, class_name, None)
     if made is None:
         classes = [n for n, item in vars(module).items() if inspect.isclass(item) and not n.startswith("_")]

@@ -193,7 +193,7 @@ class HasOnlineCheckers(Protocol):
     def followers(self, test: Test) -> Sequence[Follower]: ...
 
 
-def followers(test: Test) -> Sequence[Follower]:
+def online_checkers(test: Test) -> Sequence[Follower]:
     """Return the workload's online checkers; none if it can only be checked after the run."""
     return test.workload.followers(test) if isinstance(test.workload, HasOnlineCheckers) else ()
 
@@ -234,12 +234,14 @@ class Environment:
             if isinstance(self.cluster, Adopted):
                 await self.cluster.start_again(node)
             else:
-                await self.system.start(self.cluster, self.runs(node), node)
+                await self.system.start(self.cluster, self.options_for(node), node)
             self.started.append(node)
 
-    def runs(self, node: str) -> Options:
+    def options_for(self, node: str) -> Options:
         """Return the options to start the node with. They differ from the run's after an upgrade."""
         return self.changed.get(node, self.options)
+
+    runs = options_for  # the name of earlier releases
 
 
 class Nemesis(Protocol):
@@ -381,10 +383,10 @@ class Test:
         On an adopted cluster, the client keeps its keys under a prefix that is unique to the run.
         """
         client = await self.system.kv(cluster, self.options, node)
-        self.demand(client, *methods)
+        self.require_methods(client, *methods)
         return Below(f"splitbrain/{cluster.run_name}/", client) if isinstance(cluster, Adopted) else client
 
-    def demand(self, client: Any, *methods: str) -> None:
+    def require_methods(self, client: Any, *methods: str) -> None:
         """Raise SetupError unless the client has each of `methods` as a coroutine function."""
         client_type = type(client)
         for name in methods:
@@ -400,6 +402,10 @@ class Test:
                     f"`{name}` of {client_type.__name__} is not `async def`: create a blocking client "
                     "with `await cluster.client(...)`"
                 )
+
+    def demand(self, client: Any, *methods: str) -> None:
+        """Call `require_methods`. This is its name in earlier releases."""
+        self.require_methods(client, *methods)
 
     @property
     def promise(self) -> Promise | None:

@@ -43,8 +43,8 @@ A fault certainly lasts from the completion of its `start-` to the invocation of
 the main phase (`Package.final_generator`) undo whatever is left, and the last of them is the final heal.
 """
 
-from splitbrain.nemesis.catalogue import beyond, registry
-from splitbrain.nemesis.composition import NONE, Composed, compose, draw, incapable
+from splitbrain.nemesis.catalogue import registry, unsurvivable_faults
+from splitbrain.nemesis.composition import NONE, Composed, compose, describe_missing_capabilities, draw
 from splitbrain.nemesis.factory import Factory, NemesisError
 from splitbrain.nemesis.schedule import Timing
 from splitbrain.nemesis.selection import package
@@ -55,10 +55,10 @@ __all__ = (
     "Factory",
     "NemesisError",
     "Timing",
-    "beyond",
     "compose",
+    "describe_missing_capabilities",
     "draw",
-    "incapable",
     "package",
     "registry",
+    "unsurvivable_faults",
 )

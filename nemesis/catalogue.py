@@ -1,4 +1,4 @@
-"""The built-in nemeses by name. A new one gets a line here."""
+"""The built-in nemeses by name. Register a new nemesis here."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ def registry() -> Mapping[str, Factory]:
     }
 
 
-def beyond() -> Mapping[str, Factory]:
+def unsurvivable_faults() -> Mapping[str, Factory]:
     """Return the faults that no system promises to recover from, so that only safety is checked.
 
     `--nemesis=all` does not include them.

@@ -17,7 +17,7 @@ from splitbrain.harness import generator as gen
 from splitbrain.harness.faults.timeline import CHECK_OFFSETS
 from splitbrain.harness.generator import Operation, nanoseconds
 from splitbrain.harness.test import Environment, Mark, Package
-from splitbrain.harness.worlds import RIGHT, InjectionError, Skew
+from splitbrain.harness.worlds import NO_SKEW, InjectionError, Skew
 from splitbrain.nemesis import targets
 from splitbrain.nemesis.schedule import Timing, faults
 
@@ -58,14 +58,14 @@ class Clock:
             return {"offsets": await self._read_offsets(environment)}
         if operation.f == "stop-clock":
             for node in cluster.nodes:
-                await cluster.set_clock(node, RIGHT)
+                await cluster.set_clock(node, NO_SKEW)
             return {}
         note: dict[str, Any] = {}
         if isinstance(operation.value, Mapping):
             skews = {node: Skew(**clock) for node, clock in operation.value["clocks"].items()}
         else:
             target, kind = (operation.value, None) if isinstance(operation.value, str) else operation.value
-            nodes, note = await targets.processes(environment, target)
+            nodes, note = await targets.choose_nodes(environment, target)
             skews = {node: _draw_skew(environment.random, kind, cluster.capabilities) for node in nodes}
         self._skewed.update(skews)
         for node, skew in skews.items():

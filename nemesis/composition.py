@@ -31,7 +31,7 @@ def draw(name: str, factory: Factory, nodes: int, timing: Timing, seed: int, abl
     )
 
 
-def incapable(lacking: frozenset[str], forbidden: Mapping[str, str]) -> str:
+def describe_missing_capabilities(lacking: frozenset[str], forbidden: Mapping[str, str]) -> str:
     """Return a message that names the missing capabilities, with the remedies that `forbidden` has for
     them."""
     both = (("the world", CAPABILITIES), ("the system's adapter", ABILITIES), ("this run", RUN_CAPABILITIES))
@@ -70,11 +70,11 @@ class Composed:
     def __init__(self, nemeses: Sequence[Nemesis]) -> None:
         self._by_f = {f: nemesis for nemesis in nemeses for f in nemesis.fs}
         if len(self._by_f) != sum(len(nemesis.fs) for nemesis in nemeses):
-            raise ValueError("two nemeses understand the same function; rename one with f_map")
+            raise ValueError("two nemeses handle the same function; rename one with f_map")
         self.fs = frozenset(self._by_f)
 
     async def invoke(self, environment: Environment, operation: Operation) -> Any:
-        if wrong := values.wrong(operation.f, operation.value, environment.cluster.nodes):
+        if wrong := values.find_mistake(operation.f, operation.value, environment.cluster.nodes):
             raise InjectionError(wrong)
         return await self._by_f[operation.f].invoke(environment, operation)
 

@@ -16,13 +16,13 @@ from collections.abc import Mapping
 from random import Random
 from typing import Any
 
-from splitbrain.harness.errors import raised
+from splitbrain.harness.errors import describe_exception
 from splitbrain.harness.generator import Operation
 from splitbrain.harness.systems import who_leads
 from splitbrain.harness.test import Environment, Mark, Package
 from splitbrain.harness.worlds import InjectionError, SetupError
 from splitbrain.nemesis import targets
-from splitbrain.nemesis.kill import start_again
+from splitbrain.nemesis.kill import restart_nodes
 from splitbrain.nemesis.schedule import Timing, faults
 
 RECORDS = ("vote", "term", "entries", "snapshot")
@@ -59,7 +59,7 @@ class CrashPoint:
         if operation.f == "stop-crash-point":
             return await self._stop(environment)
         plan = await _draw_plan(environment, operation.value)
-        plan |= await targets.unwritten(environment, plan["nodes"])
+        plan |= await targets.find_unwritten(environment, plan["nodes"])
         if plan["record"] == "any":  # so that the next flush is of a vote, and not of the leader's entries
             await self._kill_leader(environment, plan)
         for node in plan["nodes"]:
@@ -107,7 +107,7 @@ class CrashPoint:
             self._restarts.pop(task, None)
             error = None if task.cancelled() else task.exception()
             if error is not None:  # any error means that the node is not running as recorded
-                self._failed = str(error) if isinstance(error, SetupError) else raised(error)
+                self._failed = str(error) if isinstance(error, SetupError) else describe_exception(error)
 
         task = asyncio.get_running_loop().create_task(start())
         self._restarts[task] = False
@@ -120,11 +120,11 @@ class CrashPoint:
             else:
                 task.cancel()
         if self._failed is not None:
-            raise InjectionError(f"a node that fell into a trap did not start again: {self._failed}")
+            raise InjectionError(f"a node did not restart after its crash point: {self._failed}")
         for node in environment.cluster.nodes:
             await environment.cluster.clear_traps(node)
         fell, self._crashed = self._crashed, set()
-        started = await start_again(environment)
+        started = await restart_nodes(environment)
         return {"nodes": started, "fell": [node for node in environment.cluster.nodes if node in fell]}
 
 
@@ -144,9 +144,9 @@ async def _draw_plan(environment: Environment, given: Any) -> dict[str, Any]:
     if isinstance(given, Mapping):
         return dict(given)
     target, step, record = given
-    environment = targets.at_home(environment)
+    environment = targets.fix_datacenter(environment)
     special = target in (VOTERS, WRITERS)
-    nodes, note = await targets.processes(environment, "all" if special else target)
+    nodes, note = await targets.choose_nodes(environment, "all" if special else target)
     random = environment.random
     plan = {
         "target": target,

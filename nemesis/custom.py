@@ -13,8 +13,8 @@
             for node in nodes:
                 await cluster.run(node, ["rm", "-f", "ballast"])
 
-The history has it as `start-fill-disk` and `stop-fill-disk`, and says whom it hit. As nobody else knows what
-it does, checkers draw no conclusions from what happens meanwhile.
+The history records this fault as `start-fill-disk` and `stop-fill-disk`, with the nodes that it hit. Checkers
+do not know its effect, so they draw no conclusions from what happens while it lasts.
 """
 
 from __future__ import annotations
@@ -68,7 +68,7 @@ class _UserNemesisAdapter:
             await self._own.stop(cluster, nodes)
             self._hit.clear()
             return {"nodes": nodes}
-        nodes, note = await nodes_of.processes(environment, operation.value)
+        nodes, note = await nodes_of.choose_nodes(environment, operation.value)
         self._hit.update(dict.fromkeys(nodes))
         told = await self._own.start(cluster, nodes)
         fields = {} if told is None else {"told": told}
@@ -85,10 +85,11 @@ class _Placeholder(Nemesis):
         raise NotImplementedError
 
 
-def factory(name: str, told: bool) -> Factory:
-    """Return the factory for the class `name`. If `told`, the class is not imported. Raises NemesisError."""
+def factory(name: str, from_record: bool) -> Factory:
+    """Return the factory for the class `name`. If `from_record`, the class is not imported. Raises
+    NemesisError."""
     try:
-        own: Nemesis = _Placeholder() if told else registry.find("nemesis", name, {}, Nemesis)
+        own: Nemesis = _Placeholder() if from_record else registry.find("nemesis", name, {}, Nemesis)
     except registry.UnknownName as error:
         raise NemesisError(str(error)) from error
     kind = re.sub(r"(?<=[a-z0-9])(?=[A-Z])", "-", name.rpartition(":")[2]).lower()

@@ -11,7 +11,7 @@ from splitbrain.harness.generator import Operation
 from splitbrain.harness.test import Environment, Mark, Package
 from splitbrain.nemesis import targets
 from splitbrain.nemesis.grudges import majority
-from splitbrain.nemesis.kill import start_again
+from splitbrain.nemesis.kill import restart_nodes
 from splitbrain.nemesis.schedule import Timing, faults
 
 CONDITIONS = ("full", "failing", "rotten", "misdirected", "read-only")
@@ -54,10 +54,10 @@ class Disk:
                     ended.append(node)
             self._affected.clear()
             self._damaged.clear()
-            return {"nodes": await start_again(environment, ended)}
+            return {"nodes": await restart_nodes(environment, ended)}
         given = operation.value
         target, condition = (given, given["condition"]) if isinstance(given, Mapping) else given
-        nodes, note = await targets.processes(environment, target)
+        nodes, note = await targets.choose_nodes(environment, target)
         if condition in _PERMANENT:
             if not isinstance(given, Mapping):
                 nodes = self._limit_to_minority(environment, nodes)
@@ -67,7 +67,7 @@ class Disk:
             self._damaged.update(node for node, what in note["damaged"].items() if what is not None)
             self._ever_damaged |= self._damaged
         else:
-            note |= await targets.unwritten(environment, nodes)
+            note |= await targets.find_unwritten(environment, nodes)
             self._affected.update(nodes)
             for node in nodes:
                 await cluster.set_disk(node, condition)
@@ -101,7 +101,7 @@ def broken_disk(nodes: int, timing: Timing, random: Random, able: frozenset[str]
     specifications = [
         [target, condition]
         for condition in possible
-        for target in targets.kinds(
+        for target in targets.filter_possible(
             nodes, "one", "minority", *(("majority", "all") if condition == "full" else ())
         )
     ]

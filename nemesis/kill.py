@@ -11,7 +11,7 @@ from splitbrain.harness.generator import Operation
 from splitbrain.harness.test import Environment, Mark, Package
 from splitbrain.harness.worlds import InjectionError, SetupError
 from splitbrain.nemesis import targets
-from splitbrain.nemesis.schedule import SEVERAL_DATACENTERS, Timing, faults, short_reigns
+from splitbrain.nemesis.schedule import SEVERAL_DATACENTERS, Timing, faults, schedule_short_reigns
 from splitbrain.nemesis.sequences import is_sequence, schedule_sequence
 
 
@@ -23,13 +23,13 @@ class Kill:
 
     async def invoke(self, environment: Environment, operation: Operation) -> Any:
         if operation.f == "stop-kill":
-            return {"nodes": await start_again(environment)}
-        nodes, note = await targets.processes(environment, operation.value)
+            return {"nodes": await restart_nodes(environment)}
+        nodes, note = await targets.choose_nodes(environment, operation.value)
         await asyncio.gather(*(environment.cluster.kill(node) for node in nodes))
         return {"target": targets.name(operation.value), "nodes": nodes, **note}
 
 
-async def start_again(environment: Environment, nodes: Sequence[str] | None = None) -> Sequence[str]:
+async def restart_nodes(environment: Environment, nodes: Sequence[str] | None = None) -> Sequence[str]:
     """Start these nodes, or by default all dead nodes, and return them. Raises InjectionError."""
     if nodes is None:
         nodes = [node for node in environment.cluster.nodes if not environment.cluster.running(node)]
@@ -59,11 +59,11 @@ def schedule_kills(
     if is_sequence(timing):
         return schedule_sequence(name, nodes, timing, random)
     if timing.short_reigns:
-        return short_reigns(name, timing, random, starts_again=True)
+        return schedule_short_reigns(name, timing, random, starts_again=True)
     return faults(name, list_targets(nodes, able), timing, random)
 
 
 def list_targets(nodes: int, able: frozenset[str]) -> list[str]:
     """Return the targets that a fault of processes can have in this cluster."""
     several = [targets.DATACENTER] if SEVERAL_DATACENTERS in able else []
-    return [*targets.kinds(nodes, *targets.PROCESS_TARGETS), *several]
+    return [*targets.filter_possible(nodes, *targets.PROCESS_TARGETS), *several]

@@ -56,7 +56,7 @@ class Maintenance:
             target, work = given
         loop = asyncio.get_running_loop()
         began = loop.time()
-        nodes, note = await targets.processes(environment, target)
+        nodes, note = await targets.choose_nodes(environment, target)
         waited = round(loop.time() - began, 9)
         fields = {"target": targets.name(target), "nodes": nodes, "condition": work, "waited": waited, **note}
         if background:
@@ -75,7 +75,7 @@ async def _operate(
 
     async def operate(node: str) -> None:
         async with asyncio.timeout(timeout):
-            await system.operate(environment.cluster, environment.runs(node), node, work)
+            await system.operate(environment.cluster, environment.options_for(node), node, work)
 
     outcomes = await asyncio.gather(*map(operate, nodes), return_exceptions=True)
     refused = {}

@@ -70,7 +70,7 @@ class Membership:
         target_name = targets.name(target) if isinstance(given, Mapping) else f"{change} {target}"
         loop = asyncio.get_running_loop()
         begun = loop.time()
-        nodes, note = await targets.processes(environment, target)
+        nodes, note = await targets.choose_nodes(environment, target)
         waited = round(loop.time() - begun, 9)
         if isinstance(given, Mapping):  # in a move or a clone, the order says which node is which
             nodes.sort(key=list(given["nodes"]).index)
@@ -96,7 +96,7 @@ class Membership:
         cluster = environment.cluster
         if change not in OF_SERVERS:
             return (nodes or [node for node in cluster.nodes if cluster.running(node)])[:1]
-        home = environment.options.home(nodes[0]) if nodes else targets.home(environment)
+        home = environment.options.home(nodes[0]) if nodes else targets.choose_datacenter(environment)
         running = [node for node in home.nodes[: home.servers] if cluster.running(node)]
         nodes = [node for node in nodes if node in running] or running
         if change not in OF_TWO:

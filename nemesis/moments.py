@@ -13,7 +13,7 @@ and the history records that. The wait postpones the schedule and lengthens the 
 length. Clients keep working meanwhile.
 
 An operator's action may be what logs the line. So in a run with both, the actions keep their times, and each
-fault waits for its moment until the time limit (`Provoked`).
+fault waits for its moment until the time limit (`ActionsAndFaults`).
 """
 
 from __future__ import annotations
@@ -42,17 +42,17 @@ from splitbrain.harness.worlds.instants import await_idle
 from splitbrain.nemesis import targets
 from splitbrain.nemesis.factory import NemesisError
 from splitbrain.nemesis.schedule import Postponed as Postponed
-from splitbrain.nemesis.schedule import postponed
+from splitbrain.nemesis.schedule import postpone_step
 
 ELECTION, ACTION, LOG = "election", "action", "log:"
 
-PATIENCE_SECONDS = 5.0
+MOMENT_TIMEOUT_SECONDS = 5.0
 """How long a fault waits for its moment. An election is over by then."""
 _POLL_SECONDS = 0.01
 _LOG_POLL_SECONDS = 0.001
-"""The work that a line announces may be over within milliseconds."""
+"""How often the logs are polled. The work that a line announces may be over within milliseconds."""
 _WATCH_SECONDS = 1.0
-"""The longest `await-moment`. The run cannot end while one lasts."""
+"""The maximum duration of an `await-moment` operation. The run cannot end while one lasts."""
 _ACTION_SECONDS = 0.1
 """How long after its start an action still counts as a moment."""
 
@@ -86,7 +86,7 @@ def at_moment(moment: str, whole: Package, parts: Sequence[Package]) -> Package:
     return replace(
         whole,
         nemesis=AtMoment(whole.nemesis, moment, frozenset(f for part in actions for f in part.nemesis.fs)),
-        generator=Provoked(
+        generator=ActionsAndFaults(
             actions=gen.any_of(*(part.generator for part in actions)),
             faults=gen.any_of(*(part.generator for part in faults)),
         ),
@@ -94,7 +94,7 @@ def at_moment(moment: str, whole: Package, parts: Sequence[Package]) -> Package:
     )
 
 
-class Provoked(msgspec.Struct, frozen=True):
+class ActionsAndFaults(msgspec.Struct, frozen=True):
     """Two schedules: operators' actions, which keep their times, and faults, which wait for a line in a log.
 
     The nemesis does one operation at a time. So a fault waits in `await-moment` operations, each of which
@@ -110,7 +110,7 @@ class Provoked(msgspec.Struct, frozen=True):
     """Whether the moment has just come."""
 
     def op(self, context: Context) -> Step:
-        action, fault = self.actions.op(context), postponed(self.faults, context, self.late)
+        action, fault = self.actions.op(context), postpone_step(self.faults, context, self.late)
         action_ns, fault_ns = _time_of(action), _time_of(fault)
         if isinstance(action, tuple) and action_ns <= fault_ns and not self.has_come:
             return action[0], msgspec.structs.replace(self, actions=action[1])
@@ -120,7 +120,7 @@ class Provoked(msgspec.Struct, frozen=True):
         if not is_start(operation.f):
             return operation, msgspec.structs.replace(self, faults=faults)
         if self.has_come:
-            return operation, Provoked(self.actions, faults, self.late)
+            return operation, ActionsAndFaults(self.actions, faults, self.late)
         seconds = min(_WATCH_SECONDS, (action_ns - fault_ns) / 1e9)
         since = operation.time if self.waiting_since is None else self.waiting_since
         watch = msgspec.structs.replace(operation, f=AWAIT_MOMENT, value=seconds)
@@ -130,7 +130,9 @@ class Provoked(msgspec.Struct, frozen=True):
         actions, faults = self.actions.update(context, event), self.faults.update(context, event)
         if event.f == AWAIT_MOMENT and isinstance(event.value, Mapping) and event.value["node"] is not None:
             assert self.waiting_since is not None
-            return Provoked(actions, faults, self.late + event.time - self.waiting_since, has_come=True)
+            return ActionsAndFaults(
+                actions, faults, self.late + event.time - self.waiting_since, has_come=True
+            )
         has_waited = is_start(event.f) and isinstance(event.value, Mapping) and "moment" in event.value
         late = self.late + (nanoseconds(event.value["waited"]) if has_waited else 0)
         return msgspec.structs.replace(self, actions=actions, faults=faults, late=late)
@@ -176,17 +178,20 @@ class AtMoment:
             return await self._nemesis.invoke(environment, operation)
         began = loop.time()
         note: dict[str, Any] = {}
-        environment = targets.at_home(environment)
+        environment = targets.fix_datacenter(environment)
         logged, self._logged = self._logged, None
         try:
-            async with asyncio.timeout(PATIENCE_SECONDS):
+            async with asyncio.timeout(MOMENT_TIMEOUT_SECONDS):
                 if self._moment == ELECTION:
                     await _cause_election(environment, note)
                 else:
                     logged = logged or await _LogFollower(environment.cluster).await_line(self._text)
                     environment = replace(environment, one=logged)
         except TimeoutError:
-            note |= {"note": f"{self._moment} did not come within {PATIENCE_SECONDS:g} s", "missed": True}
+            note |= {
+                "note": f"{self._moment} did not come within {MOMENT_TIMEOUT_SECONDS:g} s",
+                "missed": True,
+            }
         if self._delay_max and "missed" not in note:
             await asyncio.sleep(environment.random.uniform(0.0, self._delay_max))
         await await_idle()
@@ -239,7 +244,7 @@ async def _repeat_election(environment: Environment, recorded: Mapping[str, Any]
     loop = asyncio.get_running_loop()
     deposed, due = recorded["deposed"], loop.time() + recorded["waited"]
     with suppress(TimeoutError):
-        async with asyncio.timeout(PATIENCE_SECONDS):
+        async with asyncio.timeout(MOMENT_TIMEOUT_SECONDS):
             await asyncio.sleep(deposed["after"])
             await await_idle()
             await _depose(environment, deposed["leader"], deposed["heir"])
@@ -260,7 +265,7 @@ async def _depose(environment: Environment, leader: str, heir: str | None) -> No
         await environment.start(leader)
     except SetupError as error:
         raise InjectionError(
-            f"{leader} was killed, to have another leader, and did not start: {error}"
+            f"{leader} was killed to cause an election, and did not restart: {error}"
         ) from error
 
 

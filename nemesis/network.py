@@ -18,7 +18,7 @@ from itertools import permutations
 from random import Random
 from typing import Any
 
-from splitbrain.harness.errors import raised
+from splitbrain.harness.errors import describe_exception
 from splitbrain.harness.faults import values
 from splitbrain.harness.generator import Operation, nanoseconds
 from splitbrain.harness.test import Environment, Mark, Package
@@ -29,8 +29,8 @@ from splitbrain.nemesis.schedule import (
     SEVERAL_DATACENTERS,
     Timing,
     UnknownTarget,
-    chosen,
     faults,
+    select_targets,
 )
 
 SLOW_LINKS = {"links": "all", "latency_ms": 100.0}
@@ -114,8 +114,8 @@ class Network:
         fields, self._resets = {"reset": self._resets} if self._resets else {}, 0
         for task in repeating:
             if task.done() and (error := task.exception()) is not None:
-                why = str(error) if isinstance(error, InjectionError) else raised(error)
-                raise InjectionError(f"the network's fault was not repeated: {why}")
+                why = str(error) if isinstance(error, InjectionError) else describe_exception(error)
+                raise InjectionError(f"repeating the network fault failed: {why}")
             task.cancel()
             with suppress(asyncio.CancelledError):
                 await task
@@ -183,7 +183,7 @@ def network(nodes: int, timing: Timing, random: Random, able: frozenset[str]) ->
     kinds += [_parse_specification(name) for name in timing.targets if "=" in name]
     # The simulator draws only the mixtures, so that its seeds keep their meaning.
     everything = [*mixtures, *(kinds if timing.targets or "jitter" in able else [])]
-    offered = chosen(everything, timing.targets)
+    offered = select_targets(everything, timing.targets)
     possible = [kept for specification in offered if (kept := _restrict_to_world(specification, able))]
     return Package(
         name="network",
@@ -221,6 +221,6 @@ def _parse_specification(text: str) -> dict[str, Any]:
             fields[name.strip()] = float(value)
         except ValueError:
             fields[name.strip()] = value.strip()
-    if why := values.wrong("start-network", fields, ()):
+    if why := values.find_mistake("start-network", fields, ()):
         raise UnknownTarget(f"{text}: {'join parameters with `+`, not `:`' if ':' in text else why}")
     return {"target": text, **fields}

@@ -12,7 +12,7 @@ from splitbrain.harness.systems import Options
 from splitbrain.harness.test import Environment, Mark, Package
 from splitbrain.nemesis import grudges, targets
 from splitbrain.nemesis.grudges import Grudge
-from splitbrain.nemesis.schedule import SEVERAL_DATACENTERS, Timing, faults, short_reigns
+from splitbrain.nemesis.schedule import SEVERAL_DATACENTERS, Timing, faults, schedule_short_reigns
 from splitbrain.nemesis.sequences import POSITION, is_sequence, schedule_sequence
 
 SUCCESSION = "succession"
@@ -74,7 +74,9 @@ class Partition:
         self, environment: Environment, *, first: bool
     ) -> tuple[Grudge, dict[str, Any]]:
         """Cut the present leader off, with a minority that was not cut off before."""
-        environment = targets.at_home(environment if first else replace(environment, where=self._where))
+        environment = targets.fix_datacenter(
+            environment if first else replace(environment, where=self._where)
+        )
         self._where = environment.where
         nodes, servers = environment.cluster.nodes, targets.servers(environment)
         leader, note = await targets.leader(environment)
@@ -93,7 +95,7 @@ async def _draw_grudge(
     environment: Environment, target: str | Mapping[str, Any]
 ) -> tuple[Grudge, dict[str, Any]]:
     """Return the links to cut for a target, and any further fields for the history."""
-    environment = targets.at_home(environment)
+    environment = targets.fix_datacenter(environment)
     nodes, random = environment.cluster.nodes, environment.random
     servers = targets.servers(environment)
     ring = servers if len(servers) >= 3 else nodes
@@ -144,7 +146,7 @@ def partition(nodes: int, timing: Timing, random: Random, able: frozenset[str]) 
     if is_sequence(timing):
         schedule = schedule_sequence("partition", nodes, timing, random)
     elif timing.short_reigns:
-        schedule = short_reigns("partition", timing, random)
+        schedule = schedule_short_reigns("partition", timing, random)
     else:
         schedule = _add_successors(faults("partition", possible, timing, random, always, 2 * reign), reign)
     return Package(

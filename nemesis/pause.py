@@ -42,12 +42,14 @@ class Pause:
 
     async def _choose_nodes(self, environment: Environment, target: Any) -> tuple[list[str], dict[str, Any]]:
         if target == LATEST:
-            return await targets.processes(environment, {"nodes": self._latest})
-        self._latest, note = await targets.processes(environment, LEADER if target == SUCCESSOR else target)
+            return await targets.choose_nodes(environment, {"nodes": self._latest})
+        self._latest, note = await targets.choose_nodes(
+            environment, LEADER if target == SUCCESSOR else target
+        )
         if target != SUCCESSOR:
             return self._latest, note
         # A fault takes the place of the last one of its kind, so it has to name that one's nodes too.
-        nodes, _ = await targets.processes(environment, {"nodes": [*self._paused, *self._latest]})
+        nodes, _ = await targets.choose_nodes(environment, {"nodes": [*self._paused, *self._latest]})
         return nodes, note
 
 

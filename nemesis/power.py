@@ -9,7 +9,7 @@ from typing import Any
 from splitbrain.harness.generator import Operation
 from splitbrain.harness.test import Environment, Mark, Package
 from splitbrain.nemesis import targets
-from splitbrain.nemesis.kill import schedule_kills, start_again
+from splitbrain.nemesis.kill import restart_nodes, schedule_kills
 from splitbrain.nemesis.schedule import Timing
 
 
@@ -21,9 +21,9 @@ class Power:
 
     async def invoke(self, environment: Environment, operation: Operation) -> Any:
         if operation.f == "stop-power":
-            return {"nodes": await start_again(environment)}
-        nodes, note = await targets.processes(environment, operation.value)
-        note |= await targets.unwritten(environment, nodes)
+            return {"nodes": await restart_nodes(environment)}
+        nodes, note = await targets.choose_nodes(environment, operation.value)
+        note |= await targets.find_unwritten(environment, nodes)
         await asyncio.gather(*(environment.cluster.power_off(node) for node in nodes))
         return {"target": targets.name(operation.value), "nodes": nodes, **note}
 

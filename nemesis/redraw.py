@@ -20,18 +20,18 @@ from splitbrain.harness.generator import PENDING, Context, Generator, Operation,
 from splitbrain.harness.generator.core import Wrapper, fill
 from splitbrain.harness.history import Op
 from splitbrain.harness.test import Package, SpareFaults
-from splitbrain.nemesis.schedule import KeepingLengths, Postponed, Timing, postponed, shortest_turn
+from splitbrain.nemesis.schedule import LengthPreserving, Postponed, Timing, postpone_step, shortest_turn
 from splitbrain.nemesis.targets import ALL_DOWN
 
 BOOT_SECONDS = 0.5
-"""How long a fault waits after nodes were started, so that it hits a process that is at work."""
+"""How long a fault waits after nodes were started, so that it hits a process that has begun to work."""
 
 SPARE_TURN_SECONDS = 4.0
 """The length of a spare fault and the quiet after it, unless the system needs longer."""
 
 
 class AwaitingNodes(Wrapper, frozen=True):
-    """A schedule that stands still after a fault found no running node, and then orders that fault again."""
+    """A schedule that pauses after a fault found no running node, and then repeats that fault."""
 
     late: int = 0
     """Nanoseconds by which the rest of the schedule is postponed."""
@@ -44,7 +44,7 @@ class AwaitingNodes(Wrapper, frozen=True):
 
     def op(self, context: Context) -> Step:
         if not self.missed:
-            step = postponed(self.source, context, self.late)
+            step = postpone_step(self.source, context, self.late)
             if not isinstance(step, tuple):
                 return step
             operation, source = step
@@ -80,7 +80,7 @@ def with_spare_faults(make: Callable[[Timing, Random], Package], timing: Timing,
     """Make a package that can draw its faults again. `stream` names its source of randomness."""
     package = make(timing, Random(stream))
     if timing.duration and isinstance(package.generator, list):
-        package = replace(package, generator=KeepingLengths(gen.lift(package.generator)))
+        package = replace(package, generator=LengthPreserving(gen.lift(package.generator)))
     seconds = 2.25 * max(SPARE_TURN_SECONDS, shortest_turn(timing.fault_seconds))  # a lead-in and two turns
     spare = Timing(seconds, timing.fault_seconds, targets=timing.targets, alone=timing.alone)
     if timing.duration:

@@ -17,17 +17,17 @@ from typing import Any
 
 from splitbrain.harness.generator import Operation
 from splitbrain.harness.test import Environment, Mark, Package
-from splitbrain.harness.worlds import PLENTY, Cluster, Scarcity, SetupError, node_logs
+from splitbrain.harness.worlds import NO_LIMITS, Cluster, ResourceLimits, SetupError, node_logs
 from splitbrain.harness.worlds.node import accept_probe
 from splitbrain.nemesis import targets
 from splitbrain.nemesis.factory import Factory
-from splitbrain.nemesis.kill import start_again
+from splitbrain.nemesis.kill import restart_nodes
 from splitbrain.nemesis.schedule import Timing, faults
 
-KINDS: Mapping[str, tuple[Scarcity, str]] = {
-    "processor": (Scarcity(processor=0.1), "#c51b7d"),
-    "memory": (Scarcity(memory_mb=8.0), "#4d9221"),
-    "descriptors": (Scarcity(descriptors=0), "#b35806"),
+KINDS: Mapping[str, tuple[ResourceLimits, str]] = {
+    "processor": (ResourceLimits(processor=0.1), "#c51b7d"),
+    "memory": (ResourceLimits(memory_mb=8.0), "#4d9221"),
+    "descriptors": (ResourceLimits(descriptors=0), "#b35806"),
 }
 """The limit of each fault, and the colour of its mark in the report."""
 
@@ -45,9 +45,9 @@ class Resources:
     An instance remembers the limited nodes, so it serves one run.
     """
 
-    def __init__(self, name: str, scarcity: Scarcity) -> None:
+    def __init__(self, name: str, limits: ResourceLimits) -> None:
         self.fs = frozenset({f"start-{name}", f"stop-{name}"})
-        self._scarcity = scarcity
+        self._limits = limits
         self._hit: dict[str, int] = {}
         """The size of each limited node's log when its limit began."""
         self._closed: set[str] = set()
@@ -56,25 +56,25 @@ class Resources:
     async def invoke(self, environment: Environment, operation: Operation) -> Any:
         cluster = environment.cluster
         if operation.f.startswith("start-"):
-            nodes, note = await targets.processes(environment, operation.value)
+            nodes, note = await targets.choose_nodes(environment, operation.value)
             for node in nodes:
                 self._hit.setdefault(node, cluster.log(node).stat().st_size)
-            await asyncio.gather(*(cluster.starve(node, self._scarcity) for node in nodes))
-            if self._scarcity.descriptors is not None:
+            await asyncio.gather(*(cluster.starve(node, self._limits) for node in nodes))
+            if self._limits.descriptors is not None:
                 closed = await asyncio.gather(*(_is_refusing_connections(cluster, node) for node in nodes))
                 self._closed.update(node for node, is_closed in zip(nodes, closed, strict=True) if is_closed)
             return {"target": targets.name(operation.value), "nodes": nodes, **note}
         hit = {node: self._hit[node] for node in cluster.nodes if node in self._hit}
         self._hit.clear()
-        await asyncio.gather(*(cluster.starve(node, PLENTY) for node in hit))
+        await asyncio.gather(*(cluster.starve(node, NO_LIMITS) for node in hit))
         # A killed node is restarted by the nemesis that killed it.
         ends = {exit_.node: exit_ for exit_ in cluster.exits}
         ended = [node for node in hit if not cluster.running(node) and not ends[node].expected]
         known = {*ended, *self._closed}
         self._closed.clear()
         lacked = [node for node in hit if node in known or _has_logged_shortage(cluster.log(node), hit[node])]
-        fields = {"lacked": lacked} if self._scarcity.processor == 1.0 else {}
-        return {"nodes": await start_again(environment, ended), **fields}
+        fields = {"lacked": lacked} if self._limits.processor == 1.0 else {}
+        return {"nodes": await restart_nodes(environment, ended), **fields}
 
 
 async def _is_refusing_connections(cluster: Cluster, node: str) -> bool:
@@ -94,14 +94,16 @@ def _has_logged_shortage(log: Path, since: int) -> bool:
 
 
 def _make_factory(name: str) -> Factory:
-    scarcity, colour = KINDS[name]
+    limits, colour = KINDS[name]
 
     def package(nodes: int, timing: Timing, random: Random, able: frozenset[str]) -> Package:
         return Package(
             name=name,
-            capabilities=scarcity.needs,
-            nemesis=Resources(name, scarcity),
-            generator=faults(name, targets.kinds(nodes, "leader", "one", "minority"), timing, random),
+            capabilities=limits.needs,
+            nemesis=Resources(name, limits),
+            generator=faults(
+                name, targets.filter_possible(nodes, "leader", "one", "minority"), timing, random
+            ),
             final_generator=Operation(f"stop-{name}"),
             marks=(Mark(name, frozenset({f"start-{name}"}), frozenset({f"stop-{name}"}), colour),),
         )

@@ -42,14 +42,14 @@ BETWEEN = frozenset({"datacenter", "datacenter-one-way", "between"})
 LEAD_IN = 2.0
 """Seconds before the first fault, if the run is not too short for it."""
 PERIODS = (1.5, 3.0, 5.0, 8.0, 13.0)
-"""The lengths of a turn that `varied` draws from, in seconds: from one election to a full recovery."""
+"""The lengths of a turn that `vary_timing` draws from, in seconds: from one election to a full recovery."""
 SHORT_REIGNS = 1 / 4
-"""The probability that `varied` chooses short reigns."""
+"""The probability that `vary_timing` chooses short reigns."""
 _SHORT_REIGN = 1.5
 """The longest time between two faults with short reigns, in seconds. It is less than an election takes, so
 each fault waits for the next leader."""
 _LATEST_START, _LATEST_STOP = 0.15, 0.97
-"""Of a turn: so that there is quiet, however short, between two faults."""
+"""The latest start and stop of a fault, as shares of its turn. They leave a gap between two faults."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -90,7 +90,7 @@ class Postponed(Wrapper, frozen=True):
     """Nanoseconds."""
 
     def op(self, context: Context) -> Step:
-        step = postponed(self.source, context, self.late)
+        step = postpone_step(self.source, context, self.late)
         return (step[0], Postponed(step[1], self.late)) if isinstance(step, tuple) else step
 
     def update(self, context: Context, event: Op) -> Generator:
@@ -100,7 +100,7 @@ class Postponed(Wrapper, frozen=True):
         return Postponed(self.source.update(context, event), late)
 
 
-class KeepingLengths(Wrapper, frozen=True):
+class LengthPreserving(Wrapper, frozen=True):
     """A schedule that is postponed whenever a fault starts late, so that the fault still gets its length.
 
     The nemesis does one operation at a time, and one may take seconds. Without this, the operations that
@@ -120,22 +120,22 @@ class KeepingLengths(Wrapper, frozen=True):
         assert planned.time is not None
         operation = msgspec.structs.replace(planned, time=max(context.time, planned.time + self.late_ns))
         if not is_start(planned.f):
-            return operation, KeepingLengths(source, self.late_ns)
-        return operation, KeepingLengths(source, max(self.late_ns, context.time - planned.time), planned.f)
+            return operation, LengthPreserving(source, self.late_ns)
+        return operation, LengthPreserving(source, max(self.late_ns, context.time - planned.time), planned.f)
 
     def update(self, context: Context, event: Op) -> Generator:
         source = self.source.update(context, event)
         if event.process != NEMESIS or event.f != self.starting:
             return self if source is self.source else msgspec.structs.replace(self, source=source)
         if self.invoked_ns is None:
-            return KeepingLengths(source, self.late_ns, self.starting, event.time)
+            return LengthPreserving(source, self.late_ns, self.starting, event.time)
         if isinstance(event.value, Mapping) and "moment" in event.value:  # `Postponed` adds that wait
-            return KeepingLengths(source, self.late_ns)
-        return KeepingLengths(source, self.late_ns + event.time - self.invoked_ns)
+            return LengthPreserving(source, self.late_ns)
+        return LengthPreserving(source, self.late_ns + event.time - self.invoked_ns)
 
 
-def postponed(source: Generator, context: Context, late: int) -> Step:
-    """Return the next step of a schedule that runs so many nanoseconds late."""
+def postpone_step(source: Generator, context: Context, late: int) -> Step:
+    """Return the next step of a schedule that is postponed by `late` nanoseconds."""
     step = source.op(context.at(context.time - late))
     if not isinstance(step, tuple):
         return step
@@ -149,7 +149,7 @@ def shortest_turn(fault_seconds: float) -> float:
     return fault_seconds / (_LATEST_STOP - _LATEST_START)
 
 
-def varied(timing: Timing, random: Random) -> Timing:
+def vary_timing(timing: Timing, random: Random) -> Timing:
     """Return a random variation of the timing, for the simulator. One in four has short reigns.
 
     Its faults need not outlast an election, because some bugs need a fault that ends first. The longer
@@ -176,7 +176,7 @@ def faults(
     The target `always` is certain to be used, and lasts `always_seconds` if its turn is long enough. Raises
     UnknownTarget.
     """
-    targets = chosen(targets, timing.targets)
+    targets = select_targets(targets, timing.targets)
     lead_in = min(LEAD_IN, timing.time_limit / 10)
     least_seconds = max(timing.fault_seconds, timing.long_fault_seconds)
     least_period = shortest_turn(least_seconds)
@@ -208,7 +208,7 @@ def faults(
     return schedule
 
 
-def chosen(targets: Sequence[Any], names: Sequence[str]) -> Sequence[Any]:
+def select_targets(targets: Sequence[Any], names: Sequence[str]) -> Sequence[Any]:
     """Return the targets that have one of `names`, or all targets if `names` is empty. Raises
     UnknownTarget."""
     by_name: dict[str, list[Any]] = {}
@@ -229,7 +229,9 @@ def _list_target_names(target: Any) -> Sequence[str]:
     return [target] if isinstance(target, str) else [*dict.fromkeys(map(str, target))]
 
 
-def short_reigns(name: str, timing: Timing, random: Random, *, starts_again: bool = False) -> list[Operation]:
+def schedule_short_reigns(
+    name: str, timing: Timing, random: Random, *, starts_again: bool = False
+) -> list[Operation]:
     """Return a schedule that hits one leader after another. With `starts_again`, a stop comes between two
     starts."""
     at = min(LEAD_IN, timing.time_limit / 10)

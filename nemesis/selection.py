@@ -10,8 +10,14 @@ from splitbrain.harness.faults.kinds import kind_of
 from splitbrain.harness.test import Package
 from splitbrain.harness.worlds import shapes
 from splitbrain.nemesis import custom
-from splitbrain.nemesis.catalogue import beyond, registry
-from splitbrain.nemesis.composition import NONE, RUN_CAPABILITIES, compose, draw, incapable
+from splitbrain.nemesis.catalogue import registry, unsurvivable_faults
+from splitbrain.nemesis.composition import (
+    NONE,
+    RUN_CAPABILITIES,
+    compose,
+    describe_missing_capabilities,
+    draw,
+)
 from splitbrain.nemesis.factory import Factory, NemesisError
 from splitbrain.nemesis.schedule import Timing, UnknownTarget
 from splitbrain.nemesis.swarm import swarm
@@ -19,7 +25,7 @@ from splitbrain.nemesis.swarm import swarm
 _ENOUGH_NODES = 5
 """The cluster size at which two faults that hit one node each leave a majority."""
 
-_LINK_CAPABILITIES = shapes.KERNELS | {"cut", "resets"}
+_LINK_CAPABILITIES = shapes.SHAPE_CAPABILITIES | {"cut", "resets"}
 """The capabilities that act on links. A single node has no links."""
 
 
@@ -30,20 +36,20 @@ def package(
     nodes: int,
     timing: Timing,
     seed: int,
-    told: bool = False,
+    from_record: bool = False,
     moment: str = "",
     forbidden: Mapping[str, str] | None = None,
 ) -> Package:
     """Return the package for a value of `--nemesis`: comma-separated names, `none`, `all` or `swarm`.
 
-    A name may have a target (`kill:leader`), or be a user's class (`module:Class`). If `told`, the package
-    only serves to check a stored run, and no user's class is imported. `forbidden` has the remedy for each
-    missing capability that the user could enable. Raises NemesisError for an unknown name, or a fault that
-    the world lacks.
+    A name may have a target (`kill:leader`), or be a user's class (`module:Class`). If `from_record`, the
+    package only serves to check a stored run, and no user's class is imported. `forbidden` has the remedy for
+    each missing capability that the user could enable. Raises NemesisError for an unknown name, or a fault
+    that the world lacks.
     """
     if nodes < 2:
         capabilities -= _LINK_CAPABILITIES
-    known = {**registry(), **beyond()}
+    known = {**registry(), **unsurvivable_faults()}
     wanted = [name.strip() for name in names.split(",") if name.strip()]
     if wanted == ["none"]:
         return NONE
@@ -60,7 +66,7 @@ def package(
     skipped: dict[str, str] = {}
     in_part: dict[str, str] = {}
     together = nodes >= _ENOUGH_NODES or not timing.fault_seconds
-    factories = _order_factories(targets, known, told)
+    factories = _order_factories(targets, known, from_record)
     taking_turns = [
         name
         for name, factory in factories.items()
@@ -84,11 +90,11 @@ def package(
         if nodes < 2 and lacking & _LINK_CAPABILITIES:
             skipped[name] = "links need at least 2 nodes (--nodes)"
         elif lacking:
-            skipped[name] = incapable(lacking, forbidden or {})
+            skipped[name] = describe_missing_capabilities(lacking, forbidden or {})
         else:
             chosen.append(made)
             if others := made.wants & (forbidden or {}).keys():
-                in_part[f"a part of {name}"] = incapable(others, forbidden or {})
+                in_part[f"a part of {name}"] = describe_missing_capabilities(others, forbidden or {})
     if skipped and not everything:
         raise NemesisError("; ".join(f"{name}: {why}" for name, why in skipped.items()))
     name = names if not everything else "all"
@@ -117,7 +123,9 @@ def _parse_targets(
     return found
 
 
-def _order_factories(names: Iterable[str], known: Mapping[str, Factory], told: bool) -> Mapping[str, Factory]:
+def _order_factories(
+    names: Iterable[str], known: Mapping[str, Factory], from_record: bool
+) -> Mapping[str, Factory]:
     """Return the factories of these nemeses in the order of healing, which begins with the user's own."""
-    others = {name: custom.factory(name, told) for name in names if name not in known}
+    others = {name: custom.factory(name, from_record) for name in names if name not in known}
     return {**others, **{name: known[name] for name in known if name in names}}

@@ -14,7 +14,7 @@ from random import Random
 from splitbrain.harness.generator import Operation
 from splitbrain.harness.test import Package
 from splitbrain.nemesis.catalogue import registry
-from splitbrain.nemesis.composition import compose, draw, incapable
+from splitbrain.nemesis.composition import compose, describe_missing_capabilities, draw
 from splitbrain.nemesis.disk import broken_disk
 from splitbrain.nemesis.factory import NemesisError
 from splitbrain.nemesis.kill import kill
@@ -47,7 +47,9 @@ def swarm(
     }
     factories = {name: factory for name, factory in registry().items() if not lacking[name]}
     if not factories:
-        raise NemesisError(f"swarm: {incapable(frozenset().union(*lacking.values()), forbidden)}")
+        raise NemesisError(
+            f"swarm: {describe_missing_capabilities(frozenset().union(*lacking.values()), forbidden)}"
+        )
     later = [name for name in LATER if name in factories and Random(f"{seed}/swarm/{name}").random() < CHANCE]
     changes = "membership" in later
     others = [name for name in factories if name not in LATER]
@@ -69,7 +71,9 @@ def swarm(
         elif name == "kill" and core:
             packages.append(replace(kill(nodes, own, random, capabilities), generator=None))
     skipped = {
-        name: incapable(needed, forbidden) for name, needed in lacking.items() if needed & forbidden.keys()
+        name: describe_missing_capabilities(needed, forbidden)
+        for name, needed in lacking.items()
+        if needed & forbidden.keys()
     }
     made = compose(packages, name="swarm", skipped=skipped, moment=moment)
     # The user named no kind, so it is enough if any of them takes effect.

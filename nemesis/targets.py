@@ -40,7 +40,7 @@ _REIGNS = (0.0, 0.1, 1.0)
 time that a message takes on fast and on slow links."""
 
 
-def home(environment: Environment) -> Options:
+def choose_datacenter(environment: Environment) -> Options:
     """Return the datacenter whose servers a fault hits. It is drawn, unless the environment has one."""
     if environment.where is not None:
         return environment.where
@@ -49,14 +49,14 @@ def home(environment: Environment) -> Options:
     return environment.random.choice(apart) if len(apart) > 1 else apart[0]
 
 
-def at_home(environment: Environment) -> Environment:
-    """Return the environment with its datacenter fixed, so that later calls of `home` agree."""
-    return environment if environment.where else replace(environment, where=home(environment))
+def fix_datacenter(environment: Environment) -> Environment:
+    """Return the environment with its datacenter fixed, so that later calls of `choose_datacenter` agree."""
+    return environment if environment.where else replace(environment, where=choose_datacenter(environment))
 
 
 def servers(environment: Environment) -> Sequence[str]:
     """Return the servers of the datacenter that a fault hits."""
-    where = home(environment)
+    where = choose_datacenter(environment)
     return where.nodes[: where.servers]
 
 
@@ -65,7 +65,7 @@ async def leader(environment: Environment, target: str = LEADER) -> tuple[str, d
 
     `next-leader` means a leader soon after its election, or the present leader if it does not step down.
     """
-    environment = at_home(environment)
+    environment = fix_datacenter(environment)
     if target != LEADER:
         await _await_leader_loss(environment)
     found = await _await_leader(environment)
@@ -133,17 +133,19 @@ async def _await_leader_loss(environment: Environment) -> None:
 
 async def ask_for_leader(environment: Environment) -> str | None:
     """Return the leader of the fault's datacenter, if the system names one in time."""
-    return await environment.lookups.ask(environment.system, environment.cluster, home(environment))
+    return await environment.lookups.ask(
+        environment.system, environment.cluster, choose_datacenter(environment)
+    )
 
 
-async def unwritten(environment: Environment, nodes: Sequence[str]) -> dict[str, Any]:
+async def find_unwritten(environment: Environment, nodes: Sequence[str]) -> dict[str, Any]:
     """Return the history's field for those of the nodes that never wrote to their disks, and can lose
     nothing."""
     found = [node for node in nodes if not await environment.cluster.has_written(node)]
     return {"unwritten": found} if found else {}
 
 
-def kinds(nodes: int, *possible: str) -> list[str]:
+def filter_possible(nodes: int, *possible: str) -> list[str]:
     """Return those of the targets that exist in this cluster. Fewer than three nodes have no minority."""
     return [target for target in possible if nodes >= 3 or target != "minority"]
 
@@ -153,12 +155,12 @@ def name(target: Any) -> Any:
     return target.get("target", "given") if isinstance(target, Mapping) else target
 
 
-async def processes(
+async def choose_nodes(
     environment: Environment, target: str | Mapping[str, Any]
 ) -> tuple[list[str], dict[str, Any]]:
     """Return the running nodes that a target means, in the cluster's order, and any further fields for the
     history."""
-    environment = at_home(environment)
+    environment = fix_datacenter(environment)
     cluster, random = environment.cluster, environment.random
     possible = servers(environment)
     note: dict[str, Any] = {}

@@ -40,11 +40,11 @@ class Upgrade:
             return {"nodes": nodes}
         loop = asyncio.get_running_loop()
         began = loop.time()
-        nodes, note = await targets.processes(environment, operation.value)
+        nodes, note = await targets.choose_nodes(environment, operation.value)
         waited = round(loop.time() - began, 9)
         environment.plans.append((loop.time(), operation.f, {"nodes": nodes}))
         await self._restart_in_turn(environment, nodes, environment.options.upgraded())
-        to = list(map(redaction.assignment, environment.options.upgrade_to))
+        to = list(map(redaction.redact_assignment, environment.options.upgrade_to))
         return {"target": targets.name(operation.value), "nodes": nodes, "to": to, "waited": waited, **note}
 
     async def _restart_in_turn(
@@ -60,7 +60,9 @@ class Upgrade:
                 if not cluster.running(node):
                     await environment.start(node)
             except SetupError as error:
-                raise InjectionError(f"{node} does not start as it is to be: {error}") from error
+                raise InjectionError(
+                    f"{node} does not start with the new program or settings: {error}"
+                ) from error
             try:
                 if timeout:
                     await system.await_ready(cluster, environment.options, timeout)
@@ -70,7 +72,7 @@ class Upgrade:
 
 def upgrade(nodes: int, timing: Timing, random: Random, able: frozenset[str]) -> Package:
     """Return the package that upgrades all nodes, or only some, so that two versions run side by side."""
-    possible = targets.kinds(nodes, "all", "minority", "one")
+    possible = targets.filter_possible(nodes, "all", "minority", "one")
     return Package(
         name="upgrade",
         capabilities=frozenset({"upgrade"}),

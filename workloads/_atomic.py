@@ -54,9 +54,9 @@ async def atomic(test: Test, cluster: Cluster, node: str) -> Atomic:
     if hasattr(client, "perform"):
         return OneShotAtomic(client)
     if hasattr(client, "begin"):
-        test.demand(client, "begin", "read", "write", "commit", "rollback")
+        test.require_methods(client, "begin", "read", "write", "commit", "rollback")
         return InteractiveAtomic(client)
-    test.demand(client, "read_all", "write_all")
+    test.require_methods(client, "read_all", "write_all")
     return OptimisticAtomic(client)
 
 

@@ -17,7 +17,7 @@ from splitbrain.harness.faults.kinds import KINDS
 from splitbrain.harness.faults.values import FAULTS
 from splitbrain.harness.night import plan
 from splitbrain.harness.options import names
-from splitbrain.harness.simulation import scenario, words
+from splitbrain.harness.simulation import formatting, scenario
 from splitbrain.nemesis import NemesisError
 
 from .reader import NUMBERS, TESTS, Reader
@@ -114,7 +114,7 @@ def _read_scenario(data: bytes) -> None:
     except (registry.UnknownName, NemesisError):
         return
     found.departed()
-    words.script(found)
+    formatting.format_timeline(found)
     scenario.write(found, path)
     assert scenario.read(path) == found, "a scenario changed"
 

@@ -16,7 +16,7 @@ from benchmarks.known_bugs.confirmation import confirm
 from benchmarks.known_bugs.hunts import Hunt, HuntError
 from benchmarks.known_bugs.releases import InstallError, Release
 from benchmarks.known_bugs.rows import NEWEST, ROWS, Row
-from splitbrain.harness.index.hunt import clock
+from splitbrain.harness.index.hunt import format_duration
 
 BUDGET_MINUTES = 10
 NEWEST_BUDGET_MINUTES = 5
@@ -33,7 +33,7 @@ def measure(rows: Sequence[Row], root: Path) -> None:
         release.install()
         for row, failure in hunt.find({row: one for row, one in state.items() if one.failure is None}):
             print(
-                f"row {row.number}: its symptom after {clock(failure.seconds)}: {failure.evidence}",
+                f"row {row.number}: its symptom after {format_duration(failure.seconds)}: {failure.evidence}",
                 flush=True,
             )
             state[row].status, state[row].failure = "unconfirmed", failure

@@ -11,7 +11,7 @@ from benchmarks.known_bugs.confirmation import run_test
 from benchmarks.known_bugs.rows import Row
 from splitbrain import workloads
 from splitbrain.harness import store
-from splitbrain.harness.index.hunt import clock
+from splitbrain.harness.index.hunt import format_duration
 
 _JOBS = 2
 
@@ -33,7 +33,8 @@ def measure(splitbrain: Sequence[str], rows: Sequence[Row], seconds: float) -> N
             outcomes[results.outcome] += 1
             elapsed = time.monotonic() - started
             print(
-                f"[{clock(elapsed)}] {name}: {results.outcome}: {results.summary.splitlines()[0]}", flush=True
+                f"[{format_duration(elapsed)}] {name}: {results.outcome}: {results.summary.splitlines()[0]}",
+                flush=True,
             )
             for row in rows:
                 if results.outcome in store.FAILED and row.find_symptom(results) is not None:
@@ -46,5 +47,5 @@ def measure(splitbrain: Sequence[str], rows: Sequence[Row], seconds: float) -> N
     for row in rows:
         print(
             f"row {row.number}:",
-            f"its symptom after {clock(found[row.number])}" if row.number in found else "missed",
+            f"its symptom after {format_duration(found[row.number])}" if row.number in found else "missed",
         )

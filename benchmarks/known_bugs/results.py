@@ -10,7 +10,7 @@ import msgspec
 
 from benchmarks.known_bugs.rows import Row
 from splitbrain.harness import store
-from splitbrain.harness.index.hunt import clock
+from splitbrain.harness.index.hunt import format_duration
 
 
 class Repeats(msgspec.Struct):
@@ -69,9 +69,13 @@ def format_table(root: Path, rows: Sequence[Row]) -> Iterator[str]:
         if (failure := result.failure) is None:
             cells += ["", "", ""]
         elif result.status == "found":
-            cells += [clock(failure.seconds), str(failure.affected), f"{row.fixed.version}: {failure.fixed}"]
+            cells += [
+                format_duration(failure.seconds),
+                str(failure.affected),
+                f"{row.fixed.version}: {failure.fixed}",
+            ]
         else:
-            cells += [clock(failure.seconds), "", ""]
+            cells += [format_duration(failure.seconds), "", ""]
         yield f"| {' | '.join(cells)} |"
     yield ""
     yield f"Found: {sum(result.status == 'found' for result in results)} of {len(rows)}."

@@ -50,7 +50,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
         return _run_test(words[1:])
     from splitbrain.harness.options import adjusted_limits
 
-    options = _parser().parse_args(words)
+    options = _build_parser().parse_args(words)
     try:
         with adjusted_limits(options):
             code: int = options.run(options)
@@ -71,7 +71,7 @@ class _Parser(argparse.ArgumentParser):
         self.exit(USAGE_ERROR, f"{self.prog}: {printable(message)}\n")
 
 
-def _parser() -> argparse.ArgumentParser:
+def _build_parser() -> argparse.ArgumentParser:
     from splitbrain.harness import options as run_options
     from splitbrain.harness.cli import check, clean, hosts, hunt, index, night, simulation, survey
 
@@ -132,7 +132,7 @@ def _run_test(words: Sequence[str]) -> int:
     from splitbrain.harness import options as run_options
     from splitbrain.harness.options import rerun
 
-    code = pytest.main([*rerun.alone(), *words])
+    code = pytest.main([*rerun.isolated_pytest_arguments(), *words])
     if code == pytest.ExitCode.USAGE_ERROR:
         for word in words:
             name = word.partition("=")[0]

@@ -15,7 +15,7 @@ def add_trust(parser: argparse.ArgumentParser, command: Command, allows: str) ->
     def run(options: argparse.Namespace) -> int:
         from splitbrain.harness.store import paths
 
-        with paths.trusting(options.trust):
+        with paths.trust_links(options.trust):
             return command(options)
 
     parser.add_argument(

@@ -123,11 +123,11 @@ def _run_check(options: argparse.Namespace) -> int:
     from splitbrain.checkers.linearizability.models import UnknownModel
     from splitbrain.harness import registry
     from splitbrain.harness.report.embedded_run import NoEmbeddedRun
-    from splitbrain.harness.run.checking import weightiest
-    from splitbrain.harness.run.progress import kernels_told
+    from splitbrain.harness.run.checking import most_severe
+    from splitbrain.harness.run.progress import show_compilation
     from splitbrain.harness.store import EXIT_CODES, StoreError
     from splitbrain.harness.store.errors import describe_in_place
-    from splitbrain.harness.trust import Untrusted, beside
+    from splitbrain.harness.trust import Untrusted, search_path
     from splitbrain.nemesis import NemesisError
 
     if options.model is not None or options.initial is not None:
@@ -152,8 +152,8 @@ def _run_check(options: argparse.Namespace) -> int:
         for history in histories:
             try:
                 with (
-                    kernels_told("splitbrain check:", sys.stderr),
-                    beside.search_beside(history, is_trusted=options.trust),
+                    show_compilation("splitbrain check:", sys.stderr),
+                    search_path.search_beside(history, is_trusted=options.trust),
                 ):
                     results, advice = _check_path(history, options)
             except (
@@ -178,7 +178,7 @@ def _run_check(options: argparse.Namespace) -> int:
             if advice is not None:
                 sys.stdout.flush()
                 _warn(f"{history}: {advice}")
-    return BROKEN_INPUT if broken else EXIT_CODES[weightiest(outcomes)]
+    return BROKEN_INPUT if broken else EXIT_CODES[most_severe(outcomes)]
 
 
 def _is_custom_model(model: str) -> bool:

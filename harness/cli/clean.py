@@ -65,7 +65,7 @@ def _clean(options: argparse.Namespace) -> int:
         test = directory.parent.name
         seen[test] = seen.get(test, 0) + 1
         # A run that holds its lock is still in progress.
-        if seen[test] > options.keep and not file_locks.held(directory / LOCK):
+        if seen[test] > options.keep and not file_locks.is_held(directory / LOCK):
             shutil.rmtree(directory)
             print_line(f"deleted {directory}")
     for parent in [options.store, *options.store.iterdir()]:

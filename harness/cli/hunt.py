@@ -1,4 +1,4 @@
-"""`splitbrain hunt`: short trials with drawn options, until the budget is spent. See docs/how-to/hunt.md."""
+"""`splitbrain hunt`: runs short trials with random options for a given time. See docs/how-to/hunt.md."""
 
 from __future__ import annotations
 
@@ -14,29 +14,31 @@ from typing import TYPE_CHECKING, Any
 from splitbrain.harness.cli import night
 from splitbrain.harness.cli._output import USAGE_ERROR
 from splitbrain.harness.cli._trust import add_trust
-from splitbrain.harness.options import WrongOption, add_options, changed, value
+from splitbrain.harness.options import WrongOption, add_options, list_non_defaults, value
 from splitbrain.harness.options.numbers import count
 from splitbrain.harness.terminal import printable
 
 if TYPE_CHECKING:
     from splitbrain.harness.hunt.space import Space
     from splitbrain.harness.night.process import Machines
-    from splitbrain.harness.store.night import Keeper
+    from splitbrain.harness.store.night import RecordWriter
 
-_OF_THE_HUNT = ("--seed=", "--store=", "--budget=")
+_HUNT_OPTION_PREFIXES = ("--seed=", "--store=", "--budget=")
 """The options that do not describe a trial."""
 
 
 def add(commands: Any) -> None:
-    """Add the command to the parser's."""
+    """Add the `hunt` subcommand."""
     hunt = commands.add_parser(
         "hunt",
-        help="search for bugs with short trials whose workload, faults and settings are drawn",
-        epilog="A run option that you give holds for every trial. The hunt draws the workload, nodes, "
+        help="search for bugs with short trials that have random workloads, faults and settings",
+        description="Search for bugs in a system: run short trials with random workloads, faults and "
+        "settings until the time budget is spent, and list the failures by cause.",
+        epilog="A run option that you give applies to every trial. The hunt draws the workload, nodes, "
         "concurrency, rate, nemesis, interval, fault duration, moment, time limit and settings that you "
         "leave out.",
     )
-    night.add_machines(hunt, "as many as the load and the memory allow")
+    night.add_machine_options(hunt, "as many as the load and the memory allow")
     hunt.add_argument("--trials", type=count, metavar="N", help="stop after N trials, or at the budget")
     hunt.add_argument(
         "--resume", action="store_true", help="resume the last hunt; with --budget, also a finished one"
@@ -57,27 +59,27 @@ def _run_command(options: argparse.Namespace) -> int:
 
     root = Path(value(options, "store"))
     try:
-        machines = night.machines_of(options)
-        keeper, space = _resume(root, options) if options.resume else _create_hunt(root, options)
+        machines = night.choose_machines(options)
+        writer, space = _resume(root, options) if options.resume else _create_hunt(root, options)
     except (PlanError, StoreError, NoCluster, WrongOption, UnknownName, Untrusted, SetupError) as error:
         return _print_error(str(error), USAGE_ERROR)
-    signal.signal(signal.SIGTERM, night.terminated)
-    with closing(keeper):
-        return _run_and_report(keeper, space, root, machines)
+    signal.signal(signal.SIGTERM, night.interrupt_on_sigterm)
+    with closing(writer):
+        return _run_and_report(writer, space, root, machines)
 
 
 def _list_fixed_options(options: argparse.Namespace) -> list[str]:
-    return [word for word in changed(options, "hunt") if not word.startswith(_OF_THE_HUNT)]
+    return [word for word in list_non_defaults(options, "hunt") if not word.startswith(_HUNT_OPTION_PREFIXES)]
 
 
-def _create_hunt(root: Path, options: argparse.Namespace) -> tuple[Keeper, Space]:
+def _create_hunt(root: Path, options: argparse.Namespace) -> tuple[RecordWriter, Space]:
     from splitbrain.harness.hunt import session
     from splitbrain.harness.hunt.space import explore
     from splitbrain.harness.night import plan
     from splitbrain.harness.options import resolve
     from splitbrain.harness.store import night as record
 
-    budget = plan.duration(value(options, "budget") or plan.HUNT_BUDGET)
+    budget = plan.parse_duration(value(options, "budget") or plan.HUNT_BUDGET)
     if (missing := resolve.choose_world(options)) is not None:
         _print_line(f"The hunt uses the simulator: {missing}")
     space = explore(_list_fixed_options(options), is_local=options.on is None)
@@ -87,19 +89,21 @@ def _create_hunt(root: Path, options: argparse.Namespace) -> tuple[Keeper, Space
     return record.create(root, planned), space
 
 
-def _resume(root: Path, options: argparse.Namespace) -> tuple[Keeper, Space]:
+def _resume(root: Path, options: argparse.Namespace) -> tuple[RecordWriter, Space]:
     from splitbrain.harness.hunt.space import explore
     from splitbrain.harness.night import plan
     from splitbrain.harness.store import night as record
 
-    if given := [word for word in changed(options, "hunt") if not word.startswith(("--store=", "--budget="))]:
+    if given := [
+        word for word in list_non_defaults(options, "hunt") if not word.startswith(("--store=", "--budget="))
+    ]:
         raise plan.PlanError(f"--resume: the hunt has its options already, so leave out {given[0]}")
     directory = next(filter(record.is_hunt, record.nights(root)), None)
     if directory is None:
         raise plan.PlanError(f"--resume: there is no hunt in {root}")
-    keeper = record.Keeper(directory)
+    writer = record.RecordWriter(directory)
     try:
-        stored, hunt, budget = keeper.record, keeper.record.hunt, value(options, "budget")
+        stored, hunt, budget = writer.record, writer.record.hunt, value(options, "budget")
         assert hunt is not None
         if stored.finished is not None and budget is None:
             raise plan.PlanError(
@@ -107,33 +111,33 @@ def _resume(root: Path, options: argparse.Namespace) -> tuple[Keeper, Space]:
                 "to extend it"
             )
         if not options.trust:
-            _check_trust(keeper)
+            _check_trust(writer)
         space = explore(hunt.options, is_local=options.on is None)
         if budget is not None:
-            stored.budget_seconds = stored.spent_seconds + plan.duration(budget)
+            stored.budget_seconds = stored.spent_seconds + plan.parse_duration(budget)
         if options.trials is not None or stored.finished is not None:
             hunt.trials_max = options.trials and len(stored.entries) + options.trials
         stored.finished = None
     except BaseException:
-        keeper.close()
+        writer.close()
         raise
-    return keeper, space
+    return writer, space
 
 
-def _check_trust(keeper: Keeper) -> None:
+def _check_trust(writer: RecordWriter) -> None:
     """Check that the hunt may be resumed without `--trust`. Raises Untrusted, WrongOption, UnknownName."""
     from splitbrain.harness.hunt.space import stand_ins
 
-    assert keeper.record.hunt is not None
-    unfinished = [entry for entry in keeper.record.entries if entry.state not in ("done", "skipped")]
-    night.check_trust(keeper, [*stand_ins(keeper.record.hunt.options), *unfinished])
+    assert writer.record.hunt is not None
+    unfinished = [entry for entry in writer.record.entries if entry.state not in ("done", "skipped")]
+    night.check_trust(writer, [*stand_ins(writer.record.hunt.options), *unfinished])
 
 
-def _how_to_resume(keeper: Keeper, root: Path) -> str:
-    return night.how_to_resume("hunt", root, lambda: _check_trust(keeper))
+def _how_to_resume(writer: RecordWriter, root: Path) -> str:
+    return night.how_to_resume("hunt", root, lambda: _check_trust(writer))
 
 
-def _run_and_report(keeper: Keeper, space: Space, root: Path, machines: Machines) -> int:
+def _run_and_report(writer: RecordWriter, space: Space, root: Path, machines: Machines) -> int:
     from splitbrain.harness.hunt import session
     from splitbrain.harness.hunt.obstacles import Obstacle
     from splitbrain.harness.index.hunt import summarize
@@ -142,18 +146,18 @@ def _run_and_report(keeper: Keeper, space: Space, root: Path, machines: Machines
 
     stopped: tuple[str, int] | None = None
     try:
-        session.run(keeper, space, root, machines, _print_line)
+        session.run(writer, space, root, machines, _print_line)
     except KeyboardInterrupt:
-        stopped = f"stopped by Ctrl-C: {_how_to_resume(keeper, root)}", night.INTERRUPTED
+        stopped = f"stopped by Ctrl-C: {_how_to_resume(writer, root)}", night.INTERRUPTED
     except StoreError as error:
-        stopped = f"{error}; {_how_to_resume(keeper, root)}", EXIT_CODES["setup failed"]
+        stopped = f"{error}; {_how_to_resume(writer, root)}", EXIT_CODES["setup failed"]
     except (Obstacle, PlanError) as error:
         stopped = str(error), EXIT_CODES["setup failed"]
-    summary = summarize(keeper.record)
+    summary = summarize(writer.record)
     if stopped is None or summary.judged:
-        for line in [*session.describe_result(keeper.record, root), f"Index: {root / 'index.html'}"]:
+        for line in [*session.describe_result(writer.record, root), f"Index: {root / 'index.html'}"]:
             _print_line(line)
-    if stopped is None and not keeper.record.entries:
+    if stopped is None and not writer.record.entries:
         _print_line("The budget is too short for one trial: raise --budget.")
     return EXIT_CODES[summary.outcome] if stopped is None else _print_error(*stopped)
 

@@ -72,14 +72,14 @@ def _rebuild_index(options: argparse.Namespace) -> int:
 
 
 def _serve(options: argparse.Namespace) -> int:
-    from splitbrain.harness.index.serve import HOST, server
+    from splitbrain.harness.index.serve import HOST, create_server
     from splitbrain.harness.store import NewerFormat, formats
 
     if not options.store.is_dir():
         return _report_missing_store("serve", options.store)
     try:
         formats.check_store(options.store)
-        serving = server(options.store, options.port)
+        serving = create_server(options.store, options.port)
     except NewerFormat as error:
         return _fail(f"splitbrain serve: {error}", BROKEN_INPUT)
     except (OSError, OverflowError) as error:
@@ -98,18 +98,18 @@ def _serve(options: argparse.Namespace) -> int:
 
 def _compare(options: argparse.Namespace) -> int:
     from splitbrain.harness.index import nights
-    from splitbrain.harness.index.compare import NoSuchSide, lines, side
+    from splitbrain.harness.index.compare import NoSuchSide, format_differences, select_side
     from splitbrain.harness.store import StoreError, formats
 
     try:
         formats.check_store(options.store)
-        seen = nights.look(options.store)
-        sides = [side(seen, name) for name in (options.before, options.after)]
+        seen = nights.read_store(options.store)
+        sides = [select_side(seen, name) for name in (options.before, options.after)]
     except NoSuchSide as error:
         return _fail(f"splitbrain compare: {error}", USAGE_ERROR)
     except StoreError as error:
         return _fail(f"splitbrain compare: {error}", BROKEN_INPUT)
-    for line in lines(*sides):
+    for line in format_differences(*sides):
         _print(line)
     return 0
 

@@ -23,7 +23,7 @@ from splitbrain.harness.options import (
     WrongOption,
     add_limit_option,
     add_options,
-    changed,
+    list_non_defaults,
     validate,
     value,
 )
@@ -128,9 +128,9 @@ class _RecordGivenOption(argparse.Action):
 
 
 def _run_with_scenario_modules(command: Command, options: argparse.Namespace) -> int:
-    from splitbrain.harness.trust import beside
+    from splitbrain.harness.trust import search_path
 
-    with beside.search_beside(Path(options.scenario), is_trusted=options.trust):
+    with search_path.search_beside(Path(options.scenario), is_trusted=options.trust):
         return command(options)
 
 
@@ -142,14 +142,18 @@ def _build_plan(options: argparse.Namespace) -> Plan:
     import msgspec
 
     from splitbrain import workloads
-    from splitbrain.harness.assembly import test_of, unpromised
+    from splitbrain.harness.assembly import explain_missing_promise, test_of
     from splitbrain.harness.simulation.sweep import Plan
 
     validate.check(options)
-    if (unused := validate.unused_interval(options)) is not None:
+    if (unused := validate.explain_unused_interval(options)) is not None:
         raise WrongOption(unused)
     plan = Plan.from_options(options, workloads.named(value(options, "workload")))
-    refusals = {name: why for name in plan.workloads if (why := unpromised(test_of(plan.record(name, 0))))}
+    refusals = {
+        name: why
+        for name in plan.workloads
+        if (why := explain_missing_promise(test_of(plan.record(name, 0))))
+    }
     promised = tuple(name for name in plan.workloads if name not in refusals)
     for name, why in refusals.items():
         if value(options, "workload") != "all" or not promised:
@@ -188,9 +192,9 @@ def _sweep(options: argparse.Namespace) -> int:
     from rich.live import Live
 
     from splitbrain.harness.registry import UnknownName
-    from splitbrain.harness.run.checking import weightiest
+    from splitbrain.harness.run.checking import most_severe
     from splitbrain.harness.simulation.scenario import trust_flag
-    from splitbrain.harness.simulation.sweep import Seed, Tally, parse_seeds, sweep
+    from splitbrain.harness.simulation.sweep import SeedResult, Tally, parse_seeds, sweep
     from splitbrain.harness.store import EXIT_CODES
     from splitbrain.harness.workers.dask import NoCluster
     from splitbrain.nemesis import NemesisError
@@ -211,7 +215,7 @@ def _sweep(options: argparse.Namespace) -> int:
     tally, interrupted = Tally(), False
     with Live("", console=console, transient=True, refresh_per_second=4) as live:
 
-        def on_seed(seed: Seed, tally: Tally) -> None:
+        def on_seed(seed: SeedResult, tally: Tally) -> None:
             nonlocal last_printed
             if seed.failure is not None:
                 found = f"{seed.workload}, seed {seed.seed}: {seed.failure}: {seed.summary}"
@@ -244,7 +248,7 @@ def _sweep(options: argparse.Namespace) -> int:
         _print("stopped by Ctrl-C before all seeds were run")
         if not tally.failures:
             return INTERRUPTED
-    return EXIT_CODES[weightiest(tally.outcomes)]
+    return EXIT_CODES[most_severe(tally.outcomes)]
 
 
 # --- splitbrain replay --------------------------------------------------------------------------------------
@@ -253,7 +257,7 @@ def _sweep(options: argparse.Namespace) -> int:
 def _replay(options: argparse.Namespace) -> int:
     from splitbrain.harness import registry
     from splitbrain.harness.run.recorder import Unwritable
-    from splitbrain.harness.simulation import words
+    from splitbrain.harness.simulation import formatting
     from splitbrain.harness.simulation.replay import replay
     from splitbrain.harness.simulation.scenario import BrokenScenario, check_trust, read
     from splitbrain.harness.store import EXIT_CODES, StoreError
@@ -266,7 +270,7 @@ def _replay(options: argparse.Namespace) -> int:
             check_trust(scenario, options.scenario, options.world)
         world = options.world or scenario.world
         scenario.test(world)  # report an invalid scenario before printing anything
-        _print_lines(words.script(scenario))
+        _print_lines(formatting.format_timeline(scenario))
         directory, results, notes = replay(scenario, world, options.store, trusted=options.trust)
     except (BrokenScenario, Untrusted) as error:
         return _fail(f"splitbrain replay: {error}", BROKEN_INPUT)
@@ -286,7 +290,7 @@ def _replay(options: argparse.Namespace) -> int:
 
 def _shrink(options: argparse.Namespace) -> int:
     from splitbrain.harness.registry import UnknownName
-    from splitbrain.harness.simulation import words
+    from splitbrain.harness.simulation import formatting
     from splitbrain.harness.simulation.names import file_stem
     from splitbrain.harness.simulation.scenario import (
         BrokenScenario,
@@ -298,7 +302,7 @@ def _shrink(options: argparse.Namespace) -> int:
         write,
     )
     from splitbrain.harness.simulation.shrink import NotFailing, shrink
-    from splitbrain.harness.trust import Untrusted, beside
+    from splitbrain.harness.trust import Untrusted, search_path
     from splitbrain.nemesis import NemesisError
 
     small: Scenario | None = None
@@ -314,7 +318,7 @@ def _shrink(options: argparse.Namespace) -> int:
     def command(name: str) -> str:
         # The result names only what this process has run: the user's options, or a scenario that passed.
         flag = ["--trust"] if options.trust else trust_flag(out, small or scenario)
-        return shlex.join([*beside.pythonpath_prefix(out), "splitbrain", name, *flag, str(out)])
+        return shlex.join([*search_path.pythonpath_prefix(out), "splitbrain", name, *flag, str(out)])
 
     def on_exhausted(runs: int) -> None:
         sys.stderr.write(f"\nstopped after {runs} runs (--runs); to go on: {printable(command('shrink'))}")
@@ -327,7 +331,7 @@ def _shrink(options: argparse.Namespace) -> int:
                 return _fail("splitbrain shrink: a seed needs one --workload", USAGE_ERROR)
             record = plan.record(plan.workloads[0], int(options.scenario))
             path = Path(f"{file_stem(plan.workloads[0])}-{options.scenario}.json")
-        elif given := [*options.given, *changed(options, "shrink")]:
+        elif given := [*options.given, *list_non_defaults(options, "shrink")]:
             raise WrongOption(f"{given[0]}: it applies only to a seed; to change a scenario, edit {path}")
         else:
             scenario = read(path)
@@ -363,11 +367,10 @@ def _shrink(options: argparse.Namespace) -> int:
     except OSError as error:  # keep going: the printed test also contains the result
         kept = f"the scenario could not be written: {error}"
     if small.world == "sim":
-        _print_lines(
-            f"{words.script(small, None if interrupted else simulate(small))}\n\n{words.test(small)}"
-        )
+        timeline = formatting.format_timeline(small, None if interrupted else simulate(small))
+        _print_lines(f"{timeline}\n\n{formatting.format_pytest(small)}")
     else:
-        _print_lines(words.script(small))
+        _print_lines(formatting.format_timeline(small))
     _print(kept)
     _print(f"for its report: {command('replay')}")
     if interrupted:

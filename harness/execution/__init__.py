@@ -12,28 +12,28 @@ from typing import TextIO
 import msgspec
 
 from splitbrain.harness import index, store
-from splitbrain.harness.assembly import checkers_here, checkers_of, described, write_sources
-from splitbrain.harness.execution.inspection import keep
+from splitbrain.harness.assembly import checkers_of, complete_record, in_process_checkers, write_sources
+from splitbrain.harness.execution.inspection import hold_for_inspection
 from splitbrain.harness.execution.recheck import trust_flag
-from splitbrain.harness.execution.warmup import Ahead, compiling_alone
+from splitbrain.harness.execution.warmup import WarmUp, serialize_compilation
 from splitbrain.harness.history import History
-from splitbrain.harness.run.checking import judge, publish, weigh
+from splitbrain.harness.run.checking import decide_outcome, judge, publish
 from splitbrain.harness.run.crowding import CROWDED, Crowding
 from splitbrain.harness.run.loop import run_in
 from splitbrain.harness.run.problems import Problem
-from splitbrain.harness.run.progress import Phases, Progress, kernels_told
+from splitbrain.harness.run.progress import Phases, Progress, show_compilation
 from splitbrain.harness.run.recorder import Unwritable
 from splitbrain.harness.store import ProblemRecord, Results, TestRecord
 from splitbrain.harness.test import Test
-from splitbrain.harness.test import followers as followers_of
+from splitbrain.harness.test import online_checkers as followers_of
 from splitbrain.harness.worlds import Cluster, Configurable, SetupError, World
 
 
 class Missing(Exception):
-    """The machine lacks what the world or the system needs: the message says what, and how to get it."""
+    """A dependency of the world or the system is missing. The message says how to install it."""
 
 
-def lacking(test: Test, world: World) -> str | None:
+def find_missing(test: Test, world: World) -> str | None:
     """Return what this machine lacks for the run and how to get it, or None."""
     missing = world.missing()
     if missing is None and not world.foreign:  # on a remote node, a missing program shows at its start
@@ -64,25 +64,25 @@ def execute(
     Raises Missing; StoreError or Unwritable if not even one event can be written; and KeyboardInterrupt after
     Ctrl-C before the first operation, or a second Ctrl-C.
     """
-    if (missing := lacking(test, world)) is not None:
+    if (missing := find_missing(test, world)) is not None:
         raise Missing(missing)
     try:
         record = msgspec.structs.replace(record, shaped_by=test.shaped_by(world))
     except SetupError as error:
         raise Missing(str(error)) from error
     directory = store.create(root, record.name).resolve()
-    with store.at_work(directory):
+    with store.hold_run_lock(directory):
         began(directory)
-        record = described(record, test, world)
+        record = complete_record(record, test, world)
         store.write_test(directory, record)
         write_sources(directory, test)
-        with nullcontext() if is_trial else closing(Ahead([record.workload, *soon])):
+        with nullcontext() if is_trial else closing(WarmUp([record.workload, *soon])):
             problems, phases = _drive(record, test, world, directory, terminal, stop_on_violation, crowding)
-        with kernels_told(record.name, terminal):
+        with show_compilation(record.name, terminal):
             history = History.read(directory / "history.jsonl", keep=not is_trial)
             if is_trial:
-                with compiling_alone(record.workload):
-                    results = _judge_trial(test, history, problems, crowding)
+                with serialize_compilation(record.workload):
+                    results = _check_trial(test, history, problems, crowding)
                 if results.outcome in store.KEPT:
                     store.write_results(directory, results)
                     return directory, results
@@ -100,17 +100,19 @@ def execute(
     return directory, results
 
 
-def _judge_trial(
+def _check_trial(
     test: Test, history: History, problems: Sequence[Problem], crowding: Crowding | None
 ) -> Results:
     """Check the history of a trial. It is short, so no checker needs a process of its own."""
-    results = judge(history, checkers_here(test), problems, test.nemesis.safety_only)
+    results = judge(history, in_process_checkers(test), problems, test.nemesis.safety_only)
     if results.outcome != "no liveness" or crowding is None or not crowding.was_saturated():
         return results
     # The recovery has repeated its wait. A checker's bound, such as that of availability, was not extended.
     if crowding.is_overbooked or not any(problem.kind == "recovery" for problem in problems):
         results.problems.append(ProblemRecord(kind="crowded", message=CROWDED))
-        results.outcome, results.summary = weigh(results.verdicts, results.problems, test.nemesis.safety_only)
+        results.outcome, results.summary = decide_outcome(
+            results.verdicts, results.problems, test.nemesis.safety_only
+        )
     return results
 
 
@@ -126,16 +128,16 @@ def _drive(
     """Run the test with a progress display, and return its problems and the boundaries of its phases."""
     progress = Progress(test.name, test.nemesis.marks, terminal)
     if isinstance(world, Configurable):
-        world.tell = progress.say
+        world.tell = progress.print_line
     phases = Phases(progress)
     followers = followers_of(test) if stop_on_violation else ()
 
     async def inspect(broken: str, cluster: Cluster) -> None:
         if stop_on_violation:
-            await keep(broken, cluster, progress.say, terminal=0)
+            await hold_for_inspection(broken, cluster, progress.print_line, terminal=0)
 
     try:
-        with progress.shown():
+        with progress.show():
             problems = run_in(
                 test, world, directory, phases, followers=followers, inspect=inspect, crowding=crowding
             )
@@ -144,18 +146,20 @@ def _drive(
         if not (directory / "history.jsonl").exists():
             raise
         # The history so far is still checked.
-        advice = "free some space, or choose another folder with --store=DIR"
+        advice = "free some space, or choose another directory with --store=DIR"
         return [Problem("store", f"The run was cut short: {error}; {advice}")], phases
     except asyncio.CancelledError:
         history = directory / "history.jsonl"
         if history.exists() and history.stat().st_size:
             judged = shlex.join(["splitbrain", "check", *trust_flag(directory, record), str(directory)])
-            progress.say(f"The run ended without a verdict. To judge its history so far, run: {judged}")
+            progress.print_line(
+                f"The run ended without a verdict. To check its history so far, run: {judged}"
+            )
         raise KeyboardInterrupt from None
     finally:
         for follower in followers:
             if follower.gave_up is not None:
-                progress.say(f"{follower.name} was not followed throughout: {follower.gave_up}")
+                progress.print_line(f"{follower.name} stopped checking during the run: {follower.gave_up}")
 
 
 def _write_scenario(
@@ -170,6 +174,6 @@ def _write_scenario(
     """Write the run as a scenario, which can be replayed and shrunk."""
     from splitbrain.harness.simulation import scenario
 
-    shown = scenario.shown_by(results, test.nemesis.safety_only)
-    recorded = scenario.spell_out(record, test, history, phases, world, shown)
+    shown = scenario.failure_signature(results, test.nemesis.safety_only)
+    recorded = scenario.record_scenario(record, test, history, phases, world, shown)
     (directory / "scenario.json").write_bytes(scenario.encode(recorded))

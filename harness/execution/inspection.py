@@ -9,7 +9,9 @@ from collections.abc import Callable
 from splitbrain.harness.worlds import Cluster, Enterable
 
 
-async def keep(broken: str, cluster: Cluster, say: Callable[[str], None], terminal: int) -> None:
+async def hold_for_inspection(
+    broken: str, cluster: Cluster, say: Callable[[str], None], terminal: int
+) -> None:
     """Print the violation, the nodes and the commands to enter them, and wait until Enter is pressed.
 
     Return at once if the file descriptor `terminal` is not a terminal.
@@ -19,7 +21,7 @@ async def keep(broken: str, cluster: Cluster, say: Callable[[str], None], termin
         state = "running" if cluster.running(node) else "not running"
         say(f"  {node}  {cluster.address(node)}  {state}  {cluster.home(node)}")
     if not isinstance(cluster, Enterable):
-        say("This world's nodes cannot be entered; their logs are in those folders.")
+        say("This world's nodes cannot be entered; their logs are in those directories.")
         return
     for node in cluster.nodes:
         say(f"  a shell on {node}: {cluster.enter(node)}")

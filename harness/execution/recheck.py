@@ -1,7 +1,7 @@
 """Rebuilds the test of a stored run, so that checking the run again gives its own verdict.
 
-The run is judged by what `test.json` recorded, and not by today's adapter and nemesis: they may have changed,
-be absent, or depend on a setting that the record hides as a secret.
+The run is checked with what `test.json` recorded, and not with today's adapter and nemesis: they may have
+changed, be absent, or depend on a setting that the record hides as a secret.
 """
 
 from __future__ import annotations
@@ -11,13 +11,13 @@ from pathlib import Path
 import msgspec
 
 from splitbrain.harness import assembly, registry, store, trust
-from splitbrain.harness.run.checking import weigh
+from splitbrain.harness.run.checking import decide_outcome
 from splitbrain.harness.store import Results, TestRecord
 from splitbrain.harness.test import Test
 
 
 def stored_test(directory: Path, *, untrusted: bool = False, own_code_only: bool = False) -> Test:
-    """Return the test by which the run in `directory` was judged. It can be judged, but not run.
+    """Return the test with which the run in `directory` was checked. It can be checked, but not run.
 
     If `untrusted`, no code that the record names is imported. If `own_code_only`, only the user's own
     adapters are (`harness.trust`).
@@ -38,13 +38,13 @@ def stored_test(directory: Path, *, untrusted: bool = False, own_code_only: bool
 
 def trust_flag(directory: Path, record: TestRecord) -> list[str]:
     """Return `["--trust"]` if `splitbrain check` needs it for this run, which the user has just made."""
-    return trust.flag_for(lambda: _may_import(directory / "test.json", record))
+    return trust.trust_flag_for(lambda: _may_import(directory / "test.json", record))
 
 
 def _may_import(file: Path, record: TestRecord) -> bool:
     """Return whether the code that the record names is both needed and the user's own.
 
-    Raises `trust.Untrusted` or `registry.UnknownName` if the run cannot be judged without other code.
+    Raises `trust.Untrusted` or `registry.UnknownName` if the run cannot be checked without other code.
     """
     is_self_contained = record.said is not None and ":" not in record.workload
     if is_self_contained and record.judging is not None:
@@ -68,14 +68,14 @@ def _may_import(file: Path, record: TestRecord) -> bool:
 
 
 def _migrate(record: TestRecord, results: Results | None, untrusted: bool) -> TestRecord:
-    """Complete a record of format 1 from its rebuilt test and, if the run was judged, from its verdicts."""
+    """Complete a record of format 1 from its rebuilt test and, if the run was checked, from its verdicts."""
     try:
-        test = assembly.test_of(record, told=untrusted)
+        test = assembly.test_of(record, from_record=untrusted)
     except registry.UnknownName:
         if record.said is None:
             raise
-        test = assembly.test_of(record, told=True)
-    said = record.said or assembly.said_of(test, registry.world(record.world))
+        test = assembly.test_of(record, from_record=True)
+    said = record.said or assembly.record_declarations(test, registry.world(record.world))
     judging = assembly.judging_of(test)
     if results is not None:
         verdicts = {verdict.checker: verdict.valid for verdict in results.verdicts}
@@ -87,7 +87,10 @@ def _migrate(record: TestRecord, results: Results | None, untrusted: bool) -> Te
             judging.asked = []  # no requested fault was missing
         # A scenario sets `safety_only` itself. The stored outcome shows whether it mattered.
         for safety_only in (judging.safety_only, not judging.safety_only):
-            if weigh(results.verdicts, results.problems, safety_only) == (results.outcome, results.summary):
+            if decide_outcome(results.verdicts, results.problems, safety_only) == (
+                results.outcome,
+                results.summary,
+            ):
                 judging.safety_only = safety_only
                 break
     return msgspec.structs.replace(record, said=said, judging=judging)

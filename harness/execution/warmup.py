@@ -32,7 +32,7 @@ _SEARCH = "search"
 last."""
 
 
-class Ahead:
+class WarmUp:
     """A handle on the warm-up process, which compiles the workloads' kernels in order. None starts if all are
     cached."""
 
@@ -68,7 +68,7 @@ class Ahead:
 
 
 @contextmanager
-def compiling_alone(workload: str) -> Iterator[None]:
+def serialize_compilation(workload: str) -> Iterator[None]:
     """Let one trial at a time check its history until the workload's kernels are cached.
 
     Otherwise all trials of a new machine would compile the same kernels side by side.

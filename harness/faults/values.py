@@ -94,7 +94,7 @@ _NO_SHAPE = frozenset(
 """The fields of a network fault's value that are not fields of `Shape`."""
 
 
-def wrong(f: str, value: Any, nodes: Collection[str]) -> str | None:
+def find_mistake(f: str, value: Any, nodes: Collection[str]) -> str | None:
     """Return why an explicit value is impossible on these nodes. Return None if it is valid, or is only a
     target."""
     kind = _EXPLICIT_VALUES.get(f)

@@ -20,7 +20,7 @@ from splitbrain.harness.night.process import Machines
 from splitbrain.harness.options import WrongOption, parsed, value
 from splitbrain.harness.registry import UnknownName
 from splitbrain.harness.store import Outcome, night
-from splitbrain.harness.store.night import EntryRecord, Keeper, NightRecord
+from splitbrain.harness.store.night import EntryRecord, NightRecord, RecordWriter
 from splitbrain.harness.worlds import SetupError
 
 
@@ -36,46 +36,46 @@ def create_records(plan: Plan, seed: int) -> list[NightRecord]:
     return records
 
 
-def list_stand_ins(keeper: Keeper) -> Iterator[EntryRecord]:
+def list_stand_ins(writer: RecordWriter) -> Iterator[EntryRecord]:
     """Yield entries that name everything that a resumed night's hunts can import or run."""
-    for record in map(night.read, night.list_hunts(keeper.folder)):
+    for record in map(night.read, night.list_hunts(writer.folder)):
         if record.finished is None and record.hunt is not None:
             yield from stand_ins(record.hunt.options)
             yield from (entry for entry in record.entries if entry.state not in ("done", "skipped"))
 
 
 def run_all(
-    keeper: Keeper, root: Path, machines: Machines, say: Callable[[str], None], *, is_local: bool
+    writer: RecordWriter, root: Path, machines: Machines, say: Callable[[str], None], *, is_local: bool
 ) -> list[Outcome]:
     """Run the night's unfinished hunts, and return the outcome of each hunt that ran a trial.
 
     Raises StoreError and KeyboardInterrupt.
     """
     outcomes = []
-    for directory in night.list_hunts(keeper.folder):
-        with closing(Keeper(directory)) as hunt:
+    for directory in night.list_hunts(writer.folder):
+        with closing(RecordWriter(directory)) as hunt:
             record, spent_before = hunt.record, hunt.record.spent_seconds
             if record.finished is None:
-                left = keeper.record.budget_seconds - keeper.record.spent_seconds
+                left = writer.record.budget_seconds - writer.record.spent_seconds
                 record.budget_seconds = min(record.budget_seconds, spent_before + max(left, 0.0))
                 try:
                     _run(hunt, root, machines, say, is_local=is_local)
                 finally:
-                    keeper.record.spent_seconds += record.spent_seconds - spent_before
-                    keeper.save()
+                    writer.record.spent_seconds += record.spent_seconds - spent_before
+                    writer.save()
             if any(entry.state != "skipped" for entry in record.entries):
                 outcomes.append(summarize(record).outcome)
     return outcomes
 
 
 def _run(
-    keeper: Keeper, root: Path, machines: Machines, say: Callable[[str], None], *, is_local: bool
+    writer: RecordWriter, root: Path, machines: Machines, say: Callable[[str], None], *, is_local: bool
 ) -> None:
-    record, hunt = keeper.record, keeper.record.hunt
+    record, hunt = writer.record, writer.record.hunt
     if hunt is None:
-        raise store.StoreError(f"{keeper.folder}: this is not the record of a hunt")
+        raise store.StoreError(f"{writer.folder}: this is not the record of a hunt")
     try:
-        session.run(keeper, explore(hunt.options, is_local=is_local), root, machines, say)
+        session.run(writer, explore(hunt.options, is_local=is_local), root, machines, say)
     except (Obstacle, PlanError, WrongOption, UnknownName, SetupError) as error:
         say(f"The hunt of {describe(record)} cannot go on: {error}")
         if not record.entries:  # as for a run, a system that is not installed does not fail the night
@@ -85,7 +85,7 @@ def _run(
             }
             record.entries.append(EntryRecord(**names, seed=hunt.seed, state="skipped", reason=str(error)))
         record.finished = store.now()
-        keeper.save()
+        writer.save()
     else:
         for line in session.describe_result(record, root):
             say(line)

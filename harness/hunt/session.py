@@ -9,15 +9,15 @@ from contextlib import ExitStack, closing
 from pathlib import Path
 
 from splitbrain.harness import index, store
-from splitbrain.harness.execution.warmup import Ahead
+from splitbrain.harness.execution.warmup import WarmUp
 from splitbrain.harness.hunt import trials
 from splitbrain.harness.hunt.obstacles import Obstacles
 from splitbrain.harness.hunt.space import Space
 from splitbrain.harness.index import hunt as result
 from splitbrain.harness.night.admission import SharedMachine
 from splitbrain.harness.night.process import Machines, ThisMachine
-from splitbrain.harness.night.scheduler import Conductor
-from splitbrain.harness.store.night import HuntRecord, Keeper, NightRecord, PlanRecord
+from splitbrain.harness.night.scheduler import Scheduler
+from splitbrain.harness.store.night import HuntRecord, NightRecord, PlanRecord, RecordWriter
 
 _INDEX_SECONDS = 30.0
 """How old the index page may get while no trial has a new symptom."""
@@ -36,24 +36,27 @@ def create_record(space: Space, budget_seconds: float, seed: int, trials_max: in
     )
 
 
-def run(keeper: Keeper, space: Space, root: Path, machines: Machines, say: Callable[[str], None]) -> None:
+def run(
+    writer: RecordWriter, space: Space, root: Path, machines: Machines, say: Callable[[str], None]
+) -> None:
     """Run trials until the budget is spent, and pass each line of progress to `say`.
 
     Raises Obstacle, PlanError, StoreError and KeyboardInterrupt. All trials have ended by then.
     """
-    record, hunt = keeper.record, keeper.record.hunt
+    record, hunt = writer.record, writer.record.hunt
     assert hunt is not None
     hunt.features, hunt.events, hunt.left_out = space.features, dict(space.events), dict(space.left_out)
     with ExitStack() as stack:
         if isinstance(machines, ThisMachine):
             machines = stack.enter_context(closing(SharedMachine(space.workloads, machines.jobs)))
-            stack.enter_context(closing(Ahead(space.workloads)))
+            stack.enter_context(closing(WarmUp(space.workloads)))
         drawn, progress = trials.draw_all(space, record), _Progress(record, say)
-        conductor = Conductor(keeper, root, machines, drawn=drawn, on_change=progress.show)
-        say(f"Hunting for {result.clock(conductor.left())} with --seed={hunt.seed}: {keeper.folder}")
+        scheduler = Scheduler(writer, root, machines, drawn=drawn, on_change=progress.show)
+        budget = result.format_duration(scheduler.remaining_seconds())
+        say(f"Hunting for {budget} with --seed={hunt.seed}: {writer.folder}")
         obstacles, indexed = Obstacles(record), time.monotonic()
-        for entry in stack.enter_context(closing(conductor.finished())):
-            if conductor.left() > 0 and entry.reason != conductor.OUT_OF_TIME:
+        for entry in stack.enter_context(closing(scheduler.run_entries())):
+            if scheduler.remaining_seconds() > 0 and entry.reason != scheduler.OUT_OF_TIME:
                 obstacles.check(entry)
             if len(entry.trial_runs) > 1 or time.monotonic() - indexed > _INDEX_SECONDS:
                 index.refresh(root, sys.stdout)
@@ -62,7 +65,7 @@ def run(keeper: Keeper, space: Space, root: Path, machines: Machines, say: Calla
 
 def describe_result(record: NightRecord, root: Path) -> Sequence[str]:
     """Return the lines of a hunt's result, between empty ones."""
-    return ["", *result.lines(result.summarize(record), root), ""]
+    return ["", *result.format_summary(result.summarize(record), root), ""]
 
 
 class _Progress:

@@ -8,7 +8,7 @@ from dataclasses import dataclass, replace
 
 from splitbrain import workloads
 from splitbrain.harness import assembly, registry
-from splitbrain.harness.execution import lacking
+from splitbrain.harness.execution import find_missing
 from splitbrain.harness.faults.kinds import MAINTENANCE
 from splitbrain.harness.night.plan import PlanError
 from splitbrain.harness.options import SIMULATED_WORLD, Options, parsed, resolve, validate, value
@@ -70,7 +70,7 @@ def explore(fixed: Sequence[str], *, is_local: bool = True) -> Space:
     promised, sentences = [*promises], [*promises.values()]
     tests = {count: _build_test(options, promised[0]) for count, options in widest.items()}
     test, world = _build_test(largest, promised[0]), resolve.world(largest)
-    if is_local and (missing := lacking(test, world)) is not None:
+    if is_local and (missing := find_missing(test, world)) is not None:
         raise PlanError(missing)
     settings, left_out = _select_settings(test, declared, can_ask=is_local and not world.foreign)
     return Space(
@@ -152,7 +152,7 @@ def _build_test(options: Options, workload: str) -> Test:
 def _find_promises(options: Options, names: Sequence[str], *, is_named: bool) -> dict[str, str]:
     """Return the sentence of each workload's promise. Raises PlanError if a named workload has none."""
     tests = {name: assembly.test_of(resolve.record(options, name, "none")) for name in names}
-    refusals = {name: why for name, test in tests.items() if (why := assembly.unpromised(test))}
+    refusals = {name: why for name, test in tests.items() if (why := assembly.explain_missing_promise(test))}
     if refusals and (is_named or len(refusals) == len(tests)):
         raise PlanError(next(iter(refusals.values())))
     promises = {name: test.promise for name, test in tests.items() if test.promise is not None}

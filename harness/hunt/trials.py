@@ -6,7 +6,7 @@ Rules
 2. The user's options are never drawn.
 3. A trial has a few kinds of fault and a subset of the settings, because some features hide the bugs of
    others (Groce et al., "Swarm Testing", ISSTA 2012).
-4. Faults that no system promises to survive (`nemesis.beyond`) are not drawn.
+4. Faults that no system promises to survive (`nemesis.unsurvivable_faults`) are not drawn.
 5. The first trial has no drawn setting, and the second has all. So a system that does not start and a
    search space that it rejects show at once, and can be told apart (`harness.hunt.obstacles`).
 6. Later draws depend on the outcomes of earlier trials (`harness.hunt.experience`).
@@ -77,13 +77,13 @@ def draw(
         is_high = faults.nemesis == "none" or random.random() < _HIGH_LOAD_CHANCE
         if (model := faults.model) is None:
             name = _draw_workload(space, experience, random)
-            words = [*_draw_load(given, nodes, assembly.workload(name), is_high, random)]
+            words = [*_draw_load(given, nodes, assembly.find_workload(name), is_high, random)]
             words += _draw_settings(space, settings, random)
         else:
             name, nodes = model.workload, value(parsed(model.options), "nodes")
             words = [word for word in model.options if word.startswith(_OF_MODEL) and word not in space.fixed]
         words += [f"--nodes={nodes}"] if nodes else []
-        words += _draw_times(space, given, assembly.workload(name), faults, is_high, random)
+        words += _draw_times(space, given, assembly.find_workload(name), faults, is_high, random)
         # The user's options come last, so they override the drawn ones.
         entry = plan.entry_of(parsed([*words, *space.fixed]), name, seed)
         if entry.state == "planned":
@@ -94,7 +94,7 @@ def draw(
 def _draw_workload(space: Space, experience: Experience, random: Random) -> str:
     """Draw a workload. A long one is drawn less often, so that it gets no more than its share of the time."""
     weights = {
-        name: space.shares[name] * experience.weigh(name) / assembly.workload(name).time_limit
+        name: space.shares[name] * experience.weigh(name) / assembly.find_workload(name).time_limit
         for name in space.workloads
     }
     return experience.draw_evenly(weights, random)

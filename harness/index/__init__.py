@@ -34,9 +34,9 @@ __all__ = ["exists", "refresh", "update"]
 JUNIT = "junit.xml"
 SUMMARY = "summary.md"
 
-_SIDE_BY_SIDE = 3
+_CONCURRENT_NIGHTS_MAX = 3
 """How many nights may have been running when the last one began."""
-_PAGES_KEPT_UP = 30
+_RECENT_PAGES = 30
 """How many of the latest nights get a page if they lack one, as after stores were merged."""
 
 
@@ -46,12 +46,12 @@ def update(root: Path, *, again: bool = False) -> Path:
 
     `again`: rewrite the pages of all recent nights, for example after reports were deleted.
     """
-    with digests.opened(root) as kept:
-        seen = nights.look(root, kept)
+    with digests.open_locked(root) as kept:
+        seen = nights.read_store(root, kept)
         try:
             _write_pages(seen, _list_stale_nights(seen, again))
         except OSError as error:
-            raise store.unwritable(root, error) from error
+            raise store.make_unwritable_error(root, error) from error
     return root / nights.PAGE
 
 
@@ -74,9 +74,9 @@ def refresh(root: Path, terminal: TextIO, *, again: bool = False) -> None:
 def _list_stale_nights(seen: Store, again: bool) -> Sequence[str]:
     """Return the nights whose pages are out of date: those with new runs or a newer record, and the last
     one."""
-    late = [night.name for night in seen.nights[-_PAGES_KEPT_UP:]]
+    late = [night.name for night in seen.nights[-_RECENT_PAGES:]]
     # A killed night could not update its page, so the first run of the next night does.
-    before = late[-_SIDE_BY_SIDE:] if late and late[-1] not in seen.pages else late[-1:]
+    before = late[-_CONCURRENT_NIGHTS_MAX:] if late and late[-1] not in seen.pages else late[-1:]
     return [
         name
         for name in late
@@ -119,6 +119,6 @@ def _write_into(folder: Path, shown: View, *, within: bool) -> None:
     from splitbrain.harness.index.page import page
     from splitbrain.harness.report import pages
 
-    pages.write(folder / JUNIT, junit.text(shown))
-    pages.write(folder / SUMMARY, summary.text(shown))
+    pages.write(folder / JUNIT, junit.format_junit(shown))
+    pages.write(folder / SUMMARY, summary.format_markdown(shown))
     pages.write(folder / nights.PAGE, page(shown, within=within))

@@ -19,7 +19,7 @@ from splitbrain.harness.index.bugs import CHANCE, FAILED
 from splitbrain.harness.index.digests import FIGURES, Digest
 from splitbrain.harness.index.nights import Store
 
-TOLD = 1.2
+REPORTED_FACTOR = 1.2
 """The factor by which a metric must differ to be reported."""
 
 
@@ -35,7 +35,7 @@ class Side:
     runs: Sequence[Digest]
 
 
-def side(seen: Store, name: str) -> Side:
+def select_side(seen: Store, name: str) -> Side:
     """Return the runs that a name selects: the directory of a run or a night, a night's date, or a version.
 
     Raises NoSuchSide; StoreError if the run cannot be read.
@@ -57,7 +57,7 @@ def side(seen: Store, name: str) -> Side:
     there = list(dict.fromkeys(words.version_text(run) for night in seen.nights for run in night.runs))
     late = ", ".join(night.name for night in seen.nights[-3:])
     raise NoSuchSide(
-        f"{name}: neither a run's folder, nor a night, nor a version in {seen.root}; "
+        f"{name}: neither a run's directory, nor a night, nor a version in {seen.root}; "
         + (
             f"there are the nights {late} and the versions {', '.join(there[-5:])}"
             if late
@@ -75,7 +75,7 @@ def _read_digest(folder: Path) -> Digest:
     return digests.digest(f"{run.parent.name}/{run.name}", run.name, store.read_test(folder), results)
 
 
-def lines(before: Side, after: Side) -> Iterator[str]:
+def format_differences(before: Side, after: Side) -> Iterator[str]:
     """Yield the differences between the two sides, as lines of text."""
     yield f"{_describe_side(before)} → {_describe_side(after)}"
     old, new = _group_by_series(before.runs), _group_by_series(after.runs)
@@ -127,7 +127,7 @@ def _compare_symptoms(old: _Runs, new: _Runs, both: set[tuple[str, ...]]) -> Ite
         again, tried_again = _count_sightings(new, where, symptom)
         if seen * tried_again == again * tried:
             continue
-        chance = unlike(seen, tried, again, tried_again)
+        chance = fisher_p_value(seen, tried, again, tried_again)
         doubt = f", which may be chance ({words.percent(chance)})" if chance >= CHANCE else ""
         yield f"{symptom}: in {seen} of {tried} runs before, in {again} of {tried_again} now{doubt}"
 
@@ -139,7 +139,7 @@ def _count_sightings(runs: _Runs, where: Sequence[tuple[str, ...]], symptom: str
     return sum(symptom in run.symptoms for run in mine), len(mine)
 
 
-def unlike(seen: int, tried: int, again: int, tried_again: int) -> float:
+def fisher_p_value(seen: int, tried: int, again: int, tried_again: int) -> float:
     """Return the two-sided p-value of Fisher's exact test, for `seen` of `tried` against `again` of
     `tried_again`."""
     total, hits = tried + tried_again, seen + again
@@ -152,7 +152,7 @@ def _compare_metrics(old: Sequence[Digest], new: Sequence[Digest]) -> Iterator[s
     for key in sorted(before.keys() & after.keys()):
         for name, (label, _) in FIGURES.items():
             one, other = before[key].get(name), after[key].get(name)
-            if one and other and max(one / other, other / one) >= TOLD:
+            if one and other and max(one / other, other / one) >= REPORTED_FACTOR:
                 yield (
                     f"{words.key_text(key)}, {words.place_text(key[0], key[1])}: {label} "
                     f"{words.figure_text(name, one)} → {words.figure_text(name, other)}"

@@ -95,7 +95,7 @@ def digest(run: str, night: str, test: TestRecord, results: Results) -> Digest:
         world=test.world,
         workload=test.workload,
         nemesis=test.nemesis,
-        options=apart(_list_options(test)),
+        options=format_distinguishing_options(_list_options(test)),
         outcome=results.outcome,
         symptoms=tuple(symptoms(results)),
         said="" if results.outcome == "valid" else results.summary[:_SUMMARY_LENGTH_MAX],
@@ -128,7 +128,7 @@ def version_of(test: TestRecord) -> str:
     return ", ".join(filter(None, parts))
 
 
-def apart(options: Iterable[str]) -> str:
+def format_distinguishing_options(options: Iterable[str]) -> str:
     """Return, as one text, the options that change what a run tests. Those for its length and speed are left
     out."""
     return " ".join(sorted(one for one in options if one.startswith(_DISTINGUISHING)))
@@ -195,13 +195,13 @@ class Digests:
 
 
 @contextmanager
-def opened(root: Path) -> Iterator[Digests]:
+def open_locked(root: Path) -> Iterator[Digests]:
     """Open and lock the store's digests for appending, within a block. Raises StoreError."""
     path = paths.check(root / FILE)
     try:
         file = path.open("a+b")
     except OSError as error:
-        raise store.unwritable(path, error) from error
+        raise store.make_unwritable_error(path, error) from error
     try:
         with file:
             # Go on even if a stalled process keeps the lock: appended lines do not overwrite each other.
@@ -209,7 +209,7 @@ def opened(root: Path) -> Iterator[Digests]:
             file.seek(0)
             yield Digests(path, file)
     except OSError as error:  # closing the file can also fail, on a full disk
-        raise store.unwritable(path, error) from error
+        raise store.make_unwritable_error(path, error) from error
 
 
 def read(root: Path) -> dict[str, Digest]:

@@ -7,7 +7,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 
 from splitbrain.harness.index.bugs import FAILED
-from splitbrain.harness.index.digests import Digest, apart
+from splitbrain.harness.index.digests import Digest, format_distinguishing_options
 from splitbrain.harness.index.nights import Night
 from splitbrain.harness.options import NIGHTLY
 from splitbrain.harness.run.checking import WEIGHT
@@ -103,7 +103,13 @@ def _sort_key(cells: Iterable[Cell | None]) -> tuple[int, ...]:
 def _index_entries(planned: NightRecord) -> dict[_Series, EntryRecord]:
     """Return the planned entries by the series of their runs."""
     return {
-        (entry.system, entry.world, entry.workload, entry.nemesis, apart(entry.shown)): entry
+        (
+            entry.system,
+            entry.world,
+            entry.workload,
+            entry.nemesis,
+            format_distinguishing_options(entry.shown),
+        ): entry
         for entry in planned.entries
     }
 

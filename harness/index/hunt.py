@@ -1,4 +1,4 @@
-"""The result of a hunt, from its record alone: for the terminal, the page and the Markdown summary."""
+"""Summarizes a hunt from its record, for the terminal, the HTML page and the Markdown summary."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from splitbrain.harness.faults.kinds import KINDS, MAINTENANCE
-from splitbrain.harness.run.checking import weightiest
+from splitbrain.harness.run.checking import most_severe
 from splitbrain.harness.store import FAILED, KEPT, Outcome
 from splitbrain.harness.store.night import EntryRecord, NightRecord, TrialRecord
 
@@ -22,7 +22,7 @@ class Cause:
     name: str
     trials: Sequence[EntryRecord]
     example: EntryRecord
-    """The trial that repeated best, or else the first."""
+    """The trial whose reruns repeated the failure most often, or else the first trial."""
     others: Mapping[str, Sequence[str]]
     """The other symptoms of these trials and their reruns, each with the directories of its runs."""
 
@@ -46,7 +46,7 @@ class Cause:
             if reruns
             else "It was not rerun."
         )
-        return f"In {_pluralize(len(self.trials), 'trial')}, first after {clock(first)}. {repeats}"
+        return f"In {_pluralize(len(self.trials), 'trial')}, first after {format_duration(first)}. {repeats}"
 
 
 @dataclass(frozen=True, slots=True)
@@ -74,7 +74,7 @@ class Summary:
     def outcome(self) -> Outcome:
         """The most severe failure. Without one, `valid` if most trials passed, and otherwise `unknown`."""
         if self.failures:
-            return weightiest(FAILED.intersection(self.outcomes))
+            return most_severe(FAILED.intersection(self.outcomes))
         return "valid" if 2 * self.judged > self.outcomes.total() else "unknown"
 
     @property
@@ -89,7 +89,7 @@ class Summary:
             *([f"{self.outcomes['allowed']} allowed"] if self.outcomes["allowed"] else []),
             f"{total - self.judged} without a verdict",
         ]
-        return f"{_pluralize(total, 'trial')} in {clock(self.seconds)}: {', '.join(parts)}."
+        return f"{_pluralize(total, 'trial')} in {format_duration(self.seconds)}: {', '.join(parts)}."
 
     @property
     def coverage(self) -> Iterator[tuple[str, str]]:
@@ -107,7 +107,7 @@ class Summary:
 
 
 def summarize(record: NightRecord) -> Summary:
-    """Sum up the record of a hunt."""
+    """Summarize the record of a hunt."""
     hunt = record.hunt
     assert hunt is not None
     outcomes: Counter[Outcome] = Counter()
@@ -147,8 +147,8 @@ def summarize(record: NightRecord) -> Summary:
     )
 
 
-def lines(summary: Summary, root: Path) -> Iterator[str]:
-    """Yield the result for a terminal."""
+def format_summary(summary: Summary, root: Path) -> Iterator[str]:
+    """Yield the lines of a hunt's summary for a terminal."""
     yield summary.headline
     for cause in summary.failures:
         yield from ("", f"FAILED: {cause.name}", f"  {cause.story}")
@@ -174,12 +174,12 @@ def progress_line(record: NightRecord, number: int, position: int) -> str:
     faults = _pluralize(sum(run.trial.faults.values()), "fault")
     cause = "" if run.outcome in KEPT else f": {'; '.join(run.trial.symptoms)}"
     return (
-        f"[{clock(record.spent_seconds)}/{clock(record.budget_seconds)}] {name}: {entry.workload}, "
-        f"{entry.nemesis}, {faults}: {run.outcome}{cause}"
+        f"[{format_duration(record.spent_seconds)}/{format_duration(record.budget_seconds)}] {name}: "
+        f"{entry.workload}, {entry.nemesis}, {faults}: {run.outcome}{cause}"
     )
 
 
-def clock(seconds: float) -> str:
+def format_duration(seconds: float) -> str:
     """Format a duration as "9:05" or "1:09:05"."""
     minutes, rest = divmod(round(seconds), 60)
     return f"{minutes // 60}:{minutes % 60:02}:{rest:02}" if minutes >= 60 else f"{minutes}:{rest:02}"

@@ -20,7 +20,7 @@ _INVALID_IN_XML = re.compile("[^\t\n\r\x20-\ud7ff\ue000-\ufffd\U00010000-\U0010f
 _COUNTS = {"tests": "testcase", "failures": "failure", "errors": "error", "skipped": "skipped"}
 
 
-def text(view: View) -> str:
+def format_junit(view: View) -> str:
     """Return the contents of junit.xml."""
     suite = Element("testsuite", name="splitbrain")
     if view.nights:

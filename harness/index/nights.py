@@ -45,7 +45,7 @@ machines and goes back when summer time ends."""
 _LINES_SEEN = 1 << 16
 """How many bytes at the end of a history are searched for its last event."""
 
-State = Literal["goes on", "ended early", "damaged"]
+State = Literal["in progress", "ended early", "damaged"]
 
 
 @dataclass(frozen=True, slots=True)
@@ -96,7 +96,7 @@ class Store:
         return replace(self, pages=self.pages | frozenset(names))
 
 
-def look(root: Path, kept: Digests | None = None) -> Store:
+def read_store(root: Path, kept: Digests | None = None) -> Store:
     """Return a snapshot of the store. If `kept` is given, append the digests of new runs to it. Raises
     StoreError."""
     paths.check(root / FOLDER)
@@ -107,7 +107,7 @@ def look(root: Path, kept: Digests | None = None) -> Store:
         try:
             kept.add(new)
         except OSError as error:
-            raise store.unwritable(root / digests.FILE, error) from error
+            raise store.make_unwritable_error(root / digests.FILE, error) from error
     nights: dict[str, Night] = {}
     for one in sorted([*known.values(), *new], key=lambda one: one.stamp):
         if one.night not in nights:
@@ -183,8 +183,8 @@ def _read_new_runs(
 
 
 def _explain_missing_verdict(folder: Path, missing: str) -> tuple[State, str]:
-    if file_locks.held(folder / store.LOCK):
-        return "goes on", _describe_progress(folder / "history.jsonl")
+    if file_locks.is_held(folder / store.LOCK):
+        return "in progress", _describe_progress(folder / "history.jsonl")
     if missing.endswith("test.json"):
         return "damaged", "test.json is missing: the run was stopped before it began"
     if not (folder / "history.jsonl").exists():

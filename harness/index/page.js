@@ -48,7 +48,7 @@
       if (focused) document.querySelector(`[href="${CSS.escape(focused)}"]`)?.focus({ preventScroll: true });
       ready();
     } catch {
-      // whoever served the page has ended; it is asked again
+      // the server has stopped; try again at the next interval
     }
   }
   setInterval(look, 2000);

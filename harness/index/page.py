@@ -13,7 +13,7 @@ from splitbrain.harness.index.figures import Key, Line
 from splitbrain.harness.index.nights import PAGE, Night, Store
 from splitbrain.harness.index.view import View, next_step
 from splitbrain.harness.report import pages
-from splitbrain.harness.report.words import Tone
+from splitbrain.harness.report.formatting import Tone
 from splitbrain.harness.store import night as record
 
 REPORT = "report.html"

@@ -28,7 +28,7 @@ from splitbrain.harness import report
 from splitbrain.harness.index import nights
 from splitbrain.harness.index.page import REPORT, page
 from splitbrain.harness.index.view import view
-from splitbrain.harness.report.folder import load
+from splitbrain.harness.report.run_files import load
 from splitbrain.harness.store import StoreError, paths
 
 HOST = "127.0.0.1"
@@ -50,7 +50,7 @@ class Pages:
         with self._lock:
             began = time.monotonic()
             if self._made is None or began > self._good_until:
-                text = page(view(nights.look(self.root)), within=False, live=True)
+                text = page(view(nights.read_store(self.root)), within=False, live=True)
                 tag = hashlib.sha256(text.encode()).hexdigest()[:32]
                 # The page includes its own ETag, to poll for a newer one.
                 self._made = f'"{tag}"', text.replace('data-live=""', f'data-live="{tag}"', 1).encode()
@@ -120,7 +120,7 @@ class _Handler(SimpleHTTPRequestHandler):
         """Return whether the request names this machine as its host. If not, refuse it (rule 4)."""
         if self.headers.get("Host", "").partition(":")[0] in _HERE:
             return True
-        self.send_error(HTTPStatus.FORBIDDEN, f"This is for {' and '.join(_HERE)} alone")
+        self.send_error(HTTPStatus.FORBIDDEN, f"The host name must be {' or '.join(_HERE)}")
         return False
 
     def _send_store_page(self) -> None:
@@ -137,7 +137,7 @@ class _Handler(SimpleHTTPRequestHandler):
 
     def _send_report(self, directory: Path) -> None:
         try:
-            self._send(report.page(load(directory)).encode())
+            self._send(report.render_page(load(directory)).encode())
         except StoreError as error:
             self.send_error(HTTPStatus.INTERNAL_SERVER_ERROR, explain=str(error))
 
@@ -162,7 +162,7 @@ class _Handler(SimpleHTTPRequestHandler):
         """Discard the access log."""
 
 
-def server(root: Path, port: int) -> ThreadingHTTPServer:
+def create_server(root: Path, port: int) -> ThreadingHTTPServer:
     """Return an HTTP server for the store, ready for `serve_forever`. Port 0 means any free port. Raises
     OSError."""
     made = ThreadingHTTPServer((HOST, port), partial(_Handler, Pages(root)))

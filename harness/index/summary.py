@@ -14,7 +14,7 @@ from splitbrain.harness.index.view import View, next_step
 _MARKS = {"good": "✅", "kept": "✅", "bad": "❌", "doubt": "❔"}
 
 
-def text(view: View) -> str:
+def format_markdown(view: View) -> str:
     """Return the contents of summary.md."""
     return "\n".join(_format_lines(view)) + "\n"
 
@@ -23,28 +23,28 @@ def _format_lines(view: View) -> Iterator[str]:
     word, tone, why = words.headline(view)
     yield f"### {_MARKS[tone]} {word}"
     yield ""
-    yield " ".join([why, *map(plain, words.plan_texts(view))])
+    yield " ".join([why, *map(escape_markdown, words.plan_texts(view))])
     shown = [bug for bug in view.bugs if bug.status in words.OPEN]
     for bug in shown:
         yield from _format_bug(view, bug)
     night = view.nights[-1].name if view.nights else ""
     for bug in view.bugs:
         if bug.status == "mended" and bug.mended_in == night:
-            yield f"\n**{plain(bug.symptom)}.** {plain(words.story(bug))}"
+            yield f"\n**{escape_markdown(bug.symptom)}.** {escape_markdown(words.story(bug))}"
     if view.hunt is not None:
         yield ""
         for cause in view.hunt.failures:
-            others = f" Also: {plain('; '.join(cause.others))}." if cause.others else ""
-            yield f"- **{plain(cause.name)}.** {cause.story}{others}"
-        yield from (f"- {heading}: {plain(text)}" for heading, text in view.hunt.coverage)
+            others = f" Also: {escape_markdown('; '.join(cause.others))}." if cause.others else ""
+            yield f"- **{escape_markdown(cause.name)}.** {cause.story}{others}"
+        yield from (f"- {heading}: {escape_markdown(text)}" for heading, text in view.hunt.coverage)
     for grid in view.grids:
         yield from _format_grid(grid)
 
 
 def _format_bug(view: View, bug: Bug) -> Iterator[str]:
-    yield f"\n**{plain(bug.symptom)}.** {plain(words.story(bug))}"
+    yield f"\n**{escape_markdown(bug.symptom)}.** {escape_markdown(words.story(bug))}"
     if bug.runs and bug.runs[0].said:
-        yield f"\n> {plain(bug.runs[0].said)}"
+        yield f"\n> {escape_markdown(bug.runs[0].said)}"
     step = next_step(view.store.root, bug)
     if step is not None:
         yield f"\n{step.title}:\n"
@@ -53,10 +53,10 @@ def _format_bug(view: View, bug: Bug) -> Iterator[str]:
 
 def _format_grid(grid: Grid) -> Iterator[str]:
     yield f"\n<details><summary>{escape(words.place_text(grid.system, grid.world))}</summary>\n"
-    yield f"| | {' | '.join(map(plain, grid.nemeses))} |"
+    yield f"| | {' | '.join(map(escape_markdown, grid.nemeses))} |"
     yield f"|---{'|---' * len(grid.nemeses)}|"
     for row in grid.rows:
-        name = plain(f"{row.workload} {row.options}".strip())
+        name = escape_markdown(f"{row.workload} {row.options}".strip())
         yield f"| {name} | {' | '.join(map(_format_cell, row.cells))} |"
     yield "\n</details>"
 
@@ -68,6 +68,6 @@ def _format_cell(cell: Cell | None) -> str:
     return f"{_MARKS[words.TONES[cell.outcome]]} {cell.outcome}{f' ({more})' if more else ''}"
 
 
-def plain(text: str) -> str:
+def escape_markdown(text: str) -> str:
     """Escape a text for Markdown, and put it on one line."""
     return re.sub(r"([\\`*_\[\]<>|#])", r"\\\1", " ".join(text.split()))

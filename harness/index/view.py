@@ -71,7 +71,7 @@ def view(seen: Store, name: str | None = None) -> View:
         store=seen,
         nights=shown,
         planned=planned,
-        goes_on=planned is not None and record.goes_on(seen.root / record.FOLDER / begins),
+        goes_on=planned is not None and record.is_running(seen.root / record.FOLDER / begins),
         bugs=bugs(shown),
         grids=grid.grids(comparable, planned),
         lines=figures.lines(comparable[-figures.SHOWN :]) if comparable else {},
@@ -110,7 +110,7 @@ def next_step(root: Path, bug: Bug) -> Step | None:
                 if name == SCENARIO and _may_need_trust(folder):
                     # The store may be a stranger's, so the command that is copied does not have the option.
                     title += " (if you made this run or trust its commands and settings, add --trust)"
-                return Step(title, shlex.join([*words, typed(folder / name)]))
+                return Step(title, shlex.join([*words, shorten_path(folder / name)]))
     for folder in there:
         try:
             return Step("Run it again", shlex.join(store.read_test(folder).command))
@@ -128,7 +128,7 @@ def _may_need_trust(folder: Path) -> bool:
     return bool(test.agent or test.upgrade_to or test.extra)
 
 
-def typed(path: Path) -> str:
+def shorten_path(path: Path) -> str:
     """Return the path relative to the current directory if it is inside it, and otherwise absolute."""
     path, here = path.resolve(), Path.cwd()
     return os.fspath(path.relative_to(here) if path.is_relative_to(here) else path)

@@ -1,4 +1,4 @@
-"""The sentences and labels about a night, its bugs and its runs."""
+"""Formats the sentences and labels about a night, its bugs and its runs."""
 
 from __future__ import annotations
 
@@ -12,8 +12,8 @@ from splitbrain.harness.index.figures import Key, Line
 from splitbrain.harness.index.grid import Cell
 from splitbrain.harness.index.hunt import summarize
 from splitbrain.harness.index.nights import Night, Unjudged
-from splitbrain.harness.index.view import View, typed
-from splitbrain.harness.report.words import Tone
+from splitbrain.harness.index.view import View, shorten_path
+from splitbrain.harness.report.formatting import Tone
 from splitbrain.harness.store import Outcome
 from splitbrain.harness.store.night import NightRecord, State
 
@@ -50,7 +50,7 @@ def headline(view: View) -> tuple[str, Tone, str]:
     if not runs and view.planned is not None and not _has_unfinished_entries(view.planned):
         return NOTHING_TESTED, "doubt", "No run has come to a verdict."
     if not runs:
-        return "Nothing was judged", "doubt", "No run has come to a verdict yet."
+        return "Nothing was checked", "doubt", "No run has come to a verdict yet."
     shown = [bug for bug in bugs if bug.status in OPEN]
     failures, doubts = [bug for bug in shown if not bug.doubt], [bug for bug in shown if bug.doubt]
     fresh = [bug for bug in failures if bug.status != "goes on"]
@@ -65,7 +65,7 @@ def headline(view: View) -> tuple[str, Tone, str]:
         word, tone = NOTHING_TESTED + " so far" * view.goes_on, "doubt"
     elif doubts:
         word, tone = "Nothing failed, but some results are unknown", "doubt"
-    elif view.goes_on or any(one.state == "goes on" for one in view.unjudged):
+    elif view.goes_on or any(one.state == "in progress" for one in view.unjudged):
         word, tone = "No failure so far", "good"
     elif (
         view.unjudged
@@ -90,12 +90,12 @@ def _has_unfinished_entries(planned: NightRecord | None) -> bool:
 def plan_texts(view: View) -> Iterator[str]:
     """Yield sentences on the progress of the night's plan and hunts, and on the runs in progress."""
     if view.planned is not None and view.hunt is not None:
-        how = "goes on" if view.goes_on else "is over" if view.planned.finished else "was stopped"
+        how = "is running" if view.goes_on else "is over" if view.planned.finished else "was stopped"
         yield f"The hunt {how}. {view.hunt.headline}"
     elif view.planned is not None and (view.planned.entries or not view.planned_hunts):
         states = Counter(entry.state for entry in view.planned.entries)
         parts = [f"{states[state]} {phrase}" for state, phrase in _STATES.items() if states[state]]
-        how = "The plan goes on" if view.goes_on else "The plan is done"
+        how = "The plan is running" if view.goes_on else "The plan is done"
         if not view.goes_on and _has_unfinished_entries(view.planned):
             how = "The plan was not finished"
         yield f"{how}: {', '.join(parts)}."
@@ -108,23 +108,23 @@ def plan_texts(view: View) -> Iterator[str]:
         skipped = next((f" {one.reason}" for one in record.entries[:1] if one.state == "skipped"), "")
         how = "is over" if record.finished else "is not over"
         yield f"The hunt of {' '.join(record.hunt.shown)} {how}.{skipped or ' ' + summarize(record).headline}"
-    under_way = sum(one.state == "goes on" for one in view.unjudged)
+    under_way = sum(one.state == "in progress" for one in view.unjudged)
     if under_way:
-        yield f"{counted(under_way, 'run')} {'goes' if under_way == 1 else 'go'} on."
+        yield f"{counted(under_way, 'run')} {'is' if under_way == 1 else 'are'} in progress."
 
 
 _REASONS = 3
 _STATES: Mapping[State, str] = {
     "done": "done",
     "running": "under way",
-    "planned": "to come",
+    "planned": "pending",
     "skipped": "skipped",
     "interrupted": "interrupted",
 }
 
 
 def outcomes_text(runs: Sequence[Digest]) -> str:
-    """Return a sentence such as "Of 12 runs 7 were valid, 4 failed and 1 shows nothing." """
+    """Return a sentence such as "Of 12 runs 7 were valid, 4 failed and 1 was inconclusive." """
     if not runs:
         return "No run has come to a verdict."
     tones = [TONES[run.outcome] for run in runs]
@@ -134,7 +134,7 @@ def outcomes_text(runs: Sequence[Digest]) -> str:
             ("good", "was valid", "were valid"),
             ("kept", "showed what is allowed", "showed what is allowed"),
             ("bad", "failed", "failed"),
-            ("doubt", "shows nothing", "show nothing"),
+            ("doubt", "was inconclusive", "were inconclusive"),
         )
         if (number := tones.count(tone))  # type: ignore[arg-type]
         for phrase in [one if number == 1 else many]
@@ -204,7 +204,8 @@ def _describe_appearance(bug: Bug) -> str:
         return f": it was not there on {date}"
     if bug.before.version == bug.first.version:
         return f", though {version_text(bug.first)} did not show it on {date}"
-    return f" with {version_text(bug.first)}: {bug.before.version or 'what ran'} did not show it on {date}"
+    earlier = bug.before.version or "the earlier version"
+    return f" with {version_text(bug.first)}: {earlier} did not show it on {date}"
 
 
 def _in_version(run: Digest) -> str:
@@ -276,7 +277,7 @@ def versions_text(night: Night) -> str:
 
 def check_command(view: View, one: Unjudged) -> str:
     """Return the command that checks a run which has no verdict."""
-    return shlex.join(["splitbrain", "check", typed(view.store.root / one.run)])
+    return shlex.join(["splitbrain", "check", shorten_path(view.store.root / one.run)])
 
 
 def name_of(run: Digest) -> str:

@@ -1,1 +1,1 @@
-"""A night of runs: planned, done side by side, followed up, and written down."""
+"""Nights: runs the entries of a plan in parallel, follows up on failures, and records the results."""

@@ -35,14 +35,14 @@ class SharedMachine:
         """`jobs`: a fixed number of trials at a time, whatever the load."""
         self._workloads = workloads
         self._is_fixed = jobs is not None
-        self._least = ThisMachine(jobs).room()
+        self._least = ThisMachine(jobs).count_slots()
         self._cores = capacity.cores()
         self._workers: list[Process] = []
         self._samples = deque([load.take_sample()])
         self._last_start = -math.inf
         self._server: ForkServer | None = None
 
-    def room(self) -> int:
+    def count_slots(self) -> int:
         """Return how many trials may run now. Call it several times a second."""
         self._workers = [worker for worker in self._workers if not worker.has_ended]
         if self._is_fixed or not self._has_spare_capacity():

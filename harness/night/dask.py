@@ -24,7 +24,7 @@ from typing import IO, Any
 import msgspec
 
 from splitbrain.harness import store
-from splitbrain.harness.night.process import Process, settled
+from splitbrain.harness.night.process import Process, mark_ended
 from splitbrain.harness.night.work import Job
 from splitbrain.harness.store.night import EntryRecord
 from splitbrain.harness.workers import dask
@@ -52,7 +52,7 @@ class Cluster:
         """Raises `harness.workers.dask.NoCluster`."""
         self._client = dask.connect(address)
 
-    def room(self) -> int:
+    def count_slots(self) -> int:
         """Return the number of the workers' threads, or 1 while there is no worker."""
         return dask.threads(self._client)
 
@@ -75,7 +75,7 @@ class Remote:
         self._future.add_done_callback(lambda future: os.close(self._writing))
         self._heard = False
 
-    def heard(self) -> EntryRecord | None:
+    def receive_update(self) -> EntryRecord | None:
         if self._heard:
             return None
         self._heard = True
@@ -90,13 +90,13 @@ class Remote:
         try:
             _unpack(result, self._root)
         except OSError as error:
-            raise store.unwritable(self._root, error) from error
+            raise store.make_unwritable_error(self._root, error) from error
         except _UnsafeResult as error:
             self._died = str(error)
             return None
         return result.entry
 
-    def go_on(self) -> None:
+    def acknowledge(self) -> None:
         pass
 
     def interrupt(self) -> None:
@@ -180,15 +180,15 @@ def _run_job(asked: bytes) -> bytes:
         wanted = True
         while True:
             if select.select([process.stdout], [], [], _POLL_SECONDS)[0]:
-                update = process.heard()
+                update = process.receive_update()
                 if update is None:
                     break
                 entry = update
-                process.go_on()
+                process.acknowledge()
             elif wanted and task.state != "executing":
                 wanted = False
                 process.interrupt()
-        settled(entry, process.end())
+        mark_ended(entry, process.end())
         packed = io.BytesIO()
         with tarfile.open(fileobj=packed, mode="w:gz", compresslevel=1) as archive:
             for run in entry.runs:

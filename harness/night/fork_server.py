@@ -144,7 +144,7 @@ def _preload(system: str, world: str, workloads: Sequence[str]) -> None:
 
     for name in workloads:
         if ":" not in name:
-            assembly.workload(name)
+            assembly.find_workload(name)
     cpu_target.target_context.refresh()  # the first load of a kernel spends most of its time here
     if ":" not in system:
         registry.system(system)

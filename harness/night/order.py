@@ -36,7 +36,7 @@ class _LastResult(NamedTuple):
         return next((seed for seed in failed if seed is not None), self.entry.seed)
 
 
-def arrange(entries: Iterable[EntryRecord], earlier: Sequence[NightRecord]) -> list[EntryRecord]:
+def order_entries(entries: Iterable[EntryRecord], earlier: Sequence[NightRecord]) -> list[EntryRecord]:
     """Return the entries in the order in which to run them. `earlier`: the previous nights, the newest
     first."""
     last: dict[tuple[str, ...], _LastResult] = {}

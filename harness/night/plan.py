@@ -1,9 +1,9 @@
-"""The plan of a night: a small TOML file, and every run that it means.
+"""Parses a night's plan, a small TOML file, and expands it into runs.
 
-    budget = "8h"                    # no run begins that would not be over by then
+    budget = "8h"                    # a run starts only if it can finish within this time
     survey = true                    # also the rows of `splitbrain survey`
 
-    [[runs]]                         # every combination of what is listed
+    [[runs]]                         # one run for each combination of the listed values
     system = "mine:Store"
     workload = "register,set"        # as on the command line: two workloads
     nemesis = ["partition", "partition,kill"]        # two nemeses, the second of two kinds of fault
@@ -13,18 +13,19 @@
     world = "sim"
     workload = "all"
     nemesis = "swarm"
-    seeds = 500                      # each run of these is as many seeds
+    seeds = 500                      # each of these runs sweeps 500 seeds
 
     [[hunts]]                        # a hunt for every combination; hunts come before the runs
     system = ["etcd", "nats"]
-    budget = "30min"                 # of each
+    budget = "30min"                 # for each hunt
 
 Rules
 -----
-1. Keys are the options of a run, with the names and values that they have on the command line. A list is one
-   run for each of its values; of `setting`, which may be repeated there, it is all of them together.
-2. A mistake is one sentence that names file, number and key, before anything runs.
-3. What nobody can do is planned all the same, and skipped with its reason: no night is silent about it.
+1. Keys are the options of a run, with the names and values that they have on the command line. A list gives
+   one run for each of its values. The exception is `setting`, whose values all
+   apply to the same run.
+2. A mistake is reported before anything runs, in one sentence that names the file, the table and the key.
+3. A run that is impossible here stays in the plan, and is reported as skipped with the reason.
 """
 
 from __future__ import annotations
@@ -47,7 +48,7 @@ from splitbrain.harness.options import (
     SIMULATED_WORLD,
     Options,
     WrongOption,
-    changed,
+    list_non_defaults,
     names,
     parsed,
     resolve,
@@ -122,8 +123,8 @@ class Plan:
 def read(path: Path | None, given: Sequence[str], seed: int) -> Plan:
     """Read the plan at `path`, or the built-in plan. Raises PlanError.
 
-    `given` has the command line's options, which override the plan's in every run. `seed` is the seed of
-    every run.
+    `given` has the command line's options, which override the plan's in every run. `seed` is the
+    seed of every run.
     """
     name = "the built-in plan" if path is None else str(path)
     try:
@@ -134,7 +135,7 @@ def read(path: Path | None, given: Sequence[str], seed: int) -> Plan:
     except (NotText, limits.LimitExceeded, limits.InvalidSetting) as error:
         raise PlanError(str(error)) from error
     try:
-        budget = duration(content.pop("budget", "1h"))
+        budget = parse_duration(content.pop("budget", "1h"))
         runs, hunt_tables = content.pop("runs", []), content.pop("hunts", [])
         survey = content.pop("survey", False)
         if not isinstance(survey, bool):
@@ -220,7 +221,7 @@ def _check_combinations(tables: list[dict[str, Any]], kind: str = "runs") -> Non
         limits.PLAN_COMBINATIONS.check(total, f"[[{kind}]] number {number}")
 
 
-def duration(text: object) -> float:
+def parse_duration(text: object) -> float:
     """Parse a time such as "8h", "1h30min", "45 min" or a plain number into seconds. Raises PlanError."""
     if _DURATION.fullmatch(str(text)):
         parts = re.findall(r"([\d.]+)\s*([a-z]*)\s*", str(text))
@@ -265,14 +266,14 @@ def _expand_table(table: dict[str, Any], given: Sequence[str], seed: int) -> Ite
 
 
 def _list_hunts(tables: Any, given: Sequence[str]) -> list[PlannedHunt]:
-    """Return the hunts that the [[hunts]] tables mean. Raises PlanError, LimitExceeded."""
+    """Return the hunts that the [[hunts]] tables describe. Raises PlanError, LimitExceeded."""
     if not isinstance(tables, list) or not all(isinstance(table, dict) for table in tables):
         raise PlanError("hunts: must be [[hunts]] tables")
     _check_combinations(tables, "hunts")
     hunts = []
     for number, table in enumerate(tables, 1):
         try:
-            budget, trials = duration(table.pop("budget", HUNT_BUDGET)), table.pop("trials", None)
+            budget, trials = parse_duration(table.pop("budget", HUNT_BUDGET)), table.pop("trials", None)
             if trials is not None and (type(trials) is not int or trials < 1):
                 raise PlanError(f"trials: must be a whole number of at least 1, not {trials!r}")
             for key in table.keys() - names("plan"):
@@ -280,7 +281,7 @@ def _list_hunts(tables: Any, given: Sequence[str]) -> list[PlannedHunt]:
             for words in itertools.product(*(_to_arguments(key, item) for key, item in table.items())):
                 options = parsed([*itertools.chain(*words), *given], "hunt")
                 resolve.choose_world(options)
-                hunts.append(PlannedHunt(number, changed(options, "hunt"), budget, trials))
+                hunts.append(PlannedHunt(number, list_non_defaults(options, "hunt"), budget, trials))
         except (PlanError, WrongOption, UnknownName) as error:
             raise PlanError(f"[[hunts]] number {number}: {error}") from error
     return hunts
@@ -294,7 +295,8 @@ def _names_simulator(table: dict[str, Any]) -> bool:
 def _list_survey_entries(given: Sequence[str], seed: int) -> Iterator[EntryRecord]:
     """Yield an entry for each row of the survey that has the `given` options.
 
-    A row's result is known only for its own options, so `given` selects rows and does not change them.
+    A row's result is known only for its own options, so `given` selects rows and does not change
+    them.
     """
     for system, known in registry.known(()):
         words = [f"--system={system}", f"--world={REAL_WORLD}", *shlex.split(known.run)]
@@ -325,13 +327,15 @@ def entry_of(options: Options, workload: str, seed: int, seeds: int = 1) -> Entr
         world=value(options, "world"),
         workload=workload,
         nemesis=nemesis,
-        options=[word for word in changed(options, "plan") if not word.startswith(_FIELD_PREFIXES)],
+        options=[word for word in list_non_defaults(options, "plan") if not word.startswith(_FIELD_PREFIXES)],
         seed=seed,
         seeds=seeds,
     )
     options.splitbrain_seed = seed
     try:
-        why_not = assembly.unpromised(assembly.test_of(resolve.record(options, workload, nemesis)))
+        why_not = assembly.explain_missing_promise(
+            assembly.test_of(resolve.record(options, workload, nemesis))
+        )
     except NemesisError as error:
         _check_nemesis(options)
         why_not = str(error)
@@ -370,6 +374,6 @@ def _check_nemesis(options: Options) -> None:
         raise PlanError(f"nemesis: {error}") from error
 
 
-def given(options: Options) -> list[str]:
+def list_overrides(options: Options) -> list[str]:
     """Return the options of the command line that apply to every run of a night."""
-    return changed(options, "plan")
+    return list_non_defaults(options, "plan")

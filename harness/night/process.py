@@ -31,14 +31,14 @@ class Worker(Protocol):
 
     @property
     def stdout(self) -> IO[bytes]:
-        """A stream that becomes readable when `heard` would not block."""
+        """A stream that becomes readable when `receive_update` would not block."""
         ...
 
-    def heard(self) -> EntryRecord | None:
+    def receive_update(self) -> EntryRecord | None:
         """Wait for the worker's next update of the entry. Return None if the worker has ended."""
         ...
 
-    def go_on(self) -> None:
+    def acknowledge(self) -> None:
         """Let the worker continue, after its update was recorded."""
         ...
 
@@ -54,7 +54,7 @@ class Worker(Protocol):
 class Machines(Protocol):
     """The machines on which entries run."""
 
-    def room(self) -> int:
+    def count_slots(self) -> int:
         """Return how many entries may run at once."""
         ...
 
@@ -71,7 +71,7 @@ class ThisMachine:
         self.jobs = jobs
         self._room = jobs or max(1, min(capacity.cores(), int(capacity.memory() // _MEMORY_BYTES)))
 
-    def room(self) -> int:
+    def count_slots(self) -> int:
         return self._room
 
     def begin(self, job: Job, output: Path) -> Process:
@@ -93,11 +93,11 @@ class Process:
         self.stdout: IO[bytes] = self._process.stdout
         self._send_line(msgspec.json.encode(job))
 
-    def heard(self) -> EntryRecord | None:
+    def receive_update(self) -> EntryRecord | None:
         line = self.stdout.readline()
         return msgspec.json.decode(line, type=EntryRecord) if line.endswith(b"\n") else None
 
-    def go_on(self) -> None:
+    def acknowledge(self) -> None:
         self._send_line(b"")
 
     def _send_line(self, line: bytes) -> None:
@@ -105,7 +105,7 @@ class Process:
             self.stdin.write(line + b"\n")
             self.stdin.flush()
         except BrokenPipeError:
-            pass  # the worker is dead, which `heard` reports
+            pass  # the worker is dead, which `receive_update` reports
 
     def interrupt(self) -> None:
         self._process.send_signal(signal.SIGINT)
@@ -125,7 +125,7 @@ class Process:
             return "stopped by Ctrl-C"
         how = f"was killed by {signal.Signals(-code).name}" if code < 0 else f"ended with exit code {code}"
         last = self._output.read_text(errors="replace").splitlines()[-_OUTPUT_LINES:]
-        return f"its process {how}: {' / '.join(last) or 'it said nothing'}"
+        return f"its process {how}: {' / '.join(last) or 'no output'}"
 
 
 def _start_interpreter(stderr: IO[bytes]) -> subprocess.Popen[bytes]:
@@ -140,7 +140,7 @@ def _start_interpreter(stderr: IO[bytes]) -> subprocess.Popen[bytes]:
     )
 
 
-def settled(entry: EntryRecord, died: str | None) -> EntryRecord:
+def mark_ended(entry: EntryRecord, died: str | None) -> EntryRecord:
     """Return the entry after its worker has exited. If it was still running, mark it as interrupted."""
     if entry.state == "running":
         entry.state, entry.reason = "interrupted", died or "its process ended too early"

@@ -31,39 +31,39 @@ from typing import TextIO
 
 from splitbrain.harness import index, store
 from splitbrain.harness.night import plan
-from splitbrain.harness.night.process import Machines, Worker, settled
+from splitbrain.harness.night.process import Machines, Worker, mark_ended
 from splitbrain.harness.night.work import Job, Trial
 from splitbrain.harness.options import IN_MEMORY, SIMULATED_WORLD, resolve
 from splitbrain.harness.store import StoreError
-from splitbrain.harness.store.night import EntryRecord, Keeper
+from splitbrain.harness.store.night import EntryRecord, RecordWriter
 
 _OVERHEAD_SECONDS = 20.0
 """The estimated time of a run besides its main phase: set-up, recovery and checking."""
 _SWEEP_SECONDS = 10.0
 """The least time for which a sweep is worth starting."""
-_ROOM_BYTES = 64 << 20
+_FREE_DISK_BYTES = 64 << 20
 """The free space that one entry needs on the store's disk."""
-_TRIAL_ROOM_BYTES = 1 << 30
+_TRIAL_FREE_DISK_BYTES = 1 << 30
 """The free space that a trial on real processes needs. Systems reserve space for their logs, and crash if
 they cannot, which a hunt would report as a bug."""
 _DRAWS_MAX = 20
-"""Trials that are drawn in search of one that would be over in time."""
+"""How many trials are drawn at most to find one that fits in the remaining time."""
 _POLL_SECONDS = 0.25
 """How often a hunt asks whether its machines have room for another trial."""
 _SAVE_SPACING = 100
 """The time between two saves of a hunt's record, in units of the processor time that the last one took."""
 
-_LOOKED_FOR = "failed on real processes"
+_FAILED_ON_REAL_PROCESSES = "failed on real processes"
 
 
-class Conductor:
-    """The scheduler of one night. It closes the keeper when the night ends."""
+class Scheduler:
+    """The scheduler of one night. It closes the writer when the night ends."""
 
     OUT_OF_TIME = "the night's time budget ran out"
 
     def __init__(
         self,
-        keeper: Keeper,
+        writer: RecordWriter,
         root: Path,
         machines: Machines,
         *,
@@ -74,8 +74,8 @@ class Conductor:
         entry."""
         self._drawn = drawn
         self._on_change = on_change
-        self.record = keeper.record
-        self._keeper = keeper
+        self.record = writer.record
+        self._writer = writer
         self._root = root
         self._machines = machines
         self._demands = {
@@ -91,7 +91,7 @@ class Conductor:
         self._next_save = self._began
         self._is_saved = True
 
-    def finished(self) -> Generator[EntryRecord, None, None]:
+    def run_entries(self) -> Generator[EntryRecord, None, None]:
         """Run the night, and yield each entry as soon as it has ended.
 
         Raises StoreError if the disk is full, and KeyboardInterrupt. All workers have ended by then, and the
@@ -117,14 +117,14 @@ class Conductor:
             raise
         finally:
             self._stop_workers()
-            self._keeper.close()
+            self._writer.close()
             index.refresh(self._root, terminal)  # the index also shows entries that did not run
 
-    def left(self) -> float:
+    def remaining_seconds(self) -> float:
         """Return the seconds that are left of the budget."""
         return self.record.budget_seconds - self._spent_seconds()
 
-    def at_work(self) -> list[EntryRecord]:
+    def list_running(self) -> list[EntryRecord]:
         """Return the running entries."""
         return [self.record.entries[number] for number in self._workers]
 
@@ -134,7 +134,7 @@ class Conductor:
     def _save(self) -> None:
         self.record.spent_seconds = round(self._spent_seconds(), 1)
         began = time.process_time()
-        self._keeper.save()
+        self._writer.save()
         self._next_save = time.monotonic() + _SAVE_SPACING * (time.process_time() - began)
         self._is_saved = True
 
@@ -149,7 +149,9 @@ class Conductor:
 
     def _start_entries(self) -> bool:
         """Start as many entries as there is room for. Return whether any entry is running."""
-        while len(self._workers) < self._machines.room() and (number := self._choose_next()) is not None:
+        while (
+            len(self._workers) < self._machines.count_slots() and (number := self._choose_next()) is not None
+        ):
             free = shutil.disk_usage(self._root).free
             entry = self.record.entries[number]
             if free < self._disk_bytes_for(entry) * (len(self._workers) + 1):
@@ -158,14 +160,19 @@ class Conductor:
                 raise StoreError(f"{self._root}: only {free >> 20} MB are free, too few for another run")
             entry.state = "running"
             self._save_change(entry)
-            output = self._keeper.folder / "output" / f"{number}.txt"
-            job = Job(entry=entry, store=str(self._root), seconds=self.left(), trial=self._describe_hunt())
+            output = self._writer.folder / "output" / f"{number}.txt"
+            job = Job(
+                entry=entry,
+                store=str(self._root),
+                seconds=self.remaining_seconds(),
+                trial=self._describe_hunt(),
+            )
             try:
                 output.parent.mkdir(exist_ok=True)
                 worker = self._machines.begin(job, output)
             except OSError as error:
                 entry.state = "planned"
-                raise store.unwritable(output, error) from error
+                raise store.make_unwritable_error(output, error) from error
             except KeyboardInterrupt:
                 entry.state = "planned"
                 raise
@@ -175,27 +182,27 @@ class Conductor:
 
     def _disk_bytes_for(self, entry: EntryRecord) -> int:
         is_real_trial = self.record.hunt is not None and entry.world not in (SIMULATED_WORLD, IN_MEMORY)
-        return _TRIAL_ROOM_BYTES if is_real_trial else _ROOM_BYTES
+        return _TRIAL_FREE_DISK_BYTES if is_real_trial else _FREE_DISK_BYTES
 
     def _describe_hunt(self) -> Trial | None:
         if self.record.hunt is None:
             return None
-        known, directory = sorted(self.record.list_symptoms()), str(self._keeper.folder.resolve())
+        known, directory = sorted(self.record.list_symptoms()), str(self._writer.folder.resolve())
         return Trial(known_causes=known, events=self.record.hunt.events, night=directory)
 
     def _list_fitting(self) -> list[int]:
-        """Return the planned entries that would be over in time."""
+        """Return the planned entries that fit in the remaining time."""
         return [
             number
             for number, demand in self._demands.items()
-            if self.record.entries[number].state == "planned" and demand.seconds <= self.left()
+            if self.record.entries[number].state == "planned" and demand.seconds <= self.remaining_seconds()
         ]
 
     def _draw_trial(self) -> list[int]:
-        """Plan the next trial that would be over in time, and return its number. If none is, draw no more."""
+        """Add a trial that fits in the remaining time, and return its number. Stop drawing if none fits."""
         for entry in itertools.islice(self._drawn or (), _DRAWS_MAX):
             demand = _Requirements.of(entry, self._root)
-            if demand.seconds <= self.left():
+            if demand.seconds <= self.remaining_seconds():
                 self._demands[number := len(self.record.entries)] = demand
                 self.record.entries.append(entry)
                 return [number]
@@ -207,11 +214,11 @@ class Conductor:
         taken = {place for number in self._workers for place in self._demands[number].places}
         in_time = self._list_fitting() or self._draw_trial()
         possible = [number for number in in_time if taken.isdisjoint(self._demands[number].places)]
-        simulated = {entry.world == SIMULATED_WORLD for entry in self.at_work()}
+        simulated = {entry.world == SIMULATED_WORLD for entry in self.list_running()}
 
         def rank(number: int) -> tuple[bool, bool]:
             entry = self.record.entries[number]
-            return entry.because != _LOOKED_FOR, (entry.world == SIMULATED_WORLD) in simulated
+            return entry.because != _FAILED_ON_REAL_PROCESSES, (entry.world == SIMULATED_WORLD) in simulated
 
         return min(possible, key=rank, default=None)
 
@@ -223,7 +230,7 @@ class Conductor:
         for entry in self.record.entries:
             same = (entry.system, entry.workload) == (over.system, over.workload)
             if same and entry.world == SIMULATED_WORLD and entry.state == "planned":
-                entry.because = _LOOKED_FOR
+                entry.because = _FAILED_ON_REAL_PROCESSES
 
     # --- Receiving updates
 
@@ -234,7 +241,7 @@ class Conductor:
                 self._prioritize_simulation(self.record.entries[number])
             self._save_change(self.record.entries[number])
             if worker is not None:
-                worker.go_on()
+                worker.acknowledge()
                 self._on_change(number)
             else:
                 yield self.record.entries[number]
@@ -247,7 +254,7 @@ class Conductor:
         for key, _ in self._selector.select(None if self.record.hunt is None else _POLL_SECONDS):
             number: int = key.data
             worker = self._workers[number]
-            entry = worker.heard()
+            entry = worker.receive_update()
             if entry is not None:
                 if entry.trial_runs:
                     entry.judged_seconds = self.record.entries[number].judged_seconds or round(
@@ -258,7 +265,7 @@ class Conductor:
                 continue
             self._selector.unregister(worker.stdout)
             del self._workers[number]
-            self.record.entries[number] = settled(self.record.entries[number], worker.end())
+            self.record.entries[number] = mark_ended(self.record.entries[number], worker.end())
             yield number, None
 
     def _stop_workers(self) -> None:
@@ -269,7 +276,7 @@ class Conductor:
             for _, sender in self._receive_updates():
                 self._try_to_save()
                 if sender is not None:
-                    sender.go_on()
+                    sender.acknowledge()
         self._try_to_save()
 
     def _try_to_save(self) -> None:

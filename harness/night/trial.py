@@ -16,11 +16,11 @@ from splitbrain.harness.store.night import TrialRecord
 from splitbrain.harness.store.signatures import symptoms
 
 _RECORDS = ("test.json", "verdicts.json")
-"""The files from which the index knows a run."""
+"""The files that the index needs to list a run."""
 
 
 def observe(directory: Path, results: Results, events: Mapping[str, str]) -> TrialRecord:
-    """Return what happened in a run that was judged. `events`: texts to look for in the logs, by name."""
+    """Return the statistics of a checked run. `events`: texts to look for in the logs, by name."""
     faults: Counter[str] = Counter()
     aimed = 0
     for fault in effective_faults(History.read(directory / "history.jsonl")):

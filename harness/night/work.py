@@ -40,8 +40,8 @@ from splitbrain.harness.night import plan, trial
 from splitbrain.harness.options import SIMULATED_WORLD, rerun, resolve
 from splitbrain.harness.run.crowding import Crowding
 from splitbrain.harness.run.recorder import Unwritable
-from splitbrain.harness.simulation import scenario, shrink, sweep, words
-from splitbrain.harness.simulation.keep import keep_run
+from splitbrain.harness.simulation import formatting, scenario, shrink, sweep
+from splitbrain.harness.simulation.stored_run import store_run
 from splitbrain.harness.store import Results, TestRecord, night
 from splitbrain.harness.store.night import EntryRecord, RunRecord
 
@@ -90,7 +90,7 @@ class Work:
         self._send_update = send_update
         self._trial = job.trial
 
-    def do(self) -> None:
+    def run(self) -> None:
         """Run the entry with its reruns, and set its final state."""
         entry = self.entry
         try:
@@ -99,11 +99,11 @@ class Work:
             elif entry.world == SIMULATED_WORLD:
                 self._simulate()
             elif (
-                self._run(self._make_test_record()).outcome is not None
+                self._run_once(self._make_test_record()).outcome is not None
                 and self._needs_rerun()
                 and self._has_time_left()
             ):
-                self._run(self._make_test_record())
+                self._run_once(self._make_test_record())
         except Missing as missing:
             entry.state, entry.reason = "skipped", str(missing)
         except (store.StoreError, Unwritable) as error:
@@ -128,7 +128,7 @@ class Work:
     def _make_test_record(self) -> TestRecord:
         return resolve.record(self._options, self.entry.workload, self.entry.nemesis)
 
-    def _run(self, test_record: TestRecord, failed: sweep.Swept | None = None) -> RunRecord:
+    def _run_once(self, test_record: TestRecord, failed: sweep.SeedRun | None = None) -> RunRecord:
         """Do one run, and record it. `failed` is the swept run that it repeats, if that failed."""
         entry, done, began = self.entry, RunRecord(seed=test_record.seed), time.monotonic()
 
@@ -157,7 +157,7 @@ class Work:
             self._mark_interrupted(why)
         else:
             if failed is not None and failed.result.outcome != results.outcome:
-                self._keep_failure(test_record, failed)
+                self._store_failure(test_record, failed)
             if self._trial is not None:
                 done.trial = trial.observe(directory, results, self._trial.events)
             done.outcome = results.outcome
@@ -172,10 +172,10 @@ class Work:
     # --- In a hunt
 
     def _run_trial(self) -> None:
-        if not self._has_new_symptom(self._run(self._make_test_record())):
+        if not self._has_new_symptom(self._run_once(self._make_test_record())):
             return
         for _ in range(1 if self.entry.world == SIMULATED_WORLD else RERUNS):
-            if not self._has_time_left() or self._run(self._make_test_record()).outcome is None:
+            if not self._has_time_left() or self._run_once(self._make_test_record()).outcome is None:
                 return
 
     def _has_new_symptom(self, run: RunRecord) -> bool:
@@ -202,7 +202,7 @@ class Work:
         failed = self._sweep(common)
         swept = common.record(self.entry.workload, self.entry.seed if failed is None else failed.result.seed)
         again = msgspec.structs.replace(swept, started=store.now(), command=rerun.command(swept))
-        done = self._run(again, failed)
+        done = self._run_once(again, failed)
         if (
             done.outcome not in (None, "setup failed", *store.KEPT)
             and done.folder is not None
@@ -210,7 +210,7 @@ class Work:
         ):
             self._shrink(self._root / done.folder)
 
-    def _sweep(self, common: sweep.Plan) -> sweep.Swept | None:
+    def _sweep(self, common: sweep.Plan) -> sweep.SeedRun | None:
         """Try the seeds, and return the first run that fails, if any."""
         entry, told = self.entry, time.monotonic()
         entry.tried = 0
@@ -226,7 +226,7 @@ class Work:
                 told = time.monotonic()
         return None
 
-    def _keep_failure(self, test_record: TestRecord, failed: sweep.Swept) -> None:
+    def _store_failure(self, test_record: TestRecord, failed: sweep.SeedRun) -> None:
         """Store a swept run that its rerun did not repeat, and list it before the rerun."""
         entry, result = self.entry, failed.result
         run = RunRecord(seed=result.seed, outcome=result.outcome, seconds=round(result.seconds, 3))
@@ -236,7 +236,7 @@ class Work:
         directory = store.create(self._root, test_record.name)
         run.folder = directory.relative_to(self._root).as_posix()
         self._send_update(entry)
-        keep_run(directory, test_record, failed)
+        store_run(directory, test_record, failed)
 
     def _shrink(self, folder: Path) -> None:
         """Shrink the failure, and write the smallest scenario beside its report."""
@@ -254,8 +254,8 @@ class Work:
         except KeyboardInterrupt:
             pass  # keep the smallest scenario so far
         (folder / night.SMALL).write_bytes(scenario.encode(smallest))
-        (folder / night.SCRIPT).write_text(words.script(smallest) + "\n")
-        (folder / night.TEST).write_text(words.test(smallest))
+        (folder / night.SCRIPT).write_text(formatting.format_timeline(smallest) + "\n")
+        (folder / night.TEST).write_text(formatting.format_pytest(smallest))
 
 
 def _explain_early_end(results: Results) -> str | None:
@@ -283,7 +283,7 @@ def main() -> None:
         told.flush()
         written.get()
 
-    Work(job, send_update).do()
+    Work(job, send_update).run()
     over.set()
 
 

@@ -396,7 +396,7 @@ def value(options: Options, name: str) -> Any:
     return getattr(options, _BY_DESTINATION[_destination(name)].destination, None)
 
 
-def changed(options: Options, command: Command = "test") -> list[str]:
+def list_non_defaults(options: Options, command: Command = "test") -> list[str]:
     """Return the options of `command` that differ from their defaults, as command-line words."""
     return [
         word

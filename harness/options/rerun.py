@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from splitbrain.harness.store.spec import Spec
 
 TYPED = "splitbrain_typed"
-"""The attribute of pytest's options that holds the result of `typed`."""
+"""The attribute of pytest's options that holds the result of `recover_pytest_command`."""
 
 
 def command(spec: Spec, prefix: Sequence[str] | None = None) -> list[str]:
@@ -28,9 +28,9 @@ def command(spec: Spec, prefix: Sequence[str] | None = None) -> list[str]:
 
 def words(spec: Spec) -> list[str]:
     """Return the options that describe the run: its workload, its nemesis, and whatever is not a default."""
-    from splitbrain.harness.assembly import workload
+    from splitbrain.harness.assembly import find_workload
 
-    nodes, defaults = len(spec.nodes) // spec.datacenters, workload(spec.workload)
+    nodes, defaults = len(spec.nodes) // spec.datacenters, find_workload(spec.workload)
     # With --hosts or --containers, the default is one node for each of them.
     placed = any(getattr(spec, option.field) for option in TABLE if option.world and option.field)
     implied = {
@@ -49,7 +49,7 @@ def words(spec: Spec) -> list[str]:
     return found
 
 
-def alone() -> list[str]:
+def isolated_pytest_arguments() -> list[str]:
     """Return the pytest arguments that run this suite and ignore the project in the current directory."""
     harness = Path(__file__).parents[1]
     return [
@@ -64,12 +64,12 @@ def alone() -> list[str]:
     ]
 
 
-def typed(arguments: Sequence[str], *, load_plugin: bool) -> list[str]:
+def recover_pytest_command(arguments: Sequence[str], *, load_plugin: bool) -> list[str]:
     """Return the command that started pytest with `arguments`, without the options of a run.
 
     With `load_plugin`, the command loads the plugin early enough for pytest to accept those options.
     """
-    ours = alone()
+    ours = isolated_pytest_arguments()
     if list(arguments[: len(ours)]) == ours:
         return [*program(), *parser().parse_known_args(arguments[len(ours) :])[1]]
     plugin = ["-p", "splitbrain.harness.plugin"] if load_plugin else []

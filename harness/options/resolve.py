@@ -77,7 +77,7 @@ def places(options: Options) -> Sequence[str] | None:
     return chosen.places() if isinstance(chosen, Configurable) else None
 
 
-def adopts(options: Options) -> bool:
+def is_adopting(options: Options) -> bool:
     """Return whether the options name nodes on which the system already runs."""
     from splitbrain.harness.worlds import Adopting
 
@@ -121,7 +121,7 @@ def spec(options: Options, workload: str, nemesis: str) -> Spec:
     from splitbrain.harness import assembly
     from splitbrain.harness.store.spec import Spec
 
-    defaults = assembly.workload(workload)
+    defaults = assembly.find_workload(workload)
     complete: dict[str, Any] = {
         "seed": 0,
         "rate": defaults.rate,
@@ -144,13 +144,13 @@ def record(options: Options, workload: str, nemesis: str) -> TestRecord:
 
     described = spec(options, workload, nemesis)
     try:
-        capabilities = assembly.besides(world(options), nemesis)
+        capabilities = assembly.probe_capabilities(world(options), nemesis)
     except SetupError as error:
         raise WrongOption(str(error)) from error
     return msgspec.structs.replace(
         assembly.record_of(described),
         started=now(),
         command=rerun.command(described, getattr(options, rerun.TYPED, None)),
-        adopted=adopts(options),
+        adopted=is_adopting(options),
         **capabilities,
     )

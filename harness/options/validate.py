@@ -44,7 +44,7 @@ def check_night(options: Options) -> None:
             raise WrongOption(f"--{name}: it has no effect without --nightly")
 
 
-def unused_interval(options: Options) -> str | None:
+def explain_unused_interval(options: Options) -> str | None:
     """Return a message if `--interval` or `--fault-duration` is given and there are no faults.
 
     `check` accepts that, because a night applies one interval to all its nemeses, including `none`.
@@ -153,8 +153,8 @@ def _check_world(options: Options) -> None:
     taken = chosen.options if isinstance(chosen, Configurable) else {}
     for option in TABLE:
         if option.world and value(options, option.name) is not None and option.name not in taken:
-            raise WrongOption(f"--{option.name}: the {chosen.name} world has no use for it")
-    if resolve.adopts(options) and value(options, "agent") is not None:
+            raise WrongOption(f"--{option.name}: the {chosen.name} world does not use this option")
+    if resolve.is_adopting(options) and value(options, "agent") is not None:
         raise WrongOption("--agent: the nodes run a system already, and nothing else is started there")
     there, wanted = resolve.places(options), value(options, "nodes")
     if there is not None and wanted is not None and wanted * value(options, "datacenters") > len(there):

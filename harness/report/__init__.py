@@ -10,11 +10,11 @@ Rules
    scripts insert them as text.
 4. The page never fails. Where data is missing, damaged or too long, the page says so instead.
 
-Modules: `folder` loads the run, and `embedded_run` packs it into the page. `words` formats text. `evidence`,
-`linearization` and `cycle` lay out the diagrams of violations. `protocol` and `log_events` prepare the
-protocol view, `series` and `charts` the Bokeh charts, and `logs` the log viewer. The templates and scripts
-are page.html, pictures.html, page.css, page.js and protocol.js. `pages`, base.css and base.js are shared with
-the store's index.
+Modules: `run_files` loads the run, and `embedded_run` packs it into the page. `formatting` formats text.
+`evidence`, `linearization` and `cycle` lay out the diagrams of violations. `protocol` and `log_events`
+prepare the protocol view, `series` and `charts` the Bokeh charts, and `logs` the log viewer. The templates
+and scripts are page.html, pictures.html, page.css, page.js and protocol.js. `pages`, base.css and base.js are
+shared with the store's index.
 
 `python -m splitbrain.harness.report.screenshot` takes a screenshot of a report.
 """
@@ -27,8 +27,8 @@ import shlex
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from splitbrain.harness.report import embedded_run, pages, words
-from splitbrain.harness.report.folder import Run, load, texts
+from splitbrain.harness.report import embedded_run, formatting, pages
+from splitbrain.harness.report.run_files import Run, load, read_source_files
 
 if TYPE_CHECKING:
     import numpy as np
@@ -46,16 +46,16 @@ def write(directory: Path) -> Path:
 
     Raises NotADirectoryError if the directory is missing, and OSError if the page cannot be written.
     """
-    return pages.write(directory / "report.html", page(load(directory)))
+    return pages.write(directory / "report.html", render_page(load(directory)))
 
 
-def page(run: Run) -> str:
+def render_page(run: Run) -> str:
     """Render the run's report as HTML."""
     from splitbrain.harness.report import figures
 
     data, shown = _build_content(run)
     bokeh = figures.read_bokeh_script() if "charts" in data else ""
-    word, tone, why = words.headline(run.results)
+    word, tone, why = formatting.headline(run.results)
     scripts = {name: (_HERE / f"{name}.js").read_text(encoding="utf-8") for name in ("page", "protocol")}
     return pages.render(
         _HERE / "page.html",
@@ -67,14 +67,14 @@ def page(run: Run) -> str:
         word=word,
         tone=tone,
         why=why,
-        faults=words.faults_of(run.results),
-        models=list(words.models_texts(run.results)),
+        faults=formatting.faults_of(run.results),
+        models=list(formatting.models_texts(run.results)),
         command=shlex.join(run.test.command) if run.test is not None else "",
         bokeh=_compress(bokeh.encode()),
         data=_compress(_encode_json(data)),
         protocol=data.get("protocol"),
         carried=embedded_run.pack(run.directory),
-        texts=texts(run),
+        texts=read_source_files(run),
         **shown,
     )
 
@@ -126,7 +126,7 @@ def _build_content(run: Run) -> tuple[dict[str, Any], dict[str, Any]]:
     shown["levels"] = logs.LEVELS
     data["logs"] = [
         {"node": log.node, "lines": log.lines, "levels": log.levels, "times": log.times, "head": log.head,
-         "omitted": words.size_text(log.omitted) if log.omitted else "", "path": log.path}
+         "omitted": formatting.size_text(log.omitted) if log.omitted else "", "path": log.path}
         for log in found
     ]  # fmt: skip
     return data, shown

@@ -23,7 +23,7 @@ import numpy as np
 from splitbrain.harness.report import series
 from splitbrain.harness.report.figures import Figure, Model, Source, fixed_ticker, map_columns
 from splitbrain.harness.report.figures import serialize_document as bokeh_document
-from splitbrain.harness.report.words import duration_text
+from splitbrain.harness.report.formatting import duration_text
 
 if TYPE_CHECKING:
     from numpy.typing import NDArray

@@ -19,7 +19,7 @@ import msgspec
 
 from splitbrain.harness.history import History
 from splitbrain.harness.report.evidence import CHARACTER_WIDTH
-from splitbrain.harness.report.words import value_text
+from splitbrain.harness.report.formatting import value_text
 from splitbrain.harness.verdict import Evidence
 
 WORDS_MAX = 8

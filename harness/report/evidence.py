@@ -17,8 +17,8 @@ import numpy as np
 from numpy.typing import NDArray
 
 from splitbrain.harness.history import OK, History
+from splitbrain.harness.report.formatting import duration_text, operation_text, outcome_hint, value_text
 from splitbrain.harness.report.shades import LabelledFault, Shade, lay_out_shades
-from splitbrain.harness.report.words import duration_text, operation_text, outcome_hint, value_text
 from splitbrain.harness.verdict import Evidence
 
 OPERATIONS_MAX = 40

@@ -27,8 +27,8 @@ import msgspec
 
 from splitbrain.harness.history import History
 from splitbrain.harness.report.evidence import BREAK_SECONDS, CHARACTER_WIDTH, AxisBreak, Row, rows_width
+from splitbrain.harness.report.formatting import duration_text, value_text
 from splitbrain.harness.report.shades import LabelledFault, Shade, lay_out_shades
-from splitbrain.harness.report.words import duration_text, value_text
 from splitbrain.harness.verdict import Evidence
 
 OPERATIONS_MAX = 40

@@ -9,7 +9,7 @@ from functools import cache
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from splitbrain.harness.report import words
+from splitbrain.harness.report import formatting
 from splitbrain.harness.store import paths
 
 if TYPE_CHECKING:
@@ -70,17 +70,19 @@ def _template_environment(directory: Path) -> Environment:
         lstrip_blocks=True,
     )
     environment.filters |= {
-        "duration": words.duration_text,
-        "size": words.size_text,
-        "moment": words.timestamp_text,
+        "duration": formatting.duration_text,
+        "size": formatting.size_text,
+        "moment": formatting.timestamp_text,
         # Faults have a table of their own.
         "figures": lambda verdict: (
-            words.flatten_details({name: one for name, one in verdict.details.items() if name != "faults"})
+            formatting.flatten_details(
+                {name: one for name, one in verdict.details.items() if name != "faults"}
+            )
             if verdict.details.keys() - {"faults"}
             else []
         ),
-        "fault_name": words.fault_name,
-        "leaders": words.leaders_text,
+        "fault_name": formatting.fault_name,
+        "leaders": formatting.leaders_text,
         "count": lambda number: f"{number:,}",
     }
     return environment

@@ -347,7 +347,7 @@ window.drawProtocol = ({nodes, steps, faults, broken, why, evidence, messages, l
         const both = `${rivals[0]} and ${step.node}`, split = lookedInto && !led.has(step.term) && step.term < lastTerm;
         if (rivals.length === 1) found.push({at: step.at, tone: termClass(step.term), ...split ? {
           text: `split vote in term ${step.term}`, rare: true,
-          why: `A split vote: ${both} both stand for election in term ${step.term}, and each votes for itself. Nobody gets a majority, so this term has no leader. Raft uses random timeouts to make that rare.`,
+          why: `A split vote: ${both} both stand for election in term ${step.term}, and each votes for itself. Neither gets a majority, so this term has no leader. Raft uses random timeouts to make that rare.`,
         } : {text: `${both} both want to lead term ${step.term}`}});
       }
       const terms = step.terms ?? [], newest = terms[terms.length - 1 - (step.last ?? 0) + (step.commit ?? 0)];

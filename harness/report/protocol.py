@@ -7,8 +7,8 @@ from collections.abc import Iterable, Sequence
 from typing import Any
 
 from splitbrain.harness.history import History, Op
+from splitbrain.harness.report.formatting import value_text
 from splitbrain.harness.report.shades import LabelledFault
-from splitbrain.harness.report.words import value_text
 from splitbrain.harness.store import Results
 from splitbrain.harness.store.protocol_trace import Step
 from splitbrain.harness.verdict import Evidence

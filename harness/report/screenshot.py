@@ -38,7 +38,7 @@ _FLAGS = (
 )
 
 
-def missing() -> str | None:
+def find_missing_dependency() -> str | None:
     """Return which dependency of the browser is missing and how to install it, or None."""
     try:
         import selenium  # noqa: F401
@@ -50,7 +50,7 @@ def missing() -> str | None:
 
 
 @contextmanager
-def browser() -> Iterator[Chrome]:
+def start_browser() -> Iterator[Chrome]:
     """Start a headless Chromium with a temporary profile. It logs its console and every request."""
     from selenium.webdriver import Chrome, ChromeOptions
     from selenium.webdriver.chrome.service import Service
@@ -68,7 +68,9 @@ def browser() -> Iterator[Chrome]:
             driver.quit()
 
 
-def show(driver: Chrome, page: Path, *, width: int = 1440, height: int = 900, dark: bool = False) -> None:
+def open_page(
+    driver: Chrome, page: Path, *, width: int = 1440, height: int = 900, dark: bool = False
+) -> None:
     """Open a page in a window of this size and wait until its charts are drawn."""
     driver.execute_cdp_cmd(
         "Emulation.setDeviceMetricsOverride",
@@ -85,10 +87,10 @@ def show(driver: Chrome, page: Path, *, width: int = 1440, height: int = 900, da
             raise TimeoutError(f"{page}: not drawn within a minute")
         time.sleep(0.02)
     if state != "drawn":
-        raise RuntimeError(f"{page}: {console(driver)}")
+        raise RuntimeError(f"{page}: {read_console(driver)}")
 
 
-def console(driver: Chrome) -> list[dict[str, Any]]:
+def read_console(driver: Chrome) -> list[dict[str, Any]]:
     """Return the browser console's entries since the previous call."""
     entries = driver.get_log("browser")  # type: ignore[no-untyped-call]
     # Chromium's own start page sometimes logs errors.
@@ -122,12 +124,12 @@ def main(arguments: list[str] | None = None) -> int:
     parser.add_argument("--dark", action="store_true")
     parser.add_argument("--full", action="store_true", help="the whole page instead of its first screen")
     options = parser.parse_args(arguments)
-    problem = missing()
+    problem = find_missing_dependency()
     if problem is not None:
         sys.stderr.write(f"{problem}\n")
         return 5
-    with browser() as driver:
-        show(
+    with start_browser() as driver:
+        open_page(
             driver,
             options.store / "report.html",
             width=options.width,

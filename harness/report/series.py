@@ -13,7 +13,7 @@ from numpy.typing import NDArray
 
 from splitbrain.harness.faults.timeline import CHECK_OFFSETS, began_ns
 from splitbrain.harness.history import FAIL, INFO, OK, History
-from splitbrain.harness.report.words import duration_text, fault_text, operation_text, outcome_hint
+from splitbrain.harness.report.formatting import duration_text, fault_text, operation_text, outcome_hint
 from splitbrain.harness.store import MarkRecord, TestRecord
 
 Floats = NDArray[np.float64]

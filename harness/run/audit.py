@@ -27,15 +27,16 @@ from splitbrain.harness.faults.timeline import is_start, kind_name, links_in
 from splitbrain.harness.worlds import Cluster, InjectionError, Link, Probed
 
 LINKS_MAX = 210
-"""All links of 15 nodes. Of more, a sample is probed, or the kernel's neighbour table overflows."""
+"""The maximum number of links to probe: all links of 15 nodes. A larger cluster is sampled, because more
+probes would overflow the kernel's neighbour table."""
 ARRIVAL_SECONDS = 5.0
-"""How long probes are sent again on a link that should be open."""
+"""How long probes are resent on a link that should be open."""
 FIRST_ARRIVAL_SECONDS = 1.0
-"""The same before the first fault, when a silent link only means that a firewall drops the probes."""
+"""How long probes are resent before the first fault, when a silent link only means a firewall."""
 PROBES_MAX = 200
-"""Per link: a socket's default buffer holds little more."""
+"""The maximum number of probes on one link. A socket's default buffer holds little more."""
 JUMP_SECONDS_MIN = 3.0
-"""A host's own clock may be off by less."""
+"""The smallest clock jump that is verified. A host's own error could hide a smaller one."""
 _FALSE_ALARM = 1e-9
 """The highest accepted probability that a lossy link passes every probe."""
 _RETRY_SECONDS = 0.02
@@ -108,7 +109,7 @@ class Audit:
             if kind.pauses and self._probed is not None:
                 paused = await self._probed.is_paused(node)
                 if paused is not None and paused != starts and cluster.running(node):
-                    recorded, found = ("paused", "runs") if starts else ("resumed", "stands still")
+                    recorded, found = ("paused", "runs") if starts else ("resumed", "is paused")
                     raise InjectionError(f"{node} is recorded as {recorded}, but it {found}")
 
     async def _verify_clocks(self, clocks: Mapping[str, Mapping[str, float]]) -> None:
@@ -173,7 +174,7 @@ class Audit:
             await asyncio.sleep(_RETRY_SECONDS)
 
     def _filter_running(self, links: Set[Link]) -> set[Link]:
-        """A node without power neither sends nor receives."""
+        """Return the links between running nodes. A node without power neither sends nor receives."""
         return {link for link in links if all(map(self._cluster.running, link))}
 
     def _new_token(self) -> str:

@@ -69,7 +69,7 @@ def judge(
     own problems count.
     """
     verdicts = [check(checker, history, CHECK_TIMEOUT) for checker in checkers]
-    outcome, summary = weigh(verdicts, problems, safety_only)
+    outcome, summary = decide_outcome(verdicts, problems, safety_only)
     counts = _count_outcomes(history)
     return Results(
         outcome=outcome,
@@ -82,7 +82,7 @@ def judge(
     )
 
 
-def weigh(
+def decide_outcome(
     verdicts: Sequence[Verdict], problems: Sequence[Problem | ProblemRecord], safety_only: bool
 ) -> tuple[Outcome, str]:
     """Return the outcome of a run with these verdicts and problems, and the most severe reason for it."""
@@ -143,7 +143,7 @@ def publish(directory: Path, results: Results) -> Results:
     return results
 
 
-def unanswered(results: Results) -> bool:
+def is_unanswered(results: Results) -> bool:
     """Return whether the outcome is unknown only because the nodes had stopped responding."""
     return (
         results.outcome == "unknown"
@@ -156,12 +156,12 @@ def _add_late_problem(results: Results, message: str) -> None:
     """Add a problem of the harness that occurred after the checkers had finished."""
     problem = ProblemRecord(kind="harness", message=message)
     results.problems.append(problem)
-    outcome = weightiest([results.outcome, _BY_PROBLEM[problem.kind]])
+    outcome = most_severe([results.outcome, _BY_PROBLEM[problem.kind]])
     if outcome != results.outcome:
         results.outcome, results.summary = outcome, message
 
 
-def weightiest(outcomes: Iterable[Outcome]) -> Outcome:
+def most_severe(outcomes: Iterable[Outcome]) -> Outcome:
     """Return the most severe outcome, or `unknown` if there is none."""
     return min(outcomes, key=WEIGHT.index, default="unknown")
 

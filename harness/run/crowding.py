@@ -17,7 +17,7 @@ from __future__ import annotations
 from splitbrain.harness.workers import load
 
 SATURATED = 0.93
-"""The mean load from which on processes are assumed to have waited long for a processor."""
+"""The mean load above which processes are assumed to have waited long for a processor."""
 EXTRA_WAITS = 2
 
 CROWDED = "A time bound was missed while the processors were saturated, which says nothing of the system"

@@ -72,6 +72,6 @@ class Driver:
             return None
 
     async def idle_until(self, time_ns: int) -> None:
-        """Leave the cluster alone until then. A replay does this where the recorded run was waiting."""
+        """Do nothing until `time_ns`. A replay does this where the recorded run was waiting."""
         if (left_ns := time_ns - self.now()) > 0 and not self.problems.has("interrupted"):
             await self.drive(gen.nemesis(gen.sleep(left_ns / 1e9)), await_clients=False)

@@ -56,7 +56,7 @@ def final_operations(test: Test, running: Set[str]) -> Generator:
 
 
 def final_operations_of_others(test: Test, running: Set[str]) -> Generator:
-    """Return the same for the threads that are added for `nodes_without_clients`.
+    """Return the final operations of the threads that are added for `nodes_without_clients`.
 
     The recovery has not waited for these nodes, so each is probed until it answers.
     """
@@ -72,7 +72,7 @@ def final_operations_of_others(test: Test, running: Set[str]) -> Generator:
 
 
 def _pace(test: Test, source: Source) -> Generator:
-    """Retries must not flood a node that is down."""
+    """Limit the rate of the operations, so that retries do not flood a node that is down."""
     return gen.clients(gen.keyed("final", gen.stagger(1 / test.rate, source)))
 
 
@@ -83,7 +83,7 @@ class LastOutcomes:
         self._latest: dict[str, Op] = {}
 
     def note(self, event: Op) -> bool:
-        """Take a completion. Returns False, so that it can serve as the interpreter's `stop_when`."""
+        """Record a completion. Returns False, so that it can serve as the interpreter's `stop_when`."""
         self._latest[str(event.node)] = event
         return False
 

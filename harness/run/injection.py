@@ -62,13 +62,13 @@ class Injector:
                     value = {**value, **await self._observe(operation.f, value)}
         except TimeoutError as error:
             if not limit.expired():  # a command on a node has a timeout and a message of its own
-                raise InjectionError(str(error) or "a part of it was not done in time") from error
+                raise InjectionError(str(error) or "one of its steps timed out") from error
             raise InjectionError(f"not done within {timeout:g} s") from None
         if is_start(operation.f):
-            self._leaders.began(kind_name(operation.f))
+            self._leaders.on_fault_start(kind_name(operation.f))
         elif is_fault(operation.f):
-            self._leaders.ended(kind_name(operation.f))
-            if isinstance(value, dict) and (changes := self._leaders.news()):
+            self._leaders.on_fault_stop(kind_name(operation.f))
+            if isinstance(value, dict) and (changes := self._leaders.take_changes()):
                 return {**value, "leaders": changes}
         return value
 
@@ -93,10 +93,10 @@ class Injector:
         return {name: found for name, found in observed.items() if found}
 
     def note(self, event: Op) -> None:
-        """Record an event of the nemesis, for `lacking` and `unfinished`."""
+        """Record an event of the nemesis, for `list_missed_kinds` and `describe_unfinished`."""
         self._events.append(msgspec.structs.replace(event, index=len(self._events)))
 
-    def unfinished(self) -> Operation | None:
+    def describe_unfinished(self) -> Operation | None:
         """Return the operation under way, if there is one, with what it has done so far as the value."""
         if len(self._events) % 2 == 0:
             return None
@@ -117,7 +117,7 @@ class Injector:
                 )
             )
 
-    def lacking(self) -> list[str]:
+    def list_missed_kinds(self) -> list[str]:
         """Return the requested kinds of fault that have not taken effect, and that another draw may still
         achieve.
 

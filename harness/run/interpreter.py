@@ -35,7 +35,7 @@ from typing import Any
 
 import msgspec
 
-from splitbrain.harness.errors import Unanswered, raised
+from splitbrain.harness.errors import Unanswered, describe_exception
 from splitbrain.harness.generator import (
     PENDING,
     Context,
@@ -449,7 +449,7 @@ class Interpreter:
             self._on_bug(str(mistake))
             return ("info", operation.value, str(mistake)), False
         except Exception as bug:  # a client's bug must be reported, and not blamed on the system
-            self._on_bug(f"client of {self._nodes[thread]}, {operation.f}: {raised(bug)}")
+            self._on_bug(f"client of {self._nodes[thread]}, {operation.f}: {describe_exception(bug)}")
             return ("info", operation.value, f"bug in the client: {type(bug).__name__}: {bug}"), False
 
     async def _open_for_thread(self, thread: int) -> tuple[Client | None, str | None]:
@@ -465,7 +465,7 @@ class Interpreter:
         except (Refused, Indeterminate, OSError) as error:
             return None, f"no client: {str(error) or type(error).__name__}"
         except Exception as bug:  # as in `_perform`
-            self._on_bug(f"opening a client of {node}: {raised(bug)}")
+            self._on_bug(f"opening a client of {node}: {describe_exception(bug)}")
             return None, f"no client: bug: {type(bug).__name__}: {bug}"
 
     async def _inject(self, operation: Operation) -> _Outcome:
@@ -476,7 +476,7 @@ class Interpreter:
             value = failure.value if isinstance(failure, FailedFault) else value
             error = f"{operation.f}: {failure}"
         except Exception as bug:  # a fault that did not happen must end the run, whatever the reason
-            error = f"nemesis, {operation.f}: {raised(bug)}"
+            error = f"nemesis, {operation.f}: {describe_exception(bug)}"
         self._on_injection_failure(error)
         return "info", value, error
 
@@ -493,4 +493,4 @@ class Interpreter:
         except OSError:
             pass  # the connection is broken already, which does not affect the history
         except Exception as bug:  # as in `_perform`
-            self._on_bug(f"closing a client of {node}: {raised(bug)}")
+            self._on_bug(f"closing a client of {node}: {describe_exception(bug)}")

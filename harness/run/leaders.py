@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 
-from splitbrain.harness.errors import raised
+from splitbrain.harness.errors import describe_exception
 from splitbrain.harness.systems import Options, System, who_leads
 from splitbrain.harness.worlds import Cluster
 
@@ -41,20 +41,20 @@ class Leaders:
         self._has_named_leader = False
         """Whether the system has ever named a leader. Some systems have none."""
 
-    def began(self, kind: str) -> None:
+    def on_fault_start(self, kind: str) -> None:
         """Note that a fault of this kind has started, and begin to poll."""
         self._lasting.add(kind)
         self._must_record = True
         if self._poller is None:
             self._poller = asyncio.create_task(self._poll())
 
-    def ended(self, kind: str) -> None:
+    def on_fault_stop(self, kind: str) -> None:
         """Note that the faults of this kind have stopped. Stop polling if no fault is left."""
         self._lasting.discard(kind)
         if not self._lasting:
             self.close()
 
-    def news(self) -> list[tuple[float, str | None]]:
+    def take_changes(self) -> list[tuple[float, str | None]]:
         """Return the changes of leader since the last call."""
         changes, self._changes = self._changes, []
         return changes if self._has_named_leader else []
@@ -69,7 +69,7 @@ class Leaders:
             try:
                 leader = await self._ask()
             except Exception as bug:  # a bug in the adapter must be reported, and not blamed on the system
-                self._on_bug(f"asking who leads: {raised(bug)}")
+                self._on_bug(f"asking for the leader: {describe_exception(bug)}")
                 return
             if self._must_record or leader != self._last:
                 self._changes.append((self._now() / 1e9, leader))

@@ -43,7 +43,7 @@ from pathlib import Path
 from typing import Any, Protocol
 
 from splitbrain.harness import store
-from splitbrain.harness.errors import raised
+from splitbrain.harness.errors import describe_exception
 from splitbrain.harness.history import UNSUPPORTED, Op
 from splitbrain.harness.run.crowding import Crowding
 from splitbrain.harness.run.driver import Frozen
@@ -61,10 +61,10 @@ from splitbrain.harness.test import Follower, Test
 from splitbrain.harness.worlds import (
     DEFAULT_PACKAGES,
     Cluster,
-    Delivering,
     Exit,
     InjectionError,
     OnDemand,
+    PackageInstaller,
     SetupError,
     World,
     WorldError,
@@ -180,7 +180,7 @@ class _Run:
         try:
             if isinstance(self.world, OnDemand):
                 self.world.needed = self.test.nemesis.capabilities
-            if isinstance(self.world, Delivering):
+            if isinstance(self.world, PackageInstaller):
                 self.world.packages = getattr(self.test.system, "packages", DEFAULT_PACKAGES)
             cluster = await self.world.open(self.test.nodes, self._make_nodes_directory(), self.test.seed)
             cluster.on_exit(lambda exit_: self._note_exit(cluster, exit_, recorder))
@@ -265,7 +265,7 @@ class _Run:
         except (Refused, Indeterminate, OSError):  # includes TimeoutError
             return
         except Exception as bug:  # a bug in the adapter
-            self.problems.add_bug(f"asking {system.name} for its version: {raised(bug)}")
+            self.problems.add_bug(f"asking {system.name} for its version: {describe_exception(bug)}")
             return
         if version:
             with suppress(StoreError):  # writing the history reports a full disk

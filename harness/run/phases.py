@@ -78,14 +78,14 @@ class Phases:
         try:
             await self._run_in_order()
         finally:
-            begun = self.injector.unfinished()
+            begun = self.injector.describe_unfinished()
             self.injector.close()
             await self.driver.interpreter.close()
             if self.problems.has("violation") and begun is not None:
                 recorder.record("info", NEMESIS, begun.f, None, begun.value, "ended by a violation", None)
 
     def note(self, event: Op) -> None:
-        """Take an event that has just been recorded."""
+        """Update the state of the phases with an event that has just been recorded."""
         if event.process == NEMESIS:
             self.injector.note(event)
         if event.type == "ok":  # the nemesis's events are all `info`
@@ -103,7 +103,7 @@ class Phases:
         finally:
             await self._heal()
         for attempt in range(REDRAWS):
-            for kind in self.injector.lacking():
+            for kind in self.injector.list_missed_kinds():
                 if clients is not None and not (problems.has("interrupted") or problems.is_fatal()):
                     clients = await self._redraw(clients, kind, attempt)
         # Fewer than three servers have no minority to leave out.

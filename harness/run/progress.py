@@ -46,13 +46,14 @@ class Progress:
 
     def phase(self, name: str) -> None:
         if name == "stopping":
-            self.say(
-                "Stopping: healing the faults and judging the history so far. Press Ctrl-C again to exit now."
+            self.print_line(
+                "Stopping: healing the faults and checking the history so far. "
+                "Press Ctrl-C again to exit now."
             )
         self._phase = name
         self._print_status()
 
-    def say(self, line: str) -> None:
+    def print_line(self, line: str) -> None:
         """Print a permanent line."""
         self._console.print(line, soft_wrap=True, markup=False)
 
@@ -84,9 +85,9 @@ class Progress:
         """Print the status line, unless the output is a terminal, which redraws it by itself."""
         if not self._console.is_terminal:
             self._printed = time.monotonic()
-            self._console.print(self.line(), soft_wrap=True)
+            self._console.print(self.render_status(), soft_wrap=True)
 
-    def line(self) -> Text:
+    def render_status(self) -> Text:
         """Return the status line. On a narrow terminal, its least important parts are left out."""
         now = time.monotonic()
         parts = {
@@ -109,10 +110,10 @@ class Progress:
         return _join_parts(parts)
 
     def __rich__(self) -> Text:
-        return self.line()
+        return self.render_status()
 
     @contextmanager
-    def shown(self) -> Iterator[None]:
+    def show(self) -> Iterator[None]:
         """Draw the live status line within a block, if the output is a terminal."""
         if not self._console.is_terminal:
             yield
@@ -135,7 +136,7 @@ def _show_live(live: Live) -> Iterator[None]:
 
 
 @contextmanager
-def kernels_told(name: str, file: TextIO) -> Iterator[None]:
+def show_compilation(name: str, file: TextIO) -> Iterator[None]:
     """Show the progress of compiling kernels within a block, whenever a checker waits for one."""
     console = Console(file=file, highlight=False)
 

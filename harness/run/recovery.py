@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Callable, Set
 
 from splitbrain.harness import generator as gen
-from splitbrain.harness.errors import raised
+from splitbrain.harness.errors import describe_exception
 from splitbrain.harness.generator import Generator, Thread
 from splitbrain.harness.history import Op
 from splitbrain.harness.run.crowding import CROWDED, Crowding
@@ -64,7 +64,7 @@ class Recovery:
         silent = {test.node(thread) for thread in range(test.concurrency)} - self.left_out
 
         free = healed
-        """Since when the clients do what they like."""
+        """When the clients began their normal operations."""
         script = test.script
         earliest = 0 if script is None else script.rejoined_ns if self.left_out else script.recovered_ns
 
@@ -178,7 +178,9 @@ class Recovery:
             except (Refused, Indeterminate, OSError):  # includes TimeoutError
                 pass
             except Exception as bug:  # a bug in the adapter
-                self.problems.add_bug(f"asking whether {self.test.system.name} has settled: {raised(bug)}")
+                self.problems.add_bug(
+                    f"asking whether {self.test.system.name} has settled: {describe_exception(bug)}"
+                )
                 break
             await asyncio.sleep(_POLL_SECONDS)
         return self.driver.now()

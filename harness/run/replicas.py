@@ -10,7 +10,7 @@ import asyncio
 from collections.abc import Callable, Mapping
 from typing import Any
 
-from splitbrain.harness.errors import raised
+from splitbrain.harness.errors import describe_exception
 from splitbrain.harness.history import Versioned
 from splitbrain.harness.systems import Options, Replicated
 from splitbrain.harness.systems.clients import Indeterminate, Refused
@@ -22,7 +22,7 @@ DIFFERENCES_MAX = 20
 _PAUSE = 0.2
 """The seconds between two comparisons."""
 
-_ANSWER_SECONDS = 10.0
+_READ_TIMEOUT_SECONDS = 10.0
 """The timeout for reading one node's copy, which may be large."""
 
 _MISSING = Versioned(None, 0)
@@ -48,19 +48,19 @@ async def compare(
             node: str, copies: dict[str, Copy] = copies, silent: dict[str, str] = silent
         ) -> None:
             try:
-                async with asyncio.timeout(_ANSWER_SECONDS):
+                async with asyncio.timeout(_READ_TIMEOUT_SECONDS):
                     copies[node] = await system.copy(cluster, options, node)
             except (Refused, Indeterminate, OSError) as error:  # includes TimeoutError
                 silent[node] = str(error) or type(error).__name__
             except Exception as bug:  # a bug in the adapter
-                on_bug(f"asking {node} for its copy: {raised(bug)}")
+                on_bug(f"asking {node} for its copy: {describe_exception(bug)}")
                 silent[node] = "the adapter failed"
 
         homes = [system.replicas(one) for one in options.apart()]  # each datacenter has its own keys
         nodes = [node for home in homes for node in home]
         await asyncio.gather(*map(read_copy, nodes))
         known = [{node: copies[node] for node in home if node in copies} for home in homes]
-        differing = {key: had for home in known for key, had in differences(home).items()}
+        differing = {key: had for home in known for key, had in find_differences(home).items()}
         # Do not wait for a node whose process has exited.
         awaited = differing or any(cluster.running(node) for node in silent)
         if not awaited or waited >= seconds:
@@ -76,7 +76,7 @@ async def compare(
         await asyncio.sleep(_PAUSE)
 
 
-def differences(copies: Mapping[str, Copy]) -> dict[str, dict[str, Versioned]]:
+def find_differences(copies: Mapping[str, Copy]) -> dict[str, dict[str, Versioned]]:
     """Return the keys on which the copies differ, each with every node's value."""
     if not copies:
         return {}

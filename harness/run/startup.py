@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import inspect
 
-from splitbrain.harness.errors import raised
+from splitbrain.harness.errors import describe_exception
 from splitbrain.harness.systems import Options, RejectsProbes, System, await_nodes
 from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.test import Test
@@ -54,7 +54,7 @@ async def _call_adapter(system: System, step: str, *given: object) -> None:
     except (SetupError, InjectionError):
         raise
     except Exception as error:
-        raise SetupError(f"the system's `{step}` failed: {raised(error)}") from error
+        raise SetupError(f"the system's `{step}` failed: {describe_exception(error)}") from error
 
 
 async def _probe_node(test: Test, cluster: Cluster, node: str, began: float) -> str:
@@ -77,7 +77,7 @@ async def _probe_node(test: Test, cluster: Cluster, node: str, began: float) -> 
         raise
     except Exception as error:
         raise SetupError(
-            f"a client of {node} failed at `{operation.f}`: {raised(error)}. A client must raise Refused if "
-            "the operation did not happen, and Indeterminate for any other error"
+            f"a client of {node} failed at `{operation.f}`: {describe_exception(error)}. A client must "
+            "raise Refused if the operation did not happen, and Indeterminate for any other error"
         ) from error
     return ""

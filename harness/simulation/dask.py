@@ -20,7 +20,7 @@ from typing import Any
 
 import msgspec
 
-from splitbrain.harness.simulation.seeds import Plan, Seed, dead_process_result, run_seed
+from splitbrain.harness.simulation.seeds import Plan, SeedResult, dead_process_result, run_seed
 from splitbrain.harness.workers import dask
 
 _BATCH_SIZE = 16
@@ -36,7 +36,7 @@ class Batch(msgspec.Struct):
     """The (workload, seed) pairs to run."""
 
 
-def run_all(address: str, plan: Plan, work: Iterator[tuple[str, int]]) -> Iterator[Seed]:
+def run_all(address: str, plan: Plan, work: Iterator[tuple[str, int]]) -> Iterator[SeedResult]:
     """Run all seeds on the cluster, and yield each result as it arrives. Raises `dask.NoCluster`."""
     client = dask.connect(address)
     try:
@@ -50,7 +50,7 @@ def run_all(address: str, plan: Plan, work: Iterator[tuple[str, int]]) -> Iterat
                 waiting += 1
             if not waiting:
                 return
-            yield from msgspec.json.decode(next(results).result(), type=list[Seed])
+            yield from msgspec.json.decode(next(results).result(), type=list[SeedResult])
             waiting -= 1
     finally:
         client.close()
@@ -62,7 +62,7 @@ def run_all(address: str, plan: Plan, work: Iterator[tuple[str, int]]) -> Iterat
 def _run_batch(encoded: bytes) -> bytes:
     """Run an encoded batch in subprocesses, and return the encoded results."""
     batch = msgspec.json.decode(encoded, type=Batch)
-    done: list[Seed] = []
+    done: list[SeedResult] = []
     while left := batch.work[len(done) :]:
         began = time.monotonic()
         process = subprocess.run(
@@ -73,7 +73,7 @@ def _run_batch(encoded: bytes) -> bytes:
             check=False,
         )
         complete_lines = process.stdout.rpartition(b"\n")[0]
-        done += [msgspec.json.decode(line, type=Seed) for line in complete_lines.splitlines()]
+        done += [msgspec.json.decode(line, type=SeedResult) for line in complete_lines.splitlines()]
         if process.returncode != 0:
             last_error = process.stderr.decode(errors="replace").splitlines()[-1:] or [
                 "the process printed no error"

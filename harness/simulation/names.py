@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 import zlib
 
-from splitbrain.harness.assembly import workload as workload_of
+from splitbrain.harness.assembly import find_workload as workload_of
 
 _STEM_BYTES_MAX = 150
 """File systems allow 255 bytes, which must also hold a seed and a suffix."""

@@ -8,15 +8,15 @@ from pathlib import Path
 import msgspec
 
 from splitbrain.harness import index, registry, store
-from splitbrain.harness.assembly import checkers_of, described, write_sources
+from splitbrain.harness.assembly import checkers_of, complete_record, write_sources
 from splitbrain.harness.history import History
 from splitbrain.harness.run.checking import conclude
 from splitbrain.harness.run.loop import run_in
 from splitbrain.harness.run.progress import Phases
-from splitbrain.harness.simulation.scenario import Scenario, encode, shown_by
+from splitbrain.harness.simulation.scenario import Scenario, encode, failure_signature
 from splitbrain.harness.store import Results
 from splitbrain.harness.test import Test
-from splitbrain.harness.trust import beside
+from splitbrain.harness.trust import search_path
 from splitbrain.harness.worlds import World
 from splitbrain.harness.worlds.sim import Sim
 
@@ -41,7 +41,7 @@ def replay(
     if world_name != Sim.name:
         notes.append("a real world has its own timing: a failure may not come every time")
     directory = store.create(root, scenario.record(world_name).name).resolve()
-    with store.at_work(directory):
+    with store.hold_run_lock(directory):
         results = _run_and_check(scenario, world_name, test, world, directory, trusted)
     index.refresh(directory.parents[1], sys.stderr)
     return directory, results, [*notes, compare_with_recorded(scenario, results)]
@@ -49,7 +49,7 @@ def replay(
 
 def compare_with_recorded(scenario: Scenario, results: Results) -> str:
     """Return a sentence that compares the results of a replay with the failure that the scenario records."""
-    recorded, shown = scenario.failure, shown_by(results, scenario.safety_only)
+    recorded, shown = scenario.failure, failure_signature(results, scenario.safety_only)
     if recorded is None:
         failed = shown is not None and results.outcome not in store.KEPT
         return "the scenario records no failure" + (f", but this run shows one ({shown})" if failed else "")
@@ -75,9 +75,9 @@ def _run_and_check(
     record = msgspec.structs.replace(
         scenario.record(world_name),
         started=store.now(),
-        command=[*beside.pythonpath_prefix(file), "splitbrain", "replay", *flags, str(file)],
+        command=[*search_path.pythonpath_prefix(file), "splitbrain", "replay", *flags, str(file)],
     )
-    store.write_test(directory, described(record, test, world))
+    store.write_test(directory, complete_record(record, test, world))
     write_sources(directory, test)
     problems = run_in(test, world, directory, Phases())
     history = History.read(directory / "history.jsonl")

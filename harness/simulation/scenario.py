@@ -23,7 +23,7 @@ from typing import Annotated, Any
 import msgspec
 
 from splitbrain.harness import limits, registry, trust
-from splitbrain.harness.assembly import besides, checkers_here, record_of, test_of
+from splitbrain.harness.assembly import in_process_checkers, probe_capabilities, record_of, test_of
 from splitbrain.harness.faults import values as fault_values
 from splitbrain.harness.faults.kinds import KILL, MAINTENANCE
 from splitbrain.harness.faults.timeline import kind_name
@@ -32,7 +32,7 @@ from splitbrain.harness.history import History, json_text
 from splitbrain.harness.history.op import decode_lines
 from splitbrain.harness.options import limits as run_limits
 from splitbrain.harness.options.text_files import NotText, read_text
-from splitbrain.harness.run.checking import judge, unanswered
+from splitbrain.harness.run.checking import is_unanswered, judge
 from splitbrain.harness.run.loop import run_in
 from splitbrain.harness.run.progress import Phases
 from splitbrain.harness.simulation.functions import FUNCTIONS
@@ -48,7 +48,7 @@ from splitbrain.harness.verdict import Evidence
 from splitbrain.harness.worlds import World
 from splitbrain.harness.worlds.sim import Sim
 from splitbrain.harness.worlds.sim.departures import Departure, Kind
-from splitbrain.harness.worlds.sim.loop import collector_off
+from splitbrain.harness.worlds.sim.loop import disable_automatic_gc
 
 VERSION = 2
 """Version 2 added `healed`, `rejoined` and `lookups`. Their defaults give a file of version 1 its meaning."""
@@ -105,7 +105,7 @@ class Scenario(BaseSpec, frozen=True, kw_only=True, forbid_unknown_fields=True):
 
     version: int = VERSION
     failure: str | None = None
-    """The failure signature of the recorded run (`Played.shown`)."""
+    """The failure signature of the recorded run (`RunResult.shown`)."""
     world: str = "sim"
     """The world in which the scenario was recorded. Replay and shrinking use it by default."""
     workload: str
@@ -158,7 +158,7 @@ class Scenario(BaseSpec, frozen=True, kw_only=True, forbid_unknown_fields=True):
         return msgspec.structs.replace(
             record_of(spec),
             name=f"{file_stem(self.workload)}-scenario",
-            **({} if world == "sim" else besides(registry.world(world), self.nemesis)),
+            **({} if world == "sim" else probe_capabilities(registry.world(world), self.nemesis)),
         )
 
     def test(self, world: str = "sim") -> Test:
@@ -274,7 +274,7 @@ def _find_errors(scenario: Scenario) -> Iterator[str]:
     for number, fault in enumerate(scenario.faults):
         if fault.f not in fault_values.FAULTS:
             yield f"fault {number}: no {fault.f!r}; there are {', '.join(sorted(fault_values.FAULTS))}"
-        elif why := fault_values.wrong(fault.f, fault.value, nodes):
+        elif why := fault_values.find_mistake(fault.f, fault.value, nodes):
             yield f"fault {number}, {fault.f}: {why}"
     for number, departed in enumerate(scenario.departures):
         place = _PLACE.fullmatch(departed.place)
@@ -332,7 +332,7 @@ def trust_flag(path: Path, scenario: Scenario | None = None) -> list[str]:
     It is read from `path` unless it is given.
     """
     try:
-        return trust.flag_for(lambda: check_trust(scenario or read(path), path))
+        return trust.trust_flag_for(lambda: check_trust(scenario or read(path), path))
     except (BrokenScenario, OSError):
         return []
 
@@ -341,7 +341,7 @@ def trust_flag(path: Path, scenario: Scenario | None = None) -> list[str]:
 
 
 @dataclass(frozen=True)
-class Played:
+class RunResult:
     """The result of running a scenario or a seed."""
 
     results: Results
@@ -373,7 +373,7 @@ class Played:
 
 
 @dataclass(frozen=True)
-class Simulated(Played):
+class SimulatedRun(RunResult):
     """The result of a run in the simulator."""
 
     trace: int
@@ -384,7 +384,7 @@ class Simulated(Played):
     """The number of power cuts that crash points triggered."""
 
 
-def play(scenario: Scenario) -> Played:
+def play(scenario: Scenario) -> RunResult:
     """Run the scenario in its own world, without keeping files. Raises the same exceptions as `simulate`."""
     if scenario.world == Sim.name:
         return simulate(scenario)
@@ -393,28 +393,28 @@ def play(scenario: Scenario) -> Played:
     )
 
 
-def simulate(scenario: Scenario) -> Simulated:
+def simulate(scenario: Scenario) -> SimulatedRun:
     """Run the scenario in the simulator, and check its history.
 
     Raises KeyboardInterrupt after Ctrl-C, because the verdict of a partial run is not reproducible.
     """
-    with collector_off():
+    with disable_automatic_gc():
         return _simulate(scenario.test(), scenario.record("sim"), scenario.departed())
 
 
-def simulate_seed(record: TestRecord) -> Simulated:
+def simulate_seed(record: TestRecord) -> SimulatedRun:
     """Simulate the run that the record's seed draws. Raises the same exceptions as `simulate`."""
-    with collector_off():
+    with disable_automatic_gc():
         return _simulate(test_of(record), record, None)
 
 
 def _simulate(
     test: Test, record: TestRecord, departures: dict[tuple[str, int], Departure] | None
-) -> Simulated:
+) -> SimulatedRun:
     world = Sim(departures, tells=False)
     played = _run_and_check(test, record, world)
     assert world.cluster is not None and world.loop is not None
-    return Simulated(
+    return SimulatedRun(
         **vars(played),
         trace=world.loop.trace,
         seconds=world.loop.now_ns / 1e9,
@@ -422,7 +422,7 @@ def _simulate(
     )
 
 
-def _run_and_check(test: Test, record: TestRecord, world: World) -> Played:
+def _run_and_check(test: Test, record: TestRecord, world: World) -> RunResult:
     phases = Phases()
     with TemporaryDirectory(prefix="splitbrain-") as scratch:
         directory = Path(scratch)
@@ -434,17 +434,17 @@ def _run_and_check(test: Test, record: TestRecord, world: World) -> Played:
             raise KeyboardInterrupt
         # `History.read` is lazy, and the file is about to be deleted.
         history = History(decode_lines((directory / "history.jsonl").read_bytes()))
-    results = judge(history, checkers_here(test), problems, test.nemesis.safety_only)
-    shown = shown_by(results, test.nemesis.safety_only)
-    return Played(results, shown, spell_out(record, test, history, phases, world, shown), history)
+    results = judge(history, in_process_checkers(test), problems, test.nemesis.safety_only)
+    shown = failure_signature(results, test.nemesis.safety_only)
+    return RunResult(results, shown, record_scenario(record, test, history, phases, world, shown), history)
 
 
-def shown_by(results: Results, safety_only: bool = False) -> str | None:
+def failure_signature(results: Results, safety_only: bool = False) -> str | None:
     """Return the failure signature: the outcome, with the checker that caused it. None means no failure.
 
     With `safety_only`, the faults are not survivable, so unanswered final reads are not a failure.
     """
-    if results.outcome == "valid" or (safety_only and unanswered(results)):
+    if results.outcome == "valid" or (safety_only and is_unanswered(results)):
         return None
     if results.outcome == "invalid":
         for problem in results.problems:
@@ -459,7 +459,7 @@ def shown_by(results: Results, safety_only: bool = False) -> str | None:
     return results.outcome
 
 
-def spell_out(
+def record_scenario(
     record: TestRecord, test: Test, history: History, phases: Phases, world: World, shown: str | None
 ) -> Scenario:
     """Build the scenario that repeats a finished run."""
@@ -494,3 +494,10 @@ def spell_out(
             for (place, number), departure in departures.items()
         ],
     )
+
+
+# The names of earlier releases.
+Played = RunResult
+Simulated = SimulatedRun
+shown_by = failure_signature
+spell_out = record_scenario

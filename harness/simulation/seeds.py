@@ -12,11 +12,11 @@ from typing import NamedTuple
 import msgspec
 
 from splitbrain.harness import registry
+from splitbrain.harness.assembly import find_workload as workload_of
 from splitbrain.harness.assembly import record_of
-from splitbrain.harness.assembly import workload as workload_of
 from splitbrain.harness.faults.timeline import hits, is_start
 from splitbrain.harness.options import SIMULATED_WORLD, Options, options_for, resolve
-from splitbrain.harness.simulation.scenario import Scenario, Simulated, simulate_seed
+from splitbrain.harness.simulation.scenario import Scenario, SimulatedRun, simulate_seed
 from splitbrain.harness.store import KEPT, Outcome, TestRecord
 from splitbrain.harness.store.spec import BaseSpec, Spec, node_names
 
@@ -65,14 +65,14 @@ class Plan(BaseSpec, frozen=True, kw_only=True):
         return msgspec.structs.replace(record_of(Spec(**fields)), drawn=drawn)
 
 
-class Seed(msgspec.Struct, frozen=True):
+class SeedResult(msgspec.Struct, frozen=True):
     """The result of simulating one seed with one workload."""
 
     workload: str
     seed: int
     outcome: Outcome
     shown: str | None
-    """The failure signature (`Played.shown`), or a description of the simulator's own crash."""
+    """The failure signature (`RunResult.shown`), or a description of the simulator's own crash."""
     summary: str
     scenario: Scenario | None
     """The run's scenario, if it showed a failure or an allowed anomaly."""
@@ -88,20 +88,20 @@ class Seed(msgspec.Struct, frozen=True):
         return None if self.outcome in KEPT else self.shown
 
 
-def run_seed(plan: Plan, workload: str, seed: int) -> Seed:
+def run_seed(plan: Plan, workload: str, seed: int) -> SeedResult:
     """Simulate one seed in this process. An exception in the simulator counts as a failure."""
     return play_seed(plan, workload, seed).result
 
 
-class Swept(NamedTuple):
+class SeedRun(NamedTuple):
     """A seed's result, together with the run's history and verdicts."""
 
-    result: Seed
-    played: Simulated | None
+    result: SeedResult
+    played: SimulatedRun | None
     """None if the simulator raised an exception."""
 
 
-def play_seed(plan: Plan, workload: str, seed: int) -> Swept:
+def play_seed(plan: Plan, workload: str, seed: int) -> SeedRun:
     """Simulate one seed like `run_seed`, but also return the history and the verdicts."""
     began = time.monotonic()
     try:
@@ -109,8 +109,8 @@ def play_seed(plan: Plan, workload: str, seed: int) -> Swept:
     except Exception as error:
         summary = "".join(traceback.format_exception(error)[-3:])
         failure = f"simulator: {type(error).__name__}"
-        return Swept(_crash_result(workload, seed, failure, summary, time.monotonic() - began), None)
-    result = Seed(
+        return SeedRun(_crash_result(workload, seed, failure, summary, time.monotonic() - began), None)
+    result = SeedResult(
         workload,
         seed,
         played.results.outcome,
@@ -118,23 +118,23 @@ def play_seed(plan: Plan, workload: str, seed: int) -> Swept:
         played.results.summary,
         played.scenario if played.shown else None,
         played.results.operations,
-        reached(played),
+        count_faults(played),
         played.seconds,
         time.monotonic() - began,
     )
-    return Swept(result, played)
+    return SeedRun(result, played)
 
 
-def dead_process_result(workload: str, seed: int, summary: str, seconds: float) -> Seed:
+def dead_process_result(workload: str, seed: int, summary: str, seconds: float) -> SeedResult:
     """Return the result for a seed that killed its process."""
     return _crash_result(workload, seed, "simulator: its process died", summary, seconds)
 
 
-def _crash_result(workload: str, seed: int, failure: str, summary: str, seconds: float) -> Seed:
-    return Seed(workload, seed, "unknown", failure, summary, None, 0, {}, 0.0, seconds)
+def _crash_result(workload: str, seed: int, failure: str, summary: str, seconds: float) -> SeedResult:
+    return SeedResult(workload, seed, "unknown", failure, summary, None, 0, {}, 0.0, seconds)
 
 
-def reached(played: Simulated) -> dict[str, int]:
+def count_faults(played: SimulatedRun) -> dict[str, int]:
     """Count the run's effective faults and departures by kind."""
     faults = [fault for fault in played.scenario.faults if is_start(fault.f)]
     counts = Counter(fault.kind for fault in faults if hits(fault.value))

@@ -2,7 +2,7 @@
 
 Rules
 -----
-1. A candidate is accepted only if it fails for the same reason (`Played.reason`). Any other failure is a
+1. A candidate is accepted only if it fails for the same reason (`RunResult.reason`). Any other failure is a
    different bug. An allowed anomaly can be shrunk too: the shortest path to a stale read explains it best.
 2. The passes and their order are deterministic, so a scenario always shrinks to the same result. The budget
    is a number of runs, not of seconds.
@@ -31,7 +31,7 @@ from typing import Any
 
 import msgspec
 
-from splitbrain.harness.simulation.scenario import Fault, Played, Scenario, play
+from splitbrain.harness.simulation.scenario import Fault, RunResult, Scenario, play
 from splitbrain.harness.simulation.script import Invocation
 from splitbrain.harness.store.spec import node_names
 
@@ -64,7 +64,7 @@ class Shrinker:
     """The state of a shrink: the smallest failing scenario so far, and the budget of runs."""
 
     best: Scenario
-    played: Played
+    played: RunResult
     """The result of running `best`."""
     runs_max: int = RUNS_MAX
     on_progress: Callable[[Scenario, int], None] = lambda scenario, runs: None
@@ -94,7 +94,7 @@ class Shrinker:
         self.on_progress(self.best, self.runs)
         return True
 
-    def _reproduce(self, candidate: Scenario) -> Played | None:
+    def _reproduce(self, candidate: Scenario) -> RunResult | None:
         self.runs += 1
         try:
             played = play(candidate)
@@ -156,7 +156,7 @@ def shrink(
     return state.best
 
 
-def _reproduce_on_real_processes(scenario: Scenario) -> Played:
+def _reproduce_on_real_processes(scenario: Scenario) -> RunResult:
     """Run the scenario on real processes until its recorded failure returns. Raises NotFailing."""
     for _ in range(REAL_ATTEMPTS):
         played = play(scenario)

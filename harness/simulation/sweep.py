@@ -25,11 +25,11 @@ from splitbrain.harness.simulation.names import file_stem
 from splitbrain.harness.simulation.scenario import Scenario, write
 from splitbrain.harness.simulation.seeds import RATES as RATES
 from splitbrain.harness.simulation.seeds import Plan as Plan
-from splitbrain.harness.simulation.seeds import Seed as Seed
-from splitbrain.harness.simulation.seeds import Swept as Swept
+from splitbrain.harness.simulation.seeds import SeedResult as SeedResult
+from splitbrain.harness.simulation.seeds import SeedRun as SeedRun
+from splitbrain.harness.simulation.seeds import count_faults as count_faults
 from splitbrain.harness.simulation.seeds import dead_process_result
 from splitbrain.harness.simulation.seeds import play_seed as play_seed
-from splitbrain.harness.simulation.seeds import reached as reached
 from splitbrain.harness.simulation.seeds import run_seed as run_seed
 from splitbrain.harness.store import Outcome
 from splitbrain.harness.workers import capacity
@@ -47,11 +47,11 @@ class Tally:
     operations: int = 0
     virtual_seconds: float = 0.0
     reached: Counter[str] = field(default_factory=Counter)
-    failures: dict[str, list[Seed]] = field(default_factory=dict)
+    failures: dict[str, list[SeedResult]] = field(default_factory=dict)
     """The failed seeds, by failure signature."""
-    allowed: dict[str, list[Seed]] = field(default_factory=dict)
+    allowed: dict[str, list[SeedResult]] = field(default_factory=dict)
     """The seeds that showed an allowed anomaly, by signature."""
-    unanswered: list[Seed] = field(default_factory=list)
+    unanswered: list[SeedResult] = field(default_factory=list)
     """Runs that are `unknown` and have no scenario, because no node was left to answer the final reads."""
     outcomes: Counter[Outcome] = field(default_factory=Counter)
     kept: int = 0
@@ -60,7 +60,7 @@ class Tally:
     """The path and the error of each scenario that could not be written."""
     last_kept: Path | None = None
 
-    def add(self, seed: Seed) -> None:
+    def add(self, seed: SeedResult) -> None:
         self.seeds += 1
         self.operations += seed.operations
         self.virtual_seconds += seed.virtual_seconds
@@ -117,7 +117,7 @@ def sweep(
     jobs: int | None = None,
     on: str | None = None,
     failures: Path | None = None,
-    on_seed: Callable[[Seed, Tally], None] = lambda seed, tally: None,
+    on_seed: Callable[[SeedResult, Tally], None] = lambda seed, tally: None,
     tally: Tally | None = None,
 ) -> Tally:
     """Run every seed with every workload of the plan, and return the tally.
@@ -177,7 +177,9 @@ def _save_scenario(scenario: Scenario, path: Path, tally: Tally) -> None:
         tally.last_kept = path
 
 
-def _run_seeds(plan: Plan, work: Iterator[tuple[str, int]], jobs: int, on: str | None) -> Iterator[Seed]:
+def _run_seeds(
+    plan: Plan, work: Iterator[tuple[str, int]], jobs: int, on: str | None
+) -> Iterator[SeedResult]:
     if on is None:
         return _run_locally(plan, work, jobs)
     from splitbrain.harness.simulation import dask
@@ -185,13 +187,13 @@ def _run_seeds(plan: Plan, work: Iterator[tuple[str, int]], jobs: int, on: str |
     return dask.run_all(on, plan, work)
 
 
-def _run_locally(plan: Plan, work: Iterator[tuple[str, int]], jobs: int) -> Iterator[Seed]:
+def _run_locally(plan: Plan, work: Iterator[tuple[str, int]], jobs: int) -> Iterator[SeedResult]:
     if jobs == 1:
         for workload, seed in work:
             yield run_seed(plan, workload, seed)
         return
     pool = _start_pool(jobs)
-    pending: dict[Future[Seed], tuple[str, int]] = {}
+    pending: dict[Future[SeedResult], tuple[str, int]] = {}
     given = 0
     try:
         while True:
@@ -236,7 +238,7 @@ def _run_locally(plan: Plan, work: Iterator[tuple[str, int]], jobs: int) -> Iter
         pool.shutdown()
 
 
-def _run_alone(plan: Plan, workload: str, seed: int) -> Seed:
+def _run_alone(plan: Plan, workload: str, seed: int) -> SeedResult:
     """Run one seed in its own process. If the process dies, return that as the seed's failure."""
     began = time.monotonic()
     with _start_pool(1) as pool:

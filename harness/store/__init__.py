@@ -30,7 +30,7 @@ from typing import TypeVar
 import msgspec
 
 from splitbrain.harness.store import file_locks, formats, paths, redaction
-from splitbrain.harness.store.errors import NewerFormat, StoreError, unwritable
+from splitbrain.harness.store.errors import NewerFormat, StoreError, make_unwritable_error
 from splitbrain.harness.store.records import (
     EXIT_CODES,
     FAILED,
@@ -64,16 +64,16 @@ __all__ = [
     "SaidRecord",
     "StoreError",
     "TestRecord",
-    "at_work",
     "create",
-    "new_folder",
+    "create_timestamped_directory",
+    "hold_run_lock",
+    "make_unwritable_error",
     "note_version",
     "now",
     "read",
     "read_results",
     "read_test",
     "runs",
-    "unwritable",
     "versions",
     "write",
     "write_results",
@@ -92,15 +92,15 @@ _Record = TypeVar("_Record", bound=msgspec.Struct)
 def create(root: Path, name: str) -> Path:
     """Create and return the directory for a new run of the test `name`, with `latest` links. Raises
     StoreError."""
-    directory = new_folder(root / name)
+    directory = create_timestamped_directory(root / name)
     try:
         _replace_symlink(root / "latest", f"{name}/{directory.name}")
     except OSError as error:
-        raise unwritable(root, error) from error
+        raise make_unwritable_error(root, error) from error
     return directory
 
 
-def new_folder(parent: Path) -> Path:
+def create_timestamped_directory(parent: Path) -> Path:
     """Create and return a subdirectory named after the current time, with a `latest` link. Raises
     StoreError."""
     stamp = datetime.now().astimezone().strftime("%Y%m%dT%H%M%S")
@@ -115,18 +115,18 @@ def new_folder(parent: Path) -> Path:
                 continue  # another run began in the same second
         _replace_symlink(parent / "latest", directory.name)
     except OSError as error:
-        raise unwritable(parent, error) from error
+        raise make_unwritable_error(parent, error) from error
     return directory
 
 
 @contextmanager
-def at_work(directory: Path) -> Iterator[None]:
+def hold_run_lock(directory: Path) -> Iterator[None]:
     """Hold the run's lock file within a block, to show that the run is in progress. Raises StoreError."""
     path = directory / LOCK
     try:
         file = path.open("wb")
     except OSError as error:
-        raise unwritable(path, error) from error
+        raise make_unwritable_error(path, error) from error
     with file:
         file_locks.take(file, seconds=1.0)  # a reader may hold the lock for a moment
         try:
@@ -139,9 +139,9 @@ def write_test(directory: Path, record: TestRecord) -> None:
     """Write test.json, without the secrets among its settings. Raises StoreError."""
     shown = msgspec.structs.replace(
         record,
-        extra={name: redaction.setting(name, value) for name, value in record.extra.items()},
-        upgrade_to=list(map(redaction.assignment, record.upgrade_to)),
-        command=list(map(redaction.argument, record.command)),
+        extra={name: redaction.redact_setting(name, value) for name, value in record.extra.items()},
+        upgrade_to=list(map(redaction.redact_assignment, record.upgrade_to)),
+        command=list(map(redaction.redact_argument, record.command)),
     )
     write(directory / "test.json", shown)
 
@@ -173,7 +173,7 @@ def write(path: Path, value: msgspec.Struct) -> None:
     try:
         paths.replace(path, msgspec.json.format(msgspec.json.encode(value), indent=2) + b"\n")
     except OSError as error:
-        raise unwritable(path, error) from error
+        raise make_unwritable_error(path, error) from error
 
 
 def read(path: Path, kind: type[_Record]) -> _Record:

@@ -27,11 +27,13 @@ class UnwritableStore(StoreError):
     """The message for a command that must write into this very store."""
 
 
-def unwritable(path: Path, error: OSError) -> StoreError:
+def make_unwritable_error(path: Path, error: OSError) -> StoreError:
     """Return the error for a store that cannot be written."""
     full = error.errno in (errno.ENOSPC, errno.EDQUOT)
     cause = f"cannot write the store at {path}: {error.strerror or error}"
-    made = UnwritableStore(f"{cause}; {'free some space, or ' * full}choose another folder with --store=DIR")
+    made = UnwritableStore(
+        f"{cause}; {'free some space, or ' * full}choose another directory with --store=DIR"
+    )
     made.in_place = f"{cause}; {'free some space' if full else 'make it writable'}, or work on a copy"
     return made
 

@@ -33,7 +33,7 @@ def take(file: IO[bytes], *, shared: bool = False, seconds: float = 0.0) -> bool
         time.sleep(0.01)
 
 
-def held(path: Path) -> bool:
+def is_held(path: Path) -> bool:
     """Return whether any process holds the lock on the file."""
     if not path.is_file():  # opening a pipe would block
         return False

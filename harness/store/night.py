@@ -124,7 +124,7 @@ class EntryRecord(msgspec.Struct, kw_only=True):
     @property
     def shown(self) -> list[str]:
         """The options without their secrets, for pages and terminals."""
-        return list(map(redaction.argument, self.options))
+        return list(map(redaction.redact_argument, self.options))
 
     @property
     def command(self) -> list[str]:
@@ -181,7 +181,7 @@ class HuntRecord(msgspec.Struct, kw_only=True):
     @property
     def shown(self) -> list[str]:
         """The options without their secrets, for pages and terminals."""
-        return list(map(redaction.argument, self.options))
+        return list(map(redaction.redact_argument, self.options))
 
 
 class NightRecord(msgspec.Struct, kw_only=True):
@@ -253,7 +253,7 @@ def read_hunts(folder: Path) -> list[NightRecord]:
     return [record for record in records if record.hunt is not None]
 
 
-def earlier(root: Path) -> list[NightRecord]:
+def read_earlier(root: Path) -> list[NightRecord]:
     """Return the store's latest nights, the newest first, without hunts and damaged records."""
     records = []
     for folder in islice(filterfalse(is_hunt, nights(root)), _EARLIER_NIGHTS_MAX):
@@ -265,7 +265,7 @@ def earlier(root: Path) -> list[NightRecord]:
 def read(folder: Path) -> NightRecord:
     """Return a night's record with its true state (rule 2). Raises StoreError; FileNotFoundError if it has
     none."""
-    before = goes_on(folder)
+    before = is_running(folder)
     record = _load(folder)
     if not before:  # a night that ends after the check has saved its final states itself
         for entry in record.entries:
@@ -285,12 +285,12 @@ def _load(folder: Path) -> NightRecord:
     return record
 
 
-def goes_on(folder: Path) -> bool:
+def is_running(folder: Path) -> bool:
     """Return whether a process is running this night."""
-    return file_locks.held(folder / "lock")
+    return file_locks.is_held(folder / "lock")
 
 
-class Keeper:
+class RecordWriter:
     """The only writer of a night's record. It holds the night's lock until it is closed."""
 
     def __init__(self, folder: Path, record: NightRecord | None = None) -> None:
@@ -305,7 +305,7 @@ class Keeper:
         try:
             self._file = (folder / "lock").open("wb")
         except OSError as error:
-            raise store.unwritable(folder, error) from error
+            raise store.make_unwritable_error(folder, error) from error
         if not file_locks.take(self._file, seconds=_LOCK_SECONDS):
             self._file.close()
             raise StoreError(f"{folder}: this night is running in another process")
@@ -326,14 +326,14 @@ class Keeper:
         self._file.close()
 
 
-def create(root: Path, record: NightRecord, hunts: Sequence[NightRecord] = ()) -> Keeper:
+def create(root: Path, record: NightRecord, hunts: Sequence[NightRecord] = ()) -> RecordWriter:
     """Add a night and the hunts of its plan to the store. Raises StoreError."""
-    folder = store.new_folder(root / FOLDER)
+    folder = store.create_timestamped_directory(root / FOLDER)
     for number, hunt in enumerate(hunts, 1):
         directory = folder / _HUNTS / f"{number:05}"
         try:
             directory.mkdir(parents=True)
         except OSError as error:
-            raise store.unwritable(directory, error) from error
+            raise store.make_unwritable_error(directory, error) from error
         store.write(directory / "night.json", hunt)
-    return Keeper(folder, record)
+    return RecordWriter(folder, record)

@@ -24,7 +24,7 @@ _is_trusted = False
 
 
 @contextmanager
-def trusting(is_trusted: bool) -> Iterator[None]:
+def trust_links(is_trusted: bool) -> Iterator[None]:
     """Follow all symbolic links within a block, in all threads, if `is_trusted`."""
     global _is_trusted
     before, _is_trusted = _is_trusted, is_trusted

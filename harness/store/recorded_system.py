@@ -10,7 +10,7 @@ from splitbrain.harness.systems import MembershipBounds, Options, Promise, Syste
 from splitbrain.harness.worlds import Cluster, SetupError
 
 
-class Told(System):
+class RecordedSystem(System):
     """An adapter that only returns the recorded promise and time bounds. It cannot be started."""
 
     def __init__(self, name: str, workload: str, said: SaidRecord) -> None:
@@ -31,14 +31,14 @@ class Told(System):
         return self._said.recovery_bound
 
     async def start(self, cluster: Cluster, options: Options, node: str) -> None:
-        raise SetupError(f"only the record of a run of {self.name} is here: it cannot be started")
+        raise SetupError(f"{self.name} was rebuilt from a stored run, and cannot be started")
 
 
-class ToldReplicated(Told):
-    """A `Told` adapter for a run in which the replicas were compared."""
+class RecordedReplicatedSystem(RecordedSystem):
+    """A `RecordedSystem` adapter for a run in which the replicas were compared."""
 
     def replicas(self, options: Options) -> Sequence[str]:
         return ()
 
     async def copy(self, cluster: Cluster, options: Options, node: str) -> Mapping[str, Versioned]:
-        raise SetupError(f"only the record of a run of {self.name} is here: it has no copies")
+        raise SetupError(f"{self.name} was rebuilt from a stored run, and has no replicas to read")

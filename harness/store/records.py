@@ -32,7 +32,7 @@ KEPT: frozenset[Outcome] = frozenset({"valid", "allowed"})
 forbids, such as stale reads where freshness is not promised."""
 
 FAILED: frozenset[Outcome] = frozenset({"invalid", "crashed", "no liveness"})
-"""Outcomes that are evidence against the system. Those that are neither kept nor failed show nothing."""
+"""Outcomes that are evidence against the system. Those in neither `KEPT` nor `FAILED` are inconclusive."""
 
 FORMAT = formats.TEST
 
@@ -73,7 +73,7 @@ class JudgingRecord(msgspec.Struct, kw_only=True):
 class TestRecord(Spec, frozen=True, kw_only=True):
     """test.json: the run's `Spec`, how to repeat the run, and what its verdict depends on."""
 
-    __test__ = False  # pytest takes classes named Test... for its own
+    __test__ = False  # otherwise pytest would collect this class as a test
 
     format: int = 1
     """`FORMAT` once the run has started."""

@@ -22,24 +22,24 @@ _LINE = re.compile(
 )
 
 
-def setting(name: str, value: str) -> str:
+def redact_setting(name: str, value: str) -> str:
     """Return the value of a setting, which may be JSON, with its secrets hidden."""
-    return HIDDEN if _NAME.search(name) else configuration(value)
+    return HIDDEN if _NAME.search(name) else redact_configuration(value)
 
 
-def assignment(text: str) -> str:
+def redact_assignment(text: str) -> str:
     """Return `NAME=VALUE` with its secrets hidden. Any other text is returned unchanged."""
     name, equals, value = text.partition("=")
-    return f"{name}={setting(name, value)}" if equals else text
+    return f"{name}={redact_setting(name, value)}" if equals else text
 
 
-def argument(word: str) -> str:
+def redact_argument(word: str) -> str:
     """Return a command-line argument with its secrets hidden."""
     flag, _, given = word.partition("=")
-    return f"{flag}={assignment(given)}" if flag in ("--setting", "--upgrade-to") and given else word
+    return f"{flag}={redact_assignment(given)}" if flag in ("--setting", "--upgrade-to") and given else word
 
 
-def configuration(text: str) -> str:
+def redact_configuration(text: str) -> str:
     """Return a configuration file with its secrets hidden. It may be JSON, or lines that begin with a
     name."""
     try:

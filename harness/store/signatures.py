@@ -65,7 +65,7 @@ def symptoms(results: Results) -> list[str]:
     return list(dict.fromkeys(failed or _name_doubts(results))) or [results.outcome.capitalize()]
 
 
-def broken_promise(verdict: Verdict) -> list[str]:
+def name_broken_promise(verdict: Verdict) -> list[str]:
     """Return the symptoms of an invalid verdict, one for each kind of its evidence."""
     kinds = [str(one.details["kind"]) for one in verdict.evidence if "kind" in one.details] or [""]
     names = [
@@ -78,7 +78,7 @@ def broken_promise(verdict: Verdict) -> list[str]:
     return [name for name in names if name != BROKEN.get(verdict.checker)] or names
 
 
-def general(text: str) -> str:
+def generalize(text: str) -> str:
     """Return the first line of a text, without the numbers, nodes and paths that differ from run to run."""
     line = text.strip().partition("\n")[0]
     line = re.sub(r"(?<![\w.])/[\w./-]+/", "", line)  # keeps only the last part of a path
@@ -92,7 +92,7 @@ def _name_broken_promises(results: Results) -> list[str]:
     names = [_name_violation(problem) for problem in results.problems if problem.kind == "violation"]
     for verdict in results.verdicts:
         if verdict.valid == "invalid" and verdict.outcome == "safety":
-            names += broken_promise(verdict)
+            names += name_broken_promise(verdict)
     unlisted = _ORDER[BROKEN[_UNLISTED]] + 0.5
     return sorted(names, key=lambda name: _ORDER.get(name, unlisted))
 
@@ -126,7 +126,7 @@ def _describe_exit(problem: ProblemRecord) -> str:
     how = re.sub(r"^\S+ ended on its own(?: \d+ times)?: ", "", problem.message)
     status, _, last_line = how.partition(" (log: ")
     last_line = last_line.partition("|")[2].strip()
-    return general(f"{status}, {last_line}" if last_line else status)
+    return generalize(f"{status}, {last_line}" if last_line else status)
 
 
 def _name_doubts(results: Results) -> Iterator[str]:
@@ -134,10 +134,10 @@ def _name_doubts(results: Results) -> Iterator[str]:
         yield NOT_SET_UP
         return
     for problem in results.problems:
-        yield general(problem.message)
+        yield generalize(problem.message)
     for verdict in results.verdicts:
         if verdict.valid == "unknown":
-            yield f"{verdict.checker}: {general(verdict.summary)}"
+            yield f"{verdict.checker}: {generalize(verdict.summary)}"
 
 
 def _capitalize(text: str) -> str:

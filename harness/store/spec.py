@@ -30,7 +30,7 @@ class BaseSpec(msgspec.Struct, frozen=True, kw_only=True):
     wan_latency: float = 0.0
     """Added one-way latency between datacenters, in milliseconds."""
     servers: int = 5
-    """In each datacenter."""
+    """The number of servers in each datacenter."""
     concurrency: int = 10
     operation_timeout: float = 5.0
     """Seconds."""

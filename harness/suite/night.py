@@ -9,9 +9,9 @@ from typing import NoReturn
 import pytest
 
 from splitbrain.harness import store
-from splitbrain.harness.cli.night import planned
+from splitbrain.harness.cli.night import plan_night
 from splitbrain.harness.night.process import ThisMachine
-from splitbrain.harness.night.scheduler import Conductor
+from splitbrain.harness.night.scheduler import Scheduler
 from splitbrain.harness.options import value
 from splitbrain.harness.store import StoreError
 from splitbrain.harness.store import night as record
@@ -26,10 +26,10 @@ class Night:
         """Plan the night from pytest's options. Raises PlanError."""
         path = value(config.option, "plan")
         self.root = Path(value(config.option, "store"))
-        self._record = planned(config.option, None if path is None else Path(path))
+        self._record = plan_night(config.option, None if path is None else Path(path))
         self.tests = {_test_id(entry): entry for entry in self._record.entries}
         """The entries by test ID, in the order of the plan."""
-        self._record_keeper: record.Keeper | None = None
+        self._record_writer: record.RecordWriter | None = None
         self._finished: Generator[EntryRecord, None, None] | None = None
         self._done: dict[tuple[str, ...], EntryRecord] = {}
 
@@ -47,8 +47,8 @@ class Night:
             selected = [getattr(item, "callspec", None) for item in session.items]
             ids = {one for spec in selected if spec is not None for one in spec.params.values()}
             self._record.entries = [one for name, one in self.tests.items() if name in ids]
-            self._record_keeper = record.create(self.root, self._record)
-            self._finished = Conductor(self._record_keeper, self.root, ThisMachine()).finished()
+            self._record_writer = record.create(self.root, self._record)
+            self._finished = Scheduler(self._record_writer, self.root, ThisMachine()).run_entries()
         assert self._finished is not None
         while entry.key not in self._done:
             done = next(self._finished)
@@ -61,8 +61,8 @@ class Night:
             if all(entry.state not in ("planned", "running") for entry in self._record.entries):
                 next(self._finished, None)  # every entry has finished: let the night complete
             self._finished.close()
-        if self._record_keeper is not None:
-            self._record_keeper.close()
+        if self._record_writer is not None:
+            self._record_writer.close()
 
 
 class PlannedRun:

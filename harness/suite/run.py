@@ -127,7 +127,7 @@ def _report_path(directory: Path) -> Path:
 
 def explain_failure(record: TestRecord, directory: Path, results: Results) -> str:
     """Describe a failed run, which the user has just made, and the next steps."""
-    from splitbrain.harness.report.words import strip_evidence
+    from splitbrain.harness.report.formatting import strip_evidence
     from splitbrain.harness.simulation.scenario import trust_flag
 
     lines = [f"{record.name}: {results.outcome}: {strip_evidence(results.summary, results.verdicts)}"]
@@ -180,7 +180,7 @@ def _disk_usage_warning(directory: Path) -> list[str]:
 
 def _fault_lines(results: Results) -> list[str]:
     """Return one line for each of the first few faults, which says what was tested during it."""
-    from splitbrain.harness.report.words import fault_line, faults_of
+    from splitbrain.harness.report.formatting import fault_line, faults_of
 
     faults = faults_of(results)
     more = [f"and {len(faults) - _FAULTS_SHOWN} more faults: see the report"]

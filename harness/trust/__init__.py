@@ -21,7 +21,7 @@ from splitbrain.harness import registry
 from splitbrain.harness.faults.kinds import KINDS
 from splitbrain.harness.systems import System, is_setting
 from splitbrain.harness.test import Workload
-from splitbrain.harness.trust import beside, modules, settings
+from splitbrain.harness.trust import modules, search_path, settings
 from splitbrain.harness.worlds import World
 
 if TYPE_CHECKING:
@@ -50,7 +50,7 @@ class Untrusted(Exception):
         super().__init__(f"{file}: {field} {shown!r} {reason}; if you trust this file, add --trust")
 
 
-def flag_for(check: Callable[[], object]) -> list[str]:
+def trust_flag_for(check: Callable[[], object]) -> list[str]:
     """Return `["--trust"]` if a new process would refuse the file that `check` checks, or else `[]`.
 
     Use it only to print a command for a file that the user has just made.
@@ -112,7 +112,7 @@ def _check_class(file: Path, kind: str, name: str, protocol: type) -> None:
     found = modules.find(module)
     if found is None:
         error = registry.no_module(kind, name, module.partition(".")[0])
-        if (directory := beside.find_module_directory(module, file)) is None:
+        if (directory := search_path.find_module_directory(module, file)) is None:
             raise error
         raise registry.UnknownName(f"{error}, but in {directory}; if you trust this file, add --trust")
     if (reason := modules.refusal_reason(found, file)) is not None:

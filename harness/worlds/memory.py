@@ -51,7 +51,7 @@ class MemoryCluster(BaseCluster):
         """An event that is set, and then replaced, whenever a fault starts or ends."""
         self._directory = directory
         self._in_majority: dict[str, bool] = {}
-        """A cache for `in_majority`, which every request calls. Cleared on each change."""
+        """A cache for `is_in_majority`, which every request calls. Cleared on each change."""
         self._running: set[str] = set()
         self._paused: set[str] = set()
         self._subscribers: list[Callable[[Exit], None]] = []
@@ -59,22 +59,27 @@ class MemoryCluster(BaseCluster):
 
     # --- For the system --------------------------------------------------------------------------------
 
-    def answers(self, node: str) -> bool:
+    def is_responsive(self, node: str) -> bool:
         """Return whether the node's process is running and not paused."""
         return node in self._running and node not in self._paused
 
-    def reaches(self, node: str, other: str) -> bool:
+    def can_reach(self, node: str, other: str) -> bool:
         """Return whether the links between two nodes are intact in both directions."""
         return (node, other) not in self._cut and (other, node) not in self._cut
 
-    def in_majority(self, node: str) -> bool:
+    def is_in_majority(self, node: str) -> bool:
         """Return whether the node is responsive and reaches a majority of responsive nodes, itself
         included."""
         known = self._in_majority.get(node)
         if known is None:
-            peers = sum(self.answers(other) and self.reaches(node, other) for other in self.nodes)
-            known = self._in_majority[node] = self.answers(node) and 2 * peers > len(self.nodes)
+            peers = sum(self.is_responsive(other) and self.can_reach(node, other) for other in self.nodes)
+            known = self._in_majority[node] = self.is_responsive(node) and 2 * peers > len(self.nodes)
         return known
+
+    # The names of earlier releases, which adapters for this world may use.
+    answers = is_responsive
+    reaches = can_reach
+    in_majority = is_in_majority
 
     def crash(self, node: str, status: str) -> None:
         """End the node's process with an unexpected exit."""

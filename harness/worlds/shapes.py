@@ -88,5 +88,5 @@ NEEDS: Mapping[str, str] = {
 }
 """The capability that each field of `Shape` requires."""
 
-KERNELS = frozenset(NEEDS.values())
+SHAPE_CAPABILITIES = frozenset(NEEDS.values())
 """All link-shaping capabilities. Worlds whose packets go through a real kernel have them all."""

@@ -14,7 +14,7 @@ from typing import Any
 from splitbrain import workloads
 from splitbrain.harness.systems import Options, Promise, System
 from splitbrain.harness.test import Workload
-from splitbrain.harness.worlds import Cluster, Limited
+from splitbrain.harness.worlds import BaseCluster, Cluster
 from splitbrain.harness.worlds.sim.cluster import SimCluster
 
 _OLD_WORKLOADS = ("register", "set", "session", "watch", "append", "wr", "gossip")
@@ -38,7 +38,7 @@ def restore_members() -> None:
     System.__init_subclass__ = classmethod(init_subclass)  # type: ignore[assignment,method-assign]
     for system in _subclasses(System):
         _bridge_promises(system)
-    for cluster in (Limited, SimCluster):  # the bases of all built-in clusters
+    for cluster in (BaseCluster, SimCluster):  # the bases of all built-in clusters
         cluster.directory = _directory  # type: ignore[union-attr]
 
 

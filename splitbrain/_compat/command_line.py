@@ -6,14 +6,19 @@ from splitbrain.harness.options import (
     Options,
     WrongOption,
     add_options,
-    changed,
     names,
     parsed,
     parser,
     value,
 )
-from splitbrain.harness.options.rerun import TYPED, alone, command, program, typed
-from splitbrain.harness.options.resolve import adopts, choose_world, nodes, places, record, world
+from splitbrain.harness.options import (
+    list_non_defaults as changed,
+)
+from splitbrain.harness.options.rerun import TYPED, command, program
+from splitbrain.harness.options.rerun import isolated_pytest_arguments as alone
+from splitbrain.harness.options.rerun import recover_pytest_command as typed
+from splitbrain.harness.options.resolve import choose_world, nodes, places, record, world
+from splitbrain.harness.options.resolve import is_adopting as adopts
 from splitbrain.harness.options.validate import check
 
 ADVICE = "has moved to splitbrain.harness.options"

@@ -1,6 +1,7 @@
 """The names of `nemesis.process`, which are spread over one module for each nemesis."""
 
-from splitbrain.nemesis.kill import Kill, kill, start_again
+from splitbrain.nemesis.kill import Kill, kill
+from splitbrain.nemesis.kill import restart_nodes as start_again
 from splitbrain.nemesis.pause import Pause, pause
 from splitbrain.nemesis.power import Power, power
 

@@ -11,7 +11,7 @@ from splitbrain.checkers.elle.transactions import Workload
 from splitbrain.checkers.isolation import Isolation
 from splitbrain.checkers.transactions import Transactions
 from splitbrain.harness.history import History, formats
-from splitbrain.harness.report.words import headline, models_texts
+from splitbrain.harness.report.formatting import headline, models_texts
 from splitbrain.harness.run.checking import judge
 from splitbrain.harness.verdict import Models
 

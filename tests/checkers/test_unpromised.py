@@ -11,7 +11,7 @@ from splitbrain.checkers.set_full import SetFull
 from splitbrain.checkers.unpromised import Hoped, limit_to_promise
 from splitbrain.checkers.versions.stale_reads import StaleReads
 from splitbrain.harness.history import History, Op
-from splitbrain.harness.report.words import headline
+from splitbrain.harness.report.formatting import headline
 from splitbrain.harness.run.checking import judge
 from splitbrain.harness.run.problems import Problem
 from splitbrain.harness.systems import Exemption, Promise

@@ -64,3 +64,12 @@ def test_the_fixture_loads_the_plugin_without_any_option(run, tmp_path):
 def test_an_option_loads_the_plugin_once(arguments, programs, run):
     output = run(f"{PYTEST} {arguments} --collect-only --world=memory --system=memory --workload=set")
     assert output.count("splitbrain: memory in world memory") == 1 and "[set-none]" in output
+
+
+def test_the_plugin_has_its_old_names_when_pytest_loads_it(run, tmp_path):
+    (tmp_path / "test_ours.py").write_text(
+        "from splitbrain.harness import options, plugin\n"
+        "def test_name():\n"
+        "    assert plugin.NIGHTLY is options.NIGHTLY\n"
+    )
+    assert "1 passed" in run(f"{PYTEST} -p splitbrain.harness.plugin")

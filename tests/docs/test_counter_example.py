@@ -16,7 +16,14 @@ import pytest
 
 from splitbrain.harness.cli import USAGE_ERROR, main
 from splitbrain.harness.simulation.replay import replay
-from splitbrain.harness.simulation.scenario import Scenario, Simulated, encode, read, simulate, simulate_seed
+from splitbrain.harness.simulation.scenario import (
+    Scenario,
+    SimulatedRun,
+    encode,
+    read,
+    simulate,
+    simulate_seed,
+)
 from splitbrain.harness.simulation.script import Invocation
 from splitbrain.harness.simulation.sweep import Plan
 from splitbrain.harness.worlds.netns.cluster import Netns
@@ -51,7 +58,7 @@ def _there(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(sys, "path", list(sys.path))
 
 
-def play(system: str, seed: int, agent: list[str] | None = None) -> Simulated:
+def play(system: str, seed: int, agent: list[str] | None = None) -> SimulatedRun:
     faults = "partition,pause,network"
     plan = Plan(workloads=(WORKLOAD,), nemesis=faults, system=system, agent=agent, nodes=3, servers=3)
     return simulate_seed(plan.record(WORKLOAD, seed))

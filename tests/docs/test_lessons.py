@@ -9,7 +9,7 @@ import pytest
 
 from splitbrain.harness import store
 from splitbrain.harness.cli import main
-from splitbrain.harness.report.words import headline
+from splitbrain.harness.report.formatting import headline
 from splitbrain.harness.store import protocol_trace
 from tests.support.lessons import COMMANDS, ROOT
 

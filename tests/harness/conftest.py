@@ -111,7 +111,7 @@ class WatchedWorld(MemoryWorld):
         cluster = self.cluster
 
         async def watched_close() -> None:
-            self.answering = tuple(node for node in nodes if cluster.answers(node))
+            self.answering = tuple(node for node in nodes if cluster.is_responsive(node))
             self.closed = True
             await close()
 

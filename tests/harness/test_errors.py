@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from splitbrain.harness.errors import raised
+from splitbrain.harness.errors import describe_exception
 from splitbrain.harness.worlds import ClientError
 
 
@@ -17,7 +17,7 @@ def of(call: Callable[[], object]) -> str:
     try:
         call()
     except Exception as error:
-        return raised(error)
+        return describe_exception(error)
     raise AssertionError
 
 
@@ -41,7 +41,7 @@ def test_the_place_of_a_syntax_error_is_where_it_is_written(
 
 
 def test_what_was_never_raised_has_no_place() -> None:
-    assert raised(ValueError("why")) == "ValueError: why"
+    assert describe_exception(ValueError("why")) == "ValueError: why"
 
 
 def test_of_what_an_installed_package_raised_the_place_is_the_line_that_called_it() -> None:

@@ -17,7 +17,7 @@ from splitbrain import workloads
 from splitbrain.harness import cli, store
 from splitbrain.harness.history import History
 from splitbrain.harness.options import NIGHTLY
-from splitbrain.harness.report.words import fault_line, faults_of
+from splitbrain.harness.report.formatting import fault_line, faults_of
 from tests.support import sessions
 
 ROOT = Path(__file__).resolve().parents[2]

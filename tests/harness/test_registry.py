@@ -9,7 +9,7 @@ from random import Random
 import pytest
 
 from splitbrain.harness import registry
-from splitbrain.harness.assembly import workload
+from splitbrain.harness.assembly import find_workload
 from splitbrain.harness.registry import UnknownName
 from splitbrain.harness.systems.memory import Memory
 
@@ -98,7 +98,7 @@ def test_a_system_that_has_forgotten_a_method_is_none(own: str, name: str, lacki
 
 def test_a_workload_that_has_forgotten_a_method_is_none(own: str) -> None:
     with pytest.raises(UnknownName, match=r"lacks checkers, generator, open, probe: splitbrain.Workload"):
-        workload(f"{own}:Idle")
+        find_workload(f"{own}:Idle")
 
 
 def test_an_error_in_ones_own_code_is_told_with_its_line(own: str, tmp_path: Path) -> None:

@@ -447,7 +447,7 @@ def test_the_hint_after_a_night_has_its_store_and_trust(monkeypatch, capsys):
         raise KeyboardInterrupt
 
     monkeypatch.setattr("signal.signal", lambda *_: None)
-    monkeypatch.setattr("splitbrain.harness.night.scheduler.Conductor.finished", interrupt)
+    monkeypatch.setattr("splitbrain.harness.night.scheduler.Scheduler.run_entries", interrupt)
     interrupted_night(options=["--agent=mine"])
     Path("store").rename("my store")
     words = ["night", "--resume", "--store=my store", "--trust"]

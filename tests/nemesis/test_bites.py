@@ -19,7 +19,7 @@ from splitbrain.harness.generator.simulate import invocations, perfect
 from splitbrain.harness.systems import Options
 from splitbrain.harness.systems.memory import Memory
 from splitbrain.harness.test import Environment, Package
-from splitbrain.harness.worlds import Scarcity
+from splitbrain.harness.worlds import ResourceLimits
 from splitbrain.harness.worlds.netns.cluster import Netns
 from splitbrain.harness.worlds.real.disk_faults import DISK_CAPABILITIES
 from splitbrain.nemesis.power import Power
@@ -96,7 +96,7 @@ def test_however_many_faults_there_are_a_majority_keeps_its_log(tmp_path: Path) 
 )
 def test_a_limit_that_nobody_ran_into_hit_nobody(said: str | None, lacked: list[str], tmp_path: Path) -> None:
     async def work(cluster: Watched, environment: Environment) -> None:
-        async def starve(node: str, scarcity: Scarcity) -> None:
+        async def starve(node: str, scarcity: ResourceLimits) -> None:
             """It takes no more than that."""
 
         cluster.starve = starve  # type: ignore[method-assign]

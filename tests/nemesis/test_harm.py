@@ -9,7 +9,7 @@ import pytest
 
 from splitbrain.harness.generator import Operation
 from splitbrain.harness.test import Environment, Nemesis
-from splitbrain.harness.worlds import PLENTY, Exit
+from splitbrain.harness.worlds import NO_LIMITS, Exit
 from splitbrain.nemesis.disk import Disk
 from splitbrain.nemesis.resources import KINDS, Resources
 from tests.support.nemeses import Watched, on_cluster
@@ -18,7 +18,7 @@ from tests.support.nemeses import Watched, on_cluster
 @pytest.mark.parametrize(
     ("nemesis", "kind", "does", "value", "whole"),
     [
-        (Resources("memory", KINDS["memory"][0]), "memory", "starve", {}, PLENTY),
+        (Resources("memory", KINDS["memory"][0]), "memory", "starve", {}, NO_LIMITS),
         (Disk(), "disk", "set_disk", {"condition": "full"}, "ordinary"),
     ],
     ids=["memory", "disk"],

@@ -331,7 +331,7 @@ def test_faults_that_come_late_are_as_long_and_as_far_apart_as_they_were_to_be()
 
 
 def test_a_moment_that_does_not_come_is_told(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("splitbrain.nemesis.moments.PATIENCE_SECONDS", 0.02)
+    monkeypatch.setattr("splitbrain.nemesis.moments.MOMENT_TIMEOUT_SECONDS", 0.02)
 
     async def work(cluster: Watched, environment: Environment) -> None:
         told = await AtMoment(Kill(), "log:rain").invoke(environment, Operation("start-kill", "one"))

@@ -175,7 +175,7 @@ def test_servers_of_every_datacenter_are_hit(target: str, tmp_path: Path) -> Non
     async def work(cluster: Watched, environment: Environment) -> None:
         hit = set()
         for _ in range(30):
-            hit |= {*(await targets.processes(environment, target))[0]}
+            hit |= {*(await targets.choose_nodes(environment, target))[0]}
         assert all(hit & home for home in (set(nine[:3]), set(nine[3:6]), set(nine[6:]))), hit
 
     nine = tuple(f"n{number}" for number in range(1, 10))
@@ -227,11 +227,11 @@ def test_process_faults_hit_as_many_as_they_say_and_undo_it(
     async def work(cluster: Watched, environment: Environment) -> None:
         made = package(name).nemesis
         told = await made.invoke(environment, Operation(f"start-{name}", target))
-        hit = [node for node in NODES if not cluster.answers(node)]
+        hit = [node for node in NODES if not cluster.is_responsive(node)]
         assert told == {"target": target, "nodes": hit}
         assert len(hit) == count
         assert await made.invoke(environment, Operation(f"stop-{name}")) == {"nodes": hit}
-        assert all(cluster.answers(node) for node in NODES)
+        assert all(cluster.is_responsive(node) for node in NODES)
 
     assert target in PROCESS_TARGETS
     on_cluster(tmp_path, work)
@@ -245,7 +245,7 @@ def test_a_node_that_is_killed_while_paused_and_cut_off_comes_back_whole(tmp_pat
         assert not any(cluster.running(node) for node in NODES)
         for f in ("stop-partition", "stop-pause", "stop-kill"):
             await made.nemesis.invoke(environment, Operation(f))
-        assert all(cluster.answers(node) for node in NODES)
+        assert all(cluster.is_responsive(node) for node in NODES)
 
     on_cluster(tmp_path, work)
 
@@ -314,7 +314,7 @@ def test_what_is_spelt_out_and_cannot_be_done_is_no_fault_that_was_done(
 
 
 def test_what_any_nemesis_does_can_be_written_into_a_scenario() -> None:
-    for factory in {**nemesis.registry(), **nemesis.beyond()}.values():
+    for factory in {**nemesis.registry(), **nemesis.unsurvivable_faults()}.values():
         made = factory(5, nemesis.Timing(15.0), Random(1), ALL)
         assert made.nemesis.fs - {CHECK_OFFSETS} <= values.FAULTS
 
@@ -336,7 +336,7 @@ def test_a_node_that_fell_into_a_trap_and_did_not_come_back_is_told_whatever_the
         assert sprung is not None
         sprung()
         await asyncio.sleep(0.01)
-        with pytest.raises(InjectionError, match="did not start again: RuntimeError: no such luck"):
+        with pytest.raises(InjectionError, match="after its crash point: RuntimeError: no such luck"):
             await made.invoke(environment, Operation("stop-crash-point"))
 
     on_cluster(tmp_path, work)
@@ -500,7 +500,7 @@ def test_a_repeated_fault_that_fails_is_told_at_its_end(tmp_path: Path) -> None:
         await network.invoke(environment, Operation("start-network", fault))
         async with asyncio.timeout(10):
             await failed.wait()
-        with pytest.raises(InjectionError, match="not repeated: the hub is gone"):
+        with pytest.raises(InjectionError, match="fault failed: the hub is gone"):
             await network.invoke(environment, Operation("stop-network"))
 
     on_cluster(tmp_path, work)

@@ -12,7 +12,14 @@ from hypothesis import strategies as st
 from splitbrain.harness.generator import Operation
 from splitbrain.harness.systems import Options
 from splitbrain.harness.systems.proconsul import Proconsul
-from splitbrain.nemesis.schedule import LEADER, NEXT_LEADER, Timing, faults, short_reigns, varied
+from splitbrain.nemesis.schedule import (
+    LEADER,
+    NEXT_LEADER,
+    Timing,
+    faults,
+    schedule_short_reigns,
+    vary_timing,
+)
 
 TARGETS = ("leader", "one", "minority", "majority", "all")
 SECOND = 1_000_000_000
@@ -121,7 +128,7 @@ def test_in_a_run_too_short_for_that_the_last_is_still_the_brief_one(time_limit:
 def test_short_reigns_hit_leaders_only_and_each_sooner_than_the_next_can_be_elected(
     time_limit: float, seed: int
 ) -> None:
-    schedule = short_reigns("kill", Timing(time_limit), Random(seed), starts_again=True)
+    schedule = schedule_short_reigns("kill", Timing(time_limit), Random(seed), starts_again=True)
     assert [operation.value for operation in schedule[::2]] == [LEADER, *[NEXT_LEADER] * (len(schedule) // 2)]
     assert {operation.f for operation in schedule[1::2]} == {"stop-kill"}, "each starts again"
     times = [time_of(operation) / SECOND for operation in schedule]
@@ -130,10 +137,10 @@ def test_short_reigns_hit_leaders_only_and_each_sooner_than_the_next_can_be_elec
 
 
 def test_reigns_are_short_in_one_of_four_and_never_where_faults_must_last() -> None:
-    short = sum(varied(Timing(15.0), Random(seed)).short_reigns for seed in range(1000))
+    short = sum(vary_timing(Timing(15.0), Random(seed)).short_reigns for seed in range(1000))
     assert 200 < short < 300
     lasting = Timing(15.0, long_fault_seconds=5.0)
-    assert not any(varied(lasting, Random(seed)).short_reigns for seed in range(100))
+    assert not any(vary_timing(lasting, Random(seed)).short_reigns for seed in range(100))
 
 
 @given(seed=st.integers(0, 2**32))

@@ -51,7 +51,7 @@ def test_a_cut_that_differs_from_its_record_fails_the_run(monkeypatch, damage, c
         ("kill", "kill", "recorded as killed, but it runs"),
         ("power_off", "power", "recorded as killed, but it runs"),
         ("pause", "pause", "recorded as paused, but it runs"),
-        ("resume", "pause", "recorded as resumed, but it stands still"),
+        ("resume", "pause", "recorded as resumed, but it is paused"),
         ("shape", "network:loss", "crossed links recorded as losing 20%"),
     ],
 )

@@ -9,7 +9,7 @@ import pytest
 
 from splitbrain.checkers.locks import Locks
 from splitbrain.harness.history import Versioned
-from splitbrain.harness.simulation.scenario import Simulated, simulate_seed
+from splitbrain.harness.simulation.scenario import SimulatedRun, simulate_seed
 from splitbrain.harness.simulation.sweep import Plan
 from splitbrain.harness.systems.consul import Consul
 from splitbrain.harness.systems.consul_client import ConsulKV
@@ -22,12 +22,12 @@ from splitbrain.impl.gossip import Member
 from splitbrain.impl.state import Store
 
 
-def run(workload: str, time_limit: float, nodes: int = 3, seed: int = 1, **plan: Any) -> Simulated:
+def run(workload: str, time_limit: float, nodes: int = 3, seed: int = 1, **plan: Any) -> SimulatedRun:
     plan = {"nemesis": "partition", "time_limit": time_limit, "nodes": nodes, "servers": nodes, **plan}
     return simulate_seed(Plan(workloads=(workload,), **plan).record(workload, seed))
 
 
-def first_failure(workload: str, time_limit: float, nodes: int = 3, **plan: Any) -> Simulated:
+def first_failure(workload: str, time_limit: float, nodes: int = 3, **plan: Any) -> SimulatedRun:
     """Of a few seeds: some of them hit nobody at the right moment."""
     outcomes = (run(workload, time_limit, nodes, seed, **plan) for seed in (2, 3, 1, 4, 5))
     return next(outcome for outcome in outcomes if outcome.failure is not None)

@@ -14,7 +14,7 @@ from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import Operation
 from splitbrain.harness.generator.simulate import simulate
 from splitbrain.harness.history import Op
-from splitbrain.harness.simulation.scenario import Scenario, Simulated, simulate_seed
+from splitbrain.harness.simulation.scenario import Scenario, SimulatedRun, simulate_seed
 from splitbrain.harness.simulation.sweep import Plan
 from splitbrain.harness.systems.clients import Disconnected, Refused
 from splitbrain.harness.systems.consul_client import ConsulKV
@@ -49,7 +49,7 @@ def test_who_has_a_lock_uses_it_and_frees_it() -> None:
     assert sum(op.f == "release" and op.type == "ok" for op in events) > 20
 
 
-def run() -> Simulated:
+def run() -> SimulatedRun:
     plan = Plan(workloads=("lock",), nemesis="partition", nodes=3, servers=3, rate=20.0, time_limit=8.0)
     return simulate_seed(plan.record("lock", 1))
 

@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
 """A node for the Gossip Glomers: echo, unique ids and broadcast, in Maelstrom's protocol.
 
-It tells the others of each message once. What is lost on the way nobody hears of: `--again` tells them until
-they say that they know."""
+It sends each message to the other nodes once, so a lost message never arrives. With `--again`, it resends the
+message until they acknowledge it."""
 
 import json
 import sys

@@ -64,8 +64,8 @@ _WITH_DISKS: Mapping[str, Sequence[str]] = {
 class Docker:
     """The `docker` world.
 
-    Implements `World`, `Configurable`, `OnDemand`, `Delivering`, `Varied`, `Adopting`, `Shaping` and
-    `Cleanable`.
+    Implements `World`, `Configurable`, `OnDemand`, `PackageInstaller`, `HostDependent`, `Adopting`, `Shaping`
+    and `Cleanable`.
     """
 
     name = "docker"

@@ -24,7 +24,7 @@ from splitbrain.harness.worlds.real.control import Channel, encode_shapes, numbe
 from splitbrain.harness.worlds.real.disk_faults import DiskFaultCluster
 from splitbrain.harness.worlds.real.threads import run_on_thread
 
-CAPABILITIES = shapes.KERNELS | {"commands", "clients", "users", "kill", "pause", "cut"}
+CAPABILITIES = shapes.SHAPE_CAPABILITIES | {"commands", "clients", "users", "kill", "pause", "cut"}
 
 
 class ContainerCluster(DiskFaultCluster):

@@ -46,7 +46,7 @@ _Result = TypeVar("_Result")
 
 CAPABILITIES = (
     CORRUPTION_CAPABILITIES
-    | shapes.KERNELS
+    | shapes.SHAPE_CAPABILITIES
     | RESOURCE_CAPABILITIES
     | {"commands", "clients", "users", "kill", "pause", "cut"}
 )
@@ -63,7 +63,7 @@ _LOG = "netns.log"
 
 
 class Netns:
-    """The `netns` world. Implements `World`, `OnDemand`, `Shaping` and `Varied`."""
+    """The `netns` world. Implements `World`, `OnDemand`, `Shaping` and `HostDependent`."""
 
     name = "netns"
     capabilities = CAPABILITIES

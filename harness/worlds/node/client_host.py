@@ -36,7 +36,7 @@ from collections.abc import Callable, Coroutine
 from functools import partial
 from typing import Any
 
-from splitbrain.harness.errors import Disconnected, Indeterminate, Refused, raised
+from splitbrain.harness.errors import Disconnected, Indeterminate, Refused, describe_exception
 
 LENGTH_BYTES = 4
 CALL_BYTES = 8
@@ -105,7 +105,7 @@ class _Clients:
         except Indeterminate as error:
             answer = pickle.dumps(("indeterminate", (str(error), error.received)))
         except (Exception, SystemExit) as error:  # some libraries exit
-            answer = pickle.dumps(("failed", raised(error)))
+            answer = pickle.dumps(("failed", describe_exception(error)))
         length = CALL_BYTES + len(answer)
         self._writer.write(length.to_bytes(LENGTH_BYTES) + call.to_bytes(CALL_BYTES) + answer)
 

@@ -16,7 +16,7 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any
 
-from splitbrain.harness.errors import Disconnected, Indeterminate, Refused, raised
+from splitbrain.harness.errors import Disconnected, Indeterminate, Refused, describe_exception
 from splitbrain.harness.worlds import ClientError, SetupError
 from splitbrain.harness.worlds.node.client_host import CALL_BYTES, LENGTH_BYTES
 
@@ -130,7 +130,10 @@ class ClientHost:
                 try:
                     outcome, value = pickle.loads(message[CALL_BYTES:])
                 except Exception as error:
-                    outcome, value = "failed", f"the harness cannot unpickle the result: {raised(error)}"
+                    outcome, value = (
+                        "failed",
+                        f"the harness cannot unpickle the result: {describe_exception(error)}",
+                    )
                 if outcome == "ok":
                     response.set_result(value)
                 elif outcome == "indeterminate":

@@ -175,7 +175,7 @@ class SimulatedLoop(Endpoints):
         Raises Deadlock, Livelock, an exception of `main`, or the error that was passed to `fail`.
         """
         asyncio.set_event_loop(self)
-        with collector_off():
+        with disable_automatic_gc():
             try:
                 return self.run_until_complete(main)
             finally:
@@ -603,7 +603,7 @@ def _describe_stack(task: Task[Any]) -> str:
 
 
 @contextmanager
-def collector_off() -> Iterator[None]:
+def disable_automatic_gc() -> Iterator[None]:
     """Disable automatic garbage collection during the block, and freeze older objects so that it skips them.
 
     Garbage from earlier simulations would be frozen too. A caller that runs many simulations should therefore

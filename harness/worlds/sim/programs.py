@@ -49,7 +49,7 @@ from pathlib import Path
 from types import CodeType, ModuleType
 from typing import Any, Protocol, runtime_checkable
 
-from splitbrain.harness.errors import raised
+from splitbrain.harness.errors import describe_exception
 from splitbrain.harness.worlds import SetupError
 from splitbrain.harness.worlds.sim.clock import Clock
 from splitbrain.harness.worlds.sim.disk import ProcessDisk
@@ -197,7 +197,7 @@ def load_program(argv: Sequence[str]) -> Callable[[], Program]:
         try:
             make = getattr(module(), "program", None)
         except Exception as error:
-            raise SetupError(f"{path}: {raised(error)}") from error
+            raise SetupError(f"{path}: {describe_exception(error)}") from error
         if make is not None:
             return partial(make, list(arguments))
     return partial(Script, code, package)
@@ -213,7 +213,7 @@ def _find_module(name: str) -> tuple[str, Path]:
         if isinstance(error, ModuleNotFoundError) and f"{name}.".startswith(f"{error.name}."):
             spec = None
         else:
-            raise SetupError(f"-m {name}: {raised(error)}") from error
+            raise SetupError(f"-m {name}: {describe_exception(error)}") from error
     if spec is None or spec.origin is None:
         raise SetupError(f"-m {name}: there is no such module")
     return spec.name, Path(spec.origin)
@@ -225,7 +225,7 @@ def _compile_file(path: Path) -> CodeType:
     except OSError as error:
         raise SetupError(f"{path}: {error.strerror}") from error
     except SyntaxError as error:
-        raise SetupError(f"{path}: {raised(error)}") from error
+        raise SetupError(f"{path}: {describe_exception(error)}") from error
 
 
 @lru_cache(maxsize=64)

@@ -56,7 +56,7 @@ _Result = TypeVar("_Result")
 CAPABILITIES = (
     CORRUPTION_CAPABILITIES | RESOURCE_CAPABILITIES | {"commands", "clients", "users", "kill", "pause", "cut"}
 )
-SHAPE_CAPABILITIES = shapes.KERNELS
+SHAPE_CAPABILITIES = shapes.SHAPE_CAPABILITIES
 """The link-shaping capabilities, which require netem or netfilter queues on every host."""
 
 HOST_CLOCK_CAPABILITIES = frozenset({"clock offset", "clock reading"})
@@ -72,7 +72,8 @@ _CLOCK_SECONDS_MAX = 2.0
 class Ssh:
     """The `ssh` world, selected with `--world=ssh --hosts=...`.
 
-    Implements `World`, `Configurable`, `OnDemand`, `Delivering`, `Varied`, `Shaping` and `Cleanable`.
+    Implements `World`, `Configurable`, `OnDemand`, `PackageInstaller`, `HostDependent`, `Shaping` and
+    `Cleanable`.
     """
 
     name = "ssh"

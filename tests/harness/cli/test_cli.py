@@ -31,7 +31,7 @@ def history(path: Path, ops: list[Op]) -> Path:
     return path
 
 
-def test_one_verdict_a_line_and_the_weightiest_exit_code(
+def test_one_verdict_a_line_and_the_most_severe_exit_code(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     good, stale = history(tmp_path / "good.jsonl", GOOD), history(tmp_path / "stale.jsonl", STALE)
@@ -102,7 +102,7 @@ def test_a_bug_of_splitbrains_own_does_not_read_as_a_broken_promise(
     def broken(*arguments: object) -> None:
         raise RuntimeError("what was not foreseen")
 
-    monkeypatch.setattr("splitbrain.harness.run.checking.weightiest", broken)
+    monkeypatch.setattr("splitbrain.harness.run.checking.most_severe", broken)
     assert (
         cli.main(["check", str(history(tmp_path / "good.jsonl", GOOD))]) == OWN_BUG not in EXIT_CODES.values()
     )

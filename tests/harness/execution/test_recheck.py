@@ -152,7 +152,7 @@ def test_the_record_holds_all_that_the_checkers_of_any_system_and_workload_are_g
             live = assembly.test_of(record)
             if live.promise is None:
                 continue
-            written = msgspec.json.encode(assembly.described(record, live, registry.world("sim")))
+            written = msgspec.json.encode(assembly.complete_record(record, live, registry.world("sim")))
             stored = assembly.test_to_judge(
                 msgspec.json.decode(written, type=store.TestRecord), untrusted=True
             )

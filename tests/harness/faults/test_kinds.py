@@ -136,7 +136,7 @@ def test_a_history_with_jepsens_partitions_is_checked(tmp_path, capsys):
 
 
 def test_every_nemesis_has_a_record():
-    assert {*nemesis.registry(), *nemesis.beyond()} == set(KINDS)
+    assert {*nemesis.registry(), *nemesis.unsurvivable_faults()} == set(KINDS)
 
 
 def test_no_checker_names_a_fault():

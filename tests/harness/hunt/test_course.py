@@ -46,7 +46,7 @@ class Scripted(Work):
             self.entry.outcome, self.entry.summary = outcome, symptom
         return self.entry.runs[-1]
 
-    def heard(self):
+    def receive_update(self):
         if not self._news:
             return None
         if self._script[:1] == ["Ctrl-C"]:
@@ -56,7 +56,7 @@ class Scripted(Work):
         self.do()
         return self._news.pop()
 
-    def go_on(self):
+    def acknowledge(self):
         pass
 
     def interrupt(self):
@@ -74,7 +74,7 @@ def script(tmp_path, monkeypatch):
     machines = SimpleNamespace(room=lambda: 1, begin=lambda job, output: Scripted(job, outcomes))
     monkeypatch.chdir(tmp_path)
     monkeypatch.setattr("signal.signal", lambda *_: None)
-    monkeypatch.setattr("splitbrain.harness.cli.night.machines_of", lambda options: machines)
+    monkeypatch.setattr("splitbrain.harness.cli.night.choose_machines", lambda options: machines)
     return outcomes
 
 
@@ -213,7 +213,7 @@ def test_a_night_does_not_resume_a_hunt_of_a_stored_command_without_trust(script
 def test_a_night_skips_the_hunt_of_a_system_that_is_not_installed(tmp_path, monkeypatch, capsys):
     (tmp_path / "night.toml").write_text(PLAN)
     reasons = [None, "not installed"]
-    monkeypatch.setattr("splitbrain.harness.hunt.space.lacking", lambda test, world: reasons.pop())
+    monkeypatch.setattr("splitbrain.harness.hunt.space.find_missing", lambda test, world: reasons.pop())
     assert main(["night", "night.toml"]) == 0
     assert "--workload=set cannot go on: not installed" in capsys.readouterr().out
 

@@ -8,7 +8,7 @@ import pytest
 
 from splitbrain.harness.cli import main
 from splitbrain.harness.index.hunt import summarize
-from splitbrain.harness.index.nights import look
+from splitbrain.harness.index.nights import read_store
 from splitbrain.harness.index.view import view
 from splitbrain.harness.options import parsed, resolve
 from splitbrain.harness.store import read_test
@@ -65,7 +65,7 @@ def test_the_page_of_a_night_has_the_trials_of_its_hunts(tmp_path):
     table = 'system = "memory"\nworkload = "set"\nnemesis = "none"\ntime-limit = 0.3\n'
     (tmp_path / "night.toml").write_text(f"[[hunts]]\n{table}trials = 1\n[[runs]]\n{table}")
     assert main(["night", "night.toml"]) == 0
-    shown = view(look(Path("store")))
+    shown = view(read_store(Path("store")))
     assert (len(shown.nights), len(shown.runs)) == (1, 2)
     assert [len(grid.rows) for grid in shown.grids] == [1]
 

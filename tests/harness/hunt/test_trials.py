@@ -15,7 +15,7 @@ from splitbrain.harness.options import parsed, resolve, validate, value
 from splitbrain.harness.store.night import RunRecord, TrialRecord
 from splitbrain.harness.systems.memory import Memory
 from splitbrain.harness.systems.search import SearchSpace, Setting
-from splitbrain.nemesis import beyond
+from splitbrain.nemesis import unsurvivable_faults
 
 SIMULATED = ["--world=sim"]
 OWN = ["--world=memory", "--system=own_store:Store"]
@@ -47,7 +47,7 @@ def test_the_command_of_a_trial_is_an_ordinary_run(trials, tmp_path):
     for trial in trials:
         typed = parsed(shlex.split(shlex.join(trial.command))[2:])
         validate.check(typed)
-        assert validate.unused_interval(typed) is None
+        assert validate.explain_unused_interval(typed) is None
         planned = options_of(trial, tmp_path)
         assert len({repr(resolve.spec(one, trial.workload, trial.nemesis)) for one in (typed, planned)}) == 1
 
@@ -68,7 +68,7 @@ def test_seeds_vary_every_feature_and_stay_within_the_promises(trials, tmp_path)
     assert len({tuple(value(one, "setting")) for one in options}) > 20
     kinds = [{name.partition(":")[0] for name in trial.nemesis.split(",")} for trial in trials]
     assert {"kill", "partition", "pause", "membership", "maintenance"} <= set().union(*kinds)
-    assert not set().union(*kinds) & beyond().keys()
+    assert not set().union(*kinds) & unsurvivable_faults().keys()
     assert max(map(len, kinds)) <= 5
 
 

@@ -18,12 +18,14 @@ from tests.support.pages import CONTRAST
 OPENED_MS_MAX = 1000
 """0.1 s on two cores that others use, too."""
 
-pytestmark = pytest.mark.skipif(screenshot.missing() is not None, reason=str(screenshot.missing()))
+pytestmark = pytest.mark.skipif(
+    screenshot.find_missing_dependency() is not None, reason=str(screenshot.find_missing_dependency())
+)
 
 
 @pytest.fixture(scope="module")
 def chromium() -> Iterator[Any]:
-    with screenshot.browser() as driver:
+    with screenshot.start_browser() as driver:
         yield driver
 
 
@@ -31,7 +33,7 @@ def chromium() -> Iterator[Any]:
 def thousand(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """A store of a thousand nights, of which only the digests are left."""
     root = tmp_path_factory.mktemp("thousand")
-    with digests.opened(root) as kept:
+    with digests.open_locked(root) as kept:
         kept.add(runs(1000))
     return index.update(root)
 
@@ -42,16 +44,16 @@ def test_everything_can_be_read_in_both_themes_and_fits_a_phone(
 ) -> None:
     page = index.update(six_nights.root)
     for width in (1280, 390):
-        screenshot.show(chromium, page, width=width, dark=dark)
+        screenshot.open_page(chromium, page, width=width, dark=dark)
         assert chromium.execute_script(CONTRAST) == []
         assert chromium.execute_script("return document.documentElement.scrollWidth") <= width
-    assert screenshot.console(chromium) == []
+    assert screenshot.read_console(chromium) == []
 
 
 @pytest.mark.alone
 def test_a_thousand_nights_open_within_a_second(chromium: Any, thousand: Path) -> None:
     def opened() -> float:
-        screenshot.show(chromium, thousand)
+        screenshot.open_page(chromium, thousand)
         script = 'return performance.getEntriesByType("navigation")[0].loadEventEnd'
         return float(chromium.execute_script(script))
 
@@ -63,7 +65,7 @@ def test_all_nights_are_one_stop_of_the_tab_key_and_arrows_lead_through_them(
 ) -> None:
     from selenium.webdriver.common.keys import Keys
 
-    screenshot.show(chromium, thousand)
+    screenshot.open_page(chromium, thousand)
     stops = chromium.execute_script("return document.querySelectorAll(\".months a[tabindex='0']\").length")
     assert stops == 1
     chromium.execute_script("document.querySelector(\".months a[tabindex='0']\").focus()")

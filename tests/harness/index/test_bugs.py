@@ -19,7 +19,7 @@ LOST, STALE = "Acknowledged writes were lost", "Stale reads"
 
 
 def test_two_bugs_come_in_the_third_night_and_one_is_mended_in_the_fifth(six_nights: Nights) -> None:
-    seen = nights.look(six_nights.root)
+    seen = nights.read_store(six_nights.root)
     told = []
     for night in seen.nights:
         shown = view(seen, night.name)
@@ -195,7 +195,7 @@ def test_nothing_is_promised_of_what_has_not_run(
     assert words.headline(shown)[0] == word
     assert next(words.plan_texts(shown)) == said
     assert shown.planned is not None
-    keeper = record.Keeper(nights.root / record.FOLDER / "20260302T220000", shown.planned)
+    keeper = record.RecordWriter(nights.root / record.FOLDER / "20260302T220000", shown.planned)
     try:
         assert words.headline(view(look(nights)))[0] == "No failure so far"
     finally:
@@ -203,28 +203,28 @@ def test_nothing_is_promised_of_what_has_not_run(
 
 
 def look(nights_: Nights) -> nights.Store:
-    return nights.look(nights_.root)
+    return nights.read_store(nights_.root)
 
 
 # --- What is kept ------------------------------------------------------------------------------------
 
 
 def test_since_when_a_bug_is_there_is_known_after_its_runs_are_deleted(six_nights: Nights) -> None:
-    with digests.opened(six_nights.root) as kept:
-        before = nights.look(six_nights.root, kept)
+    with digests.open_locked(six_nights.root) as kept:
+        before = nights.read_store(six_nights.root, kept)
     for folder in six_nights.root.glob("*-*/202603*"):
         six_nights.delete(folder)
-    after = nights.look(six_nights.root)
+    after = nights.read_store(six_nights.root)
     assert [words.story(bug) for bug in view(after).bugs] == [words.story(bug) for bug in view(before).bugs]
 
 
 def test_a_line_that_was_cut_short_is_written_again(six_nights: Nights) -> None:
-    with digests.opened(six_nights.root) as kept:
-        nights.look(six_nights.root, kept)
+    with digests.open_locked(six_nights.root) as kept:
+        nights.read_store(six_nights.root, kept)
     file = six_nights.root / digests.FILE
     whole = file.read_bytes()
     file.write_bytes(whole[:-40])
-    with digests.opened(six_nights.root) as kept:
+    with digests.open_locked(six_nights.root) as kept:
         assert len(kept.by_run) == 23
-        nights.look(six_nights.root, kept)
+        nights.read_store(six_nights.root, kept)
     assert len(digests.read(six_nights.root)) == 24

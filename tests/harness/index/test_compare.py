@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from splitbrain.harness import cli
-from splitbrain.harness.index.compare import unlike
+from splitbrain.harness.index.compare import fisher_p_value
 from tests.support.nights import Nights
 
 
@@ -48,10 +48,10 @@ def test_a_name_that_means_nothing_is_told_with_what_there_is(
 ) -> None:
     assert cli.main(["compare", f"--store={six_nights.root}", "1.3", "2.0"]) == 64
     said = capsys.readouterr().err
-    assert "2.0: neither a run's folder, nor a night, nor a version" in said
+    assert "2.0: neither a run's directory, nor a night, nor a version" in said
     assert "memory 1.3, memory 1.4" in said
 
 
 def test_chance_is_that_of_fishers_exact_test() -> None:
-    assert unlike(3, 4, 1, 4) == pytest.approx(34 / 70)  # the lady tasting tea, both tails
-    assert unlike(8, 8, 0, 8) == pytest.approx(2 / 12870)
+    assert fisher_p_value(3, 4, 1, 4) == pytest.approx(34 / 70)  # the lady tasting tea, both tails
+    assert fisher_p_value(8, 8, 0, 8) == pytest.approx(2 / 12870)

@@ -34,7 +34,7 @@ def test_a_planned_night_has_its_runs_though_the_clock_went_back(nights: Nights)
     plan(nights, entry("set", state="done", runs=[failed]), entry("register", state="done", runs=[passed]))
     said = text_of(index.update(nights.root))
     assert "All promises were kept" not in said
-    assert [len(night.runs) for night in index_nights.look(nights.root).nights] == [2]
+    assert [len(night.runs) for night in index_nights.read_store(nights.root).nights] == [2]
 
 
 # --- 2. A night in which nothing could run
@@ -153,7 +153,7 @@ def test_a_full_disk_is_told_as_that(nights: Nights) -> None:
 def test_a_run_that_goes_on_is_not_deleted(nights: Nights) -> None:
     running = nights.run(("set", "none", ""), "1.0")
     nights.run(("set", "none", ""), "1.0", 1)
-    with store.at_work(running):
+    with store.hold_run_lock(running):
         assert cli.main(["clean", "--keep=1", str(nights.root)]) == 0
         assert running.exists()
 
@@ -166,15 +166,15 @@ def test_the_page_of_a_night_that_is_over_does_not_say_that_it_goes_on(nights: N
     runs = [record.RunRecord(folder=f"set-none/{ran.name}", outcome="valid")]
     plan(nights, entry("set", state="done", runs=runs), entry("wr", state="planned"))
     folder = nights.root / record.FOLDER / "20260302T220000"
-    keeper = record.Keeper(folder, record.read(folder))
+    keeper = record.RecordWriter(folder, record.read(folder))
     nights.run(("register", "none", ""), "1.0", 60)  # somebody's, beside it
     index.update(nights.root)
-    assert "The plan goes on" in text_of(folder / "index.html")
+    assert "The plan is running" in text_of(folder / "index.html")
     keeper.record.entries[1].state, keeper.record.finished = "skipped", "x"
     keeper.save()
     keeper.close()
-    index.update(nights.root)  # as the conductor does in the end
-    assert "The plan goes on" not in text_of(folder / "index.html")
+    index.update(nights.root)  # as the scheduler does in the end
+    assert "The plan is running" not in text_of(folder / "index.html")
 
 
 def test_the_page_of_a_night_that_was_killed_does_not_say_for_ever_that_it_goes_on(nights: Nights) -> None:
@@ -182,9 +182,9 @@ def test_the_page_of_a_night_that_was_killed_does_not_say_for_ever_that_it_goes_
     runs = [record.RunRecord(folder=f"set-none/{ran.name}", outcome="valid")]
     plan(nights, entry("set", state="done", runs=runs), entry("wr", state="running"))
     folder = nights.root / record.FOLDER / "20260302T220000"
-    keeper = record.Keeper(folder, record.read(folder))
+    keeper = record.RecordWriter(folder, record.read(folder))
     index.update(nights.root)
     keeper.close()  # it is killed
     nights.run(("register", "none", ""), "1.0", 24 * 60)  # the next night
     index.update(nights.root)
-    assert "The plan goes on" not in text_of(folder / "index.html")
+    assert "The plan is running" not in text_of(folder / "index.html")

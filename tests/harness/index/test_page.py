@@ -58,10 +58,10 @@ def test_runs_without_a_verdict_are_told_as_what_they_are(nights: Nights) -> Non
         (directory / "verdicts.json").unlink()
         (directory / "history.jsonl").touch()
     (damaged / "verdicts.json").write_text("{")
-    with store.at_work(running):
+    with store.hold_run_lock(running):
         said = text_of(index.update(nights.root))
-    assert "1 run goes on." in said
-    assert f"set-none/{running.name} goes on" in said
+    assert "1 run is in progress." in said
+    assert f"set-none/{running.name} in progress" in said
     assert f"set-none/{ended.name} ended early: before it was judged. splitbrain check" in said
     assert f"set-none/{damaged.name} damaged" in said
 

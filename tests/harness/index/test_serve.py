@@ -17,15 +17,15 @@ import pytest
 
 from splitbrain.harness import store
 from splitbrain.harness.history import Op, encode
-from splitbrain.harness.index.serve import server
-from splitbrain.harness.report import folder, screenshot
+from splitbrain.harness.index.serve import create_server
+from splitbrain.harness.report import run_files, screenshot
 from tests.support.nights import Nights
 
 
 @contextmanager
 def served(root: Path) -> Iterator[int]:
     """The port."""
-    with server(root, port=0) as serving:
+    with create_server(root, port=0) as serving:
         thread = threading.Thread(target=serving.serve_forever, kwargs={"poll_interval": 0.01})
         thread.start()
         try:
@@ -60,11 +60,11 @@ def test_a_run_that_goes_on_has_a_report_already(nights: Nights) -> None:
         (running / name).unlink()
     event = Op(0, 3_000_000_000, "invoke", 0, "add", None, 1)
     (running / "history.jsonl").write_bytes(encode(event) + b'{"index":1,"ti')
-    with store.at_work(running), served(nights.root) as port:
+    with store.hold_run_lock(running), served(nights.root) as port:
         _, page = get(port, "/")
-        assert "1 run goes on." in page
+        assert "1 run is in progress." in page
         assert f'href="set-none/{running.name}/report.html"' in page
-        assert "goes on: 3 s, 1 events" in page
+        assert "in progress: 3 s, 1 events" in page
         _, report = get(port, f"/set-none/{running.name}/report.html")
     assert "Unfinished" in report
     assert not (running / "report.html").exists()
@@ -79,10 +79,12 @@ def test_nothing_outside_the_store_is_served_and_nobody_else_is_answered(nights:
         assert get(port, "/", Host="evil.example")[0].status == 403
 
 
-@pytest.mark.skipif(screenshot.missing() is not None, reason=str(screenshot.missing()))
+@pytest.mark.skipif(
+    screenshot.find_missing_dependency() is not None, reason=str(screenshot.find_missing_dependency())
+)
 def test_an_open_page_shows_what_is_new(nights: Nights) -> None:
     nights.night("1.0")
-    with served(nights.root) as port, screenshot.browser() as driver:
+    with served(nights.root) as port, screenshot.start_browser() as driver:
         driver.get(f"http://127.0.0.1:{port}/")
         assert headline(driver) == "All promises were kept"
         nights.night("1.1", "loses writes")
@@ -148,7 +150,7 @@ def test_a_report_shows_no_files_from_outside_its_run(nights: Nights, node: str)
     (run / "nodes/linked").symlink_to(mine)
     record = json.loads((run / "test.json").read_text())
     (run / "test.json").write_text(json.dumps(record | {"nodes": [node.format(mine=mine)]}))
-    loaded = folder.load(run)
-    assert not folder.texts(loaded)
+    loaded = run_files.load(run)
+    assert not run_files.read_source_files(loaded)
     assert not loaded.logs
     assert any("nodes/linked/log is not shown" in warning for warning in loaded.warnings)

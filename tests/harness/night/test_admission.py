@@ -29,7 +29,7 @@ def machine(monkeypatch):
     def fill(jobs=None):
         shared = admission.SharedMachine([], jobs)
         for _ in range(400):
-            while state.trials < shared.room():
+            while state.trials < shared.count_slots():
                 shared.begin(SimpleNamespace(trial=None), None)
             state.seconds += 0.25
             state.busy += 25 * min(1.0, state.trials * state.cost)
@@ -82,7 +82,7 @@ def test_the_death_of_a_worker_or_of_its_server_costs_no_other_trial(tmp_path):
     with closing(admission.SharedMachine(["set"])) as machine:
         for has_server in (True, False):
             worker = machine.begin(job, tmp_path / "output")
-            assert worker.heard().runs
+            assert worker.receive_update().runs
             process = psutil.Process(worker._process.pid)
             assert (process.ppid() != os.getpid()) == has_server
             if has_server:
@@ -90,5 +90,5 @@ def test_the_death_of_a_worker_or_of_its_server_costs_no_other_trial(tmp_path):
                 server.kill()
                 os.waitid(os.P_PID, server.pid, os.WEXITED | os.WNOWAIT)
             process.send_signal(signal.SIGKILL)
-            assert worker.heard() is None
+            assert worker.receive_update() is None
             assert worker.end().startswith("its process was killed by SIGKILL")

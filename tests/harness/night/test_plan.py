@@ -142,7 +142,7 @@ def test_what_failed_comes_first_with_its_seed_then_what_is_new_and_what_waited_
         night(entry("broken", outcome="invalid", failed=104)),
     ]
     planned = [entry("fresh"), entry("stale"), entry("new"), entry("broken")]
-    arranged = order.arrange(planned, earlier)
+    arranged = order.order_entries(planned, earlier)
     assert [(one.workload, one.because) for one in arranged] == [
         ("broken", "not valid when it was last done"),
         ("new", "never done before"),
@@ -154,6 +154,6 @@ def test_what_failed_comes_first_with_its_seed_then_what_is_new_and_what_waited_
 
 def test_the_first_night_begins_with_the_hardest_faults() -> None:
     planned = [entry("set", nemesis) for nemesis in ("none", "kill", "all", "partition,kill")]
-    arranged = order.arrange(planned, [])
+    arranged = order.order_entries(planned, [])
     assert [one.nemesis for one in arranged] == ["all", "partition,kill", "kill", "none"]
     assert not any(one.because for one in arranged)

@@ -33,7 +33,7 @@ from pathlib import Path
 from splitbrain.harness import store
 from splitbrain.harness.store import night as record
 folder = Path(sys.argv[1])
-keeper = record.Keeper(folder, store.read(folder / "night.json", record.NightRecord))
+keeper = record.RecordWriter(folder, store.read(folder / "night.json", record.NightRecord))
 print("begun", flush=True)
 sys.stdin.read()
 """
@@ -47,13 +47,13 @@ def test_what_ran_when_a_night_was_killed_has_been_interrupted(tmp_path: Path) -
     argv = [sys.executable, "-c", GOES_ON, str(folder)]
     with subprocess.Popen(argv, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as night:
         assert night.stdout is not None and night.stdout.readline() == b"begun\n"
-        assert record.goes_on(folder)
+        assert record.is_running(folder)
         assert [entry.state for entry in record.read(folder).entries] == ["done", "running", "planned"]
         with pytest.raises(StoreError, match="is running in another process"):
-            record.Keeper(folder, NIGHT)
+            record.RecordWriter(folder, NIGHT)
 
         night.send_signal(signal.SIGKILL)
-    assert not record.goes_on(folder)
+    assert not record.is_running(folder)
     assert [entry.state for entry in record.read(folder).entries] == ["done", "interrupted", "planned"]
 
 

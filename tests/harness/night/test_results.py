@@ -31,7 +31,7 @@ def receive(root, members, folder="run"):
     worker = Remote(
         SimpleNamespace(submit=lambda *_, **__: future), Job(entry=entry, store=str(root), seconds=1)
     )
-    worker.heard()
+    worker.receive_update()
     return worker.end()
 
 

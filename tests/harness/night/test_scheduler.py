@@ -1,4 +1,4 @@
-"""What the conductor begins, and when; on machines that need no time."""
+"""What the scheduler begins, and when; on machines that need no time."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ import pytest
 from splitbrain.harness import store
 from splitbrain.harness.night import scheduler
 from splitbrain.harness.night.process import Worker
-from splitbrain.harness.night.scheduler import Conductor
+from splitbrain.harness.night.scheduler import Scheduler
 from splitbrain.harness.night.work import Job
 from splitbrain.harness.store import night as record
 from splitbrain.harness.store.night import EntryRecord, NightRecord, PlanRecord, RunRecord
@@ -28,7 +28,7 @@ class Done:
         self._over = over
         os.close(self._writing)
 
-    def heard(self) -> EntryRecord | None:
+    def receive_update(self) -> EntryRecord | None:
         if not self._told:
             return None
         entry = self._told.pop()
@@ -36,7 +36,7 @@ class Done:
         entry.state, entry.runs = "done", [RunRecord(outcome=entry.outcome)]
         return entry
 
-    def go_on(self) -> None:
+    def acknowledge(self) -> None:
         pass
 
     def interrupt(self) -> None:
@@ -55,7 +55,7 @@ class Machines:
         self.at_work = 0
         self.at_most = 0
 
-    def room(self) -> int:
+    def count_slots(self) -> int:
         return self._room
 
     def begin(self, job: Job, output: Path) -> Worker:
@@ -84,7 +84,7 @@ def night(
         versions={},
         entries=[*entries],
     )
-    return list(Conductor(record.create(root, planned), root, machines).finished())
+    return list(Scheduler(record.create(root, planned), root, machines).run_entries())
 
 
 def test_what_failed_on_real_processes_is_looked_for_in_the_simulator_next(tmp_path: Path) -> None:
@@ -133,7 +133,7 @@ def test_two_runs_never_share_a_host(tmp_path: Path) -> None:
 def test_nothing_begins_on_a_disk_that_is_nearly_full(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(scheduler, "_ROOM_BYTES", 1 << 60)
+    monkeypatch.setattr(scheduler, "_FREE_DISK_BYTES", 1 << 60)
     machines = Machines()
     with pytest.raises(store.StoreError, match="too few for another run"):
         night(tmp_path, machines, entry("set"))

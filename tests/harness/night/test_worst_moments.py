@@ -23,7 +23,7 @@ from splitbrain.harness.cli import night as command_line
 from splitbrain.harness.index import nights as index_nights
 from splitbrain.harness.night import order
 from splitbrain.harness.night.dask import Remote, Result
-from splitbrain.harness.night.scheduler import Conductor
+from splitbrain.harness.night.scheduler import Scheduler
 from splitbrain.harness.night.work import Job
 from splitbrain.harness.store import StoreError
 from splitbrain.harness.store import night as record
@@ -54,14 +54,14 @@ class Slow:
     def interrupt(self) -> None:
         os.close(self._writing)
 
-    def heard(self) -> EntryRecord | None:
+    def receive_update(self) -> EntryRecord | None:
         if self._told:
             return None
         self._told = True
         told = RunRecord(folder="set-none/1", outcome="invalid")
         return msgspec.structs.replace(self._entry, state="done", outcome="invalid", runs=[told])
 
-    def go_on(self) -> None:
+    def acknowledge(self) -> None:
         self._seen()
 
     def end(self) -> None:
@@ -69,7 +69,7 @@ class Slow:
 
 
 def test_what_is_told_while_a_night_ends_is_in_the_record_before_the_process_goes_on(tmp_path: Path) -> None:
-    """Rule 3 of the conductor."""
+    """Rule 3 of the scheduler."""
     on_disk: list[str] = []
 
     def seen() -> None:
@@ -78,7 +78,7 @@ def test_what_is_told_while_a_night_ends_is_in_the_record_before_the_process_goe
 
     machines: Any = SimpleNamespace(room=lambda: 1, begin=lambda job, output: Slow(job, seen))
     keeper = record.create(tmp_path, planned(entry()))
-    night = Conductor(keeper, tmp_path, machines)
+    night = Scheduler(keeper, tmp_path, machines)
     assert night._start_entries()
     night._stop_workers()
     keeper.close()
@@ -89,10 +89,10 @@ def test_what_is_told_while_a_night_ends_is_in_the_record_before_the_process_goe
 
 
 def test_who_goes_on_with_a_night_has_what_was_written_last(tmp_path: Path) -> None:
-    options = cli._parser().parse_args(["night", "--resume", f"--store={tmp_path}"])
+    options = cli._build_parser().parse_args(["night", "--resume", f"--store={tmp_path}"])
     keeper = record.create(tmp_path, planned(entry(state="running"), entry("wr")))
-    taken: list[record.Keeper] = []
-    thread = threading.Thread(target=lambda: taken.append(command_line._resumed(tmp_path, options)))
+    taken: list[record.RecordWriter] = []
+    thread = threading.Thread(target=lambda: taken.append(command_line._resume(tmp_path, options)))
     thread.start()
     time.sleep(0.5)  # it has read the record, and waits for the lock
     keeper.record.entries[0].state = "done"
@@ -110,7 +110,7 @@ def test_who_goes_on_with_a_night_has_what_was_written_last(tmp_path: Path) -> N
 def test_what_failed_in_a_night_that_was_killed_comes_first() -> None:
     runs = [RunRecord(folder="a", outcome="invalid"), RunRecord(folder="b")]
     killed = planned(entry(state="interrupted", reason="the night was killed", outcome="invalid", runs=runs))
-    (first, _) = order.arrange([entry("wr"), entry()], [killed])
+    (first, _) = order.order_entries([entry("wr"), entry()], [killed])
     assert (first.workload, first.because) == ("set", record.NOT_VALID_BEFORE)
 
 
@@ -146,9 +146,9 @@ def test_results_that_have_no_room_are_told_as_that(tmp_path: Path, monkeypatch:
 
     monkeypatch.setattr(shutil, "copyfileobj", full)
     machines: Any = SimpleNamespace(room=lambda: 1, begin=lambda job, output: remote(tmp_path, "set-none/x"))
-    night = Conductor(record.create(tmp_path, planned(entry())), tmp_path, machines)
+    night = Scheduler(record.create(tmp_path, planned(entry())), tmp_path, machines)
     with pytest.raises(StoreError):
-        list(night.finished())
+        list(night.run_entries())
 
 
 # --- 6. Two workers' runs of the same second
@@ -158,7 +158,7 @@ def test_runs_that_come_back_keep_names_by_which_they_are_found(tmp_path: Path) 
     name = "set-none/20260302T220000"
     for _ in range(2):
         worker = remote(tmp_path, name, f"{name}-2")
-        worker.heard()
+        worker.receive_update()
         worker.end()
     assert len(list(index_nights._list_run_directories(tmp_path))) == 4
 
@@ -172,7 +172,7 @@ def test_a_damaged_night_does_not_keep_the_next_from_beginning(tmp_path: Path) -
     keeper.close()
     file = keeper.folder / "night.json"
     file.write_bytes(file.read_bytes().replace(b"memory", b"\xffemory", 1))
-    assert record.earlier(tmp_path) == []
+    assert record.read_earlier(tmp_path) == []
 
 
 # --- 8. What interrupted a night is told as it was
@@ -185,9 +185,9 @@ def test_a_night_that_ended_on_a_full_disk_was_not_killed(
         raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
 
     machines: Any = SimpleNamespace(room=lambda: 1, begin=begin)
-    night = Conductor(record.create(tmp_path, planned(entry())), tmp_path, machines)
+    night = Scheduler(record.create(tmp_path, planned(entry())), tmp_path, machines)
     with pytest.raises(StoreError):
-        list(night.finished())
+        list(night.run_entries())
     (folder,) = record.nights(tmp_path)
     assert record.read(folder).entries[0].reason != "the night was killed"
 
@@ -198,5 +198,5 @@ def test_a_night_that_ended_on_a_full_disk_was_not_killed(
 def test_a_run_in_doubt_is_done_again_with_its_own_seed() -> None:
     runs = [RunRecord(folder="a", seed=7, outcome="unknown")]
     before = entry(state="done", tried=100, seeds=100, runs=runs)
-    (again,) = order.arrange([entry(seeds=100)], [planned(before)])
+    (again,) = order.order_entries([entry(seeds=100)], [planned(before)])
     assert again.seed == 7

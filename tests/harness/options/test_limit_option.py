@@ -12,7 +12,7 @@ import pytest
 from splitbrain.harness import limits
 from splitbrain.harness.cli import main
 from splitbrain.harness.options import parsed, rerun, resolve
-from splitbrain.harness.simulation import scenario, words
+from splitbrain.harness.simulation import formatting, scenario
 
 RUN = '[[runs]]\nworld = "sim"\nworkload = "register"\n'
 
@@ -100,7 +100,7 @@ def test_the_command_that_repeats_a_run_keeps_its_limits():
     ],
 )
 def test_any_value_of_a_scenario_can_be_printed(tmp_path, fields, shown):
-    assert shown in words.script(scenario.read(save_scenario(tmp_path, **fields)))
+    assert shown in formatting.format_timeline(scenario.read(save_scenario(tmp_path, **fields)))
 
 
 def test_the_manual_states_every_limit():

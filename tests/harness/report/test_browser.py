@@ -24,12 +24,14 @@ DRAWN_SECONDS_MAX = 2.5
 """Until the last chart, far below the first screen, is drawn: about 1 s on two idle cores."""
 
 
-pytestmark = pytest.mark.skipif(screenshot.missing() is not None, reason=str(screenshot.missing()))
+pytestmark = pytest.mark.skipif(
+    screenshot.find_missing_dependency() is not None, reason=str(screenshot.find_missing_dependency())
+)
 
 
 @pytest.fixture(scope="module")
 def chromium() -> Iterator[Any]:
-    with screenshot.browser() as driver:
+    with screenshot.start_browser() as driver:
         yield driver
 
 
@@ -110,7 +112,7 @@ def test_a_hundred_thousand_operations_open_in_a_second(
 ) -> None:
     opened, drawn = [], []
     for _ in range(5):  # the first that is quick enough counts: in the others somebody else had the cores
-        screenshot.show(chromium, large)
+        screenshot.open_page(chromium, large)
         times = chromium.execute_script(
             "return [performance.getEntriesByType('navigation')[0].loadEventEnd,"
             "performance.getEntriesByName('first-contentful-paint')[0].startTime,"
@@ -136,7 +138,7 @@ def test_what_the_browser_says_of_its_own_pages_is_not_the_reports() -> None:
     own = {"message": "chrome://new-tab-page-third-party/ - Slow network is detected."}
     of_the_report = {"message": "file:///report.html 1:2 Uncaught TypeError"}
     driver: Any = SimpleNamespace(get_log=lambda kind: [own, of_the_report])
-    assert screenshot.console(driver) == [of_the_report]
+    assert screenshot.read_console(driver) == [of_the_report]
 
 
 @pytest.mark.parametrize(("width", "dark"), [(1440, False), (390, True)], ids=["wide-light", "narrow-dark"])
@@ -144,10 +146,10 @@ def test_nothing_is_requested_complained_of_or_wider_than_the_window(
     chromium: Any, small: Path, width: int, dark: bool
 ) -> None:
     screenshot.requested_urls(chromium)
-    screenshot.show(chromium, small, width=width, dark=dark)
+    screenshot.open_page(chromium, small, width=width, dark=dark)
     chromium.execute_script("document.querySelectorAll('details').forEach((one) => { one.open = true; })")
     settled(chromium)
-    assert screenshot.console(chromium) == []
+    assert screenshot.read_console(chromium) == []
     asked = [address for address in screenshot.requested_urls(chromium) if not address.startswith("data:")]
     assert asked == [small.resolve().as_uri()]
     assert chromium.execute_script("return document.documentElement.scrollWidth") <= width
@@ -162,8 +164,8 @@ def test_pictures_of_evidence_tell_what_is_pointed_at(
     from selenium.webdriver import ActionChains
     from selenium.webdriver.common.keys import Keys
 
-    screenshot.show(chromium, pictured, width=width, dark=dark)
-    assert screenshot.console(chromium) == []
+    screenshot.open_page(chromium, pictured, width=width, dark=dark)
+    assert screenshot.read_console(chromium) == []
     assert chromium.execute_script("return document.documentElement.scrollWidth") <= width
     assert chromium.execute_script(CONTRAST) == []
     notes = chromium.find_elements("css selector", ".note")
@@ -200,7 +202,7 @@ def test_the_charts_follow_dark_and_light(chromium: Any, small: Path) -> None:
         )
         return sum(map(int, background[4:-1].split(","))) / 3, label, bar
 
-    screenshot.show(chromium, small, dark=True)
+    screenshot.open_page(chromium, small, dark=True)
     dark = colours()
     chromium.execute_cdp_cmd(
         "Emulation.setEmulatedMedia", {"features": [{"name": "prefers-color-scheme", "value": "light"}]}
@@ -214,7 +216,7 @@ def test_the_charts_follow_dark_and_light(chromium: Any, small: Path) -> None:
 
 
 def test_every_chart_is_drawn(chromium: Any, small: Path) -> None:
-    screenshot.show(chromium, small)
+    screenshot.open_page(chromium, small)
     names = chromium.execute_script("return [...report.plots.keys()]")
     assert names == ["faults", "latency", "quantiles", "rate", "timeline", "membership"]
     heights = chromium.execute_script(
@@ -224,7 +226,7 @@ def test_every_chart_is_drawn(chromium: Any, small: Path) -> None:
 
 
 def test_offending_operations_are_marked_at_every_zoom(chromium: Any, large: Path) -> None:
-    screenshot.show(chromium, large)
+    screenshot.open_page(chromium, large)
     for _ in range(2):
         (marked,) = bars(chromium, "timeline-offence")
         assert sorted(marked["what"]) == ["read 6 · key k9", "write 6 · key k9", "write 7 · key k9"]
@@ -237,7 +239,7 @@ def test_offending_operations_are_marked_at_every_zoom(chromium: Any, large: Pat
 def test_zoomed_out_bars_are_merged_and_zoomed_in_each_operation_is_itself(
     chromium: Any, large: Path
 ) -> None:
-    screenshot.show(chromium, large)
+    screenshot.open_page(chromium, large)
     (out,) = bars(chromium, "timeline-ok")
     assert any("operations" in what for what in out["what"])
     assert out["count"] < 20_000
@@ -249,7 +251,7 @@ def test_zoomed_out_bars_are_merged_and_zoomed_in_each_operation_is_itself(
 
 
 def test_evidence_leads_to_its_place_in_the_timeline(chromium: Any, small: Path) -> None:
-    screenshot.show(chromium, small)
+    screenshot.open_page(chromium, small)
     chromium.execute_script("document.querySelector('.jump').click()")
     settled(chromium)
     start, end = chromium.execute_script("return [report.span.start, report.span.end]")
@@ -262,7 +264,7 @@ def test_evidence_leads_to_its_place_in_the_timeline(chromium: Any, small: Path)
 def test_the_keyboard_zooms_and_the_focus_is_seen(chromium: Any, small: Path) -> None:
     from selenium.webdriver.common.keys import Keys
 
-    screenshot.show(chromium, small)
+    screenshot.open_page(chromium, small)
     chart = chromium.find_element("css selector", "[data-chart=timeline]")
     whole = chromium.execute_script("return report.span.end - report.span.start")
     chart.send_keys("+")
@@ -279,7 +281,7 @@ def test_the_keyboard_zooms_and_the_focus_is_seen(chromium: Any, small: Path) ->
 def test_a_drag_across_a_chart_zooms_all_of_them(chromium: Any, small: Path) -> None:
     from selenium.webdriver import ActionChains
 
-    screenshot.show(chromium, small)
+    screenshot.open_page(chromium, small)
     chart = chromium.find_element("css selector", "[data-chart=rate]")
     chromium.execute_script("arguments[0].scrollIntoView({block: 'center'})", chart)
     drag = ActionChains(chromium).move_to_element(chart).click_and_hold().move_by_offset(100, 0).release()
@@ -293,7 +295,7 @@ def test_a_drag_across_a_chart_zooms_all_of_them(chromium: Any, small: Path) -> 
 
 
 def test_the_wheel_scrolls_the_page_and_with_ctrl_it_zooms(chromium: Any, small: Path) -> None:
-    screenshot.show(chromium, small)
+    screenshot.open_page(chromium, small)
     chart = chromium.find_element("css selector", "[data-chart=rate]")
     chromium.execute_script("arguments[0].scrollIntoView({block: 'center'})", chart)
     place = chromium.execute_script(
@@ -316,7 +318,7 @@ def test_the_wheel_scrolls_the_page_and_with_ctrl_it_zooms(chromium: Any, small:
 
 
 def test_a_function_can_be_hidden(chromium: Any, small: Path) -> None:
-    screenshot.show(chromium, small)
+    screenshot.open_page(chromium, small)
     (before,) = bars(chromium, "latency-ok")
     assert any(what.startswith("read") for what in before["what"])
     for box in chromium.find_elements("css selector", "#functions label"):
@@ -329,7 +331,7 @@ def test_a_function_can_be_hidden(chromium: Any, small: Path) -> None:
 
 
 def test_logs_are_filtered_and_lead_to_their_moment(chromium: Any, small: Path) -> None:
-    screenshot.show(chromium, small)
+    screenshot.open_page(chromium, small)
     log = chromium.find_element("css selector", "details.log")
     log.find_element("css selector", "summary").click()
     lines = (
@@ -358,13 +360,13 @@ def test_hostile_text_stays_text(chromium: Any, synthetic: Callable[..., Any], t
         if event["f"] == "write":
             event["value"] = attack
     run.logs["n1"] = f"2026-11-24T10:00:05+01:00 [ERROR] {attack}\n"
-    screenshot.show(chromium, splitbrain.harness.report.write(run.write(tmp_path)))
+    screenshot.open_page(chromium, splitbrain.harness.report.write(run.write(tmp_path)))
     chromium.execute_script("document.querySelectorAll('details').forEach((one) => { one.open = true; })")
     settled(chromium)
     assert attack in chromium.find_element("css selector", ".lines").text
     assert chromium.execute_script("return window.broken") is None
     assert chromium.find_elements("css selector", "img") == []
-    assert screenshot.console(chromium) == []
+    assert screenshot.read_console(chromium) == []
 
 
 @pytest.mark.parametrize("case", ["empty", "no operations", "no faults", "sixty nodes"])
@@ -378,8 +380,8 @@ def test_unusual_runs_draw_what_they_have(
         run.events.clear()
     if run is not None:
         run.write(tmp_path)
-    screenshot.show(chromium, splitbrain.harness.report.write(tmp_path), width=390)
-    assert screenshot.console(chromium) == []
+    screenshot.open_page(chromium, splitbrain.harness.report.write(tmp_path), width=390)
+    assert screenshot.read_console(chromium) == []
     assert chromium.execute_script("return document.documentElement.scrollWidth") <= 390
 
 
@@ -396,7 +398,7 @@ def texts(chromium: Any, selector: str) -> list[str]:
 def test_figure_8_is_told_on_a_narrow_screen_and_by_keyboard(chromium: Any, tmp_path: Path) -> None:
     found = Path(__file__).parents[2] / "support" / "mutants" / "found" / "CommitsOldTermsByCounting.json"
     main(["replay", str(found), f"--store={tmp_path}"])
-    screenshot.show(chromium, tmp_path / "latest" / "report.html", width=390, dark=True)
+    screenshot.open_page(chromium, tmp_path / "latest" / "report.html", width=390, dark=True)
     story = texts(chromium, ".story button")
     assert any("of the earlier term" in one for one in story) and "the promise is broken" in story
     last = texts(chromium, "output")
@@ -412,7 +414,7 @@ def test_figure_8_is_told_on_a_narrow_screen_and_by_keyboard(chromium: Any, tmp_
     chromium.find_element("css selector", "#protocol [type=range]").send_keys(Keys.HOME)
     assert texts(chromium, "output") != last
     assert chromium.execute_script("return document.documentElement.scrollWidth <= innerWidth")
-    assert not screenshot.console(chromium)
+    assert not screenshot.read_console(chromium)
 
 
 @pytest.mark.parametrize(
@@ -429,10 +431,10 @@ def test_a_lesson_opens_at_its_point(
     number: int, without: str, event: str, caption: str, chromium: Any, tmp_path: Path
 ) -> None:
     main([*(word for word in COMMANDS[number].split() if word != without), f"--store={tmp_path}"])
-    screenshot.show(chromium, tmp_path / "latest" / "report.html")
+    screenshot.open_page(chromium, tmp_path / "latest" / "report.html")
     assert texts(chromium, ".story [aria-current]") == [event]
     assert caption in texts(chromium, "output")[0]
-    assert not screenshot.console(chromium)
+    assert not screenshot.read_console(chromium)
 
 
 def test_a_filter_keeps_the_matching_messages_and_their_replies(
@@ -440,7 +442,7 @@ def test_a_filter_keeps_the_matching_messages_and_their_replies(
 ) -> None:
     folder = synthetic(600).write(tmp_path)
     protocol_trace.write(folder, requests(20, seconds=10), began=0.0)
-    screenshot.show(chromium, splitbrain.harness.report.write(folder))
+    screenshot.open_page(chromium, splitbrain.harness.report.write(folder))
     search = chromium.find_element("css selector", "#protocol [type=search]")
     for words, shown in (
         ("key=1", ["read key=1 #1", "read_ok value=7 re #1"]),
@@ -450,4 +452,4 @@ def test_a_filter_keeps_the_matching_messages_and_their_replies(
         search.clear()
         search.send_keys(words)
         assert texts(chromium, "td.says") == shown
-    assert not screenshot.console(chromium)
+    assert not screenshot.read_console(chromium)

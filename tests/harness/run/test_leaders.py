@@ -105,7 +105,7 @@ def test_an_adapter_that_raises_where_it_is_asked_is_not_hidden(bench: Bench) ->
     bench.damage("partition", generator=[Operation("start-partition", "one"), HALF_SECOND[1]])
     result, _ = bench.drive()
     assert [problem.kind for problem in result.problems] == ["harness"]
-    assert "asking who leads: KeyError" in result.problems[0].message
+    assert "asking for the leader: KeyError" in result.problems[0].message
 
 
 def test_an_adapter_that_names_the_leader_by_its_address_is_told_so(bench: Bench) -> None:

@@ -10,7 +10,7 @@ import pytest
 
 from splitbrain.harness.history import NEMESIS, Op
 from splitbrain.harness.kernels.cache import HEARD, Compilation
-from splitbrain.harness.run.progress import Progress, kernels_told
+from splitbrain.harness.run.progress import Progress, show_compilation
 from splitbrain.harness.test import Mark
 
 
@@ -39,7 +39,7 @@ def test_a_narrow_terminal_has_the_figures_that_matter_most(
     progress.event(Op(1, 1, "ok", 0, "read"))
     for index in (2, 3):
         progress.event(Op(index, index, "info", NEMESIS, "start-partition", value={"target": "leader"}))
-    line = progress.line()
+    line = progress.render_status()
     assert line.cell_len <= columns
     for part in shown:
         assert part in line.plain
@@ -53,7 +53,7 @@ def test_ctrl_c_at_the_very_beginning_leaves_the_terminal_its_cursor(monkeypatch
     terminal = Terminal()
     with monkeypatch.context() as beginning, pytest.raises(KeyboardInterrupt):
         beginning.setattr("rich.live._RefreshThread.start", interrupted)
-        with Progress("register", (), terminal).shown():
+        with Progress("register", (), terminal).show():
             pass
     assert terminal.getvalue().rfind("\x1b[?25h") > terminal.getvalue().rfind("\x1b[?25l") >= 0
 
@@ -61,7 +61,7 @@ def test_ctrl_c_at_the_very_beginning_leaves_the_terminal_its_cursor(monkeypatch
 def test_whoever_waits_for_kernels_is_told_how_many_are_done(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("splitbrain.harness.run.progress._PLAIN_SECONDS", 0.01)
     told = io.StringIO()
-    with kernels_told("register", told):
+    with show_compilation("register", told):
         HEARD.on_start()
         try:
             for done in (7, 8):
@@ -77,7 +77,7 @@ def test_whoever_waits_for_kernels_is_told_how_many_are_done(monkeypatch: pytest
 def test_nobody_is_told_of_kernels_whose_file_is_closed() -> None:
     """Another test compiled a kernel after a command line had told of kernels on a terminal that was gone."""
     before = HEARD.tell
-    with io.StringIO() as file, kernels_told("run", file):
+    with io.StringIO() as file, show_compilation("run", file):
         assert HEARD.tell is not before
     assert HEARD.tell is before
     heard = Compilation()

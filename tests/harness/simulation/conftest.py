@@ -7,17 +7,17 @@ from typing import Any
 
 import pytest
 
-from splitbrain.harness.simulation.scenario import Simulated, simulate_seed
+from splitbrain.harness.simulation.scenario import SimulatedRun, simulate_seed
 from splitbrain.harness.simulation.sweep import Plan
 
-Play = Callable[..., Simulated]
+Play = Callable[..., SimulatedRun]
 
 
 @pytest.fixture(scope="session")
 def play() -> Play:
     """Runs what a seed draws: `play("register", "partition", 7)`; keywords are `Plan`'s."""
 
-    def played(workload: str, nemesis: str, seed: int, **fields: Any) -> Simulated:
+    def played(workload: str, nemesis: str, seed: int, **fields: Any) -> SimulatedRun:
         fields = {"time_limit": 15.0, **fields}
         return simulate_seed(Plan(workloads=(workload,), nemesis=nemesis, **fields).record(workload, seed))
 

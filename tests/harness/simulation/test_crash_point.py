@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from typing import Any
 
-from splitbrain.harness.simulation.scenario import Fault, Scenario, Simulated, simulate
+from splitbrain.harness.simulation.scenario import Fault, Scenario, SimulatedRun, simulate
 from splitbrain.harness.simulation.script import Invocation
 
 NODES = ["n1", "n2", "n3"]
 
 
-def played(*faults: Fault) -> Simulated:
+def played(*faults: Fault) -> SimulatedRun:
     writes = [Invocation(at / 10, at % 3, "write", "r0", at) for at in range(10, 60)]
     return simulate(
         Scenario(

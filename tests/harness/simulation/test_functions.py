@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from splitbrain import workloads
-from splitbrain.harness.assembly import workload
+from splitbrain.harness.assembly import find_workload
 from splitbrain.harness.cli import main
 from splitbrain.harness.simulation.functions import FUNCTIONS
 from splitbrain.harness.simulation.scenario import Scenario, read, write
@@ -33,8 +33,8 @@ def test_the_table_has_every_workload_and_every_function_in_its_source():
     assert FUNCTIONS.keys() == workloads.registry().keys()
     by_module = defaultdict(set)
     for name, functions in FUNCTIONS.items():
-        assert workload(name).probe().f in functions
-        by_module[type(workload(name)).__module__].update(functions)
+        assert find_workload(name).probe().f in functions
+        by_module[type(find_workload(name)).__module__].update(functions)
     for module, functions in by_module.items():
         source = Path(sys.modules[module].__file__).read_text()
         assert set(re.findall(r'Operation\("([\w-]+)"', source)) <= functions, module

@@ -13,7 +13,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from splitbrain.harness.simulation import words
+from splitbrain.harness.simulation import formatting
 from splitbrain.harness.simulation.scenario import Scenario, encode, read, simulate
 from splitbrain.harness.simulation.shrink import shrink
 from splitbrain.harness.simulation.sweep import run_seed
@@ -81,7 +81,7 @@ def test_a_famous_bug_shows_itself_in_few_steps(name: str) -> None:
     scenario = kept(name)
     assert scenario.nodes <= 5 and len(scenario.faults) <= 5 and len(scenario.operations) <= 10
     played = simulate(scenario)
-    assert played.failure == scenario.failure, words.script(scenario, played)
+    assert played.failure == scenario.failure, formatting.format_timeline(scenario, played)
 
 
 @pytest.mark.parametrize("name", KEPT)

@@ -17,7 +17,7 @@ from splitbrain.harness.simulation.scenario import (
     Departed,
     Fault,
     Scenario,
-    Simulated,
+    SimulatedRun,
     encode,
     read,
     simulate,
@@ -29,7 +29,7 @@ if TYPE_CHECKING:
     from tests.harness.simulation.conftest import Play
 
 
-def clients(played: Simulated) -> bytes:
+def clients(played: SimulatedRun) -> bytes:
     """What the clients did and saw, to the byte and the nanosecond.
 
     Answers of one instant have no order: a fault that waits for its moment asks the system whether that has

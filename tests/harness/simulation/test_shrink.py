@@ -11,8 +11,8 @@ import pytest
 
 from splitbrain.harness.cli import main
 from splitbrain.harness.history import History
-from splitbrain.harness.simulation import words
-from splitbrain.harness.simulation.scenario import Played, Scenario, encode, read, simulate
+from splitbrain.harness.simulation import formatting
+from splitbrain.harness.simulation.scenario import RunResult, Scenario, encode, read, simulate
 from splitbrain.harness.simulation.script import Invocation
 from splitbrain.harness.simulation.shrink import NotFailing, shrink
 from splitbrain.harness.verdict import Evidence, Verdict
@@ -47,8 +47,8 @@ def test_a_shrunk_scenario_fails_in_the_same_way(shrunk: tuple[Scenario, Scenari
 def test_a_shrunk_scenario_is_small(shrunk: tuple[Scenario, Scenario]) -> None:
     before, after = shrunk
     assert len(before.operations) > 2 * len(after.operations)
-    assert len(after.operations) <= 10, words.script(after)
-    assert len(after.faults) <= 5, words.script(after)
+    assert len(after.operations) <= 10, formatting.format_timeline(after)
+    assert len(after.faults) <= 5, formatting.format_timeline(after)
     assert not after.departures
 
 
@@ -63,11 +63,11 @@ def test_a_shrunk_scenario_cannot_lose_any_more(shrunk: tuple[Scenario, Scenario
 
 def test_a_shrunk_scenario_reads_as_a_script_and_runs_as_a_test(shrunk: tuple[Scenario, Scenario]) -> None:
     _, after = shrunk
-    script = words.script(after, simulate(after))
+    script = formatting.format_timeline(after, simulate(after))
     assert "start partition" in script
     assert f"-> {after.failure}" in script
     namespace: dict[str, object] = {}
-    exec(words.test(after), namespace)
+    exec(formatting.format_pytest(after), namespace)
     (test,) = (value for name, value in namespace.items() if name.startswith("test_"))
     with pytest.raises(AssertionError):
         test()  # type: ignore[operator]
@@ -105,7 +105,7 @@ def test_the_best_so_far_is_on_disk_whatever_ends_the_search(
 ) -> None:
     out, runs = tmp_path / "small.json", iter(range(8))
 
-    def dies_at_last(scenario: Scenario) -> Played:
+    def dies_at_last(scenario: Scenario) -> RunResult:
         if next(runs, None) is None:
             raise SystemExit
         return simulate(scenario)
@@ -120,12 +120,12 @@ def test_the_best_so_far_is_on_disk_whatever_ends_the_search(
 def test_the_reason_stays_the_same_and_other_keys_go_first(monkeypatch: pytest.MonkeyPatch) -> None:
     """Any two operations on b show a stale read. Fewer show another anomaly of the same checker."""
 
-    def judged(scenario: Scenario) -> Played:
+    def judged(scenario: Scenario) -> RunResult:
         kind = "Stale read" if sum(one.key == "b" for one in scenario.operations) > 1 else "Lost write"
         evidence = Evidence(summary="", key="b", details={"kind": kind})
         verdict = Verdict(checker="linearizable", valid="invalid", summary="", evidence=[evidence])
         results: Any = SimpleNamespace(verdicts=[verdict])
-        return Played(results, "invalid: linearizable", scenario, History([]))
+        return RunResult(results, "invalid: linearizable", scenario, History([]))
 
     monkeypatch.setattr("splitbrain.harness.simulation.shrink.play", judged)
     operations = [Invocation(0.0, 0, "read", key) for key in "abcabcabc"]

@@ -18,7 +18,15 @@ from splitbrain.harness.cli import main
 from splitbrain.harness.run.progress import Phases
 from splitbrain.harness.simulation.scenario import Fault, Scenario, read, simulate, simulate_seed
 from splitbrain.harness.simulation.shrink import shrink
-from splitbrain.harness.simulation.sweep import Plan, Seed, Tally, parse_seeds, reached, run_seed, sweep
+from splitbrain.harness.simulation.sweep import (
+    Plan,
+    SeedResult,
+    Tally,
+    count_faults,
+    parse_seeds,
+    run_seed,
+    sweep,
+)
 from splitbrain.harness.systems import Options
 from splitbrain.harness.systems.proconsul import Proconsul
 from tests.support import campaigns
@@ -168,7 +176,7 @@ def test_ctrl_c_is_heard_even_in_a_finalizer() -> None:
         def __del__(self) -> None:
             signal.raise_signal(signal.SIGINT)
 
-    def on_seed(seed: Seed, tally: Tally) -> None:
+    def on_seed(seed: SeedResult, tally: Tally) -> None:
         Finalized()
 
     before = signal.signal(signal.SIGINT, signal.default_int_handler)  # another test's may be there
@@ -191,11 +199,11 @@ def test_ctrl_c_ends_a_shrink_with_the_smallest_that_was_found(
     assert read(out).failure == "invalid: Equal States"
 
 
-def test_a_fault_that_hit_nobody_is_not_among_those_that_were_reached() -> None:
+def test_a_fault_that_hit_nobody_is_not_among_those_that_were_count_faults() -> None:
     faults = [Fault(0.2, "start-kill", {"nodes": ["n3"]}), Fault(0.4, "start-kill", {"nodes": []})]
     faults += [Fault(0.6, "start-pause", {"nodes": ["n3"]})]  # it is dead
     scenario = Scenario(workload="register", nodes=3, servers=3, time_limit=1.0, faults=faults, final=False)
-    assert reached(simulate(scenario)) == {"kill": 1}
+    assert count_faults(simulate(scenario)) == {"kill": 1}
 
 
 def test_what_cannot_be_set_up_is_no_valid_seed() -> None:
@@ -344,14 +352,14 @@ def test_without_a_workload_it_sweeps_those_that_are_promised(
 def test_unknown_is_counted_apart_from_failures() -> None:
     tally = Tally()
     for outcome in ("unknown", "unknown", "invalid"):
-        tally.add(Seed("register", 0, outcome, outcome, "", None, 0, {}, 0.0, 0.0))
+        tally.add(SeedResult("register", 0, outcome, outcome, "", None, 0, {}, 0.0, 0.0))
     assert tally.progress_line().endswith("1 failed, 2 unknown")
 
 
 def test_an_unknown_run_without_a_scenario_is_named():
-    from splitbrain.harness.simulation.sweep import Seed, Tally
+    from splitbrain.harness.simulation.sweep import SeedResult, Tally
 
     tally = Tally()
-    tally.add(Seed("set", 7, "unknown", None, "no final read", None, 0, {}, 0.0, 0.0))
+    tally.add(SeedResult("set", 7, "unknown", None, "no final read", None, 0, {}, 0.0, 0.0))
     assert "0 failed, 1 unknown" in tally.progress_line()
     assert any(line.startswith("unknown") and "seed 7" in line for line in tally.summary_lines())

@@ -8,7 +8,7 @@ import pytest
 from splitbrain import Verdict, workloads
 from splitbrain.harness import assembly
 from splitbrain.harness.cli import main
-from splitbrain.harness.simulation import words
+from splitbrain.harness.simulation import formatting
 from splitbrain.harness.simulation.names import file_stem
 from splitbrain.harness.simulation.scenario import Scenario
 from splitbrain.harness.systems.proconsul import Proconsul
@@ -24,7 +24,7 @@ class OddChecker:
         return Verdict(checker=self.name, valid="invalid", summary=TEXT)
 
 
-class OddWorkload(type(assembly.workload("register"))):
+class OddWorkload(type(assembly.find_workload("register"))):
     name = "../escaped"
 
     def checkers(self, test):
@@ -72,7 +72,7 @@ def test_shrink_prints_text_and_stays_in_its_directory(directory, capsys):
 
 
 def test_a_failure_adds_no_code_to_the_generated_test():
-    module = ast.parse(words.test(Scenario(workload="register", time_limit=1, failure=TEXT)))
+    module = ast.parse(formatting.format_pytest(Scenario(workload="register", time_limit=1, failure=TEXT)))
     assert [type(statement) for statement in module.body[-1].body] == [ast.Assign, ast.Assert]
 
 
@@ -89,4 +89,4 @@ def test_file_names_are_distinct_components(monkeypatch):
 
 def test_built_in_workloads_keep_their_file_names():
     for name in workloads.named("all"):
-        assert file_stem(name) == assembly.workload(name).name
+        assert file_stem(name) == assembly.find_workload(name).name

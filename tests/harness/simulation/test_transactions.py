@@ -11,7 +11,7 @@ from splitbrain.impl.simulation.watch import Watch
 from tests.support.mutants.catalogue import MUTANTS
 
 if TYPE_CHECKING:
-    from splitbrain.harness.simulation.scenario import Simulated
+    from splitbrain.harness.simulation.scenario import SimulatedRun
     from splitbrain.harness.verdict import Verdict
     from tests.harness.simulation.conftest import Play
 
@@ -26,7 +26,7 @@ NAMED = {
 }
 
 
-def verdict(played: Simulated) -> Verdict:
+def verdict(played: SimulatedRun) -> Verdict:
     return next(one for one in played.results.verdicts if one.checker == "transactions")
 
 

@@ -23,10 +23,10 @@ def test_a_lock_ends_with_its_process_whatever_ends_it(tmp_path: Path) -> None:
     with subprocess.Popen(argv, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as process:
         assert process.stdout is not None
         assert process.stdout.readline() == b"True\n"
-        assert file_locks.held(path)
+        assert file_locks.is_held(path)
         process.kill()
         process.wait()
-        assert not file_locks.held(path)
+        assert not file_locks.is_held(path)
 
 
 def test_where_files_cannot_be_locked_nobody_is_kept_from_working(
@@ -39,4 +39,4 @@ def test_where_files_cannot_be_locked_nobody_is_kept_from_working(
     path = tmp_path / "lock"
     with path.open("wb") as file:
         assert file_locks.take(file)
-    assert file_locks.held(path)  # the file is taken at its word
+    assert file_locks.is_held(path)  # the file is taken at its word

@@ -48,9 +48,9 @@ def test_neither_the_page_nor_the_record_nor_a_log_has_a_key_or_a_token(tmp_path
     ],
 )
 def test_a_configuration_keeps_all_but_its_secrets(given: str, shown: str) -> None:
-    assert redaction.configuration(given) == shown
+    assert redaction.redact_configuration(given) == shown
 
 
 def test_a_command_line_keeps_all_but_its_secrets() -> None:
     words = ["--upgrade-to=password=1234", "--upgrade-to=/opt/etcd", "--setting=appendfsync=always", "-q"]
-    assert list(map(redaction.argument, words)) == ["--upgrade-to=password=(hidden)", *words[1:]]
+    assert list(map(redaction.redact_argument, words)) == ["--upgrade-to=password=(hidden)", *words[1:]]

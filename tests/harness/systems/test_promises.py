@@ -15,7 +15,7 @@ from splitbrain.harness.history import History, Op
 from splitbrain.harness.options import resolve
 from splitbrain.harness.store import SaidRecord
 from splitbrain.harness.systems import Exemption, Options, Promise, is_setting
-from splitbrain.harness.test import followers
+from splitbrain.harness.test import online_checkers
 
 
 def options(words: str, nodes: int = 3) -> Options:
@@ -152,10 +152,12 @@ def duplicate_after(kind: str) -> History:
 @pytest.mark.parametrize(("kind", "valid"), [("kill", "allowed"), ("pause", "invalid")])
 def test_a_stored_run_is_judged_by_its_exemptions(told: bool, kind: str, valid: str) -> None:
     record = record_of("--system=postgres --nodes=1 --setting=synchronous_commit=off", "ids")
-    record = assembly.described(record, assembly.test_of(record), SimpleNamespace(capabilities=frozenset()))
+    record = assembly.complete_record(
+        record, assembly.test_of(record), SimpleNamespace(capabilities=frozenset())
+    )
     stored = msgspec.json.decode(msgspec.json.encode(record), type=type(record))
     assert "Not promised after a crash of n1" in stored.promise
-    checker = assembly.checkers_of(assembly.test_of(stored, told=told))[0]
+    checker = assembly.checkers_of(assembly.test_of(stored, from_record=told))[0]
     assert checker.check(duplicate_after(kind)).valid == valid
 
 
@@ -176,7 +178,7 @@ def test_a_record_without_exemptions_opens() -> None:
     ],
 )
 def test_no_run_stops_at_a_loss_that_is_allowed(workload: str, words: str, is_followed: bool) -> None:
-    assert bool(followers(assembly.test_of(record_of(words, workload)))) is is_followed
+    assert bool(online_checkers(assembly.test_of(record_of(words, workload)))) is is_followed
 
 
 def test_an_exemption_of_an_unknown_fault_is_refused() -> None:

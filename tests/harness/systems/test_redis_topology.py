@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from splitbrain.harness.run.replicas import differences
+from splitbrain.harness.run.replicas import find_differences
 from splitbrain.harness.systems.redis_cluster import SLOT, TAG
 from splitbrain.harness.systems.redis_topology import Migrations, View, _generate_tags
 
@@ -31,7 +31,7 @@ def compare(migrations: Migrations, *views: View) -> list[str]:
     copies = {
         node: migrations.describe(one, NAMES, node) for node, one in zip(("n1", "n2"), views, strict=True)
     }
-    return list(differences(copies))
+    return list(find_differences(copies))
 
 
 def test_a_view_has_owners_and_health() -> None:

@@ -6,7 +6,7 @@ import sys
 import pytest
 
 from splitbrain.harness import limits, registry
-from splitbrain.harness.report import folder
+from splitbrain.harness.report import run_files
 from splitbrain.harness.worlds import node_logs
 
 LIMIT = 1 << 16
@@ -43,7 +43,7 @@ def test_a_log_keeps_its_start_and_its_end(tmp_path):
     first, notice, *last = filter(None, log.read_text().splitlines())
     assert (first, last) == ("first words", ["last words", "later"])
     assert "--limit=log=VALUE" in notice
-    assert any("The log of n1 was cut" in warning for warning in folder.load(tmp_path).warnings)
+    assert any("The log of n1 was cut" in warning for warning in run_files.load(tmp_path).warnings)
 
 
 @pytest.mark.parametrize("name", ["sim", "netns"])

@@ -5,15 +5,15 @@ from __future__ import annotations
 from pathlib import Path
 
 from splitbrain.harness import registry, store
-from splitbrain.harness.assembly import checkers_of, described, test_of, write_sources
+from splitbrain.harness.assembly import checkers_of, complete_record, test_of, write_sources
 from splitbrain.harness.history import History, encode
 from splitbrain.harness.run.checking import conclude
 from splitbrain.harness.simulation import scenario
-from splitbrain.harness.simulation.sweep import Swept
+from splitbrain.harness.simulation.sweep import SeedRun
 from splitbrain.harness.store import ProblemRecord, TestRecord
 
 
-def keep_run(directory: Path, record: TestRecord, swept: Swept) -> None:
+def store_run(directory: Path, record: TestRecord, swept: SeedRun) -> None:
     """Write the run's record, history, scenario, verdicts and report into `directory`.
 
     If the simulator raised an exception, the history is empty. Raises StoreError.
@@ -23,13 +23,13 @@ def keep_run(directory: Path, record: TestRecord, swept: Swept) -> None:
         history, problems = History([]), [ProblemRecord(kind="harness", message=swept.result.summary)]
     else:
         history, problems = played.history, played.results.problems
-    with store.at_work(directory):
-        store.write_test(directory, described(record, test, registry.world(record.world)))
+    with store.hold_run_lock(directory):
+        store.write_test(directory, complete_record(record, test, registry.world(record.world)))
         write_sources(directory, test)
         try:
             (directory / "history.jsonl").write_bytes(b"".join(map(encode, history.ops)))
             if played is not None:
                 scenario.write(played.scenario, directory / "scenario.json")
         except OSError as error:
-            raise store.unwritable(directory, error) from error
+            raise store.make_unwritable_error(directory, error) from error
         conclude(directory, history, checkers_of(test), problems, test.nemesis.safety_only)

@@ -8,13 +8,13 @@ from typing import Any
 
 import msgspec
 
-from splitbrain.harness.simulation.scenario import Fault, Scenario, Simulated
+from splitbrain.harness.simulation.scenario import Fault, Scenario, SimulatedRun
 from splitbrain.harness.simulation.script import Invocation
 from splitbrain.harness.store.spec import node_names
 from splitbrain.harness.terminal import printable
 
 
-def script(scenario: Scenario, played: Simulated | None = None) -> str:
+def format_timeline(scenario: Scenario, played: SimulatedRun | None = None) -> str:
     """Format the scenario as a timeline with one line per step, followed by its result."""
     lines = [f"{scenario.system}: {scenario.workload}, reads {scenario.reads}: {scenario.size()}"]
     if scenario.bug:
@@ -97,7 +97,7 @@ def _are_lists_of(values: Any, length: int) -> bool:
     return isinstance(values, list | tuple) and all(_is_list_of(one, length) for one in values)
 
 
-def test(scenario: Scenario) -> str:
+def format_pytest(scenario: Scenario) -> str:
     """Return the source of a pytest test that fails until the scenario's bug is fixed."""
     name = _to_identifier(f"{scenario.workload} {scenario.failure or 'holds'}")
     fields = []

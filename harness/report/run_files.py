@@ -116,7 +116,7 @@ def load(directory: Path) -> Run:
     return Run(directory, test, history, results, _read_steps(directory, warnings), tuple(logs), warnings)
 
 
-def texts(run: Run) -> Sequence[tuple[str, str]]:
+def read_source_files(run: Run) -> Sequence[tuple[str, str]]:
     """Return (name, text) for the files that show how the system was tested.
 
     These are the sources of the adapter and workload, and the first node's configuration if it is in the
@@ -133,7 +133,7 @@ def texts(run: Run) -> Sequence[tuple[str, str]]:
         try:
             if paths.may_follow(path, run.directory) and path.is_file() and path.stat().st_size <= _TEXT_MAX:
                 text = path.read_text(encoding="utf-8")
-                shown = text if path in sources else redaction.configuration(text)
+                shown = text if path in sources else redaction.redact_configuration(text)
                 found.append((path.relative_to(run.directory).as_posix(), shown))
         except (OSError, UnicodeDecodeError):
             continue
