@@ -34,7 +34,7 @@ class Scripted(Work):
         os.close(writing)
         self.stdout = os.fdopen(reading, "rb")
 
-    def _run(self, test_record, failed=None):
+    def _run_once(self, test_record, failed=None):
         outcome, symptom = self._script.pop(0) if self._script else ("valid", "")
         trial = TrialRecord(
             symptoms=symptom.split("; ") if symptom else [], faults={"kill": 2}, aimed=0, events=[]
@@ -53,7 +53,7 @@ class Scripted(Work):
             self._script.pop(0)
             self._news.clear()
             raise KeyboardInterrupt
-        self.do()
+        self.run()
         return self._news.pop()
 
     def acknowledge(self):
