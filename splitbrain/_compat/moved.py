@@ -147,7 +147,9 @@ MOVED = {
 """Modules: old path to new path."""
 
 MOVED_NAMES = {
+    "checkers._common.initial_values.observed": "checkers._common.initial_values.observed_value",
     "checkers.linearizability._zones.select": "checkers._common.register_kernels.select",
+    "harness.assembly.workload": "harness.assembly.find_workload",
     "harness.cli.checkers_here": "harness.assembly.in_process_checkers",
     "harness.cli.checkers_of": "harness.assembly.checkers_of",
     "harness.cli.survey.write": "harness.cli.survey.save_row",
@@ -155,6 +157,8 @@ MOVED_NAMES = {
     "harness.cli.unpromised": "harness.assembly.explain_missing_promise",
     "harness.cli.workload": "harness.assembly.find_workload",
     "harness.faults.values.hits": "harness.faults.timeline.hits",
+    "harness.index.digests.opened": "harness.index.digests.open_locked",
+    "harness.index.view.typed": "harness.index.view.shorten_path",
     "harness.run.FINAL_TIMEOUT": "harness.run.final_phase.FINAL_TIMEOUT",
     "harness.run.NEMESIS_TIMEOUT": "harness.run.phases.NEMESIS_TIMEOUT",
     "harness.run.ProblemKind": "harness.run.problems.ProblemKind",
@@ -162,7 +166,9 @@ MOVED_NAMES = {
     "harness.run.interpreter.NEMESIS_TIMEOUT": "harness.run.phases.NEMESIS_TIMEOUT",
     "harness.report.evidence.places": "harness.report.evidence.operation_indices",
     "harness.report.formatting.brief": "harness.report.formatting.strip_evidence",
+    "harness.report.run_files.texts": "harness.report.run_files.read_source_files",
     "harness.simulation.scenario.failure_of": "harness.simulation.scenario.failure_signature",
+    "harness.store.redaction.setting": "harness.store.redaction.redact_setting",
     "harness.systems.Transactional": "harness.systems.clients.Transactional",
     "harness.systems.Watching": "harness.systems.clients.Watching",
     "harness.systems.nats.ACK_SECONDS": "harness.systems.nats_client.ACK_SECONDS",
@@ -234,5 +240,6 @@ MOVED_NAMES = {
     "nemesis.clock.broken_disk": "nemesis.disk.broken_disk",
     "nemesis.clock.disk": "nemesis.disk.disk",
     "nemesis.clock.network": "nemesis.network.network",
+    "nemesis.moments.PATIENCE_SECONDS": "nemesis.moments.MOMENT_TIMEOUT_SECONDS",
 }
 """Names that left their module: old place to new place. Both use the modules' present paths."""

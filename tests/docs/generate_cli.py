@@ -65,7 +65,7 @@ def describe_splitbrain():
         shared = [row for row in rows if row in run_options]
         yield f"### splitbrain {summary.dest}"
         yield " ".join(
-            map(format_sentence, filter(None, [summary.help, command.description, command.epilog]))
+            map(format_sentence, filter(None, [command.description or summary.help, command.epilog]))
         )
         yield format_table([row for row in rows if row not in shared])
         if shared:
