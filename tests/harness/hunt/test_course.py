@@ -71,7 +71,7 @@ class Scripted(Work):
 def script(tmp_path, monkeypatch):
     """The outcomes of the next runs. Any further run is valid."""
     outcomes = []
-    machines = SimpleNamespace(room=lambda: 1, begin=lambda job, output: Scripted(job, outcomes))
+    machines = SimpleNamespace(count_slots=lambda: 1, begin=lambda job, output: Scripted(job, outcomes))
     monkeypatch.chdir(tmp_path)
     monkeypatch.setattr("signal.signal", lambda *_: None)
     monkeypatch.setattr("splitbrain.harness.cli.night.choose_machines", lambda options: machines)

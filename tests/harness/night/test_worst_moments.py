@@ -76,7 +76,7 @@ def test_what_is_told_while_a_night_ends_is_in_the_record_before_the_process_goe
         (folder,) = record.nights(tmp_path)
         on_disk.extend(one.state for one in record.read(folder).entries)
 
-    machines: Any = SimpleNamespace(room=lambda: 1, begin=lambda job, output: Slow(job, seen))
+    machines: Any = SimpleNamespace(count_slots=lambda: 1, begin=lambda job, output: Slow(job, seen))
     keeper = record.create(tmp_path, planned(entry()))
     night = Scheduler(keeper, tmp_path, machines)
     assert night._start_entries()
@@ -145,7 +145,9 @@ def test_results_that_have_no_room_are_told_as_that(tmp_path: Path, monkeypatch:
         raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
 
     monkeypatch.setattr(shutil, "copyfileobj", full)
-    machines: Any = SimpleNamespace(room=lambda: 1, begin=lambda job, output: remote(tmp_path, "set-none/x"))
+    machines: Any = SimpleNamespace(
+        count_slots=lambda: 1, begin=lambda job, output: remote(tmp_path, "set-none/x")
+    )
     night = Scheduler(record.create(tmp_path, planned(entry())), tmp_path, machines)
     with pytest.raises(StoreError):
         list(night.run_entries())
@@ -184,7 +186,7 @@ def test_a_night_that_ended_on_a_full_disk_was_not_killed(
     def begin(job: Job, output: Path) -> Any:
         raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
 
-    machines: Any = SimpleNamespace(room=lambda: 1, begin=begin)
+    machines: Any = SimpleNamespace(count_slots=lambda: 1, begin=begin)
     night = Scheduler(record.create(tmp_path, planned(entry())), tmp_path, machines)
     with pytest.raises(StoreError):
         list(night.run_entries())
