@@ -57,12 +57,12 @@ def main() -> None:
 
 def measured(path: Path, bad: bool) -> str:
     """Time each step of checking the history, and return the measured cells of its row."""
-    from splitbrain.checkers._common.register_columns import registers
+    from splitbrain.checkers._common.register_columns import to_register_columns
     from splitbrain.checkers.linearizability._zones import check_zones
 
     first, _ = best(lambda: History.read(path, keep=True), 1)
     again, read = best(lambda: History.read(path))
-    selecting, columns = best(lambda: registers(read, "dropped"))
+    selecting, columns = best(lambda: to_register_columns(read, "dropped"))
     by_zones, _ = best(lambda: check_zones(columns))
     checking, verdict = best(lambda: Linearizable().check(read))
     assert verdict.valid == ("invalid" if bad else "valid"), verdict

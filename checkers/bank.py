@@ -32,10 +32,10 @@ from typing import Any
 from splitbrain.checkers._common import describe
 from splitbrain.checkers._common.decimals import (
     Number,
-    exact,
     exact_sum,
     is_number,
     max_rounding_error,
+    to_exact_number,
     to_json_number,
 )
 from splitbrain.harness.history import OK, History
@@ -61,7 +61,7 @@ class Bank:
         return "bank"
 
     def check(self, history: History) -> Verdict:
-        if strange := set(history.fs) & _functions(history) - {"read", "transfer"}:
+        if strange := set(history.fs) & _invoked_functions(history) - {"read", "transfer"}:
             return _unknown(f"Not judged: a bank has read and transfer, not {', '.join(sorted(strange))}.")
         operations = history.operations
         reads = [
@@ -76,7 +76,9 @@ class Bank:
             return _unknown("There is nothing to judge: no read succeeded.")
         _, first = min(reads, key=lambda read: int(operations.complete[read[0]]))
         accounts = set(first)
-        total = exact_sum(_numbers(first.values())) if self.total is None else exact(self.total)
+        total = (
+            exact_sum(_filter_numbers(first.values())) if self.total is None else to_exact_number(self.total)
+        )
         additions = len(operations) + len(accounts)
         errors: dict[str, list[tuple[int, str]]] = {}
         for row, balances in reads:
@@ -87,8 +89,9 @@ class Bank:
         evidence = [
             Evidence(
                 kind=describe.slug(kind),
-                summary=f"{kind}: {describe.who(history, row)} {what} ({describe.seconds(history, event)}).",
-                operations=describe.events(history, [row]),
+                summary=f"{kind}: {describe.process_text(history, row)} {what} "
+                f"({describe.time_text(history, event)}).",
+                operations=describe.event_indices(history, [row]),
                 details={"kind": kind},
             )
             for kind, rows in errors.items()
@@ -105,7 +108,8 @@ class Bank:
             valid = "unknown"
             row, what = rounded[0]
             summary = (
-                f"Not decided: {describe.who(history, row)} {what}, and {len(rounded)} of {len(reads)} reads "
+                f"Not decided: {describe.process_text(history, row)} {what}, "
+                f"and {len(rounded)} of {len(reads)} reads "
                 "are off by so little that rounding may explain it. Use whole numbers, such as cents."
             )
         elif (unseen := _count_unseen_transfers(history, reads)) > UNSEEN_MAX:
@@ -133,9 +137,9 @@ class Bank:
         error."""
         if strangers := [account for account in balances if account not in accounts]:
             return "Unknown account", f"read {strangers[0]!r}, which the first read did not have"
-        numbers = _numbers(balances.values())
+        numbers = _filter_numbers(balances.values())
         if len(numbers) < len(balances):
-            empty = next(account for account, balance in balances.items() if not _numbers([balance]))
+            empty = next(account for account, balance in balances.items() if not _filter_numbers([balance]))
             return (
                 "No balance",
                 f"read {describe.value_text(balances[empty])} as the balance of account {empty}",
@@ -158,12 +162,12 @@ def _count_unseen_transfers(history: History, reads: Sequence[tuple[int, Any]]) 
     return int(earlier.sum() - earlier[rows].sum())
 
 
-def _functions(history: History) -> set[str]:
+def _invoked_functions(history: History) -> set[str]:
     """Return the functions that clients invoked."""
     return {history.fs[f] for f in set(history.operations.f.tolist())}
 
 
-def _numbers(values: Iterable[Any]) -> list[float]:
+def _filter_numbers(values: Iterable[Any]) -> list[float]:
     return [value for value in values if is_number(value)]
 
 

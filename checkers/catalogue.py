@@ -26,9 +26,9 @@ from __future__ import annotations
 from typing import Any
 
 from splitbrain.checkers import Checker
-from splitbrain.checkers._common.initial_option import LISTS, REGISTERS, holding
+from splitbrain.checkers._common.initial_option import LISTS, REGISTERS, validate_initial_option
 
-__all__ = ["LISTS", "NAMES", "REGISTERS", "checker_named", "holding"]
+__all__ = ["LISTS", "NAMES", "REGISTERS", "checker_named", "holding", "validate_initial_option"]
 
 NAMES = (
     "list-append",
@@ -61,7 +61,7 @@ NAMES = (
 
 def checker_named(name: str, elle_command: str | None = None, initial: Any = None) -> Checker | None:
     """None if there is no such checker. `elle_command`: what judges transactions, instead of elle-py.
-    `initial`: what objects held at first, as `holding` has it, or FOUND_OUT.
+    `initial`: what objects held at first, as `validate_initial_option` has it, or FOUND_OUT.
 
     Raises ValueError if the checker cannot make sense of its argument.
     """
@@ -71,54 +71,57 @@ def checker_named(name: str, elle_command: str | None = None, initial: Any = Non
             from splitbrain.checkers.elle import consistency
             from splitbrain.checkers.transactions import Transactions
 
-            models = [consistency.model(one) for one in (argument or "strict-serializable").split(",")]
+            models = [
+                consistency.canonical_model_name(one)
+                for one in (argument or "strict-serializable").split(",")
+            ]
             return Transactions(kind, models, elle_command, initial=initial)
         case "bank":
             from splitbrain.checkers.bank import Bank
 
-            return Bank(_numbers(argument, "TOTAL")[0] if argument else None)
+            return Bank(_parse_numbers(argument, "TOTAL")[0] if argument else None)
         case "long-fork":
             from splitbrain.checkers.long_fork import LongFork
 
-            return LongFork(int(_numbers(argument or "0", "KEYS")[0]))
+            return LongFork(int(_parse_numbers(argument or "0", "KEYS")[0]))
         case "comments":
             from splitbrain.checkers.comments import Comments
 
-            _one_of(argument)
+            _has_option(argument)
             return Comments()
         case "sequential":
             from splitbrain.checkers.sequential import Sequential
 
-            _one_of(argument)
+            _has_option(argument)
             return Sequential()
         case "set-full":
             from splitbrain.checkers.set_full import SetFull
 
-            return SetFull(linearizable=_one_of(argument, "linearizable"), initial=initial)
+            return SetFull(linearizable=_has_option(argument, "linearizable"), initial=initial)
         case "set-final":
             from splitbrain.checkers.set import Set
 
-            _one_of(argument)
+            _has_option(argument)
             return Set(initial)
         case "counter-bounds":
             from splitbrain.checkers.counter import Counter
 
-            _one_of(argument)
+            _has_option(argument)
             return Counter(initial)
         case "delivery":
-            from splitbrain.checkers.delivery import delivery
+            from splitbrain.checkers.delivery import parse_delivery_checker
 
-            return delivery(argument)
+            return parse_delivery_checker(argument)
         case "unique-ids":
             from splitbrain.checkers.unique_ids import UniqueIds
 
-            return UniqueIds(increasing=_one_of(argument, "increasing"))
+            return UniqueIds(increasing=_has_option(argument, "increasing"))
         case "locks":
             from splitbrain.checkers.locks import Locks
 
             if argument in ("", "fencing"):
                 return Locks(fencing=argument == "fencing")
-            return Locks(lease_seconds=_numbers(argument, "LEASE")[0])
+            return Locks(lease_seconds=_parse_numbers(argument, "LEASE")[0])
         case "sessions":
             from splitbrain.checkers.versions.sessions import SINGLE, Sessions
 
@@ -126,20 +129,20 @@ def checker_named(name: str, elle_command: str | None = None, initial: Any = Non
         case "servers":
             from splitbrain.checkers.versions.servers import Servers
 
-            return Servers(one_sequence=_one_of(argument, "one-sequence"), initial=initial)
+            return Servers(one_sequence=_has_option(argument, "one-sequence"), initial=initial)
         case "staleness":
             from splitbrain.checkers.versions.staleness import Staleness
 
-            return Staleness(_numbers(argument, "SECONDS")[0] if argument else None, initial=initial)
+            return Staleness(_parse_numbers(argument, "SECONDS")[0] if argument else None, initial=initial)
         case "consistent-prefix":
             from splitbrain.checkers.versions.stale_reads import StaleReads
 
-            return StaleReads(_numbers(argument, "SECONDS")[0] if argument else None, initial=initial)
+            return StaleReads(_parse_numbers(argument, "SECONDS")[0] if argument else None, initial=initial)
         case "watch":
             from splitbrain.checkers.versions.watch import Watch
 
             bounds = "" if argument == "stale" else argument.removesuffix(",stale")
-            wake, settle = _numbers(bounds or "1,10", "WAKE,SETTLE")
+            wake, settle = _parse_numbers(bounds or "1,10", "WAKE,SETTLE")
             return Watch(wake, settle, fresh=not argument.endswith("stale"))
         case "revisions":
             from splitbrain.checkers.versions.revisions import Revisions
@@ -151,40 +154,40 @@ def checker_named(name: str, elle_command: str | None = None, initial: Any = Non
         case "leases":
             from splitbrain.checkers.leases import Leases
 
-            return Leases(_numbers(argument, "SECONDS")[0] if argument else None)
+            return Leases(_parse_numbers(argument, "SECONDS")[0] if argument else None)
         case "permissions":
             from splitbrain.checkers.permissions import Permissions
 
-            _one_of(argument)
+            _has_option(argument)
             return Permissions()
         case "gossip":
             from splitbrain.checkers.membership.gossip import Gossip
 
-            detect, converge, *remember = _numbers(argument, "DETECT,CONVERGE[,REMEMBER]")
+            detect, converge, *remember = _parse_numbers(argument, "DETECT,CONVERGE[,REMEMBER]")
             return Gossip(detect, converge, remember=remember[0] if remember else 0.0)
         case "rumours":
             from splitbrain.checkers.membership.rumours import Rumours
 
-            (spread,) = _numbers(argument, "SPREAD")
+            (spread,) = _parse_numbers(argument, "SPREAD")
             return Rumours(spread)
         case "discovery":
             from splitbrain.checkers.membership.discovery import Discovery
 
-            return Discovery(_numbers(argument, "SECONDS")[0])
+            return Discovery(_parse_numbers(argument, "SECONDS")[0])
         case "indexes":
             from splitbrain.checkers.membership.indexes import Indexes
 
-            return Indexes(fresh=not _one_of(argument, "stale"))
+            return Indexes(fresh=not _has_option(argument, "stale"))
         case "coordinates":
             from splitbrain.checkers.membership.coordinates import Coordinates
 
-            median, p95 = _numbers(argument, "MEDIAN,P95")
+            median, p95 = _parse_numbers(argument, "MEDIAN,P95")
             return Coordinates(median, p95)
         case _:
             return None
 
 
-def _one_of(argument: str, word: str = "") -> bool:
+def _has_option(argument: str, word: str = "") -> bool:
     """Whether the argument is this word; there may be none at all, but no other one."""
     if argument not in ("", word):
         known = f"may only be {word!r}" if word else "must be nothing"
@@ -192,7 +195,7 @@ def _one_of(argument: str, word: str = "") -> bool:
     return argument != ""
 
 
-def _numbers(argument: str, names: str) -> list[float]:
+def _parse_numbers(argument: str, names: str) -> list[float]:
     """The numbers of an argument, as many as there are names; those in brackets may be left out."""
     try:
         numbers = [float(number) for number in argument.split(",")]
@@ -202,3 +205,7 @@ def _numbers(argument: str, names: str) -> list[float]:
     if not least <= len(numbers) <= names.count(",") + 1:
         raise ValueError(f"what follows the colon must be {names}, not {argument!r}")
     return numbers
+
+
+# Earlier names.
+holding = validate_initial_option

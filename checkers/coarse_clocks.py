@@ -27,25 +27,25 @@ import msgspec
 
 from splitbrain.checkers import Checker
 from splitbrain.harness.history import History
-from splitbrain.harness.history.order import Order, by_time, loosely
+from splitbrain.harness.history.order import Order, order_by_time, order_with_ties_concurrent
 from splitbrain.harness.verdict import Evidence, Validity, Verdict
 
 UNDECIDED = "the clocks were too coarse to order events with equal times"
 
 
-class Found(Protocol):
+class HasValidity(Protocol):
     """A result that has a validity, such as a verdict."""
 
     @property
     def valid(self) -> Validity: ...
 
 
-_Found = TypeVar("_Found", bound=Found)
+_Result = TypeVar("_Result", bound=HasValidity)
 
 
 def confirm_in_any_order(
-    judge: Callable[[History], _Found], history: History, found: _Found
-) -> tuple[_Found | None, Order | None]:
+    judge: Callable[[History], _Result], history: History, found: _Result
+) -> tuple[_Result | None, Order | None]:
     """Confirm the result `found` against the other possible orders of simultaneous events.
 
     Return the final result and the order that produced it, or None for the history's own order. Return (None,
@@ -54,13 +54,13 @@ def confirm_in_any_order(
     if found.valid in ("valid", "unknown") or not history.by_time:
         return found, None
     events = history.time, history.process, history.type
-    order = loosely(*events)
+    order = order_with_ties_concurrent(*events)
     if not len(order):
         return found, None
     proven = judge(history.in_order(order))
     if proven.valid == found.valid:
         return proven, order
-    order = by_time(*events, other=True)
+    order = order_by_time(*events, other=True)
     chance = judge(history.in_order(order))
     return (chance, order) if chance.valid in ("valid", "allowed") else (None, None)
 
@@ -98,3 +98,7 @@ def _restore_indices(evidence: Evidence, order: Order) -> Evidence:
 
 settled = confirm_in_any_order
 """The earlier name of `confirm_in_any_order`."""
+
+
+# Earlier names.
+Found = HasValidity

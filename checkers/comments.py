@@ -105,10 +105,11 @@ class Comments:
         more = f" (and {len(missing) - 1} more)" if len(missing) > 1 else ""
         return Evidence(
             kind="missing",
-            summary=f"{describe.who(history, read)} saw {values[later]} and not {values[first]}{more}, "
+            summary=f"{describe.process_text(history, read)} saw "
+            f"{values[later]} and not {values[first]}{more}, "
             f"which was written before: {describe.describe(history, first)}, "
             f"then {describe.describe(history, later)}.",
-            operations=describe.events(history, [first, later, read]),
+            operations=describe.event_indices(history, [first, later, read]),
             details={"kind": "Missing", "missing": len(missing)},
         )
 

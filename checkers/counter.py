@@ -31,7 +31,12 @@ import numpy as np
 from numpy.typing import NDArray
 
 from splitbrain.checkers._common import describe
-from splitbrain.checkers._common.decimals import exact, is_number, max_rounding_error, to_json_number
+from splitbrain.checkers._common.decimals import (
+    is_number,
+    max_rounding_error,
+    to_exact_number,
+    to_json_number,
+)
 from splitbrain.checkers._common.initial_values import specified_initial_values
 from splitbrain.checkers._common.register_columns import NotARegister
 from splitbrain.harness.history import FAIL, OK, History
@@ -89,7 +94,7 @@ class Counter:
             if not len(which):
                 continue
             key = int(operations.key[rows[0]])
-            low, high = _bounds(
+            low, high = _read_bounds(
                 _exact_array([amounts[row] for row in added]),
                 operations.invoke[added],
                 np.where(certain[added], operations.complete[added], -1),
@@ -97,7 +102,7 @@ class Counter:
                 operations.complete[which],
             )
             seen = _exact_array([results[row] for row in which])
-            held = exact(first.get(key) or 0)
+            held = to_exact_number(first.get(key) or 0)
             low, high = low + held, high + held
             outside: NDArray[np.bool_] = (seen < low) | (seen > high)
             numbers = [*(amounts[row] for row in added), *(results[row] for row in which)]
@@ -117,7 +122,7 @@ class Counter:
                     Evidence(
                         kind="out-of-bounds",
                         summary=f"{describe.describe(history, row)}, but {bounds}.",
-                        operations=describe.events(history, [row]),
+                        operations=describe.event_indices(history, [row]),
                         key=history.keys[key],
                         details={"kind": "Out of bounds"},
                     )
@@ -184,11 +189,11 @@ class StaleCounter:
 def _exact_array(values: list[Any]) -> NDArray[Any]:
     """Convert numbers to an array. It holds exact Python numbers if any is a float or a sum may overflow."""
     if float in set(map(type, values)):
-        return np.array(list(map(exact, values)), object)
+        return np.array(list(map(to_exact_number, values)), object)
     return np.array(values, object if sum(map(abs, values)) >= 1 << 62 else np.int64)
 
 
-def _bounds(
+def _read_bounds(
     amount: NDArray[Any],
     begun: NDArray[np.int64],
     over: NDArray[np.int64],

@@ -110,7 +110,7 @@ class Delivery:
         )
 
 
-def delivery(promises: str) -> Delivery:
+def parse_delivery_checker(promises: str) -> Delivery:
     """Return the checker for promises such as "at-least-once,producer", in any order. Raises ValueError."""
     guarantee: Guarantee = "exactly-once"
     order: Order = "none"
@@ -143,7 +143,9 @@ class _Queue:
     """The operations on one queue, indexed by element. A row is a position in `History.operations`."""
 
     def __init__(self, history: History, rows: _Ints, order: Order) -> None:
-        from splitbrain.checkers.linearizability.monitors._values import ids_of  # numba takes long to import
+        from splitbrain.checkers.linearizability.monitors._values import (
+            assign_value_ids,  # numba takes long to import
+        )
 
         self.history = history
         self.order = order
@@ -172,7 +174,7 @@ class _Queue:
         values += [element for elements in delivered for element in elements]
         certain = len(values)
         values += received
-        ids = ids_of(values)
+        ids = assign_value_ids(values)
         self.elements = int(ids.max(initial=-1)) + 1
         self.values = [values[at] for at in np.unique(ids, return_index=True)[1].tolist()]
         """The value of each element."""
@@ -200,18 +202,18 @@ class _Queue:
     @cached_property
     def begun_at(self) -> _Ints:
         """Return the event at which each element's first enqueue began."""
-        return self._first(self.put, self.history.operations.invoke[self.put_row])
+        return self._earliest_per_element(self.put, self.history.operations.invoke[self.put_row])
 
     @cached_property
     def requested_at(self) -> _Ints:
         """Return the event at which the first operation that delivered each element began."""
-        return self._first(self.taken, self.history.operations.invoke[self.take_row])
+        return self._earliest_per_element(self.taken, self.history.operations.invoke[self.take_row])
 
     @cached_property
     def delivered_at(self) -> _Ints:
-        return self._first(self.taken, self.history.operations.complete[self.take_row])
+        return self._earliest_per_element(self.taken, self.history.operations.complete[self.take_row])
 
-    def _first(self, elements: _Ints, events: _Ints) -> _Ints:
+    def _earliest_per_element(self, elements: _Ints, events: _Ints) -> _Ints:
         first = np.full(self.elements, len(self.history), np.int64)
         np.minimum.at(first, elements, events)
         return first
@@ -223,7 +225,7 @@ class _Queue:
         return missing
 
     @cached_property
-    def looked_for(self) -> NDArray[np.bool_]:
+    def is_followed_by_empty_dequeue(self) -> NDArray[np.bool_]:
         """Return for each element whether the queue was found empty after its acknowledgement."""
         operations = self.history.operations
         known_at = np.full(self.elements, -1, np.int64)
@@ -267,7 +269,9 @@ class _Queue:
     def lost(self) -> int:
         """Return how many elements were missing from an empty queue, less one for each crashed dequeue."""
         return (
-            0 if self.has_crashed_drain else max(int(self.missing[self.looked_for].sum()) - self.crashed, 0)
+            0
+            if self.has_crashed_drain
+            else max(int(self.missing[self.is_followed_by_empty_dequeue].sum()) - self.crashed, 0)
         )
 
     @property
@@ -289,7 +293,7 @@ class _Queue:
             "delivered": len(self.take_row),
             "recovered": int(recovered.sum()),
             "missing": int(self.missing.sum()) - self.lost,
-            "not looked for": int(self.missing[~self.looked_for].sum()),
+            "not looked for": int(self.missing[~self.is_followed_by_empty_dequeue].sum()),
             "lost": self.lost,
             "duplicated": int(self.duplicated.sum()),
             "phantom": int(self.phantom.sum()),
@@ -299,26 +303,28 @@ class _Queue:
     def evidence(self, guarantee: Guarantee) -> list[Evidence]:
         found: list[Evidence] = []
         if self.phantom.any():
-            found.append(self._phantom(np.flatnonzero(self.phantom)))
+            found.append(self._phantom_evidence(np.flatnonzero(self.phantom)))
         if self.lost and guarantee != "at-most-once":
-            found.append(self._lost(np.flatnonzero((self.missing > 0) & self.looked_for)))
+            found.append(
+                self._lost_evidence(np.flatnonzero((self.missing > 0) & self.is_followed_by_empty_dequeue))
+            )
         if self.duplicated.any() and guarantee != "at-least-once":
-            found.append(self._duplicated(np.flatnonzero(self.duplicated)))
+            found.append(self._duplicate_evidence(np.flatnonzero(self.duplicated)))
         if self.order != "none" and len(self.overtaken):
-            found.append(self._reordered(self.overtaken))
+            found.append(self._reordering_evidence(self.overtaken))
         return found
 
-    def _phantom(self, elements: _Ints) -> Evidence:
+    def _phantom_evidence(self, elements: _Ints) -> Evidence:
         one = int(elements[0])
-        taken, puts = self._takes(one)[0], self._puts(one)
+        taken, puts = self._dequeue_rows(one)[0], self._enqueue_rows(one)
         why = "it was never enqueued"
         if puts:
             why = f"that was enqueued only later: {self._describe(puts[0])}"
         return self._evidence("phantom", f"{self._describe(taken)}, but {why}", [taken, *puts], elements)
 
-    def _lost(self, elements: _Ints) -> Evidence:
+    def _lost_evidence(self, elements: _Ints) -> Evidence:
         one = int(elements[0])
-        puts, takes = self._puts(one), self._takes(one)
+        puts, takes = self._enqueue_rows(one), self._dequeue_rows(one)
         empty = int(self.empty_row[np.argmax(self.history.operations.invoke[self.empty_row])])
         text = f"{self._describe(puts[-1])} and it was never delivered, though later {self._describe(empty)}"
         if self.crashed:
@@ -328,25 +334,25 @@ class _Queue:
             )
         return self._evidence("lost", text, [*puts, *takes, empty], elements)
 
-    def _duplicated(self, elements: _Ints) -> Evidence:
+    def _duplicate_evidence(self, elements: _Ints) -> Evidence:
         one = int(elements[0])
-        puts, takes = self._puts(one), self._takes(one)
+        puts, takes = self._enqueue_rows(one), self._dequeue_rows(one)
         text = f"{' and '.join(map(self._describe, takes[:3]))}, but it was enqueued " + (
             "once" if len(puts) == 1 else f"{len(puts)} times"
         )
         return self._evidence("duplicated", text, [*puts, *takes], elements)
 
-    def _reordered(self, elements: _Ints) -> Evidence:
+    def _reordering_evidence(self, elements: _Ints) -> Evidence:
         operations = self.history.operations
         late = int(elements[0])
-        put, take = self._puts(late)[0], self._takes(late)[0]
+        put, take = self._enqueue_rows(late)[0], self._dequeue_rows(late)[0]
         later = operations.invoke[self.put_row] > operations.complete[put]
         if self.order == "producer":
             later &= operations.process[self.put_row] == operations.process[put]
         for early in self.put[later].tolist():
-            takes = self._takes(early)
+            takes = self._dequeue_rows(early)
             if takes and operations.complete[takes[0]] < operations.invoke[take]:
-                other = self._puts(early)[0]
+                other = self._enqueue_rows(early)[0]
                 text = (
                     f"{self._describe(take)} after {self._describe(takes[0])}, but it was enqueued first: "
                     f"{self._describe(put)} before {self._describe(other)}"
@@ -354,10 +360,10 @@ class _Queue:
                 return self._evidence("reordered", text, [put, other, takes[0], take], elements)
         raise AssertionError("an element was overtaken by none")
 
-    def _puts(self, element: int) -> list[int]:
+    def _enqueue_rows(self, element: int) -> list[int]:
         return [int(row) for row in self.put_row[self.put == element]]
 
-    def _takes(self, element: int) -> list[int]:
+    def _dequeue_rows(self, element: int) -> list[int]:
         """Return the rows that delivered the element, in order of completion."""
         rows = self.take_row[self.taken == element]
         return [int(row) for row in rows[np.argsort(self.history.operations.complete[rows], kind="stable")]]
@@ -373,7 +379,7 @@ class _Queue:
         return Evidence(
             kind=describe.slug(kind),
             summary=f"{kind.capitalize()}{where}: {text}{more}.",
-            operations=describe.events(self.history, rows),
+            operations=describe.event_indices(self.history, rows),
             key=key,
             details={
                 "kind": kind,
@@ -381,3 +387,7 @@ class _Queue:
                 "operations": [self._describe(row) for row in rows],
             },
         )
+
+
+# Earlier names.
+delivery = parse_delivery_checker

@@ -36,11 +36,11 @@ from splitbrain.harness.faults.timeline import (
     Condition,
     Fault,
     conditions,
+    describe_target,
     effective_faults,
-    faults,
-    hits,
+    has_effect,
+    injected_faults,
     links_in,
-    meant,
 )
 from splitbrain.harness.history import OK, History
 from splitbrain.harness.verdict import Evidence, Verdict
@@ -75,9 +75,9 @@ class Faults:
         return "faults"
 
     def check(self, history: History) -> Verdict:
-        done = faults(history)
+        done = injected_faults(history)
         effective = effective_faults(history)
-        clients = _Clients(history)
+        clients = _OperationIndex(history)
         down = {condition.begin_ns: condition.dead | condition.paused for condition in conditions(history)}
         accounts = [self._describe_fault(fault, clients, down) for fault in effective[:FAULTS_MAX]]
         details: dict[str, Any] = {"faults": accounts} if accounts else {}
@@ -88,7 +88,7 @@ class Faults:
         kinds = {fault.kind for fault in effective}
         missing = [" or ".join(sorted(asked)) for asked in self.asked if not asked & kinds]
         cut_short = not len(history) or int(history.time[-1]) < self.time_limit * 1e9
-        if (moment := _absent_moment(history, done)) is not None and not cut_short:
+        if (moment := _missed_trigger(history, done)) is not None and not cut_short:
             return self._untested_verdict(
                 f"The moment never came: {moment}. No fault was tested at that moment. Compare it with the "
                 "nodes' logs, or raise --time-limit.",
@@ -105,10 +105,13 @@ class Faults:
             return Verdict(checker=self.name, valid="valid", summary=summary, details=details)
         during = [clients.count(begin_ns, end_ns) for begin_ns, end_ns in _fault_intervals(effective)]
         begun, served = sum(one.begun for one in during), sum(one.ok for one in during)
-        if not served and (unserved := self._majority_unserved(history, clients, effective)) is not None:
+        if (
+            not served
+            and (unserved := self._unserved_majority_evidence(history, clients, effective)) is not None
+        ):
             return self._untested_verdict(
-                "While faults lasted nobody was served, though a majority of the servers was together: "
-                "nothing was tested at the moment that matters.",
+                "No operation succeeded during the faults, although a majority of the servers was connected: "
+                "the system was not tested under faults.",
                 details,
                 unserved,
             )
@@ -134,7 +137,7 @@ class Faults:
     def _missing_failover(self, effective: Sequence[Fault]) -> str | None:
         """Return a warning if faults separated the leader from a majority, but no new leader was ever
         seen."""
-        aimed = [(fault, others) for fault in effective if (others := self._successors(fault))]
+        aimed = [(fault, others) for fault in effective if (others := self._expected_successors(fault))]
         if not aimed or any(node in others for fault, others in aimed for _, node in fault.leaders):
             return None
         longest = max(fault.end_ns - fault.begin_ns for fault, _ in aimed) / 1e9
@@ -146,7 +149,7 @@ class Faults:
             "system needs longer, raise --interval and --time-limit."
         )
 
-    def _successors(self, fault: Fault) -> frozenset[str]:
+    def _expected_successors(self, fault: Fault) -> frozenset[str]:
         """Return the servers that should take over during a fault aimed at the leader; else none."""
         value = fault.value if isinstance(fault.value, dict) else {}
         if not fault.effects.isolates or value.get("target") not in LEADER_TARGETS or "note" in value:
@@ -170,7 +173,7 @@ class Faults:
     # --- Reports on individual faults
 
     def _describe_fault(
-        self, fault: Fault, clients: _Clients, down: Mapping[int, frozenset[str]]
+        self, fault: Fault, clients: _OperationIndex, down: Mapping[int, frozenset[str]]
     ) -> dict[str, Any]:
         """Describe one fault as JSON: its time, the leaders during it, and the clients' progress on each
         side.
@@ -178,14 +181,14 @@ class Faults:
         `down` maps the start of each period to the nodes that are dead or paused in it.
         """
         value = fault.value if isinstance(fault.value, dict) else {}
-        target = meant(value)
+        target = describe_target(value)
         if target is not None and "note" in value:  # the fault hit other nodes than its target
             target += f" ({value['note']})"
         stopped = {
             node for at, nodes in down.items() if fault.begin_ns <= at < fault.end_ns for node in nodes
         }
         sides = []
-        for name, nodes in self._sides(fault, down.get(fault.begin_ns, frozenset())):
+        for name, nodes in self._partition_sides(fault, down.get(fault.begin_ns, frozenset())):
             count = clients.count(fault.begin_ns, fault.end_ns, nodes)
             side = {"side": name, "nodes": list(nodes), "begun": count.begun, "ok": count.ok}
             if count.first_ok_ns is not None:
@@ -203,7 +206,7 @@ class Faults:
             "leaders": [[round((at - fault.begin_ns) / 1e9, 3), node] for at, node in fault.leaders],
         }
 
-    def _sides(self, fault: Fault, down: frozenset[str]) -> Iterator[tuple[str, Sequence[str]]]:
+    def _partition_sides(self, fault: Fault, down: frozenset[str]) -> Iterator[tuple[str, Sequence[str]]]:
         """Yield the name and nodes of each side of the fault. A node that is down belongs to no majority."""
         value = fault.value if isinstance(fault.value, dict) else {}
         if (cut := links_in(value, "cut")) is not None:
@@ -245,8 +248,8 @@ class Faults:
 
     # --- Whether a majority could have gone on
 
-    def _majority_unserved(
-        self, history: History, clients: _Clients, effective: Sequence[Fault]
+    def _unserved_majority_evidence(
+        self, history: History, clients: _OperationIndex, effective: Sequence[Fault]
     ) -> Evidence | None:
         """Return evidence of a period in which a majority was connected and its clients sent requests, or
         None."""
@@ -274,7 +277,7 @@ class Faults:
 
 def _explain_no_effect(done: Sequence[Fault]) -> str:
     """Return advice on why the injected faults had no effect, or "" if the reason is unknown."""
-    values = [fault.value for fault in done if isinstance(fault.value, dict) and not hits(fault.value)]
+    values = [fault.value for fault in done if isinstance(fault.value, dict) and not has_effect(fault.value)]
     unwritten = {node for value in values for node in value.get("unwritten", ())}
     why = ""
     if unwritten:
@@ -290,7 +293,7 @@ def _explain_no_effect(done: Sequence[Fault]) -> str:
     return why
 
 
-def _absent_moment(history: History, done: Sequence[Fault]) -> str | None:
+def _missed_trigger(history: History, done: Sequence[Fault]) -> str | None:
     """Return the moment that faults waited for (`nemesis.moments`), if it came for none of them."""
     values = [fault.value for fault in done if isinstance(fault.value, dict) and "moment" in fault.value]
     if not all(value.get("missed") for value in values):
@@ -337,7 +340,7 @@ def _is_fully_connected(group: frozenset[str], condition: Condition) -> bool:
 
 
 @dataclass(frozen=True, slots=True)
-class _Count:
+class _OperationCounts:
     """The number of client operations in a time interval."""
 
     begun: int
@@ -347,7 +350,7 @@ class _Count:
     """The time of the first success."""
 
 
-class _Clients:
+class _OperationIndex:
     """An index of the client operations by invocation time."""
 
     def __init__(self, history: History) -> None:
@@ -361,7 +364,7 @@ class _Clients:
         self._node = history.node[operations.invoke]
         self._codes = {node: code for code, node in enumerate(history.nodes)}
 
-    def count(self, begin_ns: int, end_ns: int, nodes: Sequence[str] | None = None) -> _Count:
+    def count(self, begin_ns: int, end_ns: int, nodes: Sequence[str] | None = None) -> _OperationCounts:
         """Count the operations that began in the interval. With `nodes`, count only those sent to these
         nodes."""
         begin, end = np.searchsorted(self._begun_ns, [begin_ns, end_ns]).tolist()
@@ -370,4 +373,4 @@ class _Clients:
             codes = [self._codes[node] for node in nodes if node in self._codes]
             ok_ns = ok_ns[np.isin(self._node[begin:end], codes)]
         in_time = ok_ns[ok_ns <= end_ns]
-        return _Count(len(ok_ns), len(in_time), int(in_time.min()) if len(in_time) else None)
+        return _OperationCounts(len(ok_ns), len(in_time), int(in_time.min()) if len(in_time) else None)

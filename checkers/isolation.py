@@ -29,7 +29,7 @@ from splitbrain.harness.history import History
 from splitbrain.harness.verdict import Models, Verdict
 
 STRICTEST = "strict-serializable"
-HERE_MAX = 5_000
+IN_PROCESS_MAX = 5_000
 """Up to this many transactions are rechecked in-process, because starting a subprocess would take longer."""
 
 
@@ -50,16 +50,18 @@ class Isolation:
 
     def check(self, history: History) -> Verdict:
         found = self.judge.check(history)
-        promised = {consistency.model(name) for name in self.judge.consistency_models}
+        promised = {consistency.canonical_model_name(name) for name in self.judge.consistency_models}
         if found.valid != "valid" or STRICTEST in promised:
             return found
-        judge = self.here().judge if len(history.operations) <= HERE_MAX else self.judge
+        judge = self.here().judge if len(history.operations) <= IN_PROCESS_MAX else self.judge
         strict = _check_model(judge, STRICTEST, history)
-        stronger = {name for name in consistency.MODELS if promised <= consistency.weaker(name)} - promised
-        held, broken = [STRICTEST] if strict.valid == "valid" else [], _ruled_out(strict)
+        stronger = {
+            name for name in consistency.MODELS if promised <= consistency.implied_models(name)
+        } - promised
+        held, broken = [STRICTEST] if strict.valid == "valid" else [], _ruled_out_models(strict)
         if strict.valid == "invalid" and isinstance(judge, TransactionsHere):
             held, broken = _check_stronger_models(judge, stronger, broken, history)
-        models = Models(promised=sorted(promised), held=held, broken=_weakest(stronger & broken))
+        models = Models(promised=sorted(promised), held=held, broken=_weakest_models(stronger & broken))
         if strict.valid != "invalid":
             return msgspec.structs.replace(found, models=models)
         kinds = dict.fromkeys(str(one.details["kind"]) for one in strict.evidence)
@@ -78,7 +80,7 @@ def _check_model(judge: Transactions | TransactionsHere, model: str, history: Hi
     return replace(judge, consistency_models=(model,)).check(history)
 
 
-def _ruled_out(verdict: Verdict) -> set[str]:
+def _ruled_out_models(verdict: Verdict) -> set[str]:
     return {*verdict.details.get("not", ()), *verdict.details.get("also not", ())}
 
 
@@ -90,16 +92,20 @@ def _check_stronger_models(
     `broken` has the models that are already known to be violated.
     """
     held: list[str] = []
-    for name in sorted(models, key=lambda name: (-len(consistency.weaker(name)), name)):
-        if name in broken or any(name in consistency.weaker(other) for other in held):
+    for name in sorted(models, key=lambda name: (-len(consistency.implied_models(name)), name)):
+        if name in broken or any(name in consistency.implied_models(other) for other in held):
             continue
         verdict = _check_model(judge, name, history)
-        broken = broken | _ruled_out(verdict)
+        broken = broken | _ruled_out_models(verdict)
         if verdict.valid == "valid":
             held.append(name)
     return sorted(held), broken
 
 
-def _weakest(names: set[str]) -> list[str]:
+def _weakest_models(names: set[str]) -> list[str]:
     """Return the models that imply no other model in `names`."""
-    return sorted(one for one in names if not (names - {one}) & consistency.weaker(one))
+    return sorted(one for one in names if not (names - {one}) & consistency.implied_models(one))
+
+
+# Earlier names.
+HERE_MAX = IN_PROCESS_MAX

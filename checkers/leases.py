@@ -31,7 +31,7 @@ from typing import NamedTuple
 
 import msgspec
 
-from splitbrain.checkers._common.calls import Anomaly, Call, first_of_each_kind, locate_errors
+from splitbrain.checkers._common.calls import Anomaly, Call, first_anomaly_of_each_kind, locate_errors
 from splitbrain.harness.faults.timeline import last_heal_ns
 from splitbrain.harness.history import History
 from splitbrain.harness.verdict import Verdict
@@ -88,7 +88,7 @@ class Leases:
             anomalies += (one for lease in leases for one in _check_expiry(lease, reads, healed, grace_ns))
         anomalies.sort(key=lambda one: one.last_index)
         violations = [a for a in anomalies if self.has_steady_clocks or a.kind not in (_EARLY, _OVERDUE)]
-        evidence = first_of_each_kind(violations or anomalies)
+        evidence = first_anomaly_of_each_kind(violations or anomalies)
         renewals = sum(call.ended is not None for lease in leases for call in lease.renewals)
         details = {"leases": len(granted), "renewals": renewals, "reads": len(reads)}
         if anomalies:

@@ -77,7 +77,7 @@ class Locks:
         ]
         holds = sum(len(lock.acquire) for lock in locks)
         tokens = sum(len(lock.tokens) for lock in locks)
-        overlaps = [lock.overlapping(self.places) for lock in locks]
+        overlaps = [lock.find_overlapping_holds(self.places) for lock in locks]
         exclusive = not self.fencing or self.lease_seconds is not None
         evidence: list[Evidence] = []
         for lock, (pairs, _) in zip(locks, overlaps, strict=True):
@@ -94,7 +94,7 @@ class Locks:
             summary = evidence[0].summary
         elif not holds:
             validities.append("unknown")
-            summary = "There is nothing to judge: nobody acquired a lock."
+            summary = "There is nothing to judge: no client acquired a lock."
         elif self.fencing and not tokens:
             validities.append("unknown")
             summary = f"There is nothing to judge: none of {holds} acquires gave a fencing token."
@@ -170,8 +170,8 @@ class _Lock:
             expiry = np.searchsorted(history.time, asked + round(lease_seconds * 1e9))
             self.end = np.minimum(self.end, expiry)
         given = history.results(operations.take(self.acquire))
-        told = [at for at, one in enumerate(given) if one is not None]
-        asked_first = sorted(told, key=lambda at: int(operations.invoke[self.acquire[at]]))
+        text = [at for at, one in enumerate(given) if one is not None]
+        asked_first = sorted(text, key=lambda at: int(operations.invoke[self.acquire[at]]))
         self.token_row: _Ints = self.acquire[asked_first]
         self.tokens: list[Any] = [given[at] for at in asked_first]
         self.use_row: _Ints = rows[ok & np.array([name == "use" for name in f], np.bool_)]
@@ -186,7 +186,7 @@ class _Lock:
         self.observe_row: _Ints = observed[[at for at, one in enumerate(shown) if one is not None]]
         self.observed: list[Any] = [one for one in shown if one is not None]
 
-    def overlapping(self, places: int) -> tuple[list[tuple[list[int], int]], float]:
+    def find_overlapping_holds(self, places: int) -> tuple[list[tuple[list[int], int]], float]:
         """Find the holds that began while `places` other holds lasted.
 
         Return each as a pair (other holds, hold), and the total seconds during which there were too many
@@ -207,24 +207,24 @@ class _Lock:
 
     def overlap_evidence(self, others: list[int], hold: int) -> Evidence:
         if len(others) == 1:
-            return self._two_holders(others[0], hold)
+            return self._two_holders_evidence(others[0], hold)
         held = "; ".join(self._describe(self.acquire[one]) for one in others)
-        said = f"{self._describe(self.acquire[hold])}, but all {len(others)} places were taken: {held}"
-        return self._evidence("too many holders", said, [int(self.acquire[one]) for one in (*others, hold)])
+        text = f"{self._describe(self.acquire[hold])}, but all {len(others)} places were taken: {held}"
+        return self._evidence("too many holders", text, [int(self.acquire[one]) for one in (*others, hold)])
 
-    def _two_holders(self, one: int, other: int) -> Evidence:
-        said = (
+    def _two_holders_evidence(self, one: int, other: int) -> Evidence:
+        text = (
             f"{self._describe(self.acquire[other])}, but the lock was held: "
             f"{self._describe(self.acquire[one])}"
         )
         if self.release[one] >= 0 and self.end[one] == self.history.operations.invoke[self.release[one]]:
-            said += f", until {self._describe(self.release[one])}"
+            text += f", until {self._describe(self.release[one])}"
         elif self.end[one] < len(self.history):
-            said += f", with a lease until {describe.seconds(self.history, int(self.end[one]))}"
+            text += f", with a lease until {describe.time_text(self.history, int(self.end[one]))}"
         else:
-            said += ", and did not release it"
+            text += ", and did not release it"
         rows = [int(row) for hold in (one, other) for row in (self.acquire[hold], self.release[hold])]
-        return self._evidence("two holders at once", said, [row for row in rows if row >= 0])
+        return self._evidence("two holders at once", text, [row for row in rows if row >= 0])
 
     def token_evidence(self) -> list[Evidence]:
         """Return evidence of tokens that were issued twice, decreased, or were accepted after a greater
@@ -235,16 +235,16 @@ class _Lock:
         for row, given in zip(self.token_row.tolist(), self.tokens, strict=True):
             other = holders.setdefault(hashable(given), row)
             if operations.process[other] != operations.process[row]:  # otherwise the holder renewed the lock
-                said = f"{self._describe(row)}, and {self._describe(other)}"
-                found.append(self._evidence("token given twice", said, [other, row]))
+                text = f"{self._describe(row)}, and {self._describe(other)}"
+                found.append(self._evidence("token given twice", text, [other, row]))
                 break
         for kind, rows, tokens in (
             ("token did not grow", self.token_row, self.tokens),
             ("stale token accepted", self.use_row, self.used),
         ):
             for one, other in find_decreases(operations.invoke[rows], operations.complete[rows], tokens)[:1]:
-                said = f"{self._describe(rows[other])}, after {self._describe(rows[one])}"
-                found.append(self._evidence(kind, said, [int(rows[one]), int(rows[other])]))
+                text = f"{self._describe(rows[other])}, after {self._describe(rows[one])}"
+                found.append(self._evidence(kind, text, [int(rows[one]), int(rows[other])]))
         return found + self._observed_evidence()
 
     def stuck_evidence(self, since_ns: int | None, free_seconds: float) -> list[Evidence]:
@@ -259,8 +259,8 @@ class _Lock:
             return []
         row = int(self.refused_row[late][0])
         seconds = (int(time[operations.invoke[row]]) - last_ns) / 1e9
-        said = f"{self._describe(row)}, although for {seconds:.1f} s no client had acquired it"
-        return [self._evidence("lock is not free", said, [row])]
+        text = f"{self._describe(row)}, although for {seconds:.1f} s no client had acquired it"
+        return [self._evidence("lock is not free", text, [row])]
 
     def _observed_evidence(self) -> list[Evidence]:
         """Return evidence of an `observe` that returned an earlier holder after a later one was known."""
@@ -272,19 +272,19 @@ class _Lock:
         shown = set(self.observe_row.tolist())
         for one, other in find_decreases(operations.invoke[rows], operations.complete[rows], tokens):
             if int(rows[other]) in shown:
-                said = f"{self._describe(rows[other])}, after {self._describe(rows[one])}"
-                return [self._evidence("old holder shown", said, [int(rows[one]), int(rows[other])])]
+                text = f"{self._describe(rows[other])}, after {self._describe(rows[one])}"
+                return [self._evidence("old holder shown", text, [int(rows[one]), int(rows[other])])]
         return []
 
     def _describe(self, row: int) -> str:
         return describe.describe(self.history, int(row))
 
-    def _evidence(self, kind: str, said: str, rows: list[int]) -> Evidence:
+    def _evidence(self, kind: str, description: str, rows: list[int]) -> Evidence:
         where = "" if self.key is None else f" on key {self.key}"
         return Evidence(
             kind=describe.slug(kind),
-            summary=f"{kind.capitalize()}{where}: {said}.",
-            operations=describe.events(self.history, rows),
+            summary=f"{kind.capitalize()}{where}: {description}.",
+            operations=describe.event_indices(self.history, rows),
             key=self.key,
             details={"kind": kind, "operations": [self._describe(row) for row in rows]},
         )

@@ -44,14 +44,14 @@ class LongFork:
 
     def check(self, history: History) -> Verdict:
         try:
-            groups = self._groups(history)
+            groups = self._group_reads(history)
         except _UnsupportedHistory as why:
             return Verdict(checker=self.name, valid="unknown", summary=f"Not judged: {why}.")
         reads = sum(map(len, groups.values()))
         if not reads:
             summary = "There is nothing to judge: no read succeeded."
             return Verdict(checker=self.name, valid="unknown", summary=summary)
-        evidence = [fork for group in groups.values() for fork in _forks(history, group)]
+        evidence = [fork for group in groups.values() for fork in _find_forks(history, group)]
         return Verdict(
             checker=self.name,
             valid="invalid" if evidence else "valid",
@@ -62,7 +62,7 @@ class LongFork:
             details={"reads": reads, "groups": len(groups), "forks": len(evidence)},
         )
 
-    def _groups(self, history: History) -> dict[tuple[str, ...], list[_Read]]:
+    def _group_reads(self, history: History) -> dict[tuple[str, ...], list[_Read]]:
         """Group the successful reads by the keys that they read. Raises _UnsupportedHistory."""
         operations = history.operations
         groups: dict[tuple[str, ...], list[_Read]] = {}
@@ -73,19 +73,19 @@ class LongFork:
         ):
             ok = operations.outcome[row] == OK
             micro = result if ok else argument
-            said = describe.describe(history, row)
+            text = describe.describe(history, row)
             if not _is_transaction(micro):
-                raise _UnsupportedHistory(f"{said}: that is no list of reads and writes")
+                raise _UnsupportedHistory(f"{text}: that is no list of reads and writes")
             if [f for f, _, _ in micro] == ["w"]:
                 key = str(micro[0][1])
                 if written.setdefault(key, row) != row:
-                    raise _UnsupportedHistory(f"key {key} is written more than once: {said}")
+                    raise _UnsupportedHistory(f"key {key} is written more than once: {text}")
             elif any(f != "r" for f, _, _ in micro):
-                raise _UnsupportedHistory(f"{said}: a transaction is one write, or reads alone")
+                raise _UnsupportedHistory(f"{text}: a transaction is one write, or reads alone")
             elif ok and micro:
                 seen = {str(key): value for _, key, value in micro}
                 if self.group_size and len(seen) != self.group_size:
-                    raise _UnsupportedHistory(f"{said}: {len(seen)} keys, and a group has {self.group_size}")
+                    raise _UnsupportedHistory(f"{text}: {len(seen)} keys, and a group has {self.group_size}")
                 for key, value in seen.items():
                     if value is not None and values.setdefault(key, value) != value:
                         raise _UnsupportedHistory(f"key {key} held both {values[key]} and {value}")
@@ -107,7 +107,7 @@ def _is_transaction(value: Any) -> bool:
     )
 
 
-def _forks(history: History, reads: list[_Read]) -> list[Evidence]:
+def _find_forks(history: History, reads: list[_Read]) -> list[Evidence]:
     """Return the long forks among the reads of one group.
 
     With the reads sorted by the number of writes that they saw, some adjacent pair disagrees if any pair
@@ -120,15 +120,16 @@ def _forks(history: History, reads: list[_Read]) -> list[Evidence]:
         gained = [key for key, value in more.items() if value is not None and less[key] is None]
         if missed:
             summary = (
-                f"{describe.who(history, one)} saw {missed[0]} and not {gained[0]}, and "
-                f"{describe.who(history, other)} saw {gained[0]} and not {missed[0]}: they disagree which "
+                f"{describe.process_text(history, one)} saw {missed[0]} and not {gained[0]}, and "
+                f"{describe.process_text(history, other)} saw {gained[0]} "
+                f"and not {missed[0]}: they disagree which "
                 "was written first."
             )
             found.append(
                 Evidence(
                     kind="long-fork",
                     summary=summary,
-                    operations=describe.events(history, [one, other]),
+                    operations=describe.event_indices(history, [one, other]),
                     details={"kind": "Long fork", "keys": [missed[0], gained[0]]},
                 )
             )

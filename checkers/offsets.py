@@ -27,7 +27,7 @@ from typing import Any, NamedTuple
 
 from splitbrain.checkers._common import describe
 from splitbrain.checkers._common.describe import value_text
-from splitbrain.checkers._common.values import hashable, original
+from splitbrain.checkers._common.values import from_hashable, hashable
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.verdict import Evidence, Validity, Verdict
 
@@ -45,7 +45,7 @@ class Offsets:
         anomalies = sorted((one for log in logs for one in log.anomalies()), key=lambda one: one.last)
         counts = Counter(one.kind for one in anomalies)
         evidence = [next(one for one in anomalies if one.kind == kind).evidence() for kind in counts]
-        sent, unread = sum(len(log.sends) for log in logs), sum(log.unread() for log in logs)
+        sent, unread = sum(len(log.sends) for log in logs), sum(log.count_unread() for log in logs)
         valid: Validity = "unknown"
         if evidence:
             valid, summary = "invalid", evidence[0].summary
@@ -62,7 +62,7 @@ class Offsets:
         return Verdict(checker=self.name, valid=valid, summary=summary, evidence=evidence, details=details)
 
 
-class _Done(NamedTuple):
+class _SuccessfulOperation(NamedTuple):
     """An operation that succeeded."""
 
     begun: Op
@@ -81,16 +81,16 @@ class _Done(NamedTuple):
 class _Record(NamedTuple):
     offset: int
     message: Any
-    witness: _Done
+    witness: _SuccessfulOperation
 
     def __str__(self) -> str:
-        return f"{self.witness} has message {value_text(original(self.message))} at offset {self.offset}"
+        return f"{self.witness} has message {value_text(from_hashable(self.message))} at offset {self.offset}"
 
 
 class _Anomaly(NamedTuple):
     kind: str
     text: str
-    operations: tuple[_Done, ...]
+    operations: tuple[_SuccessfulOperation, ...]
 
     @property
     def last(self) -> int:
@@ -107,7 +107,7 @@ class _Anomaly(NamedTuple):
         )
 
 
-def _conflict(kind: str, one: _Record, other: _Record) -> _Anomaly:
+def _conflict_anomaly(kind: str, one: _Record, other: _Record) -> _Anomaly:
     return _Anomaly(kind, f"{one}, but {other}", (one.witness, other.witness))
 
 
@@ -115,7 +115,11 @@ class _Log:
     """The operations on one key."""
 
     def __init__(self, pairs: list[tuple[Op, Op | None]]) -> None:
-        done = [_Done(begun, ended) for begun, ended in pairs if ended is not None and ended.type == "ok"]
+        done = [
+            _SuccessfulOperation(begun, ended)
+            for begun, ended in pairs
+            if ended is not None and ended.type == "ok"
+        ]
         self.done = sorted(done, key=lambda one: one.ended.index)
         self.offered = {
             hashable(begun.value): begun.index
@@ -137,7 +141,7 @@ class _Log:
         ):
             yield from find()
 
-    def unread(self) -> int:
+    def count_unread(self) -> int:
         return len({one.message for one in self.sends} - {one.message for one in self.polled})
 
     def _find_conflicts(self) -> Iterator[_Anomaly]:
@@ -152,16 +156,16 @@ class _Log:
                 continue
             seen.add(record[:2])
             if (other := self.at[record.offset]).message != record.message:
-                yield _conflict("inconsistent offset", other, record)
+                yield _conflict_anomaly("inconsistent offset", other, record)
             if (other := first.setdefault(record.message, record)).offset != record.offset:
-                yield _conflict("duplicate", other, record)
+                yield _conflict_anomaly("duplicate", other, record)
 
     def _find_disorder(self) -> Iterator[_Anomaly]:
         last: dict[int | str, _Record] = {}
         for send in self.sends:
             process = send.witness.begun.process
             if process in last and send.offset < last[process].offset:
-                yield _conflict("nonmonotonic send", last[process], send)
+                yield _conflict_anomaly("nonmonotonic send", last[process], send)
             last[process] = send
         for poll, records in self.polls:
             start, offsets = poll.ended.value["from"], [record.offset for record in records]

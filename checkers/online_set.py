@@ -23,7 +23,7 @@ from itertools import islice
 from typing import Any
 
 from splitbrain.checkers._common import describe
-from splitbrain.checkers._common.values import hashable, original
+from splitbrain.checkers._common.values import from_hashable, hashable
 from splitbrain.harness.history import Op
 from splitbrain.harness.verdict import Violation
 
@@ -84,7 +84,7 @@ class SetFollower:
             del one.attempts[element]
         seen = one.seen.get(element)
         if seen is not None and (not attempts or seen < attempts[0]):
-            return _violation(op, "unexpected", f"{_text(element)} had been read at event {seen}")
+            return _violation(op, "unexpected", f"{_element_text(element)} had been read at event {seen}")
         return None
 
     def _check_read(self, one: _Set, op: Op, known: int) -> Violation | None:
@@ -92,14 +92,16 @@ class SetFollower:
         view = set(elements)
         if len(view) < len(elements):
             twice = next(element for element in elements if elements.count(element) > 1)
-            return _violation(op, "duplicated", f"it shows {_text(twice)} more than once")
+            return _violation(op, "duplicated", f"it shows {_element_text(twice)} more than once")
         if not view <= one.attempts.keys():
             strange = next(element for element in elements if element not in one.attempts)
-            return _violation(op, "unexpected", f"it shows {_text(strange)}, which no client had added")
+            return _violation(
+                op, "unexpected", f"it shows {_element_text(strange)}, which no client had added"
+            )
         if self._linearizable and not view.issuperset(islice(one.known, known)):
             missing = next(element for element in one.known if element not in view)
             return _violation(
-                op, "missing", f"{_text(missing)} is missing, though it was known when the read began"
+                op, "missing", f"{_element_text(missing)} is missing, though it was known when the read began"
             )
         if not view <= one.known.keys():
             new = [element for element in elements if element not in one.known]
@@ -108,12 +110,12 @@ class SetFollower:
         return None
 
 
-def _text(element: Any) -> str:
-    return describe.value_text(original(element))
+def _element_text(element: Any) -> str:
+    return describe.value_text(from_hashable(element))
 
 
 def _violation(op: Op, kind: str, why: str) -> Violation:
     where = "" if op.key is None else f" of key {op.key}"
     by = f"process {op.process}" + (f" on {op.node}" if op.node else "")
-    said = f"{kind.capitalize()}{where}, as the {op.f} of {by} ended as {op.type}: {why}."
-    return Violation(event=op.index, kind=kind, summary=said, key=op.key)
+    text = f"{kind.capitalize()}{where}, as the {op.f} of {by} ended as {op.type}: {why}."
+    return Violation(event=op.index, kind=kind, summary=text, key=op.key)

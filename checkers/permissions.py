@@ -30,7 +30,7 @@ from typing import Literal, NamedTuple
 
 import msgspec
 
-from splitbrain.checkers._common.calls import Anomaly, Call, first_of_each_kind, locate_errors
+from splitbrain.checkers._common.calls import Anomaly, Call, first_anomaly_of_each_kind, locate_errors
 from splitbrain.harness.history import History
 from splitbrain.harness.verdict import Validity, Verdict
 
@@ -68,7 +68,7 @@ class _Change(NamedTuple):
 _Register = list[_Change]
 
 
-class _Knowledge(NamedTuple):
+class _AccessKnowledge(NamedTuple):
     """What a register, or a chain of them, says about one access."""
 
     may_allow: bool
@@ -90,7 +90,9 @@ class Permissions:
             policy = _Policy(history)
         except ValueError as error:
             return Verdict(checker=self.name, valid="unknown", summary=f"{error}.")
-        evidence = first_of_each_kind(one for access in policy.accesses for one in policy.check(access))
+        evidence = first_anomaly_of_each_kind(
+            one for access in policy.accesses for one in policy.check(access)
+        )
         permitted = sum(access.is_permitted for access in policy.accesses)
         denied = len(policy.accesses) - permitted
         valid: Validity = "valid"
@@ -153,26 +155,26 @@ class _Policy:
             text = f"{access.call} did not permit {what}, although {grants} had allowed it"
             yield Anomaly("wrongful denial", text, (*chain.changes, access.call))
 
-    def _find_chains(self, access: _Access) -> Iterator[_Knowledge]:
+    def _find_chains(self, access: _Access) -> Iterator[_AccessKnowledge]:
         """Yield what is known of each way from the user, through a role, to a prefix of the key."""
         user = access.request.user
         for role, assignment in self._roles[user].items():
             for prefix, permission in self._permissions[role].items():
                 if access.key.startswith(prefix):
                     links = [
-                        _read(self._removals["user", user], "rw", access),
-                        _read(self._removals["role", role], "rw", access),
-                        _read(assignment, "", access),
-                        _read(permission, "", access),
+                        _parse_history(self._removals["user", user], "rw", access),
+                        _parse_history(self._removals["role", role], "rw", access),
+                        _parse_history(assignment, "", access),
+                        _parse_history(permission, "", access),
                     ]
-                    yield _Knowledge(
+                    yield _AccessKnowledge(
                         all(link.may_allow for link in links),
                         any(link.may_deny for link in links),
                         tuple(call for link in links for call in link.changes),
                     )
 
 
-def _read(register: _Register, initial: str, access: _Access) -> _Knowledge:
+def _parse_history(register: _Register, initial: str, access: _Access) -> _AccessKnowledge:
     """Return what the access may have seen of a register, whose changes are in the order of invocation."""
     begun = [change for change in register if change.call.begun.index < access.call.last_index]
     done = [one.call for one in begun if one.call.ended and one.call.last_index < access.call.begun.index]
@@ -181,4 +183,4 @@ def _read(register: _Register, initial: str, access: _Access) -> _Knowledge:
     allows = {access.request.mode in change.modes for change in visible}
     if not done:
         allows.add(access.request.mode in initial)
-    return _Knowledge(True in allows, False in allows, tuple(change.call for change in visible))
+    return _AccessKnowledge(True in allows, False in allows, tuple(change.call for change in visible))

@@ -61,7 +61,7 @@ class Replicas:
                 evidence=[
                     Evidence(
                         kind="diverged",
-                        summary=_difference(key, nodes, copies),
+                        summary=_describe_difference(key, nodes, copies),
                         key=key,
                         operations=[completed.index],
                     )
@@ -88,7 +88,7 @@ class Replicas:
         )
 
 
-def _difference(key: str, nodes: Sequence[str], copies: Mapping[str, Any]) -> str:
+def _describe_difference(key: str, nodes: Sequence[str], copies: Mapping[str, Any]) -> str:
     """Describe a key's values: "Key r3 is 17 (version 120) on n1 n2, and 12 (version 99) on n3." """
     groups: defaultdict[str, list[str]] = defaultdict(list)
     for node in nodes:

@@ -73,9 +73,10 @@ class Sequential:
         missing = there.index(False, seen)
         return Evidence(
             kind="missing",
-            summary=f"{describe.who(history, row)} read key {key}, newest insert first: {parts}; it saw "
+            summary=f"{describe.process_text(history, row)} read key {key}, "
+            f"newest insert first: {parts}; it saw "
             f"number {len(parts) - seen} and not number {len(parts) - missing}, which was inserted before.",
-            operations=describe.events(history, [row]),
+            operations=describe.event_indices(history, [row]),
             details={"kind": "Missing"},
         )
 

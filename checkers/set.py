@@ -27,7 +27,7 @@ from typing import Any
 from splitbrain.checkers._common import describe
 from splitbrain.checkers._common.initial_values import specified_initial_values
 from splitbrain.checkers._common.register_columns import NotARegister
-from splitbrain.checkers._common.values import hashable, original
+from splitbrain.checkers._common.values import from_hashable, hashable
 from splitbrain.harness.history import FAIL, OK, History
 from splitbrain.harness.verdict import Evidence, Validity, Verdict
 
@@ -167,11 +167,11 @@ def _analyse_last_read(
 def _evidence(history: History, read: _LastRead) -> Iterator[Evidence]:
     operations = history.operations
     key = history.keys[operations.key[read.row]]
-    when = describe.seconds(history, int(operations.complete[read.row]))
+    when = describe.time_text(history, int(operations.complete[read.row]))
     last_read = f"the last read{'' if key is None else f' of {key}'} ({when})"
 
     def evidence(kind: str, summary: str, rows: list[int]) -> Evidence:
-        events = describe.events(history, rows)
+        events = describe.event_indices(history, rows)
         return Evidence(
             kind=describe.slug(kind),
             summary=f"{kind}: {summary}",
@@ -197,4 +197,4 @@ def _canonical_json(element: Any) -> str:
     """Return an element as canonical JSON, so that equal elements have equal text."""
     if isinstance(element, float) and element.is_integer():
         element = int(element)
-    return json.dumps(original(hashable(element)), sort_keys=True)
+    return json.dumps(from_hashable(hashable(element)), sort_keys=True)

@@ -35,7 +35,7 @@ from splitbrain.checkers._common import describe
 from splitbrain.checkers._common.initial_values import specified_initial_values
 from splitbrain.checkers._common.quantiles import quantiles
 from splitbrain.checkers._common.register_columns import NotARegister
-from splitbrain.checkers._common.values import hashable, original
+from splitbrain.checkers._common.values import from_hashable, hashable
 from splitbrain.harness.faults.timeline import is_fault
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.verdict import Evidence, Validity, Verdict, worst
@@ -87,7 +87,7 @@ class SetFull:
                 sets[invoke.key].record(invoke, completion)
         settled = self._convergence_deadline_ns(history)
         for one in sets.values():
-            one.judge(settled)
+            one.classify_elements(settled)
         total: Counter[str] = Counter()
         evidence: list[Evidence] = []
         latencies: list[float] = []
@@ -212,7 +212,7 @@ class _Set:
         if element.known is None or completion.index < element.known:
             element.known, element.acknowledged = completion.index, completion
 
-    def judge(self, settled: float | None) -> None:
+    def classify_elements(self, settled: float | None) -> None:
         views: list[tuple[Op, Op, set[Any]]] = []
         for invoke, completion in self.reads:
             values = [hashable(value) for value in completion.value or ()]
@@ -296,10 +296,10 @@ class _Set:
                     "unexpected",
                     "Unexpected: the read at "
                     f"{self._format_time(completion)}{self._format_client(completion)} shows "
-                    f"{describe.value_text(original(token))}{self.where}, which {why}"
+                    f"{describe.value_text(from_hashable(token))}{self.where}, which {why}"
                     + _format_more(len({one for one, _, _ in self.unexpected}) - 1),
                     [invoke, completion, row],
-                    [original(one) for one, _, _ in self.unexpected],
+                    [from_hashable(one) for one, _, _ in self.unexpected],
                 )
             )
         if self.duplicated:
@@ -309,10 +309,10 @@ class _Set:
                     "duplicated",
                     "Duplicated: the read at "
                     f"{self._format_time(completion)}{self._format_client(completion)} shows "
-                    f"{describe.value_text(original(token))}{self.where} more than once"
+                    f"{describe.value_text(from_hashable(token))}{self.where} more than once"
                     + _format_more(len({one for one, _, _ in self.duplicated}) - 1),
                     [invoke, completion],
-                    [original(one) for one, _, _ in self.duplicated],
+                    [from_hashable(one) for one, _, _ in self.duplicated],
                 )
             )
         return found
@@ -345,7 +345,7 @@ class _Set:
         )
 
     def _format_time(self, op: Op) -> str:
-        return describe.seconds(self.history, op.index)
+        return describe.time_text(self.history, op.index)
 
     def _format_client(self, op: Op) -> str:
         return f" (client at {op.node})" if op.node else f" (process {op.process})"

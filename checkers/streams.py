@@ -37,6 +37,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
+from splitbrain.checkers._common import describe
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.verdict import Evidence, Validity, Verdict
 
@@ -133,7 +134,7 @@ class _Record(NamedTuple):
     def __str__(self) -> str:
         verb = "read" if self.event.f == "read" else "acknowledged"
         place = "" if self.offset is None else f" at offset {self.offset}"
-        return f"message {self.message} was {verb}{place} {_locate(self.event)}"
+        return f"message {self.message} was {verb}{place} {_describe_node_and_time(self.event)}"
 
 
 @dataclass(slots=True)
@@ -149,7 +150,7 @@ class _Scan:
         return bool(self.end.value["last"])
 
     def __str__(self) -> str:
-        return f"the read that began {_locate(self.begin)}"
+        return f"the read that began {_describe_node_and_time(self.begin)}"
 
     def extend(self, end: Op) -> None:
         self.end = end
@@ -202,8 +203,9 @@ class _Stream:
         last = max(self.acknowledged.values(), key=lambda record: record.event.index)
         if max([last.event.index, *(scan.end.index for scan in self.scans)]) < begin.index:
             text = (
-                f"the stream does not exist {_locate(end)}, but {len(self.acknowledged):,} messages were "
-                f"acknowledged, the last {_locate(last.event)}"
+                f"the stream does not exist {_describe_node_and_time(end)}, "
+                f"but {len(self.acknowledged):,} messages were "
+                f"acknowledged, the last {_describe_node_and_time(last.event)}"
             )
             yield _Anomaly("vanished", None, text, (last.event, begin, end))
 
@@ -223,7 +225,7 @@ class _Stream:
         read: dict[int, _Record] = {}
         for record in (record for scan in self.scans for record in scan.records):
             if record.offset is not None:
-                yield from _compare("divergent", read.setdefault(record.offset, record), record)
+                yield from _compare_records("divergent", read.setdefault(record.offset, record), record)
         for scan in self.scans:
             offsets = {record.offset for record in scan.records if record.offset is not None}
             end = max(offsets, default=-1)
@@ -233,7 +235,7 @@ class _Stream:
                     yield _Anomaly("divergent", record.message, text, (record.event, scan.begin, scan.end))
         for record in self.acknowledged.values():
             if record.offset is not None:
-                yield from _compare("misplaced", record, read.setdefault(record.offset, record))
+                yield from _compare_records("misplaced", record, read.setdefault(record.offset, record))
 
     def _find_extra(self, scan: _Scan) -> Iterator[_Anomaly]:
         for record in scan.records:
@@ -262,12 +264,12 @@ class _Stream:
                 newest = sent, record
 
 
-def _compare(kind: str, one: _Record, other: _Record) -> Iterator[_Anomaly]:
+def _compare_records(kind: str, one: _Record, other: _Record) -> Iterator[_Anomaly]:
     if one.message != other.message:
         yield _Anomaly(kind, one.message, f"{one}, but {other}", (one.event, other.event))
 
 
-def _locate(event: Op) -> str:
+def _describe_node_and_time(event: Op) -> str:
     return f"on {event.node} at {event.time / 1e9:.3f} s"
 
 
@@ -275,7 +277,7 @@ def _to_evidence(anomalies: Sequence[_Anomaly]) -> Evidence:
     first = anomalies[0]
     more = f" ({len(anomalies) - 1:,} more messages likewise)" if len(anomalies) > 1 else ""
     return Evidence(
-        kind=first.kind,
+        kind=describe.slug(first.kind),
         summary=f"{first.kind.capitalize()}: {first.text}{more}.",
         operations=sorted({event.index for event in first.events}),
         details={"kind": first.kind, "messages": [one.message for one in anomalies[:_EXAMPLES_MAX]]},

@@ -20,7 +20,7 @@ from __future__ import annotations
 import numpy as np
 
 from splitbrain.checkers._common import describe
-from splitbrain.harness.faults.timeline import first_beyond_links, kind_name
+from splitbrain.harness.faults.timeline import first_non_link_fault, kind_name
 from splitbrain.harness.history import OK, History
 from splitbrain.harness.verdict import Evidence, Verdict
 
@@ -35,7 +35,7 @@ class TotalAvailability:
 
     def check(self, history: History) -> Verdict:
         operations = history.operations
-        other = first_beyond_links(history)
+        other = first_non_link_fault(history)
         end = len(history) if other is None else other.index
         scope = "" if other is None else f" before the first {kind_name(other.f)}"
         judged = (operations.complete >= 0) & (operations.complete < end)
@@ -53,7 +53,7 @@ class TotalAvailability:
         first = Evidence(
             kind="unserved",
             summary=f"{describe.describe(history, unserved[0])}.",
-            operations=describe.events(history, unserved[:1]),
+            operations=describe.event_indices(history, unserved[:1]),
         )
         summary = f"{len(unserved)} of {count} operations{scope} were not served: {first.summary}"
         return Verdict(checker=self.name, valid="invalid", summary=summary, evidence=[first])

@@ -35,7 +35,7 @@ import msgspec
 
 from splitbrain import ROOT
 from splitbrain.checkers._common import describe
-from splitbrain.checkers._common.values import FOUND_OUT
+from splitbrain.checkers._common.values import INFER_INITIAL
 from splitbrain.checkers.elle.transactions import NotTransactions, Workload, from_history
 from splitbrain.harness.history import History, edn
 from splitbrain.harness.history.json_array import write_json
@@ -44,11 +44,11 @@ from splitbrain.harness.verdict import Evidence, Verdict
 EVIDENCE_MAX = 5
 ANOMALIES = ("G0", "garbage-read")
 """The anomalies that are reported whatever the consistency models allow."""
-PATIENCE = 1.0
+POLL_SECONDS = 1.0
 """The interval in seconds at which the output of the subprocess is polled."""
 COMPILE_SECONDS = 300.0
 """The extra time for a subprocess that has to compile its kernels."""
-_AFTER = "value'"  # Elle's key for the value that the second transaction wrote
+_NEXT_VALUE_KEY = "value'"  # Elle's key for the value that the second transaction wrote
 
 
 @dataclass(frozen=True, slots=True)
@@ -95,7 +95,7 @@ class Transactions:
             else self
         )
 
-    def _command(self) -> list[str]:
+    def _command_words(self) -> list[str]:
         if self.command is None:
             command = [
                 sys.executable,
@@ -104,7 +104,7 @@ class Transactions:
                 "splitbrain.checkers.elle",
                 f"--anomalies={','.join(ANOMALIES)}",
             ]
-            if self.initial is not FOUND_OUT:
+            if self.initial is not INFER_INITIAL:
                 command.append(f"--initial={edn.dumps(self.initial)}")
             return command
         return shlex.split(self.command) if isinstance(self.command, str) else list(self.command)
@@ -114,7 +114,7 @@ class Transactions:
         options = ["--model", self.workload, "--consistency-models", models, "--verbose", str(file)]
         try:
             process = subprocess.Popen(
-                [*self._command(), *options],
+                [*self._command_words(), *options],
                 stdout=subprocess.PIPE,
                 stderr=subprocess.PIPE,
                 text=True,
@@ -123,9 +123,9 @@ class Transactions:
                 | {"PYTHONPATH": os.pathsep.join(path for path in (str(ROOT), *sys.path) if path)},
             )
         except OSError as error:
-            return _unknown(f"Not judged: {self._command()[0]} cannot be run: {error}.")
+            return _unknown(f"Not judged: {self._command_words()[0]} cannot be run: {error}.")
         with process:
-            self._limit(process.pid)
+            self._apply_resource_limits(process.pid)
             try:
                 output, errors = self._wait_for_output(process)
             except subprocess.TimeoutExpired:
@@ -139,27 +139,27 @@ class Transactions:
 
         Raises TimeoutExpired at the time limit, which is extended if the subprocess compiles kernels.
         """
-        from splitbrain.harness.kernels.cache import HEARD, TOLD
+        from splitbrain.harness.kernels.cache import COMPILATION, COMPILING_MESSAGE
 
         left, compiles = self.time_limit, False
         try:
             while True:
-                patience = min(left, PATIENCE)
+                patience = min(left, POLL_SECONDS)
                 try:
                     return process.communicate(timeout=patience)
                 except subprocess.TimeoutExpired as waiting:
                     left -= patience
-                    if not compiles and TOLD.encode() in (waiting.stderr or b""):
+                    if not compiles and COMPILING_MESSAGE.encode() in (waiting.stderr or b""):
                         compiles = True
                         left += COMPILE_SECONDS
-                        HEARD.on_start()
+                        COMPILATION.on_start()
                     if left <= 0:
                         raise
         finally:
             if compiles:
-                HEARD.on_end()
+                COMPILATION.on_end()
 
-    def _limit(self, pid: int) -> None:
+    def _apply_resource_limits(self, pid: int) -> None:
         if sys.platform != "linux":
             return  # only Linux can limit another process; the timeout still applies
         import resource
@@ -183,12 +183,12 @@ class Transactions:
                 why = "was out of memory"
             if last.startswith("elle-py: "):
                 return _unknown(f"Not judged: {last.removeprefix('elle-py: ')}.")
-            return _unknown(f"Not judged: {self._command()[0]} {why}{': ' + last if last else ''}")
+            return _unknown(f"Not judged: {self._command_words()[0]} {why}{': ' + last if last else ''}")
         if "verdict" in analysis:
             return msgspec.convert(analysis["verdict"], Verdict)
-        return self._from_elle(analysis)
+        return self._verdict_from_elle(analysis)
 
-    def _from_elle(self, analysis: dict[str, Any]) -> Verdict:
+    def _verdict_from_elle(self, analysis: dict[str, Any]) -> Verdict:
         """Convert an analysis in Elle's format to a verdict."""
         valid = {True: "valid", False: "invalid"}.get(analysis.get("valid?", "unknown"), "unknown")
         types = analysis.get("anomaly-types") or []
@@ -286,8 +286,12 @@ def _evidence(name: str, case: dict[str, Any]) -> Evidence:
 def _describe_step(step: dict[str, Any]) -> str:
     if step.get("key") is None:
         return str(step["type"])
-    return f"key {step['key']}: {step.get('value')} before {step.get(_AFTER)}"
+    return f"key {step['key']}: {step.get('value')} before {step.get(_NEXT_VALUE_KEY)}"
 
 
 TransactionsHere = InProcessTransactions
 """The earlier name of `InProcessTransactions`."""
+
+
+# Earlier names.
+PATIENCE = POLL_SECONDS

@@ -92,14 +92,14 @@ class UniqueIds:
 
 
 def _evidence(history: History, kind: str, rows: list[int] | tuple[int, int]) -> Evidence:
-    said = [describe.describe(history, row) for row in rows]
+    text = [describe.describe(history, row) for row in rows]
     key = history.keys[int(history.operations.key[rows[0]])]
     where = "" if key is None else f" on key {key}"
-    joined = ", and ".join(said[:3]) if kind == "duplicate" else f"{said[1]}, after {said[0]}"
+    joined = ", and ".join(text[:3]) if kind == "duplicate" else f"{text[1]}, after {text[0]}"
     return Evidence(
         kind=describe.slug(kind),
         summary=f"{kind.capitalize()}{where}: {joined}.",
-        operations=describe.events(history, list(rows)),
+        operations=describe.event_indices(history, list(rows)),
         key=key,
-        details={"kind": kind, "operations": said},
+        details={"kind": kind, "operations": text},
     )

@@ -23,11 +23,11 @@ import msgspec
 from splitbrain.checkers import Checker
 from splitbrain.checkers._common.values import hashable
 from splitbrain.harness.faults.kinds import KINDS, kind_of
-from splitbrain.harness.faults.timeline import Fault, election_kills, faults, hits
+from splitbrain.harness.faults.timeline import Fault, election_kills, has_effect, injected_faults
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.verdict import Evidence, Verdict
 
-_INVENTED = frozenset({"unexpected", "phantom", "garbage-read"})
+_UNWRITTEN_VALUE_KINDS = frozenset({"unexpected", "phantom", "garbage-read"})
 """Kinds of evidence that show a value which no client wrote. Data loss cannot explain them."""
 
 
@@ -78,7 +78,7 @@ class Unpromised:
 
     def check(self, history: History) -> Verdict:
         found = self.judge.check(history)
-        return _allow(found) if _is_violation(found) else found
+        return _mark_allowed(found) if _is_violation(found) else found
 
 
 @dataclass(frozen=True, slots=True)
@@ -95,7 +95,7 @@ class Exempted:
 
     def check(self, history: History) -> Verdict:
         verdict = self._check_safety(history)
-        fatal = self._first_exempting(history, [one for one in self.exemptions if not one.recovers])
+        fatal = self._first_exempting_fault(history, [one for one in self.exemptions if not one.recovers])
         if fatal is None:
             return verdict
         details = {**verdict.details, "recovery exempt from": fatal.begin_ns / 1e9}
@@ -103,9 +103,14 @@ class Exempted:
 
     def _check_safety(self, history: History) -> Verdict:
         found = self.judge.check(history)
-        if not _is_violation(found) or (fault := self._first_exempting(history, self.exemptions)) is None:
+        if (
+            not _is_violation(found)
+            or (fault := self._first_exempting_fault(history, self.exemptions)) is None
+        ):
             return found
-        invented = [one for one in found.evidence if str(one.details.get("kind")).lower() in _INVENTED]
+        invented = [
+            one for one in found.evidence if str(one.details.get("kind")).lower() in _UNWRITTEN_VALUE_KINDS
+        ]
         if invented := invented or list(islice(_reads_of_unwritten_values(history), 1)):
             return msgspec.structs.replace(found, summary=invented[0].summary, evidence=invented)
         # Both tests are needed. A prefix alone can mistake a lagging read for a loss, and evidence alone can
@@ -116,24 +121,32 @@ class Exempted:
             if _is_violation(earlier):
                 return earlier
         when = f"{fault.kind} at {fault.begin_ns / 1e9:.1f} s"
-        return _allow(found, f"The promise does not cover what follows the fault {when}.")
+        return _mark_allowed(found, f"The promise does not cover what follows the fault {when}.")
 
-    def _first_exempting(self, history: History, exemptions: Sequence[Exemption]) -> Fault | None:
+    def _first_exempting_fault(self, history: History, exemptions: Sequence[Exemption]) -> Fault | None:
         """Return the first fault that meets an exemption, alone or with the faults that still last."""
-        done = sorted([*election_kills(history), *faults(history)], key=lambda fault: fault.begin_ns)
+        done = sorted([*election_kills(history), *injected_faults(history)], key=lambda fault: fault.begin_ns)
         for number, fault in enumerate(done):
             lasting = [one for one in done[:number] if one.end_ns > fault.begin_ns]
             for exemption in exemptions:
-                down = {node for one in lasting for group in self._hit(one, exemption) for node in group}
-                if any(len(down | group) >= exemption.count for group in self._hit(fault, exemption)):
+                down = {
+                    node
+                    for one in lasting
+                    for group in self._groups_taken_down(one, exemption)
+                    for node in group
+                }
+                if any(
+                    len(down | group) >= exemption.count
+                    for group in self._groups_taken_down(fault, exemption)
+                ):
                     return fault
         return None
 
-    def _hit(self, fault: Fault, exemption: Exemption) -> Iterator[set[str]]:
+    def _groups_taken_down(self, fault: Fault, exemption: Exemption) -> Iterator[set[str]]:
         """Yield each group of the exemption's nodes that the fault may have taken down at the same time."""
         kind = kind_of(fault.kind, fault.value)
         is_known = fault.kind in KINDS
-        crashes = kind.kills or not is_known or (kind.restarts != "never" and hits(fault.value))
+        crashes = kind.kills or not is_known or (kind.restarts != "never" and has_effect(fault.value))
         if not crashes or (exemption.after == "power cut" and not kind.loses_unsynced):
             return
         nodes = set(exemption.nodes or self.nodes)
@@ -162,7 +175,7 @@ class AcknowledgedOnly:
         strict = self.judge.check(_hide_unacknowledged(history))
         if strict.valid in ("invalid", "unknown"):
             return strict
-        return _allow(found, "Only writes that were never acknowledged are affected.")
+        return _mark_allowed(found, "Only writes that were never acknowledged are affected.")
 
 
 def _reads_of_unwritten_values(history: History) -> Iterator[Evidence]:
@@ -217,7 +230,7 @@ def _ends_before(evidence: Evidence, event: int) -> bool:
     return bool(evidence.operations) and max(evidence.operations) < event
 
 
-def _allow(verdict: Verdict, reason: str = "") -> Verdict:
+def _mark_allowed(verdict: Verdict, reason: str = "") -> Verdict:
     summary = f"{verdict.summary} {reason}".rstrip()
     return msgspec.structs.replace(verdict, valid="allowed", hoped=True, summary=summary)
 

@@ -99,7 +99,7 @@ def check_unpacked(unpacked: int, packed: int, place: object) -> None:
 
 
 @contextmanager
-def adjusted(settings: Iterable[str]) -> Iterator[None]:
+def override_limits(settings: Iterable[str]) -> Iterator[None]:
     """Apply settings such as "line=1G" within a block, also to child processes. Raises InvalidSetting."""
     before = os.environ.get(VARIABLE)
     values = _parse([before or "", *settings])
@@ -128,3 +128,7 @@ def _parse(settings: Iterable[str]) -> dict[str, int]:
             )
         values[name] = int(match[1]) * _MULTIPLES[match[2]]
     return values
+
+
+# Earlier names.
+adjusted = override_limits

@@ -36,7 +36,7 @@ import numpy as np
 sys.path.insert(0, str(Path(__file__).parents[1]))
 from _histories import Kind, generate, history
 
-from splitbrain.checkers._common.register_columns import FailedCas, Registers, registers
+from splitbrain.checkers._common.register_columns import FailedCas, Registers, to_register_columns
 from splitbrain.checkers.linearizability.linearizable import Linearizable
 from splitbrain.harness.history import History, encode
 from splitbrain.harness.history.formats import read
@@ -159,7 +159,7 @@ def row(case: Case, folder: Path, porcupine: Path, limit: float, memory: float) 
         if case.model == "kv":
             file.writelines(strings(recorded))
         else:
-            file.writelines(operations(registers(recorded, case.failed_cas)))
+            file.writelines(operations(to_register_columns(recorded, case.failed_cas)))
     model = "kv" if case.model == "kv" else "cas-register"
     command = [sys.executable, __file__, "--ours", str(path), model, case.failed_cas, str(limit)]
     left = measured(command, limit + 60, memory, 1)

@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 import msgspec
 
-from splitbrain.checkers._common.describe import slug
+from splitbrain.checkers._common import describe
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.verdict import Evidence
 
@@ -48,14 +48,14 @@ class Anomaly(NamedTuple):
         return max(call.last_index for call in self.calls)
 
 
-def first_of_each_kind(anomalies: Iterable[Anomaly]) -> list[Evidence]:
+def first_anomaly_of_each_kind(anomalies: Iterable[Anomaly]) -> list[Evidence]:
     """Return the first anomaly of each kind as evidence, in the given order."""
     first: dict[str, Anomaly] = {}
     for anomaly in anomalies:
         first.setdefault(anomaly.kind, anomaly)
     return [
         Evidence(
-            kind=slug(kind),
+            kind=describe.slug(kind),
             summary=f"{kind.capitalize()}: {text}.",
             operations=sorted({event.index for call in calls for event in call if event is not None}),
             details={"kind": kind},

@@ -21,14 +21,18 @@ def is_number(value: Any) -> bool:
     return type(value) is int or (type(value) is float and math.isfinite(value))
 
 
-def exact(value: float | Fraction) -> Number:
+def to_exact_number(value: float | Fraction) -> Number:
     """Return the exact value of a number's decimal representation: 0.1 becomes 1/10."""
     number = Fraction(repr(value)) if isinstance(value, float) else value
     return int(number) if number.denominator == 1 else number
 
 
 def exact_sum(values: Collection[float]) -> Number:
-    return exact(sum(map(exact, values))) if float in set(map(type, values)) else int(sum(values))
+    return (
+        to_exact_number(sum(map(to_exact_number, values)))
+        if float in set(map(type, values))
+        else int(sum(values))
+    )
 
 
 def max_rounding_error(values: Collection[float], steps: int) -> Number:

@@ -21,7 +21,7 @@ def value_text(value: Any) -> str:
     return text if len(text) <= 60 else f"{text[:40]}... ({len(text)} characters)"
 
 
-_MISLEADS = re.compile(r"|nothing|null|nil|true|false|-?\d.*|[\[{\"].*", re.DOTALL)
+_NEEDS_QUOTES = re.compile(r"|nothing|null|nil|true|false|-?\d.*|[\[{\"].*", re.DOTALL)
 
 
 def plain_text(value: Any) -> str:
@@ -30,7 +30,7 @@ def plain_text(value: Any) -> str:
         return "nothing"
     if not isinstance(value, str):
         return _element_text(value)
-    return json.dumps(value, ensure_ascii=False) if _MISLEADS.fullmatch(value) else value
+    return json.dumps(value, ensure_ascii=False) if _NEEDS_QUOTES.fullmatch(value) else value
 
 
 def _element_text(value: Any) -> str:
@@ -40,8 +40,8 @@ def _element_text(value: Any) -> str:
     if isinstance(value, edn.Pairs):
         return "{" + ", ".join(f"{_element_text(key)}: {_element_text(one)}" for key, one in value) + "}"
     if isinstance(value, list | tuple):
-        said = ", ".join(map(_element_text, value))
-        return f"#{{{said}}}" if isinstance(value, edn.Set) else f"[{said}]"
+        text = ", ".join(map(_element_text, value))
+        return f"#{{{text}}}" if isinstance(value, edn.Set) else f"[{text}]"
     if isinstance(value, dict):
         return (
             "{" + ", ".join(f"{_element_text(key)}: {_element_text(one)}" for key, one in value.items()) + "}"
@@ -75,14 +75,14 @@ def _type_name(value: Any) -> str:
     return "number" if type(value) in (int, float) else "map" if isinstance(value, dict) else "constant"
 
 
-def seconds(history: History, event: int) -> str:
+def time_text(history: History, event: int) -> str:
     """Format an event's time in seconds since the run began, or its index if the history has no times."""
     if len(history) and history.time[-1] > 0:
         return f"{history.time[event] / 1e9:.3f} s"
     return f"event {event}"
 
 
-def who(history: History, row: int) -> str:
+def process_text(history: History, row: int) -> str:
     operations = history.operations
     op = history.ops[int(operations.invoke[row])]
     return f"process {op.process}" + (f" on {op.node}" if op.node else "")
@@ -100,12 +100,15 @@ def describe(history: History, row: int) -> str:
     ok = outcome == OK
     did = _describe_success(op, history.ops[complete].value) if ok else _describe_attempt(op)
     if complete < 0 or not (ok or outcome == FAIL):
-        return f"{who(history, row)} {did} (from {seconds(history, invoke)}, outcome unknown)"
+        return f"{process_text(history, row)} {did} (from {time_text(history, invoke)}, outcome unknown)"
     failed = ", failed" if outcome == FAIL else ""
-    return f"{who(history, row)} {did} ({seconds(history, invoke)} to {seconds(history, complete)}{failed})"
+    return (
+        f"{process_text(history, row)} {did} ({time_text(history, invoke)} "
+        f"to {time_text(history, complete)}{failed})"
+    )
 
 
-_PAST = {
+_PAST_TENSE = {
     "add": "added",
     "append": "appended",
     "dequeue": "dequeued",
@@ -128,7 +131,7 @@ def _describe_success(op: Op, result: Any) -> str:
     if f == "cas" and isinstance(argument, list | tuple) and len(argument) == 2:
         return f"replaced {value_text(argument[0])} by {value_text(argument[1])}"
     if f in ("dequeue", "pop", "delete-min", "peek"):
-        return "found it empty" if result is None else f"{_PAST[f]} {value_text(result)}"
+        return "found it empty" if result is None else f"{_PAST_TENSE[f]} {value_text(result)}"
     if f == "watch" and _is_blocking_query(argument) and isinstance(result, dict):
         shown = f"{value_text(result.get('value'))} at index {result.get('index')}"
         return f"waited for a change past index {argument.get('index')} and was shown {shown}"
@@ -142,7 +145,7 @@ def _describe_success(op: Op, result: Any) -> str:
     if f == "append" and type(result) is int and result != argument:
         return f"appended {value_text(argument)} at offset {result}"
     if f in ("add", "remove") and result is False:
-        return f"{_PAST[f]} {value_text(argument)}, which changed nothing"
+        return f"{_PAST_TENSE[f]} {value_text(argument)}, which changed nothing"
     if f == "acquire" and argument is None:
         return "acquired the lock" + ("" if result is None else f" with the token {value_text(result)}")
     if f == "release" and argument is None:
@@ -151,8 +154,8 @@ def _describe_success(op: Op, result: Any) -> str:
         return "was shown " + ("no holder" if result is None else f"the holder with {value_text(result)}")
     if f == "contains" and type(result) is bool:
         return f"saw that {value_text(argument)} was {'' if result else 'not '}there"
-    if f in _PAST:
-        return f"{_PAST[f]} {value_text(argument)}"
+    if f in _PAST_TENSE:
+        return f"{_PAST_TENSE[f]} {value_text(argument)}"
     return f"did {f} -> {value_text(result)}" if argument is None else f"did {f} {value_text(argument)}"
 
 
@@ -178,7 +181,7 @@ def non_list_error(history: History, event: int) -> str:
     return f"Not judged: {where}: a set is read as the list of its elements, not as {value_text(value)}."
 
 
-def events(history: History, rows: list[int]) -> list[int]:
+def event_indices(history: History, rows: list[int]) -> list[int]:
     """Return the sorted indices of the invocations and completions of the operations at `rows`."""
     operations = history.operations
     both = {int(column[row]) for row in rows for column in (operations.invoke, operations.complete)}

@@ -8,7 +8,7 @@ REGISTERS = ("rw-register", "sessions", "servers", "staleness", "consistent-pref
 LISTS = ("list-append", "set-full", "set-final")
 
 
-def holding(name: str, initial: Any) -> Any:
+def validate_initial_option(name: str, initial: Any) -> Any:
     """Return `initial` if the checker `name` accepts it, and raise ValueError otherwise.
 
     `initial` is one value for all objects, or a map from keys to values.

@@ -4,7 +4,8 @@ Rules
 -----
 1. A value is the initial value if an operation that observed it began before any write completed, and
    completed before any write of that value began. Failed writes count, because reading one is a named
-   anomaly. If reads may be stale, every read counts as having begun early enough (`Registers.stale`).
+   anomaly. If reads may be stale, every read counts as having begun early enough
+   (`Registers.with_stale_reads_allowed`).
 2. If one register was initially empty, all were. A value that was never written is then a read from nowhere.
 3. If a register is still not linearizable, every other possible initial value is tried. It is invalid only
    if it is invalid for all of them. Checkers that require unique writes also require a unique initial value,
@@ -26,7 +27,7 @@ from numpy.typing import NDArray
 from splitbrain.checkers._common import describe
 from splitbrain.checkers._common.register_columns import NotARegister, Registers
 from splitbrain.checkers._common.register_kinds import CAS
-from splitbrain.checkers._common.values import FOUND_OUT, hashable
+from splitbrain.checkers._common.values import INFER_INITIAL, hashable
 from splitbrain.harness.history import FAIL, History
 from splitbrain.harness.verdict import Verdict
 
@@ -37,15 +38,15 @@ def specified_initial_values(history: History, initial: Any) -> dict[int, Any]:
     `initial` is one value for all keys, or a map from key to value. The result is empty for FOUND_OUT. Raises
     NotARegister if the map has an unknown key.
     """
-    if initial is FOUND_OUT:
+    if initial is INFER_INITIAL:
         return {}
     if isinstance(initial, Mapping):
-        found = by_name(initial, history.keys)
+        found = match_initial_keys(initial, history.keys)
         return {key: found.get(name) for key, name in enumerate(history.keys)}
     return dict.fromkeys(range(len(history.keys)), initial)
 
 
-def by_name(initial: Mapping[Any, Any], names: Collection[Any]) -> dict[Any, Any]:
+def match_initial_keys(initial: Mapping[Any, Any], names: Collection[Any]) -> dict[Any, Any]:
     """Match the keys of `initial` to the history's keys, `names`. Raises NotARegister for an unknown key.
 
     JSON keys are strings, so "1" also matches the key 1, unless the history has "1" or the map has 1.
@@ -57,8 +58,10 @@ def by_name(initial: Mapping[Any, Any], names: Collection[Any]) -> dict[Any, Any
             name = number
         if name not in names:
             known = describe.type_mismatch_hint(name, names)
-            said = describe.value_text(name)
-            raise NotARegister(f"there is no key {said}{known}, though it is told what that held at first")
+            description = describe.value_text(name)
+            raise NotARegister(
+                f"there is no key {description}{known}, though it is told what that held at first"
+            )
         found[name] = value
     return found
 
@@ -141,7 +144,7 @@ def note_initial_values(verdict: Verdict, initial: Mapping[int | str | None, Any
     values = {hashable(value): describe.value_text(value) for value in initial.values()}
     if len(values) == 1:
         [value] = values.values()
-        provided = f"if it began with {value}, which was read before anybody wrote it"
+        provided = f"if it began with {value}, which was read before any client wrote it"
         summary = f"{verdict.summary.removesuffix('.')}, {provided}."
         if verdict.valid == "allowed":  # its summary is long, so add a separate sentence
             summary = f"{verdict.summary} This is allowed {provided}."

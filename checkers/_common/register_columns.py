@@ -24,7 +24,7 @@ from splitbrain.harness.history import FAIL, NOTHING, OK, PAIR, PLAIN, History, 
 FailedCas = Literal["dropped", "observed"]
 
 
-class Arrays(NamedTuple):
+class RegisterArrays(NamedTuple):
     """The fields of `Registers` as a named tuple, which compiled functions accept."""
 
     kind: NDArray[np.int8]
@@ -67,14 +67,14 @@ class Registers:
     """The initial value for each key code, unless it is None."""
 
     @property
-    def arrays(self) -> Arrays:
-        return Arrays(*(getattr(self, name) for name in Arrays._fields))
+    def arrays(self) -> RegisterArrays:
+        return RegisterArrays(*(getattr(self, name) for name in RegisterArrays._fields))
 
     def take(self, keys: Sequence[int]) -> Registers:
         """Return the operations on these keys."""
         return self.only(np.isin(self.key, keys))
 
-    def stale(self) -> Registers:
+    def with_stale_reads_allowed(self) -> Registers:
         """Return a copy in which every read starts before all other events, so that it may be arbitrarily
         stale."""
         start = np.where(self.kind == READ, -1, self.start)
@@ -86,7 +86,9 @@ class Registers:
         return replace(self, **{name: getattr(self, name)[which] for name in columns})
 
 
-def registers(history: History, failed_cas: FailedCas, initial: Mapping[int, Any] | None = None) -> Registers:
+def to_register_columns(
+    history: History, failed_cas: FailedCas, initial: Mapping[int, Any] | None = None
+) -> Registers:
     """Convert a history to register columns. `initial` maps key codes to values. Raises NotARegister."""
     operations = history.operations
     kind_of_f = np.array([_KINDS.get(f, -1) for f in history.fs] or [-1], np.int8)
@@ -131,7 +133,7 @@ def _build_columns(
 
     operations = history.operations
     keys = len(history.keys)
-    selected = register_kernels.select(
+    selected = register_kernels.select_register_operations(
         kind_of_f, operations.f, operations.outcome, operations.key, operations.invoke, operations.complete,
         values.kind, values.first, values.second, keys, counts_failed,
     )  # fmt: skip
@@ -160,7 +162,7 @@ def _encode_values(
             raise _malformed_cas_error(history, int(events[i]))
         olds[i] = pair[0]
         news.append(pair[1])
-    codes = _codes([*olds, *news, *initial.values()])
+    codes = _value_codes([*olds, *news, *initial.values()])
     count = len(history)
     coded = Values(np.zeros(count, np.int8), np.zeros(count, np.int64), np.zeros(count, np.int64))
     coded.kind[events] = np.where(compares, PAIR, PLAIN)
@@ -176,7 +178,7 @@ def _malformed_cas_error(history: History, event: int) -> NotARegister:
     return NotARegister(f"event {event}: a cas takes [old, new], not {value!r}"[:200])
 
 
-def _codes(values: list[Any]) -> NDArray[np.int64]:
+def _value_codes(values: list[Any]) -> NDArray[np.int64]:
     """Return an integer code for each value. Equal values get equal codes, and None gets NOTHING."""
     codes: dict[Any, int] = {None: NOTHING}
     return np.array([codes.setdefault(hashable(value), len(codes)) for value in values], np.int64)

@@ -13,12 +13,13 @@ Bytes = NDArray[np.int8]
 Shorts = NDArray[np.int32]
 Ints = NDArray[np.int64]
 
-FINE, NO_PAIR, OTHER_VALUE = range(3)
-"""The status of `select`: no problem, a cas without two values, or a value that is not an integer."""
+NO_ERROR, NO_PAIR, OTHER_VALUE = range(3)
+"""The status of `select_register_operations`: no problem, a cas without two values, or a value that is not an
+integer."""
 
 
 @njit(cache=True, nogil=True)
-def select(
+def select_register_operations(
     kind_of_f: Bytes,
     f: Shorts,
     outcome: Bytes,
@@ -47,7 +48,7 @@ def select(
     slots = np.full(capacity, -1, np.int32)  # id
     value_of = np.empty(2 * count + keys, np.int64)
     in_key = np.empty(2 * count + keys, np.int32)
-    total, size, trouble = keys, 0, FINE
+    total, size, trouble = keys, 0, NO_ERROR
     for i in range(count):
         what = kind_of_f[f[i]]
         if outcome[i] == FAIL and what == CAS and failed_cas:
@@ -90,3 +91,7 @@ def select(
         trouble, row[:size], kind[:size], key_of[:size], observed[:size], written[:size], start[:size],
         finish[:size], total,
     )  # fmt: skip
+
+
+# Earlier names.
+select = select_register_operations

@@ -13,7 +13,7 @@ import msgspec
 
 from splitbrain.harness.history import edn
 
-FOUND_OUT: Final = object()
+INFER_INITIAL: Final = object()
 """A sentinel for `initial`: infer the initial value from the history."""
 
 _HASHED_AS_IS = frozenset({int, float, str, type(None)})
@@ -38,12 +38,12 @@ def hashable(value: Any) -> Any:
     return msgspec.json.encode(_normalize_floats(value), order="deterministic") if b"." in text else text
 
 
-def original(hashed: Any) -> Any:
+def from_hashable(hashed: Any) -> Any:
     """Return the value for a key that `hashable` returned."""
     if not isinstance(hashed, bytes):
         return hashed
     if hashed.startswith(_EDN):
-        return edn.value(hashed.removeprefix(_EDN).decode())
+        return edn.parse_value(hashed.removeprefix(_EDN).decode())
     return msgspec.json.decode(hashed)
 
 
@@ -71,3 +71,7 @@ def _normalize_floats(value: Any) -> Any:
     if isinstance(value, dict):
         return {_normalize_floats(key): _normalize_floats(one) for key, one in value.items()}
     return value
+
+
+# Earlier names.
+FOUND_OUT = INFER_INITIAL

@@ -6,13 +6,13 @@ from collections.abc import Collection, Sequence
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from splitbrain.checkers._common.values import FOUND_OUT
+from splitbrain.checkers._common.values import INFER_INITIAL
 from splitbrain.checkers.elle import consistency, rules
 from splitbrain.checkers.elle._history import History
 from splitbrain.checkers.elle._initial_values import apply_initial_values
-from splitbrain.checkers.elle._workloads import history_of
+from splitbrain.checkers.elle._workloads import find_dependencies
 from splitbrain.checkers.elle.graph import highest_level
-from splitbrain.checkers.elle.transactions import Transactions, Workload, of_workload
+from splitbrain.checkers.elle.transactions import Transactions, Workload, validate_workload
 from splitbrain.harness.history import OK
 from splitbrain.harness.verdict import Validity, Verdict
 
@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from splitbrain.checkers.elle._decisions import DirectDecisions
 
 EVIDENCE_MAX = 5
-_UNTOLD = "what was read and never written (if it was there at first, say so: --initial)"
+_UNWRITTEN_VALUES = "what was read and never written (if it was there at first, say so: --initial)"
 
 
 @dataclass(frozen=True, slots=True)
@@ -75,7 +75,7 @@ class Analysis:
         shown.sort(key=lambda case: len(case.summary))  # the simplest first
         one_of_each = list({case.type: case for case in reversed(shown)}.values())[::-1]
         rest = [case for case in shown if case not in one_of_each]
-        ruled_out, also = consistency.boundary(self.cases)
+        ruled_out, also = consistency.ruled_out_models(self.cases)
         return Verdict(
             checker=checker,
             valid=self.valid,
@@ -106,7 +106,11 @@ class Analysis:
             beside = f"; it is not even {' or '.join(weaker)}" if weaker else ""
             return f"Not {promised}: {found} among {count} transactions{beside}."
         if self.nothing:
-            lacks = f", unless somebody wrote {_UNTOLD}" if "garbage-read" in self.cases else ""
+            lacks = (
+                f", unless a client outside the history wrote {_UNWRITTEN_VALUES}"
+                if "garbage-read" in self.cases
+                else ""
+            )
             return f"There is nothing to judge: {self.nothing}{lacks}."
         if self.doubts:
             return f"Not decided whether {promised} holds for {count} transactions: {'; '.join(self.doubts)}."
@@ -120,14 +124,14 @@ class Analysis:
     def _assumptions(self) -> str:
         """Return the assumptions on which a `valid` verdict depends, or ""."""
         provided = []
-        first = self.transactions.initial if self.options.initial is FOUND_OUT else {}
+        first = self.transactions.initial if self.options.initial is INFER_INITIAL else {}
         if first:
             keys, name = self.transactions.keys, self.transactions.name
             held = [f"{keys[key]} = {name(value)}" for key, value in list(first.items())[:3]]
             more = ", ..." if len(first) > 3 else ""
             provided.append(f"if what was read and never written was there at first: {', '.join(held)}{more}")
         if "garbage-read" in self.cases:
-            provided.append(f"if somebody wrote {_UNTOLD}")
+            provided.append(f"if a client outside the history wrote {_UNWRITTEN_VALUES}")
         return "; ".join(provided)
 
 
@@ -138,8 +142,8 @@ def analyse_with(
     from splitbrain.checkers.elle import cases
     from splitbrain.checkers.elle._findings import NAMES
 
-    forbidden = consistency.forbidden(options.models, options.anomalies)
-    of_workload(transactions, workload)
+    forbidden = consistency.forbidden_anomalies(options.models, options.anomalies)
+    validate_workload(transactions, workload)
     complete = not options.unwritten_reads or "garbage-read" in options.anomalies
     # Without any model, nothing permits a stale read of the initial value.
     transactions = apply_initial_values(
@@ -147,8 +151,8 @@ def analyse_with(
     )
     if workload == "rw-register" and not complete:
         forbidden.discard("garbage-read")
-    history = history_of(transactions, workload, _should_infer(options, len(transactions)))
-    found = cases.of_findings(transactions, history.findings)
+    history = find_dependencies(transactions, workload, _should_infer(options, len(transactions)))
+    found = cases.cases_from_findings(transactions, history.findings)
     counts = {name: int(count) for name, count in zip(NAMES, history.findings.counts, strict=True) if count}
     circles = _find_cycles(history, forbidden, options.cycle_search_timeout)
     for name, number, shown in circles.found:
@@ -158,7 +162,7 @@ def analyse_with(
     unsure = forbidden.intersection(circles.unsure)
     if not forbidden.intersection(found):
         decisions = decider(history, {*found, *unsure}, circles.highest, circles.explained)
-        models = dict.fromkeys(map(consistency.model, options.models))
+        models = dict.fromkeys(map(consistency.canonical_model_name, options.models))
         if not history.edges:  # without dependencies, a transaction can still violate a session guarantee
             models = {model: None for model in models if rules.RULES[model].method == "guarantee"}
         for model in models:
@@ -168,8 +172,10 @@ def analyse_with(
             if decided.doubt:
                 doubts.append(decided.doubt)
             elif rules.RULES[model].method == "order":
-                unsure -= consistency.forbidden([model])  # an order exists, so these anomalies are ruled out
-        together = decisions.together(models)
+                unsure -= consistency.forbidden_anomalies(
+                    [model]
+                )  # an order exists, so these anomalies are ruled out
+        together = decisions.check_guarantees_together(models)
         counts |= dict.fromkeys(together.anomalies, 1)
         found |= together.anomalies
         forbidden |= together.anomalies.keys()
@@ -183,7 +189,7 @@ def analyse_with(
         counts=counts,
         unsure=tuple(sorted(unsure)),
         doubts=tuple(dict.fromkeys(doubts)),
-        nothing=_why_empty(transactions, history.edges),
+        nothing=_explain_empty_graph(transactions, history.edges),
         details=circles.details,
     )
 
@@ -192,11 +198,11 @@ def _should_infer(options: Options, count: int) -> bool:
     """Return whether to infer the order of register writes. It is always inferred for a short history."""
     from splitbrain.checkers.elle import cycles, orders
 
-    methods = {rules.RULES[consistency.model(name)].method for name in options.models}
+    methods = {rules.RULES[consistency.canonical_model_name(name)].method for name in options.models}
     return (
         count <= orders.TRANSACTIONS_MAX
-        or not methods.isdisjoint(("order", "neighbours"))
-        or not consistency.forbidden((), options.anomalies).isdisjoint(cycles.inferable())
+        or not methods.isdisjoint(("order", "other models"))
+        or not consistency.forbidden_anomalies((), options.anomalies).isdisjoint(cycles.inferable_anomalies())
     )
 
 
@@ -225,20 +231,22 @@ def _find_cycles(history: History, forbidden: Collection[str], timeout_ms: int) 
     suspect, lowest = suspicion or (history, highest + 1)
     known: dict[int, dict[str, int]] = {}
     for level in range(lowest, highest + 1):
-        cyclic = cycles.find(suspect.graph(level), level, timeout_ms, suspect.inferred_effort, known)
+        cyclic = cycles.find_cycles(suspect.graph(level), level, timeout_ms, suspect.inferred_effort, known)
         unsure += cyclic.unsure
-        found += [(cycle.type, 1, [cases.of_cycle(suspect.explainer(), cycle)]) for cycle in cyclic.cycles]
         found += [
-            (name, 1, [cases.of_component(suspect.transactions, name, members)])
+            (cycle.type, 1, [cases.case_from_cycle(suspect.explainer(), cycle)]) for cycle in cyclic.cycles
+        ]
+        found += [
+            (name, 1, [cases.case_from_component(suspect.transactions, name, members)])
             for name, members in cyclic.proven.items()
         ]
         details |= {"components": cyclic.components, "largest component": cyclic.largest}
     if history.unfinished or suspect.unfinished:
-        unsure += [name for name in cycles.inferable() if name not in unsure]
+        unsure += [name for name in cycles.inferable_anomalies() if name not in unsure]
     return _CycleSearch(found, unsure, highest, suspicion is None and history.explained, details)
 
 
-def _why_empty(transactions: Transactions, edges: int) -> str:
+def _explain_empty_graph(transactions: Transactions, edges: int) -> str:
     if not len(transactions):
         return "no client did anything"
     if not (transactions.outcome == OK).any():

@@ -50,25 +50,27 @@ class DirectDecisions:
             return self._decide_guarantee(model)
         if self.acyclic or method == "cycles":
             return HOLDS
-        assert method != "halves", f"{model} needs `decision.Decisions`"
-        if method == "neighbours":
+        assert method != "split transactions", f"{model} needs `decision.Decisions`"
+        if method == "other models":
             return self._decide_by_related_models(model)
         try:
             if model == "causal-cerone" and self.of("causal") == HOLDS:
                 # the variant with sessions is much cheaper to check, and nearly always holds too
                 return HOLDS
-            if method == "sight":
-                return Decision(visibility.find(self.history, model), "")
-            return Decision(orders.find(self.history, consistency.forbidden([model])), "")
-        except (orders.TooLong, visibility.TooMany) as error:
+            if method == "visibility":
+                return Decision(visibility.find_violations(self.history, model), "")
+            return Decision(orders.find_anomalies(self.history, consistency.forbidden_anomalies([model])), "")
+        except (orders.SearchLimitExceeded, visibility.WorkLimitExceeded) as error:
             return Decision({}, str(error))
 
-    def together(self, models: Collection[str]) -> Decision:
+    def check_guarantees_together(self, models: Collection[str]) -> Decision:
         """Check that a single order of versions satisfies the session guarantees of all the models at once.
 
         This can fail even if each model holds on its own.
         """
-        implied = {model: consistency.weaker(model).intersection(guarantees.GUARANTEES) for model in models}
+        implied = {
+            model: consistency.implied_models(model).intersection(guarantees.GUARANTEES) for model in models
+        }
         promised = [
             name for name in guarantees.GUARANTEES if any(name in those for those in implied.values())
         ]
@@ -77,34 +79,37 @@ class DirectDecisions:
             return HOLDS  # one model already implies all the guarantees
         if any(self.of(model) != HOLDS for model in (*models, *promised)):
             return HOLDS  # a single model already reports the problem
-        if broken := guarantees.find(self.history, promised):
+        if broken := guarantees.find_violations(self.history, promised):
             return Decision(broken, "")
-        stronger = guarantees.stronger(promised)
+        stronger = guarantees.implying_model(promised)
         of_transactions = any(those and model not in promised for model, those in implied.items())
         if not stronger or (of_transactions and self.of(stronger) == HOLDS):
             return HOLDS
-        decision = Decision(*guarantees.across_keys(self.history, promised))
+        decision = Decision(*guarantees.check_across_keys(self.history, promised))
         if of_transactions and decision == HOLDS:  # it holds only for the individual operations
-            return Decision({}, guarantees.unproven(promised))
+            return Decision({}, guarantees.explain_undecided(promised))
         return decision
 
     def _decide_guarantee(self, model: str) -> Decision:
-        if broken := guarantees.find(self.history, [model]):
+        if broken := guarantees.find_violations(self.history, [model]):
             return Decision(broken, "")
         if why := self.history.disordered:
-            return Decision({}, f"after {why}, nobody can say which state of a list is the newer one")
+            return Decision({}, f"after {why}, the order of a list's versions is undefined")
         return HOLDS
 
     def _decide_by_related_models(self, model: str) -> Decision:
-        for weaker in rules.weaker(model):
+        for weaker in rules.weaker_decidable_models(model):
             if (decision := self.of(weaker)).anomalies:
                 return decision
         if model in rules.BY_CYCLES_IF_ORDERED and self.history.ordered:
             return HOLDS
-        for stronger in rules.stronger(model):
-            forbidden = consistency.forbidden([stronger])
+        for stronger in rules.stronger_decidable_models(model):
+            forbidden = consistency.forbidden_anomalies([stronger])
             if highest_level(forbidden) > self.highest or forbidden.intersection(self.excluded):
                 continue
             if self.of(stronger) == HOLDS:
                 return HOLDS
         return Decision({}, f"{model} has no rule of its own here, and no stronger model holds that has one")
+
+    # Earlier names.
+    together = check_guarantees_together

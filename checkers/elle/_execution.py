@@ -9,14 +9,14 @@ import numpy as np
 from numpy.typing import NDArray
 
 from splitbrain.checkers.elle._graph import KINDS, RW
-from splitbrain.checkers.elle._inference import Premises
+from splitbrain.checkers.elle._inference import PremiseReads
 from splitbrain.harness.kernels.cache import njit
 
 
 class Store(NamedTuple):
     """The simulated database state after the transactions that were executed so far."""
 
-    reads: Premises
+    reads: PremiseReads
     reads_of: NDArray[np.int64]
     """The reads of transaction t are those from reads_of[t] to reads_of[t + 1]."""
     begin: NDArray[np.int64]
@@ -32,7 +32,7 @@ class Store(NamedTuple):
 
 @njit(cache=True, nogil=True)
 def _initial_store(
-    reads: Premises, begin: NDArray[np.int64], keys: NDArray[np.int64], number_of_keys: int
+    reads: PremiseReads, begin: NDArray[np.int64], keys: NDArray[np.int64], number_of_keys: int
 ) -> Store:
     readers, unread = np.zeros(len(keys), np.int64), np.zeros(number_of_keys, np.int64)
     for i in range(len(reads.key)):
@@ -67,7 +67,7 @@ def _overwritten_too_early(store: Store, node: int) -> int:
 def greedy_serial_order(
     rows: tuple[NDArray[np.int64], NDArray[np.int32], NDArray[np.int8]],
     component: NDArray[np.int32],
-    reads: Premises,
+    reads: PremiseReads,
     begin: NDArray[np.int64],
     keys: NDArray[np.int64],
     number_of_keys: int,
@@ -146,16 +146,16 @@ def _execute(
         if reads.writer[i] == store.current[key]:
             store.unread[key] -= 1
             if store.unread[key] <= 1:
-                _release(key, held, following, rank, ready)
+                _unblock_writers(key, held, following, rank, ready)
     for at in range(store.begin[node], store.begin[node + 1]):
         key = store.keys[at]
         store.current[key], store.unread[key] = node, store.readers[at]
         if store.readers[at] <= 1:
-            _release(key, held, following, rank, ready)
+            _unblock_writers(key, held, following, rank, ready)
 
 
 @njit(cache=True, nogil=True)
-def _release(
+def _unblock_writers(
     key: int,
     held: NDArray[np.int64],
     following: NDArray[np.int64],

@@ -9,7 +9,7 @@ from numpy.typing import NDArray
 
 from splitbrain.harness.kernels.cache import njit
 
-KEPT = 8
+EXAMPLES_MAX = 8
 
 (
     INTERNAL,
@@ -48,12 +48,12 @@ class Findings(NamedTuple):
 
 
 def empty_findings() -> Findings:
-    return Findings(np.zeros(len(NAMES), np.int64), np.full((len(NAMES), KEPT, 2), -1, np.int64))
+    return Findings(np.zeros(len(NAMES), np.int64), np.full((len(NAMES), EXAMPLES_MAX, 2), -1, np.int64))
 
 
 @njit(cache=True, nogil=True)
-def note(findings: Findings, kind: int, micro: int, other: int) -> None:
-    if findings.counts[kind] < KEPT:
+def record_finding(findings: Findings, kind: int, micro: int, other: int) -> None:
+    if findings.counts[kind] < EXAMPLES_MAX:
         findings.shown[kind, findings.counts[kind], 0] = micro
         findings.shown[kind, findings.counts[kind], 1] = other
     findings.counts[kind] += 1

@@ -3,9 +3,9 @@
 Representation
 --------------
 Nodes 0 to n - 1 are transactions. Further nodes are auxiliary. They keep the number of edges linear where
-many transactions precede many others (`order_edges`, and the unread tails of lists). An edge is one byte,
-with its kind in the low three bits and its premise above them. An edge that leaves an auxiliary node is a
-LINK, which continues the kind of the edge that entered that node.
+many transactions precede many others (`add_real_time_edges`, and the unread tails of lists). An edge is one
+byte, with its kind in the low three bits and its premise above them. An edge that leaves an auxiliary node is
+a LINK, which continues the kind of the edge that entered that node.
 
 Algorithms: Tarjan (1972) without recursion, and 0-1 breadth-first search in which links cost nothing. The
 real-time order is the transitive reduction of an interval order, with one auxiliary node per run of
@@ -31,7 +31,7 @@ this model forbids (G1c, G-single or G2)."""
 
 
 @njit(cache=True, nogil=True)
-def rows(
+def group_edges_by_source(
     nodes: int, source: NDArray[np.int32], target: NDArray[np.int32], edge: NDArray[np.int8]
 ) -> tuple[NDArray[np.int64], NDArray[np.int32], NDArray[np.int8]]:
     """Group the edges by source. Node v's targets are to[first[v]:first[v + 1]], and `how` has their edge
@@ -53,7 +53,7 @@ def rows(
 
 
 @njit(cache=True, nogil=True)
-def components(
+def strongly_connected_components(
     first: NDArray[np.int64], to: NDArray[np.int32], how: NDArray[np.int8], allowed: NDArray[np.bool_]
 ) -> tuple[NDArray[np.int32], int]:
     """Return each node's strongly connected component, and their number. Only `allowed` edge bytes count.
@@ -110,7 +110,7 @@ def components(
 
 
 @njit(cache=True, nogil=True)
-def order_edges(
+def add_real_time_edges(
     events: int,
     invoke: NDArray[np.int64],
     complete: NDArray[np.int64],
@@ -155,7 +155,7 @@ def order_edges(
 
 
 @njit(cache=True, nogil=True)
-def process_edges(
+def add_process_edges(
     process: NDArray[np.int64],
     takes_part: NDArray[np.bool_],
     processes: int,
@@ -178,7 +178,7 @@ def process_edges(
 
 
 @njit(cache=True, nogil=True)
-def double_nodes(
+def build_snapshot_isolation_graph(
     source: NDArray[np.int32], target: NDArray[np.int32], edge: NDArray[np.int8]
 ) -> tuple[NDArray[np.int32], NDArray[np.int32], NDArray[np.int8]]:
     """Return a graph whose walks are those without two consecutive anti-dependencies.
@@ -201,7 +201,7 @@ def double_nodes(
     return again_source[:used], again_target[:used], again_edge[:used]
 
 
-class Rows(NamedTuple):
+class SparseGraph(NamedTuple):
     """A graph in compressed sparse row form, with scratch arrays for searching it."""
 
     first: NDArray[np.int64]
@@ -219,12 +219,12 @@ class Rows(NamedTuple):
 
 
 @njit(cache=True, nogil=True)
-def make_searchable(first: NDArray[np.int64], to: NDArray[np.int32], how: NDArray[np.int8]) -> Rows:
+def make_searchable(first: NDArray[np.int64], to: NDArray[np.int32], how: NDArray[np.int8]) -> SparseGraph:
     nodes = len(first) - 1
     origin = np.empty(len(to), np.int32)
     for v in range(nodes):
         origin[first[v] : first[v + 1]] = v
-    return Rows(
+    return SparseGraph(
         first,
         origin,
         to,
@@ -239,7 +239,7 @@ def make_searchable(first: NDArray[np.int64], to: NDArray[np.int32], how: NDArra
 
 @njit(cache=True, nogil=True)
 def shortest_path(
-    rows: Rows,
+    rows: SparseGraph,
     component: NDArray[np.int32],
     start: int,
     goal: int,
@@ -290,7 +290,7 @@ def shortest_path(
 
 
 @njit(cache=True, nogil=True)
-def path_edges(rows: Rows, start: int, goal: int) -> NDArray[np.int64]:
+def path_edges(rows: SparseGraph, start: int, goal: int) -> NDArray[np.int64]:
     """Return the edges of the path that `shortest_path` has just found."""
     length = 0
     v = goal
@@ -308,7 +308,7 @@ def path_edges(rows: Rows, start: int, goal: int) -> NDArray[np.int64]:
 
 @njit(cache=True, nogil=True)
 def shortest_cycle(
-    rows: Rows,
+    rows: SparseGraph,
     component: NDArray[np.int32],
     candidates: NDArray[np.int64],
     allowed: NDArray[np.bool_],

@@ -27,7 +27,7 @@ OWN, READ_YOUR_WRITES, MONOTONIC_READS, WRITES_FOLLOW_READS, LISTED, LINK, FIRST
 """
 
 
-class Observed(NamedTuple):
+class ObservedVersions(NamedTuple):
     """The versions that each read observed, and the order of versions that the reads prove."""
 
     found: NDArray[np.int64]
@@ -41,7 +41,7 @@ class Observed(NamedTuple):
     """Each write's position in the proven order. Writes whose order is unknown have equal ranks."""
 
 
-class Demands(NamedTuple):
+class VersionConstraints(NamedTuple):
     """Edges from an older to a newer version, each with the two micro-operations of a client that require
     it."""
 
@@ -53,14 +53,14 @@ class Demands(NamedTuple):
 
 
 @njit(cache=True, nogil=True)
-def demands(
+def find_version_constraints(
     begin: NDArray[np.int64],
     happened: NDArray[np.bool_],
     writes: NDArray[np.bool_],
     place: NDArray[np.int64],
     key: NDArray[np.int64],
-    observed: Observed,
-) -> Demands:
+    observed: ObservedVersions,
+) -> VersionConstraints:
     places, micros = place.max() + 1, len(place)
     source, target = np.empty(3 * micros, np.int64), np.empty(3 * micros, np.int64)
     why = np.empty(3 * micros, np.int8)
@@ -105,11 +105,11 @@ def demands(
     for e in range(used):
         if target[e] == NOTHING:
             target[e] = micros + key[after[e]]
-    return Demands(source[:used], target[:used], why[:used], before[:used], after[:used])
+    return VersionConstraints(source[:used], target[:used], why[:used], before[:used], after[:used])
 
 
 @njit(cache=True, nogil=True)
-def omissions(
+def find_missing_own_appends(
     reads: NDArray[np.bool_],
     appends: NDArray[np.bool_],
     place: NDArray[np.int64],

@@ -9,8 +9,8 @@ if TYPE_CHECKING:
     from numpy.typing import NDArray
 
     from splitbrain.checkers.elle import _findings, cases, graph
-    from splitbrain.checkers.elle._guarantees import Observed
-    from splitbrain.checkers.elle.seen import Seen
+    from splitbrain.checkers.elle._guarantees import ObservedVersions
+    from splitbrain.checkers.elle.seen import ReadsAndWrites
     from splitbrain.checkers.elle.transactions import Transactions
 
 
@@ -57,18 +57,23 @@ class History(Protocol):
     def unfinished(self) -> bool:
         """Whether the inference stopped before it reached a fixed point."""
 
-    def suspect(self, level: int) -> tuple[History, int] | None: ...
+    def suspect(self, level: int) -> tuple[History, int] | None:
+        """Return the part to search for cycles and the lowest level to search, or None if there is no
+        cycle."""
 
-    def part(self, which: NDArray[np.bool_]) -> History: ...
+    def part(self, which: NDArray[np.bool_]) -> History:
+        """Return the analysis of only the selected transactions."""
 
-    def guide(self, level: int) -> graph.Graph: ...
+    def guide(self, level: int) -> graph.Graph:
+        """Return the graph that guides the first guess at an order of all writes."""
 
     def graph(self, level: int) -> graph.Graph: ...
 
-    def unordered(self) -> list[list[Write]]: ...
+    def unordered(self) -> list[list[Write]]:
+        """Return, for each key, the writes whose order may be unknown."""
 
-    def seen(self) -> Seen: ...
+    def seen(self) -> ReadsAndWrites: ...
 
-    def observed(self) -> Observed: ...
+    def observed(self) -> ObservedVersions: ...
 
     def explainer(self) -> cases.Explainer: ...

@@ -139,7 +139,7 @@ def path_chains(
 # --- Clocks --------------------------------------------------------------------------------------------
 
 
-class Walk(NamedTuple):
+class OrderedGraph(NamedTuple):
     """A graph together with a reverse topological order of its components."""
 
     first: NDArray[np.int64]
@@ -152,7 +152,7 @@ class Walk(NamedTuple):
 
 
 @njit(cache=True, nogil=True)
-def clocks_after(walk: Walk, chains: Chains, block: int, clock: NDArray[np.int32]) -> None:
+def fill_successor_clocks(walk: OrderedGraph, chains: Chains, block: int, clock: NDArray[np.int32]) -> None:
     """Set clock[v, c] to the first position in chain `block + c` that v is or precedes, or to NEVER."""
     first, to, component, order = walk.first, walk.to, walk.component, walk.order
     width = clock.shape[1]
@@ -180,7 +180,7 @@ def clocks_after(walk: Walk, chains: Chains, block: int, clock: NDArray[np.int32
 
 
 @njit(cache=True, nogil=True)
-def clocks_before(walk: Walk, chains: Chains, block: int, clock: NDArray[np.int32]) -> None:
+def fill_predecessor_clocks(walk: OrderedGraph, chains: Chains, block: int, clock: NDArray[np.int32]) -> None:
     """Set clock[v, c] to the last position in chain `block + c` that is or precedes v, or to -1."""
     first, to, component, order = walk.first, walk.to, walk.component, walk.order
     width = clock.shape[1]
@@ -253,7 +253,7 @@ def group_writers(
     )
 
 
-class Premises(NamedTuple):
+class PremiseReads(NamedTuple):
     """The reads from which the inference starts, one row per read."""
 
     micro: NDArray[np.int64]
@@ -263,7 +263,7 @@ class Premises(NamedTuple):
     """The transaction whose write was read, or -1 for the initial state."""
 
 
-class Inferred(NamedTuple):
+class InferredEdges(NamedTuple):
     """The edges that the inference added, and the read from which each follows."""
 
     source: NDArray[np.int32]
@@ -288,16 +288,17 @@ def _has_common_key(writers: Writers, one: int, other: int) -> bool:
 
 
 @njit(cache=True, nogil=True)
-def overwriters(
-    reads: Premises, writers: Writers, chains: Chains, lonely: NDArray[np.bool_], block: int,
-    clock: NDArray[np.int32], sums: NDArray[np.int64], kind: int, premise: int, inferred: Inferred, used: int,
+def infer_rw_edges(
+    reads: PremiseReads, writers: Writers, chains: Chains, lonely: NDArray[np.bool_], block: int,
+    clock: NDArray[np.int32], sums: NDArray[np.int64], kind: int, premise: int,
+    inferred: InferredEdges, used: int,
 ) -> int:  # fmt: skip
     """Add an edge from each reader to the writers that follow the write that it read. Return the new edge
     count.
 
     `kind` is RW, or WW for readers that write a key in common with the later writer. `clock` comes from
-    `clocks_after`. `sums` has its row sums from the previous round, or NO_SUM, so that unchanged rows are
-    skipped. Edges that are already implied are not added.
+    `fill_successor_clocks`. `sums` has its row sums from the previous round, or NO_SUM, so that unchanged
+    rows are skipped. Edges that are already implied are not added.
     """
     now = row_sums(clock)
     for i in range(len(reads.key)):
@@ -339,14 +340,15 @@ def overwriters(
 
 
 @njit(cache=True, nogil=True)
-def overwritten(
-    reads: Premises, writers: Writers, chains: Chains, lonely: NDArray[np.bool_], block: int,
-    clock: NDArray[np.int32], sums: NDArray[np.int64], kind: int, premise: int, inferred: Inferred, used: int,
+def infer_ww_edges(
+    reads: PremiseReads, writers: Writers, chains: Chains, lonely: NDArray[np.bool_], block: int,
+    clock: NDArray[np.int32], sums: NDArray[np.int64], kind: int, premise: int,
+    inferred: InferredEdges, used: int,
 ) -> int:  # fmt: skip
     """Add an edge to each write that was read from the other writers that precede its reader.
 
-    Return the new edge count. `clock` comes from `clocks_before`, and `sums` is as in `overwriters`. Edges
-    that are already implied are not added.
+    Return the new edge count. `clock` comes from `fill_predecessor_clocks`, and `sums` is as in
+    `infer_rw_edges`. Edges that are already implied are not added.
     """
     now = row_sums(clock)
     for i in range(len(reads.key)):

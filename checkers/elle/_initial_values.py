@@ -24,12 +24,12 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
-from splitbrain.checkers._common.initial_values import by_name
+from splitbrain.checkers._common.initial_values import match_initial_keys
 from splitbrain.checkers._common.register_columns import NotARegister
-from splitbrain.checkers._common.values import FOUND_OUT
+from splitbrain.checkers._common.values import INFER_INITIAL
 from splitbrain.checkers.elle.transactions import (
     ATOM,
-    GONE,
+    LACKS_INITIAL,
     NIL,
     READ,
     NotTransactions,
@@ -49,13 +49,19 @@ def apply_initial_values(
     """
     if workload == "list-append":
         return (
-            transactions if initial in (None, FOUND_OUT) else _strip_initial_elements(transactions, initial)
+            transactions
+            if initial in (None, INFER_INITIAL)
+            else _strip_initial_elements(transactions, initial)
         )
-    if initial is FOUND_OUT:
+    if initial is INFER_INITIAL:
         first = _infer_initial_values(transactions, complete)
     else:
-        codes = _Codes(transactions)
-        first = {key: codes.of(value) for key, value in _by_key(transactions, initial) if value is not None}
+        codes = _ValueEncoder(transactions)
+        first = {
+            key: codes.of(value)
+            for key, value in _initial_values_by_key(transactions, initial)
+            if value is not None
+        }
         transactions = replace(transactions, atoms=codes.names)
     if not first:
         return transactions
@@ -63,17 +69,17 @@ def apply_initial_values(
     by_key[list(first)] = list(first.values())
     key, value = transactions.key, transactions.value
     held = (value == by_key[key]) & (value != NIL)
-    _refuse_written(transactions, held)
+    _refuse_written_initial_values(transactions, held)
     reads = transactions.kind == READ
     value = np.where(held, NIL, np.where(reads & (value == NIL), by_key[key], value))
     return replace(transactions, value=value, initial=first)
 
 
 def _strip_initial_elements(transactions: Transactions, initial: Any) -> Transactions:
-    codes = _Codes(transactions)
+    codes = _ValueEncoder(transactions)
     first = {
         key: [codes.of(element) for element in value]
-        for key, value in _by_key(transactions, initial)
+        for key, value in _initial_values_by_key(transactions, initial)
         if value
     }
     transactions = replace(transactions, atoms=codes.names)
@@ -81,50 +87,51 @@ def _strip_initial_elements(transactions: Transactions, initial: Any) -> Transac
     over = (transactions.outcome == OK)[transactions.writers]
     for key, held in first.items():
         mine = transactions.key == key
-        _refuse_written(transactions, mine & np.isin(transactions.value, held))
+        _refuse_written_initial_values(transactions, mine & np.isin(transactions.value, held))
         for at in np.flatnonzero(mine & over & (transactions.kind == READ)).tolist():
             found = elements[low[at] : high[at]] if low[at] >= 0 else []
             if found[: len(held)] == held:
                 low[at] += len(held)
             else:
                 low[at] = len(elements)
-                elements += [GONE, *found]
+                elements += [LACKS_INITIAL, *found]
                 high[at] = len(elements)
     return replace(transactions, low=low, high=high, elements=np.array(elements, np.int64), lists=first)
 
 
-def _refuse_written(transactions: Transactions, held: NDArray[np.bool_]) -> None:
+def _refuse_written_initial_values(transactions: Transactions, held: NDArray[np.bool_]) -> None:
     """Raise BrokenHistory if an initial value is written. `held` marks the micro-operations on initial
     values."""
     failed = (transactions.outcome == FAIL)[transactions.writers]
     for micro in np.flatnonzero(held & (transactions.kind != READ) & ~failed)[:1].tolist():
-        event = transactions.event(transactions.of_micro(micro))
+        event = transactions.event(transactions.transaction_of(micro))
         name = transactions.keys[transactions.key[micro]]
         why = (
-            f"{transactions.told(micro)} is written to key {name}, which held it at first: every value must "
+            f"{transactions.original_value(micro)} is written to key {name}, "
+            "which held it at first: every value must "
             "be written once, so that a read identifies its write"
         )
         raise transactions.broken(event, why)
 
 
-def _by_key(transactions: Transactions, initial: Any) -> Sequence[tuple[int, Any]]:
+def _initial_values_by_key(transactions: Transactions, initial: Any) -> Sequence[tuple[int, Any]]:
     """Return the specified initial value of each key, as (key code, value) pairs."""
     names = transactions.keys
     if not isinstance(initial, dict):
         return [(key, initial) for key in range(len(names))]
     # The reader removes the colon from a keyword, unless that would clash with another key.
-    told = {
+    specified = {
         name.removeprefix(":") if isinstance(name, str) and name not in names else name: held
         for name, held in initial.items()
     }
     try:
-        found = by_name(told, names)
+        found = match_initial_keys(specified, names)
     except NotARegister as error:
         raise NotTransactions(str(error)) from None
     return [(key, found.get(name)) for key, name in enumerate(names)]
 
 
-class _Codes:
+class _ValueEncoder:
     """Encodes values as the columns do, and assigns new codes to values that the history lacks."""
 
     def __init__(self, transactions: Transactions) -> None:
@@ -148,10 +155,10 @@ class _Codes:
 
 def _infer_initial_values(transactions: Transactions, complete: bool) -> dict[int, int]:
     """Infer the initial value of each register that has one (rule 2)."""
-    from splitbrain.checkers.linearizability._zones import intern
+    from splitbrain.checkers.linearizability._zones import intern_values
 
     key, of = transactions.key, transactions.writers
-    ids = intern(key.astype(np.int32), transactions.value)
+    ids = intern_values(key.astype(np.int32), transactions.value)
     reads = transactions.kind == READ
     # The first event from which a read may be of a write. A write that did not fail counts from the start.
     tried = np.where(transactions.outcome == FAIL, transactions.invoke, -1)[of]

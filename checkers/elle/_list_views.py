@@ -8,14 +8,18 @@ from __future__ import annotations
 import numpy as np
 from numpy.typing import NDArray
 
-from splitbrain.checkers.elle._guarantees import NOTHING, UNKNOWN, Observed
-from splitbrain.checkers.elle._lists import NOWHERE, Lists, Orders, last_seen
+from splitbrain.checkers.elle._guarantees import NOTHING, UNKNOWN, ObservedVersions
+from splitbrain.checkers.elle._lists import NOWHERE, ListColumns, VersionOrders, last_observed_append
 from splitbrain.harness.kernels.cache import njit
 
 
 @njit(cache=True, nogil=True)
-def writers_read(
-    lists: Lists, orders: Orders, view: NDArray[np.int64], seen: NDArray[np.int64], did: NDArray[np.bool_]
+def find_observed_writers(
+    lists: ListColumns,
+    orders: VersionOrders,
+    view: NDArray[np.int64],
+    seen: NDArray[np.int64],
+    did: NDArray[np.bool_],
 ) -> tuple[NDArray[np.int64], NDArray[np.int32], NDArray[np.int64]]:
     """Return the reads of other transactions' appends, the last appender that each saw (or -1), and their
     lengths."""
@@ -26,7 +30,7 @@ def writers_read(
     count = 0
     for i in range(len(lists.key)):
         if seen[i] >= 0:
-            append = last_seen(lists, orders, view, seen, did, i)
+            append = last_observed_append(lists, orders, view, seen, did, i)
             if (append < 0 and seen[i] > 0) or (append >= 0 and lists.of[append] == lists.of[i]):
                 continue  # it saw only appends that never happened, or its own
             writers[count] = -1 if append < 0 else lists.of[append]
@@ -43,7 +47,7 @@ def writers_read(
 
 
 @njit(cache=True, nogil=True)
-def _repeated_read(lists: Lists, seen: NDArray[np.int64], i: int) -> int:
+def _repeated_read(lists: ListColumns, seen: NDArray[np.int64], i: int) -> int:
     """Return the transaction's previous read of the key if this read only repeats it, or -1."""
     if seen[i] == -1 or not lists.reads[i] or not lists.ok[lists.of[i]]:
         return -1
@@ -54,9 +58,13 @@ def _repeated_read(lists: Lists, seen: NDArray[np.int64], i: int) -> int:
 
 
 @njit(cache=True, nogil=True)
-def observed(
-    lists: Lists, orders: Orders, view: NDArray[np.int64], seen: NDArray[np.int64], did: NDArray[np.bool_]
-) -> Observed:
+def find_observed_versions(
+    lists: ListColumns,
+    orders: VersionOrders,
+    view: NDArray[np.int64],
+    seen: NDArray[np.int64],
+    did: NDArray[np.bool_],
+) -> ObservedVersions:
     """Return the versions that the reads of lists observed, and the order of versions that they prove."""
     count = len(lists.key)
     found, left = np.full(count, UNKNOWN, np.int64), np.full(count, UNKNOWN, np.int64)
@@ -74,11 +82,11 @@ def observed(
                     mine += 1
             j = lists.previous[j]
         if seen[i] >= 0:  # otherwise it only repeats the previous read
-            last = _version(lists, orders, i, seen[i])
+            last = _version_at_length(lists, orders, i, seen[i])
             others = seen[i]
-            while others > 0 and _is_own(lists, orders, i, others - 1):
+            while others > 0 and _is_own_append(lists, orders, i, others - 1):
                 others -= 1  # it read its own later append
-            found[i] = _version(lists, orders, i, others)
+            found[i] = _version_at_length(lists, orders, i, others)
         while before >= 0 and not lists.reads[before]:
             before = lists.previous[before]
         left[i] = own if mine else last if seen[i] >= 0 else left[before]
@@ -103,11 +111,11 @@ def observed(
             older[used], newer[used] = known[lists.key[i]], i
             used += 1
     rank = np.where(orders.position < 0, count, orders.position)
-    return Observed(found, left, older[:used], newer[:used], rank)
+    return ObservedVersions(found, left, older[:used], newer[:used], rank)
 
 
 @njit(cache=True, nogil=True)
-def _version(lists: Lists, orders: Orders, i: int, length: int) -> int:
+def _version_at_length(lists: ListColumns, orders: VersionOrders, i: int, length: int) -> int:
     """Return the version in which the key of read `i` had `length` elements."""
     if length == 0:
         return NOTHING
@@ -116,7 +124,7 @@ def _version(lists: Lists, orders: Orders, i: int, length: int) -> int:
 
 
 @njit(cache=True, nogil=True)
-def _is_own(lists: Lists, orders: Orders, i: int, position: int) -> bool:
+def _is_own_append(lists: ListColumns, orders: VersionOrders, i: int, position: int) -> bool:
     """Return whether the transaction of read `i` appended the element at `position`."""
     append = orders.order[orders.first[lists.key[i]] + position]
     return bool(append != NOWHERE and lists.of[append] == lists.of[i])

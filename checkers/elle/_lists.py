@@ -45,10 +45,10 @@ from splitbrain.checkers.elle._findings import (
     INTERNAL,
     LOST_UPDATE,
     Findings,
-    note,
+    record_finding,
 )
 from splitbrain.checkers.elle._graph import CONSISTENT_VIEW, KINDS, LINK, NONE, READ_COMMITTED, RW, WR, WW
-from splitbrain.checkers.elle._index import writer
+from splitbrain.checkers.elle._index import find_writer
 from splitbrain.harness.kernels.cache import njit
 
 NOWHERE = -1
@@ -56,7 +56,7 @@ NOWHERE = -1
 FAR = 1 << 60
 
 
-class Lists(NamedTuple):
+class ListColumns(NamedTuple):
     """The micro-operation columns of `checkers.elle.transactions`, with the index of their appends."""
 
     begin: NDArray[np.int64]
@@ -76,7 +76,7 @@ class Lists(NamedTuple):
     overwritten: NDArray[np.int32]
 
 
-class Orders(NamedTuple):
+class VersionOrders(NamedTuple):
     """Each key's version order: the longest list that was read of it."""
 
     longest: NDArray[np.int64]
@@ -101,7 +101,7 @@ class Orders(NamedTuple):
 
 
 @njit(cache=True, nogil=True)
-def views(lists: Lists) -> NDArray[np.int64]:
+def view_lengths(lists: ListColumns) -> NDArray[np.int64]:
     """Return the length of each read's view: the list without the transaction's own appends at its end.
 
     The length is -1 unless the micro-operation is a read of an `ok` transaction and adds something to its
@@ -126,7 +126,7 @@ def views(lists: Lists) -> NDArray[np.int64]:
 
 
 @njit(cache=True, nogil=True)
-def is_internally_inconsistent(lists: Lists, i: int) -> bool:
+def is_internally_inconsistent(lists: ListColumns, i: int) -> bool:
     """Return whether a read differs from its transaction's previous read plus the appends since then."""
     appended = 0
     j = lists.previous[i]
@@ -150,7 +150,7 @@ def is_internally_inconsistent(lists: Lists, i: int) -> bool:
 
 
 @njit(cache=True, nogil=True)
-def version_orders(lists: Lists, view: NDArray[np.int64], keys: int) -> Orders:
+def version_orders(lists: ListColumns, view: NDArray[np.int64], keys: int) -> VersionOrders:
     longest = np.full(keys, -1, np.int64)
     certain = np.zeros(keys, np.int64)
     for i in range(len(lists.key)):
@@ -176,7 +176,7 @@ def version_orders(lists: Lists, view: NDArray[np.int64], keys: int) -> Orders:
     for k in range(keys):
         for at in range(length[k]):
             value = lists.elements[lists.low[longest[k]] + at]
-            append = writer(lists.slots, lists.key, lists.value, k, value)
+            append = find_writer(lists.slots, lists.key, lists.value, k, value)
             if append < 0:
                 garbage[k] = min(garbage[k], at)
             elif position[append] >= 0:
@@ -191,11 +191,11 @@ def version_orders(lists: Lists, view: NDArray[np.int64], keys: int) -> Orders:
             if append >= 0 and not _is_adjacent_append(lists, position, append):
                 torn[k] = at
                 break
-    return Orders(longest, first, certain, order, position, garbage, failure, duplicate, torn)
+    return VersionOrders(longest, first, certain, order, position, garbage, failure, duplicate, torn)
 
 
 @njit(cache=True, nogil=True)
-def _is_adjacent_append(lists: Lists, position: NDArray[np.int64], append: int) -> bool:
+def _is_adjacent_append(lists: ListColumns, position: NDArray[np.int64], append: int) -> bool:
     """Return whether an append directly follows its transaction's previous append to the key, if there is
     one."""
     before = lists.previous[append]
@@ -205,7 +205,7 @@ def _is_adjacent_append(lists: Lists, position: NDArray[np.int64], append: int) 
 
 
 @njit(cache=True, nogil=True)
-def _common_prefix_length(lists: Lists, one: int, other: int, most: int) -> int:
+def _common_prefix_length(lists: ListColumns, one: int, other: int, most: int) -> int:
     """Return the length of the common prefix of two lists that were read, up to `most`."""
     for at in range(most):
         if lists.elements[lists.low[one] + at] != lists.elements[lists.low[other] + at]:
@@ -214,7 +214,7 @@ def _common_prefix_length(lists: Lists, one: int, other: int, most: int) -> int:
 
 
 @njit(cache=True, nogil=True)
-def read_prefixes(lists: Lists, orders: Orders, view: NDArray[np.int64]) -> NDArray[np.int64]:
+def read_prefixes(lists: ListColumns, orders: VersionOrders, view: NDArray[np.int64]) -> NDArray[np.int64]:
     """Return each view's length if it is a prefix of its key's order, -1 if it is not, and -2 for no view."""
     seen = np.full(len(lists.key), -2, np.int64)
     for i in range(len(lists.key)):
@@ -227,7 +227,9 @@ def read_prefixes(lists: Lists, orders: Orders, view: NDArray[np.int64]) -> NDAr
 
 
 @njit(cache=True, nogil=True)
-def effective_transactions(lists: Lists, orders: Orders, seen: NDArray[np.int64]) -> NDArray[np.bool_]:
+def effective_transactions(
+    lists: ListColumns, orders: VersionOrders, seen: NDArray[np.int64]
+) -> NDArray[np.bool_]:
     """Return a mask of the `ok` transactions, and of the indeterminate ones whose appends were read."""
     did = lists.ok.copy()
     for i in range(len(lists.key)):
@@ -235,14 +237,16 @@ def effective_transactions(lists: Lists, orders: Orders, seen: NDArray[np.int64]
             did[lists.of[i]] = True
         if seen[i] == -1:
             for at in range(lists.low[i], lists.high[i]):
-                append = writer(lists.slots, lists.key, lists.value, lists.key[i], lists.elements[at])
+                append = find_writer(lists.slots, lists.key, lists.value, lists.key[i], lists.elements[at])
                 if append >= 0 and not lists.failed[lists.of[append]]:
                     did[lists.of[append]] = True
     return did
 
 
 @njit(cache=True, nogil=True)
-def find_direct_anomalies(lists: Lists, orders: Orders, seen: NDArray[np.int64], findings: Findings) -> None:
+def find_direct_anomalies(
+    lists: ListColumns, orders: VersionOrders, seen: NDArray[np.int64], findings: Findings
+) -> None:
     """Record the anomalies that are not cycles in `findings`."""
     last_seen_by = np.full(len(lists.key), -1, np.int64)
     for i in range(len(lists.key)):
@@ -250,84 +254,90 @@ def find_direct_anomalies(lists: Lists, orders: Orders, seen: NDArray[np.int64],
         if not lists.ok[lists.of[i]]:
             continue
         if not lists.reads[i]:
-            _check_future(lists, orders, seen, findings, i)
+            _check_future_reads(lists, orders, seen, findings, i)
             continue
         if is_internally_inconsistent(lists, i):
-            note(findings, INTERNAL, i, lists.previous[i])
+            record_finding(findings, INTERNAL, i, lists.previous[i])
         if seen[i] == -2:
             continue
         if seen[i] == -1:
-            note(findings, INCOMPATIBLE, i, orders.longest[k])
+            record_finding(findings, INCOMPATIBLE, i, orders.longest[k])
             _check_elements(lists, findings, i, last_seen_by)
             continue
         at = orders.first[k]
         if seen[i] > orders.garbage[k]:
-            note(findings, GARBAGE, i, orders.garbage[k])
+            record_finding(findings, GARBAGE, i, orders.garbage[k])
         if seen[i] > orders.duplicate[k]:
-            note(findings, DUPLICATE, i, orders.duplicate[k])
+            record_finding(findings, DUPLICATE, i, orders.duplicate[k])
         else:
-            _check_own(lists, orders, seen, findings, i)
+            _check_own_appends(lists, orders, seen, findings, i)
         if seen[i] > orders.failure[k]:
-            note(findings, G1A, i, orders.order[at + orders.failure[k]])
+            record_finding(findings, G1A, i, orders.order[at + orders.failure[k]])
         if seen[i] > orders.torn[k]:
-            note(findings, INCOMPATIBLE, i, orders.order[at + orders.torn[k]])
+            record_finding(findings, INCOMPATIBLE, i, orders.order[at + orders.torn[k]])
         if seen[i] > 0:
             append = orders.order[at + seen[i] - 1]
             if append >= 0 and lists.overwritten[append] >= 0 and lists.of[append] != lists.of[i]:
-                note(findings, G1B, i, append)
+                record_finding(findings, G1B, i, append)
     _check_updates(lists, orders, seen, findings)
 
 
 @njit(cache=True, nogil=True)
-def _check_future(lists: Lists, orders: Orders, seen: NDArray[np.int64], findings: Findings, i: int) -> None:
+def _check_future_reads(
+    lists: ListColumns, orders: VersionOrders, seen: NDArray[np.int64], findings: Findings, i: int
+) -> None:
     """Record a future-read if an earlier read of the same transaction already saw the append `i`."""
     j = lists.previous[i]
     while j >= 0:
         if lists.reads[j] and 0 <= orders.position[i] < seen[j]:
-            note(findings, FUTURE_READ, j, i)
+            record_finding(findings, FUTURE_READ, j, i)
             return
         if seen[j] == -1:
             for at in range(lists.low[j], lists.high[j]):
                 if lists.elements[at] == lists.value[i]:
-                    note(findings, FUTURE_READ, j, i)
+                    record_finding(findings, FUTURE_READ, j, i)
                     return
         j = lists.previous[j]
 
 
 @njit(cache=True, nogil=True)
-def _check_own(lists: Lists, orders: Orders, seen: NDArray[np.int64], findings: Findings, i: int) -> None:
+def _check_own_appends(
+    lists: ListColumns, orders: VersionOrders, seen: NDArray[np.int64], findings: Findings, i: int
+) -> None:
     """Record a duplicate if one of the transaction's own appends also occurs in the view of read `i`."""
     j = lists.previous[i]
     while j >= 0:
         if not lists.reads[j] and 0 <= orders.position[j] < seen[i]:
             for at in range(lists.low[i] + seen[i], lists.high[i]):
                 if lists.elements[at] == lists.value[j]:
-                    note(findings, DUPLICATE, i, orders.position[j])
+                    record_finding(findings, DUPLICATE, i, orders.position[j])
                     return
         j = lists.previous[j]
 
 
 @njit(cache=True, nogil=True)
-def _check_elements(lists: Lists, findings: Findings, i: int, last_seen_by: NDArray[np.int64]) -> None:
+def _check_elements(lists: ListColumns, findings: Findings, i: int, last_seen_by: NDArray[np.int64]) -> None:
     """Check each element of a read that is not a prefix of its key's order."""
     append = -1
     k = lists.key[i]
     for at in range(lists.low[i], lists.high[i]):
-        append = writer(lists.slots, lists.key, lists.value, k, lists.elements[at])
+        append = find_writer(lists.slots, lists.key, lists.value, k, lists.elements[at])
         if append < 0:
-            note(findings, GARBAGE, i, at - lists.low[i])
+            record_finding(findings, GARBAGE, i, at - lists.low[i])
             continue
         if lists.failed[lists.of[append]]:
-            note(findings, G1A, i, append)
+            record_finding(findings, G1A, i, append)
         if last_seen_by[append] == i:
-            note(findings, DUPLICATE, i, at - lists.low[i])
+            record_finding(findings, DUPLICATE, i, at - lists.low[i])
         last_seen_by[append] = i
     if append >= 0 and lists.overwritten[append] >= 0 and lists.of[append] != lists.of[i]:
-        note(findings, G1B, i, append)
+        record_finding(findings, G1B, i, append)
 
 
 @njit(cache=True, nogil=True)
-def _check_updates(lists: Lists, orders: Orders, seen: NDArray[np.int64], findings: Findings) -> None:
+def _check_updates(
+    lists: ListColumns, orders: VersionOrders, seen: NDArray[np.int64], findings: Findings
+) -> None:
     """Record dirty updates (appends after a failed one) and lost updates (two appends after the same
     read)."""
     keys = len(orders.longest)
@@ -342,22 +352,22 @@ def _check_updates(lists: Lists, orders: Orders, seen: NDArray[np.int64], findin
                     aborted = append
             elif lists.ok[lists.of[append]]:
                 if aborted >= 0:
-                    note(findings, DIRTY_UPDATE, append, aborted)
+                    record_finding(findings, DIRTY_UPDATE, append, aborted)
                 aborted = -1
     reader = np.full(len(orders.order) + keys, -1, np.int64)
     for i in range(len(lists.key)):
         if seen[i] >= 0 and lists.previous[i] < 0 and lists.overwritten[i] >= 0:
             slot = orders.first[lists.key[i]] + lists.key[i] + seen[i]
             if reader[slot] >= 0:
-                note(findings, LOST_UPDATE, i, reader[slot])
+                record_finding(findings, LOST_UPDATE, i, reader[slot])
             else:
                 reader[slot] = i
 
 
 @njit(cache=True, nogil=True)
-def edges(
-    lists: Lists,
-    orders: Orders,
+def add_dependency_edges(
+    lists: ListColumns,
+    orders: VersionOrders,
     view: NDArray[np.int64],
     seen: NDArray[np.int64],
     did: NDArray[np.bool_],
@@ -366,8 +376,8 @@ def edges(
     edge: NDArray[np.int8],
 ) -> tuple[int, int]:
     """Write the dependencies into the arrays, and return the numbers of edges and nodes."""
-    tails, tail_first = _tails(lists, orders, did)
-    hubs, nodes = _hubs(tail_first, len(did))
+    tails, tail_first = _find_unordered_appends(lists, orders, did)
+    hubs, nodes = _allocate_auxiliary_nodes(tail_first, len(did))
     # For each position, the first transaction that happened and appended there or later.
     following = np.full(len(orders.order) + 1, -1, np.int64)
     used = 0
@@ -393,18 +403,20 @@ def edges(
         for at in range(tail_first[k], tail_first[k + 1]):
             if certain >= 0 and certain != tails[at]:
                 source[used], target[used] = certain, tails[at]
-                edge[used] = WW + KINDS * _premise(lists, tails[at])
+                edge[used] = WW + KINDS * _edge_premise(lists, tails[at])
                 used += 1
             if last != certain and last != tails[at]:
                 source[used], target[used], edge[used] = last, tails[at], WW + KINDS * CONSISTENT_VIEW
                 used += 1
-        used = _link_hubs(hubs[k], tails[tail_first[k] : tail_first[k + 1]], source, target, edge, used)
+        used = _link_auxiliary_nodes(
+            hubs[k], tails[tail_first[k] : tail_first[k + 1]], source, target, edge, used
+        )
     for i in range(len(lists.key)):
         if seen[i] == -2:
             continue
         t = lists.of[i]
         k = lists.key[i]
-        append = last_seen(lists, orders, view, seen, did, i)
+        append = last_observed_append(lists, orders, view, seen, did, i)
         if append >= 0 and lists.of[append] != t:
             source[used], target[used], edge[used] = lists.of[append], t, WR
             used += 1
@@ -444,7 +456,7 @@ TAIL_MAX = 4
 
 
 @njit(cache=True, nogil=True)
-def max_edges(lists: Lists) -> int:
+def max_edges(lists: ListColumns) -> int:
     """Return an upper bound on the number of edges.
 
     An append causes two, and four more if its tail has hubs. A read causes one, and up to two per member of a
@@ -455,8 +467,8 @@ def max_edges(lists: Lists) -> int:
 
 @njit(cache=True, nogil=True)
 def _add_tail_order_edges(
-    lists: Lists,
-    orders: Orders,
+    lists: ListColumns,
+    orders: VersionOrders,
     tails: NDArray[np.int32],
     source: NDArray[np.int32],
     target: NDArray[np.int32],
@@ -479,7 +491,7 @@ def _add_tail_order_edges(
 
 
 @njit(cache=True, nogil=True)
-def _has_common_tail(lists: Lists, orders: Orders, one: int, other: int) -> bool:
+def _has_common_tail(lists: ListColumns, orders: VersionOrders, one: int, other: int) -> bool:
     for i in range(lists.begin[one], lists.begin[one + 1]):
         if lists.reads[i] or orders.position[i] >= 0:
             continue
@@ -490,15 +502,15 @@ def _has_common_tail(lists: Lists, orders: Orders, one: int, other: int) -> bool
 
 
 @njit(cache=True, nogil=True)
-def _premise(lists: Lists, t: int) -> int:
+def _edge_premise(lists: ListColumns, t: int) -> int:
     """Return the premise of an edge to `t`. Reading an indeterminate append proves a commit only without
     dirty reads."""
     return NONE if lists.ok[t] else READ_COMMITTED
 
 
 @njit(cache=True, nogil=True)
-def _tails(
-    lists: Lists, orders: Orders, did: NDArray[np.bool_]
+def _find_unordered_appends(
+    lists: ListColumns, orders: VersionOrders, did: NDArray[np.bool_]
 ) -> tuple[NDArray[np.int32], NDArray[np.int64]]:
     """Return each key's tail: the transactions that happened and whose appends are not in its order.
 
@@ -527,7 +539,7 @@ def _tails(
 
 
 @njit(cache=True, nogil=True)
-def _hubs(tail_first: NDArray[np.int64], nodes: int) -> tuple[NDArray[np.int64], int]:
+def _allocate_auxiliary_nodes(tail_first: NDArray[np.int64], nodes: int) -> tuple[NDArray[np.int64], int]:
     """Allocate 2m auxiliary nodes for each long tail of m transactions. Return each key's first, and the node
     count.
 
@@ -544,7 +556,7 @@ def _hubs(tail_first: NDArray[np.int64], nodes: int) -> tuple[NDArray[np.int64],
 
 
 @njit(cache=True, nogil=True)
-def _link_hubs(
+def _link_auxiliary_nodes(
     hub: int,
     tails: NDArray[np.int32],
     source: NDArray[np.int32],
@@ -566,9 +578,9 @@ def _link_hubs(
 
 
 @njit(cache=True, nogil=True)
-def last_seen(
-    lists: Lists,
-    orders: Orders,
+def last_observed_append(
+    lists: ListColumns,
+    orders: VersionOrders,
     view: NDArray[np.int64],
     seen: NDArray[np.int64],
     did: NDArray[np.bool_],
@@ -580,7 +592,7 @@ def last_seen(
         if seen[i] >= 0:
             append = orders.order[orders.first[k] + at]
         else:
-            append = writer(lists.slots, lists.key, lists.value, k, lists.elements[lists.low[i] + at])
+            append = find_writer(lists.slots, lists.key, lists.value, k, lists.elements[lists.low[i] + at])
         if append >= 0 and did[lists.of[append]]:
             return int(append)
     return -1

@@ -22,17 +22,18 @@ from splitbrain.checkers.elle._findings import (
     INTERNAL,
     LOST_UPDATE,
     Findings,
-    note,
+    record_finding,
 )
 from splitbrain.checkers.elle._graph import WR
-from splitbrain.checkers.elle._index import writer
+from splitbrain.checkers.elle._index import find_writer
 from splitbrain.harness.kernels.cache import njit
 
 NOTHING, NOWHERE, NOT_READ = -1, -2, -3
-"""Special results of `sources`: the initial state, a value that was never written, and not an `ok` read."""
+"""Special results of `find_read_sources`: the initial state, a value that was never written, and not an `ok`
+read."""
 
 
-class Registers(NamedTuple):
+class RegisterColumns(NamedTuple):
     """The micro-operation columns of `checkers.elle.transactions`, with the index of their writes."""
 
     of: NDArray[np.int32]
@@ -48,7 +49,7 @@ class Registers(NamedTuple):
 
 
 @njit(cache=True, nogil=True)
-def sources(registers: Registers, nil: int) -> NDArray[np.int64]:
+def find_read_sources(registers: RegisterColumns, nil: int) -> NDArray[np.int64]:
     """Return the write that each read of an `ok` transaction saw, or NOTHING, NOWHERE or NOT_READ."""
     saw = np.full(len(registers.key), NOT_READ, np.int64)
     for i in range(len(registers.key)):
@@ -57,13 +58,13 @@ def sources(registers: Registers, nil: int) -> NDArray[np.int64]:
                 saw[i] = NOTHING
                 continue
             key, value = registers.key, registers.value
-            write = writer(registers.slots, key, value, key[i], value[i])
+            write = find_writer(registers.slots, key, value, key[i], value[i])
             saw[i] = write if write >= 0 else NOWHERE
     return saw
 
 
 @njit(cache=True, nogil=True)
-def effective_transactions(registers: Registers, saw: NDArray[np.int64]) -> NDArray[np.bool_]:
+def effective_transactions(registers: RegisterColumns, saw: NDArray[np.int64]) -> NDArray[np.bool_]:
     """Return a mask of the `ok` transactions, and of the indeterminate ones whose writes were read."""
     did = registers.ok.copy()
     for i in range(len(saw)):
@@ -74,7 +75,7 @@ def effective_transactions(registers: Registers, saw: NDArray[np.int64]) -> NDAr
 
 @njit(cache=True, nogil=True)
 def find_direct_anomalies(
-    registers: Registers, saw: NDArray[np.int64], keys: int, findings: Findings
+    registers: RegisterColumns, saw: NDArray[np.int64], keys: int, findings: Findings
 ) -> None:
     """Record the anomalies that are not dependency cycles in `findings`."""
     count = len(saw)
@@ -87,11 +88,11 @@ def find_direct_anomalies(
         before = registers.previous[i]
         if before >= 0:
             if registers.value[before] != registers.value[i]:
-                note(findings, INTERNAL, i, before)
+                record_finding(findings, INTERNAL, i, before)
         elif registers.overwritten[i] >= 0 and saw[i] != NOWHERE:
             slot = saw[i] if saw[i] >= 0 else count + registers.key[i]
             if reader[slot] >= 0:
-                note(findings, LOST_UPDATE, i, reader[slot])
+                record_finding(findings, LOST_UPDATE, i, reader[slot])
             else:
                 reader[slot] = i
             final = registers.overwritten[i]
@@ -99,15 +100,15 @@ def find_direct_anomalies(
                 final = registers.overwritten[final]
             older[final] = saw[i]
         if saw[i] == NOWHERE:
-            note(findings, GARBAGE, i, -1)
+            record_finding(findings, GARBAGE, i, -1)
         elif saw[i] >= 0:
             mine = registers.of[saw[i]] == registers.of[i]
             if registers.failed[registers.of[saw[i]]]:
-                note(findings, G1A, i, saw[i])
+                record_finding(findings, G1A, i, saw[i])
             if mine and saw[i] > i:
-                note(findings, FUTURE_READ, i, saw[i])
+                record_finding(findings, FUTURE_READ, i, saw[i])
             if not mine and registers.overwritten[saw[i]] >= 0:
-                note(findings, G1B, i, saw[i])
+                record_finding(findings, G1B, i, saw[i])
     _check_versions(older, findings)
 
 
@@ -121,19 +122,19 @@ def _check_versions(older: NDArray[np.int64], findings: Findings) -> None:
             visited[at] = start
             at = older[at]
         if at >= 0 and visited[at] == start and older[start] >= 0:
-            note(findings, CYCLIC_VERSIONS, at, older[at])
+            record_finding(findings, CYCLIC_VERSIONS, at, older[at])
 
 
 @njit(cache=True, nogil=True)
-def _is_repeated_read(registers: Registers, i: int) -> bool:
+def _is_repeated_read(registers: RegisterColumns, i: int) -> bool:
     """Return whether a read only repeats what its transaction last wrote or read."""
     before = registers.previous[i]
     return bool(before >= 0 and registers.value[before] == registers.value[i])
 
 
 @njit(cache=True, nogil=True)
-def known_edges(
-    registers: Registers,
+def add_wr_edges(
+    registers: RegisterColumns,
     saw: NDArray[np.int64],
     did: NDArray[np.bool_],
     source: NDArray[np.int32],

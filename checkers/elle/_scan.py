@@ -24,7 +24,7 @@ from numpy.typing import NDArray
 
 from splitbrain.harness.kernels.cache import njit
 
-DONE, MORE, GROW, STRANGE = range(4)
+DONE, MORE, GROW, UNSUPPORTED_INPUT = range(4)
 
 READ, WRITE, APPEND = range(3)
 """The kinds of micro-operations. WRITE sets a register, and APPEND adds to a list."""
@@ -62,7 +62,7 @@ EVENTS, MICRO, ELEMENTS, ATOMS, ATOM_BYTES, FULL, LAST_INDEX, LAST_TIME, ENCLOSE
 NOT_KNOWN, OPENED, CLOSED, BARE = range(4)
 
 
-class Tape(NamedTuple):
+class ScanState(NamedTuple):
     """The scanner's output and state: columns of events, of their micro-operations, and of the lists they
     read."""
 
@@ -108,7 +108,7 @@ class Tape(NamedTuple):
 
 
 @njit(cache=True, nogil=True)
-def scan(tape: Tape, data: NDArray[np.uint8], size: int, base: int, strict: bool) -> tuple[int, int]:
+def scan(tape: ScanState, data: NDArray[np.uint8], size: int, base: int, strict: bool) -> tuple[int, int]:
     """Scan the events in data[:size], which begins at byte `base` of the file.
 
     Return a status and the offset at which to continue. `strict` requires dense indices from 0 and times that
@@ -171,7 +171,7 @@ def _lex(
             elif (byte == 93 or byte == 41) and used[ENCLOSED] == OPENED:
                 used[ENCLOSED] = CLOSED
             else:
-                return STRANGE, whole, boundary
+                return UNSUPPORTED_INPUT, whole, boundary
             at += 1
             boundary = at
             continue
@@ -191,11 +191,11 @@ def _lex(
                 at += 1
             if begin < at <= begin + 18:
                 kind = _INTEGER
-            while at < size and not _ends_atom(data[at]):
+            while at < size and not _is_delimiter(data[at]):
                 kind = _OTHER
                 at += 1
             if at - begin > _LONGEST:
-                return STRANGE, whole, boundary
+                return UNSUPPORTED_INPUT, whole, boundary
             number[count] = -value if byte == 45 else value
         elif byte == 91 or byte == 40 or byte == 123 or byte == 35:  # [ ( { #
             if byte == 35:
@@ -203,12 +203,12 @@ def _lex(
                 if at == size:
                     break
                 if data[at] != 123:
-                    return STRANGE, whole, boundary
+                    return UNSUPPORTED_INPUT, whole, boundary
             if at_key or depth == _DEEPEST:
-                return STRANGE, whole, boundary
+                return UNSUPPORTED_INPUT, whole, boundary
             if depth == 0:
                 if used[ENCLOSED] == CLOSED:
-                    return STRANGE, whole, boundary
+                    return UNSUPPORTED_INPUT, whole, boundary
                 if used[ENCLOSED] == NOT_KNOWN:
                     used[ENCLOSED] = BARE
             in_map = at_key = byte == 123
@@ -221,11 +221,11 @@ def _lex(
             continue
         elif byte == 93 or byte == 41 or byte == 125:  # ] ) }
             if in_map and not at_key:
-                return STRANGE, whole, boundary
+                return UNSUPPORTED_INPUT, whole, boundary
             depth -= 1
             opening = opened[depth]
             if byte != data[start[opening]] + (1 if byte == 41 else 2):
-                return STRANGE, whole, boundary
+                return UNSUPPORTED_INPUT, whole, boundary
             number[opening] = count
             in_map = at_key = depth > 0 and token[opened[depth - 1]] == _OPEN_MAP
             token[count] = _CLOSE
@@ -236,7 +236,7 @@ def _lex(
                 boundary = at
             continue
         elif byte == 92:  # a character
-            return STRANGE, whole, boundary
+            return UNSUPPORTED_INPUT, whole, boundary
         else:
             # A string, a keyword, or a word.
             quoted = byte == 34
@@ -246,7 +246,7 @@ def _lex(
             packed = 0
             while at < size:
                 letter = int(np.int64(data[at]))
-                if letter == 34 if quoted else _ends_atom(letter):
+                if letter == 34 if quoted else _is_delimiter(letter):
                     break
                 if quoted and letter == 92:
                     plain = False
@@ -257,7 +257,7 @@ def _lex(
             if at >= size:
                 break
             if at == begin and not quoted:
-                return STRANGE, whole, boundary
+                return UNSUPPORTED_INPUT, whole, boundary
             if quoted or byte == 58:
                 if plain:
                     kind = _NAME
@@ -281,13 +281,13 @@ def _lex(
 
 
 @njit(cache=True, nogil=True)
-def _ends_atom(byte: int) -> bool:
+def _is_delimiter(byte: int) -> bool:
     """Return whether the byte ends a word: white space, a comma, a bracket, a quote or a semicolon."""
     return byte <= 34 or byte == 44 or byte == 59 or byte in (40, 41, 91, 93, 123, 125)
 
 
 @njit(cache=True, nogil=True)
-def _parse(tape: Tape, data: NDArray[np.uint8], tokens: int, base: int, strict: bool) -> tuple[int, int]:
+def _parse(tape: ScanState, data: NDArray[np.uint8], tokens: int, base: int, strict: bool) -> tuple[int, int]:
     """Parse the tokens into events on the tape. An event is stored completely or not at all.
 
     Return DONE, or another status and the offset of the event that caused it.
@@ -312,74 +312,74 @@ def _parse(tape: Tape, data: NDArray[np.uint8], tokens: int, base: int, strict: 
         at += 1
         while at < end:
             if token[at] != _NAME:
-                return STRANGE, where
+                return UNSUPPORTED_INPUT, where
             name = number[at]
             at += 1
-            kind, told = token[at], number[at]
+            kind, payload = token[at], number[at]
             if name == _TYPE:
                 if type_ >= 0:
-                    return STRANGE, where
+                    return UNSUPPORTED_INPUT, where
                 if kind == _NAME:
-                    type_ = _type_code(told)
+                    type_ = _type_code(payload)
             elif name == _PROCESS:
                 if process != -2:
-                    return STRANGE, where
-                if kind == _INTEGER and told >= 0:
-                    process = told
+                    return UNSUPPORTED_INPUT, where
+                if kind == _INTEGER and payload >= 0:
+                    process = payload
                 elif kind == _NAME:
                     process = -1
                 else:
-                    return STRANGE, where
+                    return UNSUPPORTED_INPUT, where
             elif name == _VALUE:
                 if value_at >= 0:
-                    return STRANGE, where
+                    return UNSUPPORTED_INPUT, where
                 value_at = at
             elif name == _INDEX:
                 if kind != _INTEGER:
-                    return STRANGE, where
-                index = told
+                    return UNSUPPORTED_INPUT, where
+                index = payload
             elif name == _TIME:
-                if kind != _INTEGER or told < -1 or timed:
-                    return STRANGE, where
-                time, timed = told, True
+                if kind != _INTEGER or payload < -1 or timed:
+                    return UNSUPPORTED_INPUT, where
+                time, timed = payload, True
             elif name == _F:
                 if kind != _NAME:
-                    return STRANGE, where
-                if told == 0 or told != last_f:  # rare: transactions usually all have the same f
-                    last_f, last_atom = told, _intern_atom(tape, data, at)
+                    return UNSUPPORTED_INPUT, where
+                if payload == 0 or payload != last_f:  # rare: transactions usually all have the same f
+                    last_f, last_atom = payload, _intern_atom(tape, data, at)
                     if last_atom < 0:
                         return GROW, where
                 f = last_atom
             elif name == _KEY:
                 if kind != _NOTHING:
-                    return STRANGE, where
+                    return UNSUPPORTED_INPUT, where
             elif name != _ERROR and name != _NODE:
-                status = _note_field(tape, data, at - 1)
+                status = _record_field_name(tape, data, at - 1)
                 if status != DONE:
                     return status, where
-            at = (told if kind >= _OPEN_VECTOR else at) + 1
+            at = (payload if kind >= _OPEN_VECTOR else at) + 1
         at = end + 1
         if type_ < 0 or process == -2 or index <= used[LAST_INDEX]:
-            return STRANGE, where
+            return UNSUPPORTED_INPUT, where
         if strict and (index != event or time < used[LAST_TIME]):
-            return STRANGE, where
+            return UNSUPPORTED_INPUT, where
         micro, elements = used[MICRO], used[ELEMENTS]
         count = NO_TRANSACTION
         if process >= 0 and value_at >= 0 and token[value_at] != _NOTHING:
             # [[f key value] ...]
             if token[value_at] != _OPEN_VECTOR:
-                return STRANGE, where
+                return UNSUPPORTED_INPUT, where
             here = value_at + 1
             while token[here] != _CLOSE:
                 if token[here] != _OPEN_VECTOR or number[here] < here + 4 or token[here + 1] != _NAME:
-                    return STRANGE, where
+                    return UNSUPPORTED_INPUT, where
                 if micro >= len(kinds):
                     used[FULL] = MICRO
                     return GROW, where
                 last = number[here]
                 kinds[micro] = _function_code(number[here + 1])
                 if kinds[micro] < 0:
-                    return STRANGE, where
+                    return UNSUPPORTED_INPUT, where
                 here += 2
                 kind = token[here]
                 keys[micro] = number[here]
@@ -390,7 +390,7 @@ def _parse(tape: Tape, data: NDArray[np.uint8], tokens: int, base: int, strict: 
                     if keys[micro] < 0:
                         return GROW, where
                 elif kind != _INTEGER:
-                    return STRANGE, where
+                    return UNSUPPORTED_INPUT, where
                 here += 1
                 kind = token[here]
                 lows[micro] = highs[micro] = -1
@@ -412,7 +412,7 @@ def _parse(tape: Tape, data: NDArray[np.uint8], tokens: int, base: int, strict: 
                                 if found < 0:
                                     return GROW, where
                             else:
-                                return STRANGE, where
+                                return UNSUPPORTED_INPUT, where
                         all_elements[elements] = found
                         elements += 1
                     highs[micro] = elements
@@ -424,10 +424,10 @@ def _parse(tape: Tape, data: NDArray[np.uint8], tokens: int, base: int, strict: 
                     if values[micro] < 0:
                         return GROW, where
                 elif kind != _NOTHING:
-                    return STRANGE, where
+                    return UNSUPPORTED_INPUT, where
                 here += 1
                 if here != last:
-                    return STRANGE, where
+                    return UNSUPPORTED_INPUT, where
                 here += 1
                 micro += 1
             count = micro - used[MICRO]
@@ -446,7 +446,7 @@ def _parse(tape: Tape, data: NDArray[np.uint8], tokens: int, base: int, strict: 
 
 
 @njit(cache=True, nogil=True)
-def _note_field(tape: Tape, data: NDArray[np.uint8], token: int) -> int:
+def _record_field_name(tape: ScanState, data: NDArray[np.uint8], token: int) -> int:
     """Add a name to `tape.fields`, and return a status."""
     atom = _intern_atom(tape, data, token)
     if atom < 0:
@@ -456,7 +456,7 @@ def _note_field(tape: Tape, data: NDArray[np.uint8], token: int) -> int:
         if tape.fields[i] == atom:
             return DONE
     if count == len(tape.fields):
-        return STRANGE
+        return UNSUPPORTED_INPUT
     tape.fields[count] = atom
     tape.used[FIELDS] += 1
     return DONE
@@ -485,7 +485,7 @@ def _function_code(name: int) -> int:
 
 
 @njit(cache=True, nogil=True)
-def _intern_atom(tape: Tape, data: NDArray[np.uint8], token: int) -> int:
+def _intern_atom(tape: ScanState, data: NDArray[np.uint8], token: int) -> int:
     """Intern a token's name, and return ATOM + its index, or -1 if the atom table is full."""
     begin, end = tape.start[token], tape.stop[token]
     if begin > 0 and data[begin - 1] == 58:  # keep the colon: a keyword differs from the string
@@ -554,7 +554,7 @@ def pair_events(
 
 @njit(cache=True, nogil=True)
 def completions_match(
-    tape: Tape, invoke: NDArray[np.int64], complete: NDArray[np.int64], outcome: NDArray[np.int8]
+    tape: ScanState, invoke: NDArray[np.int64], complete: NDArray[np.int64], outcome: NDArray[np.int8]
 ) -> bool:
     """Return whether each `ok` completion matches its invocation, except in read results and nil writes."""
     for i in range(len(invoke)):
@@ -573,7 +573,7 @@ def completions_match(
 
 
 @njit(cache=True, nogil=True)
-def rehash_atoms(tape: Tape) -> None:
+def rehash_atoms(tape: ScanState) -> None:
     """Insert all atoms into the hash table, after it was enlarged and cleared."""
     slots = tape.atom_slots
     for atom in range(tape.used[ATOMS]):

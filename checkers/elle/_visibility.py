@@ -21,7 +21,7 @@ from typing import NamedTuple
 import numpy as np
 from numpy.typing import NDArray
 
-from splitbrain.checkers.elle._inference import Chains, Premises, Writers
+from splitbrain.checkers.elle._inference import Chains, PremiseReads, Writers
 from splitbrain.harness.kernels.cache import njit
 
 NOTHING = -1
@@ -35,7 +35,7 @@ class CommitEdges(NamedTuple):
     source: NDArray[np.int32]
     target: NDArray[np.int32]
     read: NDArray[np.int64]
-    """The row of the read in `Premises`."""
+    """The row of the read in `PremiseReads`."""
     used: NDArray[np.int64]
     """A one-element array with the number of edges."""
 
@@ -62,7 +62,7 @@ def _add(older: CommitEdges, source: int, target: int, read: int) -> CommitEdges
 
 
 @njit(cache=True, nogil=True)
-def reads_from_edges(reads: Premises, writers: Writers, at_once: bool) -> CommitEdges:
+def reads_from_edges(reads: PremiseReads, writers: Writers, at_once: bool) -> CommitEdges:
     """Return the edges for readers that see the transactions which they read from.
 
     With `at_once`, a reader sees them from its start. Otherwise it sees each from the first read of it
@@ -112,7 +112,7 @@ def reads_from_edges(reads: Premises, writers: Writers, at_once: bool) -> Commit
 @njit(cache=True, nogil=True)
 def _add_writer_edges(
     older: CommitEdges,
-    reads: Premises,
+    reads: PremiseReads,
     writers: Writers,
     i: int,
     later: NDArray[np.int64],
@@ -135,7 +135,7 @@ def _add_writer_edges(
 
 
 @njit(cache=True, nogil=True)
-def session_edges(reads: Premises, writers: Writers, chains: Chains) -> CommitEdges:
+def session_edges(reads: PremiseReads, writers: Writers, chains: Chains) -> CommitEdges:
     """Return the edges for readers that see their own client's earlier transactions."""
     older = empty_edges(len(reads.key) + 16)
     for i in range(len(reads.key)):
@@ -149,7 +149,7 @@ def session_edges(reads: Premises, writers: Writers, chains: Chains) -> CommitEd
 
 
 @njit(cache=True, nogil=True)
-def clocks_of_sessions(reads: Premises, chains: Chains, block: int, clock: NDArray[np.int32]) -> None:
+def fill_session_clocks(reads: PremiseReads, chains: Chains, block: int, clock: NDArray[np.int32]) -> None:
     """Set clock[t, c] to the last position in chain `block + c` that t or its client read from before, or to
     -1.
 
@@ -174,7 +174,7 @@ def clocks_of_sessions(reads: Premises, chains: Chains, block: int, clock: NDArr
 @njit(cache=True, nogil=True)
 def add_clock_edges(
     older: CommitEdges,
-    reads: Premises,
+    reads: PremiseReads,
     writers: Writers,
     chains: Chains,
     block: int,
@@ -197,7 +197,7 @@ def add_clock_edges(
 
 @njit(cache=True, nogil=True)
 def _add_last_writer_edge(
-    older: CommitEdges, reads: Premises, writers: Writers, i: int, s: int, until: int
+    older: CommitEdges, reads: PremiseReads, writers: Writers, i: int, s: int, until: int
 ) -> CommitEdges:
     """Add the edge to the writer of read `i` from the last writer of its key in group `s`, up to position
     `until`."""

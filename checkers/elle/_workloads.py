@@ -6,7 +6,7 @@ from splitbrain.checkers.elle._history import History
 from splitbrain.checkers.elle.transactions import Transactions, Workload
 
 
-def history_of(transactions: Transactions, workload: Workload, infers: bool = False) -> History:
+def find_dependencies(transactions: Transactions, workload: Workload, infers: bool = False) -> History:
     """Find the dependencies. With `infers`, also infer orders of writes that no read shows directly."""
     if workload == "list-append":
         from splitbrain.checkers.elle.lists import ListAppend

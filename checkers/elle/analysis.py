@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from splitbrain.checkers.elle._analysis import EVIDENCE_MAX, Analysis, Options, analyse_with
 from splitbrain.checkers.elle._history import History
-from splitbrain.checkers.elle._workloads import history_of
+from splitbrain.checkers.elle._workloads import find_dependencies
 from splitbrain.checkers.elle.transactions import Transactions, Workload
 
-__all__ = ["EVIDENCE_MAX", "Analysis", "History", "Options", "analyse", "history_of"]
+__all__ = ["EVIDENCE_MAX", "Analysis", "History", "Options", "analyse", "find_dependencies", "history_of"]
 
 
 def analyse(transactions: Transactions, workload: Workload, options: Options | None = None) -> Analysis:
@@ -15,3 +15,7 @@ def analyse(transactions: Transactions, workload: Workload, options: Options | N
     from splitbrain.checkers.elle.decision import Decisions  # Numba is slow to import
 
     return analyse_with(Decisions, transactions, workload, options or Options())
+
+
+# Earlier names.
+history_of = find_dependencies

@@ -17,22 +17,22 @@ from splitbrain.checkers.elle.cases import Case
 from splitbrain.checkers.elle.transactions import Transactions
 from splitbrain.harness.history import FAIL, OK
 
-UNSURE = "cycle-search-timeout"
+SEARCH_TIMEOUT = "cycle-search-timeout"
 
 
-def as_elle(analysis: Analysis) -> dict[str, Any]:
+def to_elle_json(analysis: Analysis) -> dict[str, Any]:
     """Return the analysis as the JSON that elle-cli prints, with splitbrain's verdict under "verdict"."""
     valid: Any = {"valid": True, "invalid": False}.get(analysis.valid, "unknown")
     result: dict[str, Any] = {"valid?": valid}
     anomalies: dict[str, Any] = {
-        name: [_case(case) for case in analysis.cases[name]] for name in analysis.broken
+        name: [_case_to_json(case) for case in analysis.cases[name]] for name in analysis.broken
     }
     if analysis.forbidden.intersection(analysis.unsure):
-        anomalies[UNSURE] = [{"anomaly-spec-type": name} for name in analysis.unsure]
+        anomalies[SEARCH_TIMEOUT] = [{"anomaly-spec-type": name} for name in analysis.unsure]
     if analysis.nothing and analysis.valid == "unknown":
         anomalies["empty-transaction-graph"] = True
     if anomalies:
-        ruled_out, also = consistency.boundary(analysis.cases)
+        ruled_out, also = consistency.ruled_out_models(analysis.cases)
         result |= {
             "anomaly-types": sorted(anomalies),
             "anomalies": anomalies,
@@ -42,8 +42,8 @@ def as_elle(analysis: Analysis) -> dict[str, Any]:
     return result | {"verdict": msgspec.to_builtins(analysis.verdict())}
 
 
-def _case(case: Case) -> dict[str, Any]:
-    ops = [_op(case.columns, one) for one in case.transactions]
+def _case_to_json(case: Case) -> dict[str, Any]:
+    ops = [_operation_to_json(case.columns, one) for one in case.transactions]
     if not case.edges:
         return {"type": case.type, "ops": ops, "why": case.summary}
     steps = [
@@ -53,7 +53,7 @@ def _case(case: Case) -> dict[str, Any]:
     return {"type": case.type, "cycle": [*ops, ops[0]], "steps": steps, "why": case.summary}
 
 
-def _op(transactions: Transactions, transaction: int) -> dict[str, Any]:
+def _operation_to_json(transactions: Transactions, transaction: int) -> dict[str, Any]:
     event = transactions.event(transaction)
     outcome = {OK: "ok", FAIL: "fail"}.get(int(transactions.outcome[transaction]), "info")
     return {
@@ -87,3 +87,8 @@ def write(analysis: Analysis, directory: Path, picture_bytes_max: int) -> None:
 def _format_case(case: Case) -> str:
     """Return the summary of a case with one sentence per line."""
     return case.summary.replace("; ", ";\n").replace(". T", ".\nT").replace(". So each", ".\nSo each")
+
+
+# Earlier names.
+as_elle = to_elle_json
+UNSURE = SEARCH_TIMEOUT

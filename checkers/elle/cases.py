@@ -14,8 +14,8 @@ from splitbrain.checkers.elle import _findings
 from splitbrain.checkers.elle._findings import NAMES
 from splitbrain.checkers.elle.cycles import Cycle, Step
 from splitbrain.checkers.elle.graph import KIND_NAMES
-from splitbrain.checkers.elle.transactions import GONE, READ, Transactions
-from splitbrain.checkers.elle.words import Names, Reason, transaction_text, value_text
+from splitbrain.checkers.elle.transactions import LACKS_INITIAL, READ, Transactions
+from splitbrain.checkers.elle.words import Reason, TransactionNames, transaction_text, value_text
 from splitbrain.harness.verdict import Evidence
 
 
@@ -65,16 +65,18 @@ class Explainer(Protocol):
     @property
     def transactions(self) -> Transactions: ...
 
-    def reason(self, names: Names, level: int, step: Step, to: int) -> Reason: ...
+    def reason(self, names: TransactionNames, level: int, step: Step, to: int) -> Reason: ...
 
 
-def of_cycle(explainer: Explainer, cycle: Cycle, preface: Callable[[Names], str] = lambda _: "") -> Case:
+def case_from_cycle(
+    explainer: Explainer, cycle: Cycle, preface: Callable[[TransactionNames], str] = lambda _: ""
+) -> Case:
     """Build the case for a cycle. `preface` returns the start of the summary, given the transactions'
     names."""
     columns = explainer.transactions
     around = [step.transaction for step in cycle.steps]
     following = [*around[1:], around[0]]
-    names = Names(columns, sorted(set(around)))
+    names = TransactionNames(columns, sorted(set(around)))
     reasons = [
         explainer.reason(names, cycle.level, step, to)
         for step, to in zip(cycle.steps, following, strict=True)
@@ -95,7 +97,7 @@ def of_cycle(explainer: Explainer, cycle: Cycle, preface: Callable[[Names], str]
     )
 
 
-def of_component(columns: Transactions, name: str, members: list[int]) -> Case:
+def case_from_component(columns: Transactions, name: str, members: list[int]) -> Case:
     return Case(
         columns=columns,
         type=name,
@@ -108,13 +110,13 @@ def of_component(columns: Transactions, name: str, members: list[int]) -> Case:
 # --- Anomalies that are not cycles ---------------------------------------------------------------------
 
 
-def of_findings(columns: Transactions, findings: _findings.Findings) -> dict[str, list[Case]]:
+def cases_from_findings(columns: Transactions, findings: _findings.Findings) -> dict[str, list[Case]]:
     """Build the cases for the first few findings of each kind."""
     cases: dict[str, list[Case]] = {}
     for kind, name in enumerate(NAMES):
-        shown = findings.shown[kind, : min(int(findings.counts[kind]), _findings.KEPT)].tolist()
+        shown = findings.shown[kind, : min(int(findings.counts[kind]), _findings.EXAMPLES_MAX)].tolist()
         if shown:
-            cases[name] = [_TELL[kind](_Finding(columns, name, *pair)) for pair in shown]
+            cases[name] = [_CASE_BUILDERS[kind](_Finding(columns, name, *pair)) for pair in shown]
     return cases
 
 
@@ -127,11 +129,11 @@ class _Finding:
         self.name = name
         self.micro = micro
         self.other = other
-        self.one = columns.of_micro(micro)
+        self.one = columns.transaction_of(micro)
         self.key = columns.keys[columns.key[micro]]
 
     def value(self, micro: int) -> str:
-        transaction = self.columns.of_micro(micro)
+        transaction = self.columns.transaction_of(micro)
         at = micro - int(self.columns.begin[transaction])
         return value_text(self.columns.micro_operations(transaction)[at][2])
 
@@ -148,7 +150,7 @@ class _Finding:
         """The key's initial value as text if the read lacked it, or ""."""
         columns, key = self.columns, int(self.columns.key[self.micro])
         if self.is_list:
-            gone = columns.elements[columns.low[self.micro] + self.other] == GONE
+            gone = columns.elements[columns.low[self.micro] + self.other] == LACKS_INITIAL
             return value_text([columns.name(one) for one in columns.lists[key]]) if gone else ""
         missed = columns.initial.get(key) == columns.value[self.micro]
         return value_text(columns.name(columns.initial[key])) if missed else ""
@@ -159,7 +161,7 @@ class _Finding:
 
     def read(self, micro: int) -> str:
         """Describe a read: its process, event, key and value."""
-        columns, transaction = self.columns, self.columns.of_micro(micro)
+        columns, transaction = self.columns, self.columns.transaction_of(micro)
         who = f"process {columns.process[transaction]} (event {columns.event(transaction)})"
         return f"{who} read {self.key} = {self.value(micro)}"
 
@@ -168,7 +170,7 @@ class _Finding:
         return Case(self.columns, self.name, summary, tuple(chosen))
 
 
-def _internal(found: _Finding) -> Case:
+def _internal_case(found: _Finding) -> Case:
     columns = found.columns
     did = {0: "read", 1: "wrote", 2: "appended"}[int(columns.kind[found.other])]
     return found.case(
@@ -177,15 +179,15 @@ def _internal(found: _Finding) -> Case:
     )
 
 
-def _future_read(found: _Finding) -> Case:
+def _future_read_case(found: _Finding) -> Case:
     return found.case(
         f"{found.reader}, and only after that did the same transaction write {found.value(found.other)}: "
         f"{transaction_text(found.columns, found.one)}"
     )
 
 
-def _g1a(found: _Finding) -> Case:
-    writer = found.columns.of_micro(found.other)
+def _aborted_read_case(found: _Finding) -> Case:
+    writer = found.columns.transaction_of(found.other)
     return found.case(
         f"{found.reader}, in which {found.value(found.other)} comes from a transaction that failed: "
         f"{transaction_text(found.columns, writer)}",
@@ -193,8 +195,8 @@ def _g1a(found: _Finding) -> Case:
     )
 
 
-def _g1b(found: _Finding) -> Case:
-    writer = found.columns.of_micro(found.other)
+def _intermediate_read_case(found: _Finding) -> Case:
+    writer = found.columns.transaction_of(found.other)
     return found.case(
         f"{found.reader}: an intermediate state of another transaction, which wrote again after "
         f"{found.value(found.other)}: {transaction_text(found.columns, writer)}",
@@ -202,20 +204,20 @@ def _g1b(found: _Finding) -> Case:
     )
 
 
-def _garbage(found: _Finding) -> Case:
+def _garbage_read_case(found: _Finding) -> Case:
     if first := found.first:
         return found.case(f"{found.reader}, although {found.key} held {first} at first")
     what = f"{found.element(found.other)}, " if found.is_list else ""
     return found.case(f"{found.reader}: {what}which no transaction wrote")
 
 
-def _duplicate(found: _Finding) -> Case:
+def _duplicate_element_case(found: _Finding) -> Case:
     return found.case(f"{found.reader}, in which {found.element(found.other)} appears twice")
 
 
-def _incompatible(found: _Finding) -> Case:
+def _incompatible_order_case(found: _Finding) -> Case:
     if found.columns.kind[found.other] != READ:
-        writer = found.columns.of_micro(found.other)
+        writer = found.columns.transaction_of(found.other)
         return found.case(
             f"{found.reader}, in which {found.value(found.other)} does not directly follow its "
             f"transaction's previous append: {transaction_text(found.columns, writer)}",
@@ -224,12 +226,12 @@ def _incompatible(found: _Finding) -> Case:
     return found.case(
         f"{found.reader}, and {found.read(found.other)}: neither is a prefix of the other, so the list was "
         "not only appended to",
-        found.columns.of_micro(found.other),
+        found.columns.transaction_of(found.other),
     )
 
 
-def _dirty_update(found: _Finding) -> Case:
-    aborted = found.columns.of_micro(found.other)
+def _dirty_update_case(found: _Finding) -> Case:
+    aborted = found.columns.transaction_of(found.other)
     return found.case(
         f"{found.key} has {found.value(found.micro)} after {found.value(found.other)}, which comes from a "
         f"transaction that failed: {transaction_text(found.columns, aborted)}",
@@ -237,8 +239,8 @@ def _dirty_update(found: _Finding) -> Case:
     )
 
 
-def _lost_update(found: _Finding) -> Case:
-    other = found.columns.of_micro(found.other)
+def _lost_update_case(found: _Finding) -> Case:
+    other = found.columns.transaction_of(found.other)
     return found.case(
         f"two transactions both read {found.key} = {found.value(found.micro)} and wrote {found.key} after "
         f"that, so one did not see the other's update: {transaction_text(found.columns, other)}; "
@@ -247,23 +249,29 @@ def _lost_update(found: _Finding) -> Case:
     )
 
 
-def _cyclic_versions(found: _Finding) -> Case:
+def _cyclic_versions_case(found: _Finding) -> Case:
     return found.case(
         f"{found.key} went from {found.value(found.other)} to {found.value(found.micro)}, each written by a "
         f"transaction that had read the one before, and so on back to {found.value(found.other)}",
-        found.columns.of_micro(found.other),
+        found.columns.transaction_of(found.other),
     )
 
 
-_TELL: dict[int, Callable[[_Finding], Case]] = {
-    _findings.INTERNAL: _internal,
-    _findings.FUTURE_READ: _future_read,
-    _findings.G1A: _g1a,
-    _findings.G1B: _g1b,
-    _findings.GARBAGE: _garbage,
-    _findings.DUPLICATE: _duplicate,
-    _findings.INCOMPATIBLE: _incompatible,
-    _findings.DIRTY_UPDATE: _dirty_update,
-    _findings.LOST_UPDATE: _lost_update,
-    _findings.CYCLIC_VERSIONS: _cyclic_versions,
+_CASE_BUILDERS: dict[int, Callable[[_Finding], Case]] = {
+    _findings.INTERNAL: _internal_case,
+    _findings.FUTURE_READ: _future_read_case,
+    _findings.G1A: _aborted_read_case,
+    _findings.G1B: _intermediate_read_case,
+    _findings.GARBAGE: _garbage_read_case,
+    _findings.DUPLICATE: _duplicate_element_case,
+    _findings.INCOMPATIBLE: _incompatible_order_case,
+    _findings.DIRTY_UPDATE: _dirty_update_case,
+    _findings.LOST_UPDATE: _lost_update_case,
+    _findings.CYCLIC_VERSIONS: _cyclic_versions_case,
 }
+
+
+# Earlier names.
+of_cycle = case_from_cycle
+of_component = case_from_component
+of_findings = cases_from_findings

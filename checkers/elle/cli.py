@@ -22,7 +22,7 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NoReturn
 
-from splitbrain.checkers._common.values import FOUND_OUT
+from splitbrain.checkers._common.values import INFER_INITIAL
 from splitbrain.harness import limits
 from splitbrain.harness.history import BrokenHistory, edn, files, formats
 from splitbrain.harness.history.arguments import add_arguments, read_options
@@ -67,14 +67,14 @@ class Options:
 
 def main(arguments: Sequence[str] | None = None) -> int:
     """Run elle-py with these arguments, and return the exit code."""
-    parser = _parser()
+    parser = _build_parser()
     parsed = parser.parse_args(arguments)
     if parsed.model is None or parsed.help:
         sys.stdout.write(parser.format_help())
         return 0
     options = _parse_options(parser, parsed)
     try:
-        with limits.adjusted(parsed.limit):
+        with limits.override_limits(parsed.limit):
             return max([_check_file(file, options) for file in options.files], default=0)
     except limits.InvalidSetting as error:
         parser.error(str(error))
@@ -87,9 +87,9 @@ def main(arguments: Sequence[str] | None = None) -> int:
 
 
 def _report_compilation() -> None:
-    from splitbrain.harness.kernels.cache import HEARD
+    from splitbrain.harness.kernels.cache import COMPILATION
 
-    HEARD.tell = lambda line: _print_error(f"elle-py: {line}")
+    COMPILATION.tell = lambda line: _print_error(f"elle-py: {line}")
 
 
 def _print_error(line: str) -> None:
@@ -101,38 +101,68 @@ class _Parser(argparse.ArgumentParser):
         self.exit(WRONG_OPTIONS, f"elle-py: {printable(message)}\n")
 
 
-def _parser() -> argparse.ArgumentParser:
+def _build_parser() -> argparse.ArgumentParser:
     parser = _Parser(
         prog="elle-py",
         usage="elle-py -m MODEL [options] FILE...",
-        description="Checks histories of transactions (and of a few other things) for anomalies.",
+        description="Check histories of transactions, and of some other workloads, for anomalies.",
         add_help=False,
     )
     add = parser.add_argument
     add("files", nargs="*", metavar="FILE")
-    add("-m", "--model", choices=[*_CHECKERS, *TRANSACTIONS], metavar="MODEL", help=", ".join(_models()))
+    add("-m", "--model", choices=[*_CHECKERS, *TRANSACTIONS], metavar="MODEL", help=", ".join(_model_names()))
     add(
         "-f",
         "--format",
         choices=("edn", "json"),
-        help="the expected file format (detected from the content anyway)",
+        help="the expected file format (the format is always detected from the content)",
     )
     add("-v", "--verbose", action="store_true", help="print the analysis as JSON")
-    add("--output", choices=("text", "json"), default="text", help="json: as --verbose")
+    add(
+        "--output",
+        choices=("text", "json"),
+        default="text",
+        help="the output format; json is the same as --verbose",
+    )
     add(
         "--initial",
         metavar="VALUE",
         help="the objects' initial value, in EDN or JSON: one value, or a map by key (default: empty; "
         "inferred for registers)",
     )
-    add("-h", "--help", action="store_true", help="print this")
+    add("-h", "--help", action="store_true", help="show this help and exit")
     elle = parser.add_argument_group("list-append and rw-register")
     add = elle.add_argument
-    add("-c", "--consistency-models", default="strict-serializable", metavar="A,B", help="what is promised")
-    add("-a", "--anomalies", default="G0", metavar="A,B", help="what is forbidden besides")
-    add("-s", "--cycle-search-timeout", type=int, default=1000, metavar="MS", help="per component")
-    add("-d", "--directory", type=Path, help="where to write explanations and pictures")
-    add("-p", "--plot-format", choices=("svg", "png"), default="svg", help="pictures are SVG in any case")
+    add(
+        "-c",
+        "--consistency-models",
+        default="strict-serializable",
+        metavar="A,B",
+        help="the consistency models to check (default: %(default)s)",
+    )
+    add(
+        "-a",
+        "--anomalies",
+        default="G0",
+        metavar="A,B",
+        help="additional anomalies to forbid (default: %(default)s)",
+    )
+    add(
+        "-s",
+        "--cycle-search-timeout",
+        type=int,
+        default=1000,
+        metavar="MS",
+        help="the time limit for searching each strongly connected component (default: %(default)s)",
+    )
+    add("-d", "--directory", type=Path, help="the directory for explanations and diagrams")
+    add(
+        "-p",
+        "--plot-format",
+        choices=("svg", "png"),
+        default="svg",
+        help="accepted for compatibility; diagrams are always SVG",
+    )
     add(
         "-t",
         "--plot-timeout",
@@ -141,7 +171,14 @@ def _parser() -> argparse.ArgumentParser:
         metavar="MS",
         help="accepted for compatibility and ignored",
     )
-    add("-b", "--max-plot-bytes", type=int, default=65536, metavar="N", help="no picture larger than that")
+    add(
+        "-b",
+        "--max-plot-bytes",
+        type=int,
+        default=65536,
+        metavar="N",
+        help="skip diagrams larger than N bytes (default: %(default)s)",
+    )
     add(
         "--allow-unwritten-reads",
         action="store_true",
@@ -153,7 +190,7 @@ def _parser() -> argparse.ArgumentParser:
     add(
         "-g", "--group-size", type=int, default=0, metavar="N", help="long-fork: the number of keys per group"
     )
-    add("-n", "--allow-negative-balances", action="store_true", help="bank")
+    add("-n", "--allow-negative-balances", action="store_true", help="bank: allow balances below zero")
     add(
         "-o",
         "--total-amount",
@@ -161,27 +198,27 @@ def _parser() -> argparse.ArgumentParser:
         metavar="N",
         help="bank: the sum of all balances (default: the first read's)",
     )
-    add("--max-transfer", type=int, metavar="N", help="bank: accepted; no verdict depends on it")
+    add("--max-transfer", type=int, metavar="N", help="bank: accepted for compatibility and ignored")
     add_arguments(parser)
     return parser
 
 
 def _parse_options(parser: argparse.ArgumentParser, parsed: argparse.Namespace) -> Options:
-    from splitbrain.checkers._common.initial_option import holding
+    from splitbrain.checkers._common.initial_option import validate_initial_option
     from splitbrain.checkers.elle import consistency
 
-    models, anomalies = _names(parsed.consistency_models), _names(parsed.anomalies)
+    models, anomalies = _split_keywords(parsed.consistency_models), _split_keywords(parsed.anomalies)
     try:
-        consistency.forbidden(models, anomalies)
+        consistency.forbidden_anomalies(models, anomalies)
     except consistency.UnknownName as error:
         parser.error(str(error))
-    initial = FOUND_OUT
+    initial = INFER_INITIAL
     if parsed.initial is not None:
         try:
-            initial = edn.value(parsed.initial)
+            initial = edn.parse_value(parsed.initial)
             if parsed.model not in ("cas-register", "mutex"):
                 names = {"set": "set-final", "counter": "counter-bounds"}
-                holding(names.get(parsed.model, parsed.model), initial)
+                validate_initial_option(names.get(parsed.model, parsed.model), initial)
         except edn.EdnError as error:
             parser.error(f"--initial={parsed.initial[:80]}: neither EDN nor JSON: {error.why}")
         except ValueError as error:
@@ -207,7 +244,7 @@ def _parse_options(parser: argparse.ArgumentParser, parsed: argparse.Namespace) 
     )
 
 
-def _names(text: str) -> tuple[str, ...]:
+def _split_keywords(text: str) -> tuple[str, ...]:
     """Split a comma-separated list of Elle's keywords, and remove their colons."""
     return tuple(name.removeprefix(":") for name in text.split(",") if name)
 
@@ -219,19 +256,19 @@ def _check_file(file: str, options: Options) -> int:
     """Check one file, print the result, and return its exit code. Raises BrokenHistory, OSError."""
     if options.format is not None:
         _check_format(file, options.format)
-    files.refuse_bomb(files.locate(Path(file)))  # before Numba is loaded, which takes as long
+    files.refuse_bomb(files.resolve_history_path(Path(file)))  # before Numba is loaded, which takes as long
     _report_compilation()
     warnings: list[str] = []
     try:
         verdict, analysis = (
-            _transactions(file, options, warnings)
+            _check_transactions(file, options, warnings)
             if options.model in TRANSACTIONS
             else _check_other_model(file, options)
         )
     except MemoryError:
         _print_error(f"{file}: out of memory")
         verdict, analysis = None, {"valid?": "unknown", "error": "out of memory"}
-    result = "unknown" if verdict is None else _result(options.model, verdict)
+    result = "unknown" if verdict is None else _result_text(options.model, verdict)
     if options.json:
         import json
 
@@ -250,10 +287,10 @@ def _check_file(file: str, options: Options) -> int:
 
 def _check_format(file: str, wanted: str) -> None:
     """Raise BrokenHistory if the file is not in the format `wanted`."""
-    path = files.locate(Path(file))
+    path = files.resolve_history_path(Path(file))
     if not path.is_file():  # a pipe cannot be read twice
         return
-    with files.opened(path) as opened:
+    with files.open_unpacked(path) as opened:
         head = files.as_utf8(path, opened.read(1 << 16), is_whole=False)
     is_empty = b"".join(head.split()) in (b"", b"[]")  # an empty history is valid in both formats
     is_json = formats.detect(head, formats.ReadOptions()).name == "json"
@@ -261,13 +298,13 @@ def _check_format(file: str, wanted: str) -> None:
         raise BrokenHistory(file, 1, f"not {wanted.upper()}: {head[:40]!r}")
 
 
-def _result(model: str, verdict: Verdict) -> str:
+def _result_text(model: str, verdict: Verdict) -> str:
     if model == "counter" and verdict.details.get("reads") == 0:
         return "true"  # elle-cli accepts a counter without reads; `splitbrain check` says unknown
     return _RESULTS[verdict.valid]
 
 
-def _transactions(file: str, options: Options, warnings: list[str]) -> tuple[Verdict, dict[str, Any]]:
+def _check_transactions(file: str, options: Options, warnings: list[str]) -> tuple[Verdict, dict[str, Any]]:
     from splitbrain.checkers.elle import analysis, artifacts, reader
     from splitbrain.checkers.elle.transactions import NotTransactions
     from splitbrain.harness.verdict import Verdict
@@ -286,13 +323,13 @@ def _transactions(file: str, options: Options, warnings: list[str]) -> tuple[Ver
             found = _confirm_in_any_order(formats.read_with(file, options.reading), workload, chosen, found)
     except NotTransactions as error:
         verdict = Verdict(checker="transactions", valid="unknown", summary=f"Not judged: {error}.")
-        return verdict, _other_analysis(verdict)
+        return verdict, _verdict_to_analysis(verdict)
     if options.directory is not None:
         many = len(options.files) > 1
         artifacts.write(
             found, options.directory / Path(file).stem if many else options.directory, options.max_plot_bytes
         )
-    return found.verdict(), artifacts.as_elle(found)
+    return found.verdict(), artifacts.to_elle_json(found)
 
 
 def _confirm_in_any_order(
@@ -326,10 +363,10 @@ def _check_other_model(file: str, options: Options) -> tuple[Verdict, dict[str, 
         verdict = Verdict(
             checker=checker.name, valid="unknown", outcome="test", summary=summary, details=trace
         )
-    return verdict, _other_analysis(verdict)
+    return verdict, _verdict_to_analysis(verdict)
 
 
-def _other_analysis(verdict: Verdict) -> dict[str, Any]:
+def _verdict_to_analysis(verdict: Verdict) -> dict[str, Any]:
     import msgspec
 
     valid: Any = {"valid": True, "invalid": False}.get(verdict.valid, "unknown")
@@ -339,72 +376,72 @@ def _other_analysis(verdict: Verdict) -> dict[str, Any]:
 # --- The other models ----------------------------------------------------------------------------------
 
 
-def _bank(options: Options) -> Checker:
+def _bank_checker(options: Options) -> Checker:
     from splitbrain.checkers.bank import Bank
 
     return Bank(options.total_amount, options.negative_balances)
 
 
-def _cas_register(options: Options) -> Checker:
+def _cas_register_checker(options: Options) -> Checker:
     from splitbrain.checkers.linearizability.linearizable import Linearizable
 
     return Linearizable("cas-register", initial=options.initial)
 
 
-def _comments(options: Options) -> Checker:
+def _comments_checker(options: Options) -> Checker:
     from splitbrain.checkers.comments import Comments
 
     return Comments()
 
 
-def _counter(options: Options) -> Checker:
+def _counter_checker(options: Options) -> Checker:
     from splitbrain.checkers.counter import Counter
 
     return Counter(options.initial)
 
 
-def _long_fork(options: Options) -> Checker:
+def _long_fork_checker(options: Options) -> Checker:
     from splitbrain.checkers.long_fork import LongFork
 
     return LongFork(options.group_size)
 
 
-def _mutex(options: Options) -> Checker:
+def _mutex_checker(options: Options) -> Checker:
     from splitbrain.checkers.linearizability.linearizable import Linearizable
 
     return Linearizable("mutex", initial=options.initial)
 
 
-def _sequential(options: Options) -> Checker:
+def _sequential_checker(options: Options) -> Checker:
     from splitbrain.checkers.sequential import Sequential
 
     return Sequential()
 
 
-def _set(options: Options) -> Checker:
+def _set_checker(options: Options) -> Checker:
     from splitbrain.checkers.set import Set
 
     return Set(options.initial)
 
 
-def _set_full(options: Options) -> Checker:
+def _set_full_checker(options: Options) -> Checker:
     from splitbrain.checkers.set_full import SetFull
 
     return SetFull(initial=options.initial)
 
 
 _CHECKERS: Mapping[str, Callable[[Options], Checker]] = {
-    "bank": _bank,
-    "cas-register": _cas_register,
-    "comments": _comments,
-    "counter": _counter,
-    "long-fork": _long_fork,
-    "mutex": _mutex,
-    "sequential": _sequential,
-    "set": _set,
-    "set-full": _set_full,
+    "bank": _bank_checker,
+    "cas-register": _cas_register_checker,
+    "comments": _comments_checker,
+    "counter": _counter_checker,
+    "long-fork": _long_fork_checker,
+    "mutex": _mutex_checker,
+    "sequential": _sequential_checker,
+    "set": _set_checker,
+    "set-full": _set_full_checker,
 }
 
 
-def _models() -> list[str]:
+def _model_names() -> list[str]:
     return sorted([*_CHECKERS, *TRANSACTIONS])

@@ -217,7 +217,7 @@ class UnknownName(ValueError):
     """The name of a consistency model or an anomaly is unknown. The message lists the valid names."""
 
 
-def model(name: str) -> str:
+def canonical_model_name(name: str) -> str:
     """Return the canonical name of a model. Raises UnknownName."""
     known = SYNONYMS.get(name, name)
     if known not in WEAKER:
@@ -226,7 +226,7 @@ def model(name: str) -> str:
     return known
 
 
-def forbidden(models: Iterable[str], anomalies: Iterable[str] = ()) -> set[str]:
+def forbidden_anomalies(models: Iterable[str], anomalies: Iterable[str] = ()) -> set[str]:
     """Return all anomalies that violate one of the models, or that are or imply one of `anomalies`.
 
     Raises UnknownName.
@@ -234,32 +234,32 @@ def forbidden(models: Iterable[str], anomalies: Iterable[str] = ()) -> set[str]:
     direct = set(anomalies)
     if strange := direct - set(ANOMALIES):
         raise UnknownName(f"no anomaly {min(strange)!r}; there are {', '.join(ANOMALIES)}")
-    for name in _reachable(map(model, models), WEAKER):
+    for name in _transitive_closure(map(canonical_model_name, models), WEAKER):
         direct.update(FORBIDS.get(name, ()))
-    return _reachable(direct, _IMPLIED_BY)
+    return _transitive_closure(direct, _IMPLIED_BY)
 
 
-def weaker(name: str) -> set[str]:
+def implied_models(name: str) -> set[str]:
     """Return the model `name` and all models that it implies."""
-    return _reachable([name], WEAKER)
+    return _transitive_closure([name], WEAKER)
 
 
-def implied(anomalies: Iterable[str]) -> set[str]:
+def implied_anomalies(anomalies: Iterable[str]) -> set[str]:
     """Return the anomalies and all that they imply."""
-    return _reachable(anomalies, ANOMALY_IMPLIES)
+    return _transitive_closure(anomalies, ANOMALY_IMPLIES)
 
 
-def boundary(anomalies: Iterable[str]) -> tuple[list[str], list[str]]:
+def ruled_out_models(anomalies: Iterable[str]) -> tuple[list[str], list[str]]:
     """Return the weakest models that the anomalies rule out, and all stronger ones: Elle's `not` and
     `also-not`."""
-    present = implied(anomalies)
+    present = implied_anomalies(anomalies)
     broken = {name for name, names in FORBIDS.items() if present.intersection(names)}
-    impossible = _reachable(broken, _STRONGER)
-    weakest = {name for name in impossible if not impossible & (_reachable([name], WEAKER) - {name})}
+    impossible = _transitive_closure(broken, _STRONGER)
+    weakest = {name for name in impossible if not impossible & (_transitive_closure([name], WEAKER) - {name})}
     return sorted(weakest), sorted(impossible - weakest)
 
 
-def _reachable(start: Iterable[str], graph: Mapping[str, tuple[str, ...]]) -> set[str]:
+def _transitive_closure(start: Iterable[str], graph: Mapping[str, tuple[str, ...]]) -> set[str]:
     found: set[str] = set()
     left = list(start)
     while left:
@@ -270,7 +270,7 @@ def _reachable(start: Iterable[str], graph: Mapping[str, tuple[str, ...]]) -> se
     return found
 
 
-def _reversed(graph: Mapping[str, tuple[str, ...]]) -> dict[str, tuple[str, ...]]:
+def _invert_relation(graph: Mapping[str, tuple[str, ...]]) -> dict[str, tuple[str, ...]]:
     turned: dict[str, list[str]] = {}
     for name, others in graph.items():
         for other in others:
@@ -278,5 +278,13 @@ def _reversed(graph: Mapping[str, tuple[str, ...]]) -> dict[str, tuple[str, ...]
     return {name: tuple(others) for name, others in turned.items()}
 
 
-_IMPLIED_BY = _reversed(ANOMALY_IMPLIES)
-_STRONGER = _reversed(WEAKER)
+_IMPLIED_BY = _invert_relation(ANOMALY_IMPLIES)
+_STRONGER = _invert_relation(WEAKER)
+
+
+# Earlier names.
+model = canonical_model_name
+forbidden = forbidden_anomalies
+weaker = implied_models
+implied = implied_anomalies
+boundary = ruled_out_models

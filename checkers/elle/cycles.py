@@ -39,7 +39,7 @@ from splitbrain.checkers.elle._graph import (
     WR,
     WW,
 )
-from splitbrain.checkers.elle.consistency import CYCLE_EXISTS, implied
+from splitbrain.checkers.elle.consistency import CYCLE_EXISTS, implied_anomalies
 from splitbrain.checkers.elle.graph import LEVELS, Graph
 
 STEPS_PER_MS = 200_000
@@ -49,7 +49,7 @@ COMPONENTS_MAX = 200
 EACH_KIND_MAX = 5
 """The number of further components that are searched for each kind of cycle."""
 
-EASY = 3
+EASY_EFFORT_MAX = 3
 """If a cycle takes more effort than this to follow, an easier one at a higher level is reported too."""
 
 Known = dict[int, dict[str, int]]
@@ -67,7 +67,7 @@ ALLOWED = {
     "G2": _PREMISE <= SERIALIZABLE,
 }
 """The edges that a cycle of each family may contain, in addition to the one that defines it."""
-_MAKES = {
+_REQUIRED_EDGES = {
     "G0": ALLOWED["G0"] & (_KIND == WW),
     "G1c": ALLOWED["G1c"] & ((_KIND == WR) | (_PREMISE == READ_COMMITTED)),
     "G-single": (_PREMISE <= CONSISTENT_VIEW)
@@ -77,15 +77,15 @@ _MAKES = {
 }
 
 
-def type_of(family: str, level: int) -> str:
+def anomaly_name(family: str, level: int) -> str:
     """Return the anomaly's name for a family of cycles and a level, such as "G-single-item-realtime"."""
     item = "-item" if family in ("G-single", "G-nonadjacent", "G2") else ""
     return family + item + LEVELS[level]
 
 
-def inferable() -> list[str]:
+def inferable_anomalies() -> list[str]:
     """Return the anomalies that inferred edges can cause."""
-    return [type_of(family, level) for family in FAMILIES[2:] for level in range(len(LEVELS))]
+    return [anomaly_name(family, level) for family in FAMILIES[2:] for level in range(len(LEVELS))]
 
 
 @dataclass(frozen=True, slots=True)
@@ -121,19 +121,19 @@ class Cycles:
 
 
 def is_acyclic(graph: Graph) -> bool:
-    return not len(members(graph))
+    return not len(transactions_on_cycles(graph))
 
 
-def members(graph: Graph) -> NDArray[np.int64]:
+def transactions_on_cycles(graph: Graph) -> NDArray[np.int64]:
     """Return the transactions that lie on a cycle."""
-    first, to, how = _graph.rows(graph.nodes, graph.source, graph.target, graph.edge)
-    component, count = _graph.components(first, to, how, ALLOWED["G2"])
+    first, to, how = _graph.group_edges_by_source(graph.nodes, graph.source, graph.target, graph.edge)
+    component, count = _graph.strongly_connected_components(first, to, how, ALLOWED["G2"])
     if count == graph.nodes:
         return np.empty(0, np.int64)
     return np.flatnonzero((np.bincount(component, minlength=count)[component] > 1)[: graph.transactions])
 
 
-def find(graph: Graph, level: int, timeout_ms: int, inferred_effort: int, known: Known) -> Cycles:
+def find_cycles(graph: Graph, level: int, timeout_ms: int, inferred_effort: int, known: Known) -> Cycles:
     """Find the cycles in the graph of one level. `known` has those of lower levels, and is updated.
 
     `inferred_effort` is the number of direct edges that an inferred one counts as, when simple cycles are
@@ -164,7 +164,7 @@ def find(graph: Graph, level: int, timeout_ms: int, inferred_effort: int, known:
     # A component with a G-nonadjacent cycle that was not searched may also have a G-single.
     left = set(np.flatnonzero(exists["G-nonadjacent"]).tolist()) - searched
     if left and not _is_covered("G-single", level, seen):
-        found.unsure.append(type_of("G-single", level))
+        found.unsure.append(anomaly_name("G-single", level))
     return found
 
 
@@ -172,7 +172,7 @@ def _is_covered(family: str, level: int, seen: set[str]) -> bool:
     """Return whether a cycle of this family or a more severe one was reported, at this level or a lower
     one."""
     worse = FAMILIES[: FAMILIES.index(family) + 1]
-    return bool(seen.intersection(type_of(one, at) for one in worse for at in range(level + 1)))
+    return bool(seen.intersection(anomaly_name(one, at) for one in worse for at in range(level + 1)))
 
 
 def _search(
@@ -189,15 +189,17 @@ def _search(
     here: set[str] = set()
     steps = steps_max
     for family in families:
-        name = type_of(family, level)
-        if name in implied(here):
+        name = anomaly_name(family, level)
+        if name in implied_anomalies(here):
             continue
-        easier_than = min((shown[other] for other in shown if name in implied([other])), default=None)
-        if easier_than is not None and easier_than <= EASY:
+        easier_than = min(
+            (shown[other] for other in shown if name in implied_anomalies([other])), default=None
+        )
+        if easier_than is not None and easier_than <= EASY_EFFORT_MAX:
             continue
         cycle, steps = parts.search(family, part, steps)
-        effort = _effort(cycle, inferred_effort)
-        if cycle and (easier_than is None or (effort <= easier_than and _uses_order(cycle, level))):
+        effort = _difficulty_score(cycle, inferred_effort)
+        if cycle and (easier_than is None or (effort <= easier_than and _has_order_edge(cycle, level))):
             here.add(name)
             shown[name] = effort
             found.cycles.append(Cycle(name, level, cycle))
@@ -206,13 +208,13 @@ def _search(
         steps = steps or steps_max
 
 
-def _uses_order(steps: tuple[Step, ...], level: int) -> bool:
+def _has_order_edge(steps: tuple[Step, ...], level: int) -> bool:
     """Return whether the cycle uses an edge of the level's order. Always true at level 0."""
     order = {1: PROCESS, 2: REALTIME}.get(level)
     return order is None or any(step.kind == order for step in steps)
 
 
-def _effort(steps: tuple[Step, ...], inferred: int) -> int:
+def _difficulty_score(steps: tuple[Step, ...], inferred: int) -> int:
     """Return a score for how hard the cycle is to follow: its length, with inferred edges weighted more."""
     return sum(1 if step.premise < CONSISTENT_VIEW else inferred for step in steps)
 
@@ -222,8 +224,8 @@ class _Components:
     nodes."""
 
     def __init__(self, graph: Graph) -> None:
-        first, to, how = _graph.rows(graph.nodes, graph.source, graph.target, graph.edge)
-        component, count = _graph.components(first, to, how, ALLOWED["G2"])
+        first, to, how = _graph.group_edges_by_source(graph.nodes, graph.source, graph.target, graph.edge)
+        component, count = _graph.strongly_connected_components(first, to, how, ALLOWED["G2"])
         sizes = np.bincount(component, minlength=count)
         nodes = np.flatnonzero(sizes[component] > 1)
         order = np.lexsort((nodes, component[nodes], sizes[component[nodes]]))
@@ -239,8 +241,10 @@ class _Components:
         number[self.nodes] = np.arange(len(self.nodes), dtype=np.int32)
         inside = (number[graph.source] >= 0) & (component[graph.source] == component[graph.target])
         edges = (number[graph.source[inside]], number[graph.target[inside]], graph.edge[inside])
-        self.plain = _graph.make_searchable(*_graph.rows(len(self.nodes), *edges))
-        self.doubled = _graph.make_searchable(*_graph.rows(2 * len(self.nodes), *_graph.double_nodes(*edges)))
+        self.plain = _graph.make_searchable(*_graph.group_edges_by_source(len(self.nodes), *edges))
+        self.doubled = _graph.make_searchable(
+            *_graph.group_edges_by_source(2 * len(self.nodes), *_graph.build_snapshot_isolation_graph(*edges))
+        )
         self._components: dict[str, NDArray[np.int32]] = {}
 
     def members(self, part: int) -> list[int]:
@@ -251,7 +255,9 @@ class _Components:
     def has_cycles(self, family: str) -> NDArray[np.bool_]:
         """Return, for each component, whether it has a cycle of this family or a more severe one."""
         rows = self.doubled if family == "G-nonadjacent" else self.plain
-        component, count = _graph.components(rows.first, rows.to, rows.how, ALLOWED[family])
+        component, count = _graph.strongly_connected_components(
+            rows.first, rows.to, rows.how, ALLOWED[family]
+        )
         self._components[family] = component
         cyclic = np.bincount(component, minlength=count)[component] > 1
         starts = self.bounds[:-1] * (2 if family == "G-nonadjacent" else 1)
@@ -265,7 +271,7 @@ class _Components:
         rows = self.doubled if doubled else self.plain
         component = self._components[family if family != "G-single" else "G2"]
         low, high = (rows.first[self.bounds[part : part + 2] * (2 if doubled else 1)]).tolist()
-        candidates = low + np.flatnonzero(_MAKES[family][rows.how[low:high]])
+        candidates = low + np.flatnonzero(_REQUIRED_EDGES[family][rows.how[low:high]])
         candidates = candidates[np.argsort(rows.how[candidates] % KINDS != RW, kind="stable")]
         edges = np.empty(0, np.int64)
         # Try the weakest premises first, because such cycles are the easiest to understand.
@@ -274,9 +280,11 @@ class _Components:
             edges, steps = _graph.shortest_cycle(rows, component, candidates, allowed, 2, steps)
             if len(edges) or not steps or (allowed == ALLOWED[family]).all():
                 break
-        return self._steps(rows, edges, doubled), steps
+        return self._edges_to_steps(rows, edges, doubled), steps
 
-    def _steps(self, rows: _graph.Rows, edges: NDArray[np.int64], doubled: bool) -> tuple[Step, ...]:
+    def _edges_to_steps(
+        self, rows: _graph.SparseGraph, edges: NDArray[np.int64], doubled: bool
+    ) -> tuple[Step, ...]:
         """Convert a cycle's edges to steps between transactions. A path through auxiliary nodes is one
         step."""
         steps: list[Step] = []
@@ -313,3 +321,11 @@ def _rotate_to_first(steps: list[Step]) -> Iterator[Step]:
 
 around = normalize_cycle
 """The earlier name of `normalize_cycle`."""
+
+
+# Earlier names.
+EASY = EASY_EFFORT_MAX
+type_of = anomaly_name
+inferable = inferable_anomalies
+members = transactions_on_cycles
+find = find_cycles

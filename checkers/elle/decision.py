@@ -15,6 +15,6 @@ class Decisions(DirectDecisions):
     """Decides all models for one history. Prefix consistency takes a second analysis, of a derived one."""
 
     def _decide(self, model: str) -> Decision:
-        if rules.RULES[model].method == "halves" and not self.acyclic:
-            return Decision(*prefix.find(self.history))
+        if rules.RULES[model].method == "split transactions" and not self.acyclic:
+            return Decision(*prefix.find_violations(self.history))
         return super()._decide(model)

@@ -59,12 +59,14 @@ class Graph:
         )
 
 
-def with_order(graph: Graph, level: int, transactions: Transactions, happened: NDArray[np.bool_]) -> Graph:
+def with_order_edges(
+    graph: Graph, level: int, transactions: Transactions, happened: NDArray[np.bool_]
+) -> Graph:
     """Return the graph with the order edges of a level: none (0), process (1) or real time (2)."""
     if level == 0:
         return graph
     from splitbrain.checkers.elle import _graph
-    from splitbrain.checkers.linearizability._zones import intern
+    from splitbrain.checkers.linearizability._zones import intern_values
 
     count = len(happened)
     room = 3 * count + 1
@@ -72,11 +74,17 @@ def with_order(graph: Graph, level: int, transactions: Transactions, happened: N
     edge = np.empty(room, np.int8)
     nodes = graph.nodes
     if level == 1:
-        process = intern(np.zeros(count, np.int32), transactions.process)
+        process = intern_values(np.zeros(count, np.int32), transactions.process)
         processes = int(process.max(initial=-1)) + 1
-        used = _graph.process_edges(process, happened, processes, source, target, edge)
+        used = _graph.add_process_edges(process, happened, processes, source, target, edge)
     else:
         invoke = np.where(happened, transactions.invoke, -1)
         complete = np.where(transactions.outcome == OK, transactions.complete, -1)  # others may commit later
-        used, nodes = _graph.order_edges(transactions.events, invoke, complete, nodes, source, target, edge)
+        used, nodes = _graph.add_real_time_edges(
+            transactions.events, invoke, complete, nodes, source, target, edge
+        )
     return graph.with_edges(Graph(count, nodes, source[:used], target[:used], edge[:used]))
+
+
+# Earlier names.
+with_order = with_order_edges

@@ -11,7 +11,7 @@ Rules
    combined constraints do, because one order of versions must satisfy them all.
 5. Each read may go to a different server. So a read must reflect the predecessors of a write on other keys
    only if a read guarantee is promised too. The guarantees then add up to PRAM or, with all four, to causal
-   consistency of the individual operations (`across_keys`).
+   consistency of the individual operations (`check_across_keys`).
 
 A client is a process, and its operations count equally within and across transactions. Values of failed or
 unfinished transactions are ordinary versions, because isolation is a separate property.
@@ -40,14 +40,14 @@ from splitbrain.checkers.elle._guarantees import (
     OWN,
     READ_YOUR_WRITES,
     WRITES_FOLLOW_READS,
-    Demands,
+    VersionConstraints,
 )
 from splitbrain.checkers.elle._history import History
-from splitbrain.checkers.elle._workloads import history_of
+from splitbrain.checkers.elle._workloads import find_dependencies
 from splitbrain.checkers.elle.cases import Case
 from splitbrain.checkers.elle.transactions import APPEND, READ, Transactions
 from splitbrain.checkers.elle.words import value_text
-from splitbrain.checkers.linearizability._zones import intern
+from splitbrain.checkers.linearizability._zones import intern_values
 from splitbrain.harness.history import FAIL, INFO, OK
 
 Micros = NDArray[np.int64]
@@ -72,34 +72,37 @@ OF_READS = {"read-your-writes", "monotonic-reads"}
 OF_PRAM = OF_READS | {"monotonic-writes"}
 
 
-def find(history: History, models: Collection[str]) -> dict[str, list[Case]]:
+def find_violations(history: History, models: Collection[str]) -> dict[str, list[Case]]:
     """Return the violations of the combined guarantees in `models`, named as the anomaly of the first."""
     anomaly = GUARANTEES[next(iter(models))].anomaly
     transactions = history.transactions
     if not len(transactions.kind):
         return {}
     of = transactions.writers
-    process = intern(np.zeros(len(transactions), np.int32), transactions.process)
+    process = intern_values(np.zeros(len(transactions), np.int32), transactions.process)
     observed = history.observed()
     writes = (transactions.kind != READ) & history.happened[of]
-    place = intern(process[of].astype(np.int32), transactions.key)
-    made = _guarantees.demands(
+    place = intern_values(process[of].astype(np.int32), transactions.key)
+    made = _guarantees.find_version_constraints(
         transactions.begin, history.happened, writes, place, transactions.key, observed
     )
     demanded = [GUARANTEES[model].demands for model in models]
     if (transactions.kind == APPEND).any():
         made = _concatenate(
-            [_filter_by_reason(made, [OWN, WRITES_FOLLOW_READS]), *_omissions(transactions, writes, place)]
+            [
+                _filter_by_reason(made, [OWN, WRITES_FOLLOW_READS]),
+                *_missing_append_constraints(transactions, writes, place),
+            ]
         )
     else:
         demanded.append(OWN)  # rule 1
-    edges = _with_known(_filter_by_reason(made, demanded), observed, len(transactions.kind))
+    edges = _with_known_constraints(_filter_by_reason(made, demanded), observed, len(transactions.kind))
     if len(transactions.keys) > 1:
-        edges = _concatenate([edges, *_between_keys(history, observed, models)])
+        edges = _concatenate([edges, *_cross_key_constraints(history, observed, models)])
     return {anomaly: cases} if (cases := _find_cycles(transactions, edges, anomaly)) else {}
 
 
-def stronger(models: Collection[str]) -> str:
+def implying_model(models: Collection[str]) -> str:
     """Return the model that implies all these guarantees across keys, or "" if one order of versions
     suffices."""
     if OF_READS.isdisjoint(models) or OF_READS.issuperset(models):
@@ -107,12 +110,12 @@ def stronger(models: Collection[str]) -> str:
     return "causal" if "writes-follow-reads" in models else "PRAM"
 
 
-def across_keys(history: History, models: Collection[str]) -> tuple[dict[str, list[Case]], str]:
+def check_across_keys(history: History, models: Collection[str]) -> tuple[dict[str, list[Case]], str]:
     """Check the guarantees across keys (rule 5). Return the violations, and the reason if the result is
     unknown."""
     from splitbrain.checkers.elle import visibility
 
-    model = stronger(models)
+    model = implying_model(models)
     transactions = history.transactions
     of = transactions.writers
     columns = {name: getattr(transactions, name)[of] for name in ("invoke", "complete", "process")}
@@ -120,23 +123,28 @@ def across_keys(history: History, models: Collection[str]) -> tuple[dict[str, li
     operations = replace(transactions, begin=np.arange(len(of) + 1), outcome=outcome, **columns)
     lists = bool((transactions.kind == APPEND).any())
     try:
-        found = visibility.find(history_of(operations, "list-append" if lists else "rw-register"), model)
-    except visibility.TooMany as error:
+        found = visibility.find_violations(
+            find_dependencies(operations, "list-append" if lists else "rw-register"), model
+        )
+    except visibility.WorkLimitExceeded as error:
         return {}, str(error)
     if not found or OF_PRAM.issubset(models):
         return found, ""
-    return {}, unproven(models)
+    return {}, explain_undecided(models)
 
 
-def unproven(models: Collection[str]) -> str:
+def explain_undecided(models: Collection[str]) -> str:
     """Return the explanation for guarantees that hold per key but cannot be decided across keys."""
     return (
-        f"one order of versions keeps {', '.join(models)}; across keys only {stronger(models)} would prove "
+        f"one order of versions keeps {', '.join(models)}; "
+        f"across keys only {implying_model(models)} would prove "
         "that, and it does not hold"
     )
 
 
-def _omissions(transactions: Transactions, appends: NDArray[np.bool_], place: Micros) -> Iterator[Demands]:
+def _missing_append_constraints(
+    transactions: Transactions, appends: NDArray[np.bool_], place: Micros
+) -> Iterator[VersionConstraints]:
     """Yield a constraint for each read of a list that lacks an element which its client appended or read
     before.
 
@@ -144,15 +152,17 @@ def _omissions(transactions: Transactions, appends: NDArray[np.bool_], place: Mi
     makes a version older than the initial state.
     """
     reads = (transactions.kind == READ) & (transactions.outcome == OK)[transactions.writers]
-    missed = _guarantees.omissions(
+    missed = _guarantees.find_missing_own_appends(
         reads, appends, place, transactions.value, transactions.low, transactions.high, transactions.elements
     )
     for why, past in zip((READ_YOUR_WRITES, MONOTONIC_READS), missed, strict=True):
         read = np.flatnonzero(past >= 0)
-        yield _demands(past[read], len(place) + transactions.key[read], why, past[read], read)
+        yield _build_constraints(past[read], len(place) + transactions.key[read], why, past[read], read)
 
 
-def _between_keys(history: History, observed: _guarantees.Observed, models: Collection[str]) -> list[Demands]:
+def _cross_key_constraints(
+    history: History, observed: _guarantees.ObservedVersions, models: Collection[str]
+) -> list[VersionConstraints]:
     """Return the constraints that order a client's writes across keys (rule 3).
 
     Each read gets an auxiliary node for everything that its client has read so far. These nodes are numbered
@@ -167,42 +177,48 @@ def _between_keys(history: History, observed: _guarantees.Observed, models: Coll
     if "monotonic-writes" in models:
         wrote, by = rows[writes], process[writes]
         next_ = np.flatnonzero(by[1:] == by[:-1])
-        found.append(_demands(wrote[next_], wrote[next_ + 1], OWN, wrote[next_], wrote[next_ + 1]))
+        found.append(_build_constraints(wrote[next_], wrote[next_ + 1], OWN, wrote[next_], wrote[next_ + 1]))
     if "writes-follow-reads" in models:
         known = len(transactions.kind) + len(transactions.keys) + np.arange(len(transactions.kind))
         for version in (observed.found, observed.left):
             read = rows[~writes & (version[rows] >= 0)]
-            found.append(_demands(version[read], known[read], WRITES_FOLLOW_READS, read, read))
+            found.append(_build_constraints(version[read], known[read], WRITES_FOLLOW_READS, read, read))
         # the latest read at or before each row
         last = np.maximum.accumulate(np.where(writes, -1, np.arange(len(rows))))
         last = np.concatenate([[-1], last[:-1]])
         follows = np.flatnonzero((last >= 0) & (process[last] == process))
         to = np.where(writes, rows, known[rows])
         found.append(
-            _demands(known[rows[last[follows]]], to[follows], LINK, rows[last[follows]], rows[follows])
+            _build_constraints(
+                known[rows[last[follows]]], to[follows], LINK, rows[last[follows]], rows[follows]
+            )
         )
     return found
 
 
-def _demands(source: Micros, target: Micros, why: int, before: Micros, after: Micros) -> Demands:
-    return Demands(source, target, np.full(len(source), why, np.int8), before, after)
+def _build_constraints(
+    source: Micros, target: Micros, why: int, before: Micros, after: Micros
+) -> VersionConstraints:
+    return VersionConstraints(source, target, np.full(len(source), why, np.int8), before, after)
 
 
-def _filter_by_reason(made: Demands, reasons: Sequence[int]) -> Demands:
+def _filter_by_reason(made: VersionConstraints, reasons: Sequence[int]) -> VersionConstraints:
     kept = np.isin(made.why, reasons)
-    return Demands._make(column[kept] for column in made)
+    return VersionConstraints._make(column[kept] for column in made)
 
 
-def _concatenate(parts: Sequence[Demands]) -> Demands:
-    return Demands._make(np.concatenate(columns) for columns in zip(*parts, strict=True))
+def _concatenate(parts: Sequence[VersionConstraints]) -> VersionConstraints:
+    return VersionConstraints._make(np.concatenate(columns) for columns in zip(*parts, strict=True))
 
 
-def _with_known(made: Demands, observed: _guarantees.Observed, micros: int) -> Demands:
+def _with_known_constraints(
+    made: VersionConstraints, observed: _guarantees.ObservedVersions, micros: int
+) -> VersionConstraints:
     """Add the constraints that always hold: the order that lists show, and that the initial state comes
     first."""
     nothing = np.flatnonzero(made.target >= micros)
     older, newer = observed.older, observed.newer
-    return Demands(
+    return VersionConstraints(
         np.concatenate([made.source, older, made.target[nothing]]),
         np.concatenate([made.target, newer, made.source[nothing]]),
         np.concatenate(
@@ -213,57 +229,73 @@ def _with_known(made: Demands, observed: _guarantees.Observed, micros: int) -> D
     )
 
 
-def _find_cycles(transactions: Transactions, edges: Demands, anomaly: str) -> list[Case]:
+def _find_cycles(transactions: Transactions, edges: VersionConstraints, anomaly: str) -> list[Case]:
     nodes = 2 * len(transactions.kind) + len(transactions.keys)
     source, target = edges.source.astype(np.int32), edges.target.astype(np.int32)
     every = np.ones(_graph.KINDS, np.bool_)
-    component, count = _graph.components(*_graph.rows(nodes, source, target, edges.why), every)
+    component, count = _graph.strongly_connected_components(
+        *_graph.group_edges_by_source(nodes, source, target, edges.why), every
+    )
     if count == nodes:
         return []
     sizes = np.bincount(component, minlength=count)
     cases = []
     for part in np.flatnonzero(sizes > 1)[:SHOWN_MAX].tolist():
         inside = np.flatnonzero((component[source] == part) & (component[target] == part))
-        rows = _graph.make_searchable(*_graph.rows(nodes, source[inside], target[inside], edges.why[inside]))
+        rows = _graph.make_searchable(
+            *_graph.group_edges_by_source(nodes, source[inside], target[inside], edges.why[inside])
+        )
         candidates = np.arange(len(inside))
         found, _ = _graph.shortest_cycle(rows, component, candidates, every, 2, cycles.STEPS_PER_MS * 1000)
         steps = []
         for at in found.tolist():
             same = (source == rows.origin[at]) & (target == rows.to[at]) & (edges.why == rows.how[at])
             steps.append(int(same.argmax()))
-        cases.append(_case(transactions, edges, steps, anomaly))
+        cases.append(_build_case(transactions, edges, steps, anomaly))
     return cases
 
 
-def _case(transactions: Transactions, edges: Demands, steps: list[int], anomaly: str) -> Case:
+def _build_case(
+    transactions: Transactions, edges: VersionConstraints, steps: list[int], anomaly: str
+) -> Case:
     first = next(place for place, at in enumerate(steps) if edges.why[at] != LINK)
-    told, who, before = [], set(), -1
+    text, who, before = [], set(), -1
     for at in steps[first:] + steps[:first]:
         why, after = int(edges.why[at]), int(edges.after[at])
         before = int(edges.before[at]) if why != LINK else before
         if edges.target[at] >= len(transactions.kind) + len(transactions.keys):
             continue  # an auxiliary node: the following steps name the write
-        one, other = transactions.of_micro(before), transactions.of_micro(after)
+        one, other = transactions.transaction_of(before), transactions.transaction_of(after)
         who |= {one, other}
         key = transactions.keys[transactions.key[after]]
         if why == LISTED:
-            told.append(f"{key} had {_value(transactions, before)} before {_value(transactions, after)}")
+            text.append(
+                f"{key} had {_original_value(transactions, before)} "
+                f"before {_original_value(transactions, after)}"
+            )
         elif why != FIRST:
-            told.append(
+            text.append(
                 f"process {transactions.process[one]} {_describe_micro(transactions, before)} (event "
                 f"{transactions.event(one)}), and after that {_describe_micro(transactions, after)} (event "
                 f"{transactions.event(other)})"
             )
-    return Case(transactions, anomaly, "; ".join(told), tuple(sorted(who)))
+    return Case(transactions, anomaly, "; ".join(text), tuple(sorted(who)))
 
 
 def _describe_micro(transactions: Transactions, micro: int) -> str:
-    transaction = transactions.of_micro(micro)
+    transaction = transactions.transaction_of(micro)
     f, key, value = transactions.micro_operations(transaction)[micro - int(transactions.begin[transaction])]
     if f == "append":
         return f"appended {value_text(value)} to {key}"
     return f"{'read' if f == 'r' else 'wrote'} {key} = {value_text(value)}"
 
 
-def _value(transactions: Transactions, micro: int) -> Any:
+def _original_value(transactions: Transactions, micro: int) -> Any:
     return transactions.name(int(transactions.value[micro]))
+
+
+# Earlier names.
+find = find_violations
+stronger = implying_model
+across_keys = check_across_keys
+unproven = explain_undecided

@@ -12,16 +12,15 @@ import numpy as np
 from numpy.typing import NDArray
 
 from splitbrain.checkers.elle import _findings, _graph, _list_views, _lists, cycles
-from splitbrain.checkers.elle._guarantees import Observed
-from splitbrain.checkers.elle._inference import Premises
-from splitbrain.checkers.elle._writes import appended_twice as appended_twice
-from splitbrain.checkers.elle._writes import index_writes
+from splitbrain.checkers.elle._guarantees import ObservedVersions
+from splitbrain.checkers.elle._inference import PremiseReads
+from splitbrain.checkers.elle._writes import duplicate_append_error, index_writes
 from splitbrain.checkers.elle.cycles import Step
-from splitbrain.checkers.elle.graph import KIND_NAMES, Graph, with_order
-from splitbrain.checkers.elle.orders import Write, by_key
-from splitbrain.checkers.elle.seen import Seen
+from splitbrain.checkers.elle.graph import KIND_NAMES, Graph, with_order_edges
+from splitbrain.checkers.elle.orders import Write, group_writes_by_key
+from splitbrain.checkers.elle.seen import ReadsAndWrites
 from splitbrain.checkers.elle.transactions import Transactions
-from splitbrain.checkers.elle.words import Names, Reason, order_reason, value_text
+from splitbrain.checkers.elle.words import Reason, TransactionNames, order_reason, value_text
 from splitbrain.harness.history import OK
 
 
@@ -33,10 +32,10 @@ class ListAppend:
     unfinished: ClassVar[bool] = False
     explained: ClassVar[bool] = True
     transactions: Transactions
-    lists: _lists.Lists
-    orders: _lists.Orders
+    lists: _lists.ListColumns
+    orders: _lists.VersionOrders
     view: NDArray[np.int64]
-    """The number of other transactions' elements that each read found. See `_lists.views`."""
+    """The number of other transactions' elements that each read found. See `_lists.view_lengths`."""
     prefix: NDArray[np.int64]
     """The same length if the view is a prefix of its key's order, and otherwise negative
     (`_lists.read_prefixes`)."""
@@ -49,7 +48,7 @@ class ListAppend:
         """Analyse the transactions. Raises BrokenHistory if an element is appended twice."""
         keys = len(transactions.keys)
         of, reads, failed, slots, previous, overwritten = index_writes(transactions)
-        lists = _lists.Lists(
+        lists = _lists.ListColumns(
             begin=transactions.begin,
             of=of,
             reads=reads,
@@ -64,7 +63,7 @@ class ListAppend:
             previous=previous,
             overwritten=overwritten,
         )
-        view = _lists.views(lists)
+        view = _lists.view_lengths(lists)
         orders = _lists.version_orders(lists, view, keys)
         seen = _lists.read_prefixes(lists, orders, view)
         happened = _lists.effective_transactions(lists, orders, seen)
@@ -72,7 +71,7 @@ class ListAppend:
         _lists.find_direct_anomalies(lists, orders, seen, findings)
         room = _lists.max_edges(lists)
         source, target, edge = np.empty(room, np.int32), np.empty(room, np.int32), np.empty(room, np.int8)
-        used, nodes = _lists.edges(lists, orders, view, seen, happened, source, target, edge)
+        used, nodes = _lists.add_dependency_edges(lists, orders, view, seen, happened, source, target, edge)
         graph = Graph(len(transactions), nodes, source[:used], target[:used], edge[:used])
         return cls(transactions, lists, orders, view, seen, happened, findings, graph)
 
@@ -83,7 +82,7 @@ class ListAppend:
     @property
     def ordered(self) -> bool:
         """Whether the reads determine the order of all appends."""
-        return not self.unordered()
+        return not self.unordered_writes()
 
     @property
     def disordered(self) -> str:
@@ -91,12 +90,12 @@ class ListAppend:
         kinds = (_findings.INCOMPATIBLE, _findings.DUPLICATE, _findings.GARBAGE)
         return " and ".join(_findings.NAMES[kind] for kind in kinds if self.findings.counts[kind])
 
-    def suspect(self, level: int) -> tuple[ListAppend, int] | None:
+    def part_to_search(self, level: int) -> tuple[ListAppend, int] | None:
         """Return the history to search for cycles and the lowest level to search, or None if `level` is
         acyclic."""
         return None if cycles.is_acyclic(self.graph(level)) else (self, 0)
 
-    def unordered(self) -> list[list[Write]]:
+    def unordered_writes(self) -> list[list[Write]]:
         """Return, per key, the appends whose position no read shows. Only each transaction's first is
         included."""
         tails: dict[tuple[int, int], Write] = {}
@@ -105,39 +104,49 @@ class ListAppend:
             transaction, key = int(lists.of[micro]), int(lists.key[micro])
             if self.happened[transaction]:
                 tails.setdefault((key, transaction), Write(micro, transaction, ()))
-        return by_key(tails)
+        return group_writes_by_key(tails)
 
-    def seen(self) -> Seen:
+    def reads_and_writes(self) -> ReadsAndWrites:
         lists, graph = self.lists, self.dependencies
-        reads, writers, length = _list_views.writers_read(
+        reads, writers, length = _list_views.find_observed_writers(
             lists, self.orders, self.view, self.prefix, self.happened
         )
         kind, premise = graph.edge % _graph.KINDS, graph.edge // _graph.KINDS
         proven = ((kind == _graph.WR) | (kind == _graph.WW)) & (premise <= _graph.READ_COMMITTED)
-        return Seen(
-            Premises(reads, lists.key[reads], lists.of[reads], writers),
+        return ReadsAndWrites(
+            PremiseReads(reads, lists.key[reads], lists.of[reads], writers),
             length,
             np.flatnonzero(~lists.reads & (lists.overwritten < 0) & self.happened[lists.of]),
             replace(graph.only(proven), nodes=graph.transactions),  # no such edge touches a tail's hub
         )
 
-    def observed(self) -> Observed:
-        return _list_views.observed(self.lists, self.orders, self.view, self.prefix, self.happened)
+    def observed_versions(self) -> ObservedVersions:
+        return _list_views.find_observed_versions(
+            self.lists, self.orders, self.view, self.prefix, self.happened
+        )
 
     def explainer(self) -> ListReasons:
         return ListReasons(self)
 
-    def part(self, which: NDArray[np.bool_]) -> ListAppend:
+    def select_transactions(self, which: NDArray[np.bool_]) -> ListAppend:
         """Return the analysis of only the selected transactions."""
         return ListAppend.of(self.transactions.take(which))
 
-    def guide(self, level: int) -> Graph:
+    def guide_graph(self, level: int) -> Graph:
         """Return the graph that guides the first guess at the order of all writes."""
         return self.graph(level)
 
     def graph(self, level: int) -> Graph:
         """Return the dependency graph with the order edges of `level`."""
-        return with_order(self.dependencies, level, self.transactions, self.happened)
+        return with_order_edges(self.dependencies, level, self.transactions, self.happened)
+
+    # The names that the `History` protocol requires.
+    suspect = part_to_search
+    unordered = unordered_writes
+    seen = reads_and_writes
+    observed = observed_versions
+    part = select_transactions
+    guide = guide_graph
 
 
 @dataclass(frozen=True)
@@ -150,7 +159,7 @@ class ListReasons:
     def transactions(self) -> Transactions:
         return self.history.transactions
 
-    def reason(self, names: Names, level: int, step: Step, to: int) -> Reason:
+    def reason(self, names: TransactionNames, level: int, step: Step, to: int) -> Reason:
         kind = KIND_NAMES[step.kind]
         one, other = names[step.transaction], names[to]
         if kind in ("process", "realtime"):
@@ -163,18 +172,22 @@ class ListReasons:
 
     def _explain_ww(self, a: int, b: int, one: str, other: str) -> Reason:
         position = self.history.orders.position
-        for micro in self._micro(b, reads=False):
-            for before in self._micro(a, reads=False):
+        for micro in self._micro_operations(b, reads=False):
+            for before in self._micro_operations(a, reads=False):
                 if self._key(before) != self._key(micro):
                     continue
-                key, value, earlier = self._key(micro), self._value(micro), self._value(before)
+                key, value, earlier = (
+                    self._key(micro),
+                    self._original_value(micro),
+                    self._original_value(before),
+                )
                 if position[micro] > position[before] >= 0:
                     return Reason(
                         f"{other} appended {value} to {key} after {one}'s {earlier}", key, earlier, value
                     )
                 if position[micro] < 0 <= position[before]:
                     why = (
-                        f"{other} appended {value} to {key}, and the longest list that anybody read there "
+                        f"{other} appended {value} to {key}, and the longest list that was read there "
                         f"has {one}'s {earlier}, not {value}"
                     )
                     return Reason(why, key, earlier, value)
@@ -187,33 +200,36 @@ class ListReasons:
         raise AssertionError("a ww edge follows from two appends")
 
     def _explain_wr(self, a: int, b: int, one: str, other: str) -> Reason:
-        for micro in self._micro(b, reads=True):
+        for micro in self._micro_operations(b, reads=True):
             history = self.history
-            append = _lists.last_seen(
+            append = _lists.last_observed_append(
                 history.lists, history.orders, history.view, history.prefix, history.happened, micro
             )
             if append >= 0 and history.lists.of[append] == a:
-                key, value = self._key(micro), self._value(append)
+                key, value = self._key(micro), self._original_value(append)
                 return Reason(
-                    f"{other} read {one}'s {value} in {key}", key, value, self.transactions.told_list(micro)
+                    f"{other} read {one}'s {value} in {key}",
+                    key,
+                    value,
+                    self.transactions.original_list(micro),
                 )
         raise AssertionError("a wr edge follows from a read")
 
     def _explain_rw(self, a: int, b: int, one: str, other: str) -> Reason:
         history = self.history
-        for read in self._micro(a, reads=True):
-            for micro in self._micro(b, reads=False):
+        for read in self._micro_operations(a, reads=True):
+            for micro in self._micro_operations(b, reads=False):
                 if history.lists.key[micro] != history.lists.key[read] or history.prefix[read] < 0:
                     continue
                 position = history.orders.position[micro]
                 if position < 0 or position >= history.prefix[read]:
-                    key, value = self._key(micro), self._value(micro)
-                    saw = self.transactions.told_list(read)
+                    key, value = self._key(micro), self._original_value(micro)
+                    saw = self.transactions.original_list(read)
                     why = f"{one} read {key} = {value_text(saw)}, without {other}'s {value}"
                     return Reason(why, key, saw, value)
         raise AssertionError("an rw edge follows from a read and an append")
 
-    def _micro(self, transaction: int, *, reads: bool) -> list[int]:
+    def _micro_operations(self, transaction: int, *, reads: bool) -> list[int]:
         """Return the transaction's reads, or its appends if `reads` is false."""
         begin = self.transactions.begin
         span = range(int(begin[transaction]), int(begin[transaction + 1]))
@@ -222,5 +238,9 @@ class ListReasons:
     def _key(self, micro: int) -> Any:
         return self.transactions.keys[self.transactions.key[micro]]
 
-    def _value(self, micro: int) -> Any:
+    def _original_value(self, micro: int) -> Any:
         return self.transactions.name(int(self.transactions.value[micro]))
+
+
+# Earlier names.
+appended_twice = duplicate_append_error

@@ -38,16 +38,16 @@ from splitbrain.checkers.elle import _graph, cycles, witness
 from splitbrain.checkers.elle._graph import KINDS, LINK, RW, SERIALIZABLE, WW
 from splitbrain.checkers.elle._history import History
 from splitbrain.checkers.elle._history import Write as Write
-from splitbrain.checkers.elle.cases import Case, Explainer, of_cycle
-from splitbrain.checkers.elle.cycles import FAMILIES, Cycle, Step, type_of
+from splitbrain.checkers.elle.cases import Case, Explainer, case_from_cycle
+from splitbrain.checkers.elle.cycles import FAMILIES, Cycle, Step, anomaly_name
 from splitbrain.checkers.elle.graph import LEVELS, Graph
 from splitbrain.checkers.elle.transactions import Transactions
-from splitbrain.checkers.elle.words import Names, Reason, value_text
+from splitbrain.checkers.elle.words import Reason, TransactionNames, value_text
 
 TRANSACTIONS_MAX = 5000
 WORK_MAX = 500_000
 """The search's budget of inner-loop iterations, about half a second."""
-SUPPOSED = SERIALIZABLE + 1
+ASSUMED = SERIALIZABLE + 1
 """The premise of an edge that follows from an assumed order of writes (see `_graph.NONE`)."""
 DEPTH_MAX = 200
 """The maximum number of nested assumptions, not counting forced ones."""
@@ -55,14 +55,14 @@ CASES_MAX = 8
 """The maximum number of a refutation's cycles that are reported."""
 
 
-UNSEEN = "nobody saw the order of some writes"
+UNOBSERVED_ORDER = "no read shows the order of some writes"
 
 
-class TooLong(Exception):
+class SearchLimitExceeded(Exception):
     """The search gave up before it had tried all orders. The message says why."""
 
 
-def by_key(writes: dict[tuple[int, int], Write]) -> list[list[Write]]:
+def group_writes_by_key(writes: dict[tuple[int, int], Write]) -> list[list[Write]]:
     """Group writes, indexed by (key, transaction), by key. Keys with a single write are dropped."""
     keys: dict[int, list[Write]] = {}
     for (key, _), write in writes.items():
@@ -71,7 +71,7 @@ def by_key(writes: dict[tuple[int, int], Write]) -> list[list[Write]]:
 
 
 @dataclass(slots=True, eq=False)
-class Supposition:
+class AssumedOrder:
     """The assumption that one write of a key preceded another. Compared by identity."""
 
     first: Write
@@ -88,36 +88,36 @@ class Supposition:
 
 _Edge = tuple[int, int, int]
 """Source, target, kind."""
-_Pair = tuple[Supposition, Supposition]
+_Pair = tuple[AssumedOrder, AssumedOrder]
 """The two possible orders of a pair of writes."""
 
 
 @dataclass(frozen=True, slots=True)
-class Wrong:
+class ConditionalCycle:
     """A cycle, and the assumptions on which it depends."""
 
     cycle: Cycle
-    supposed: dict[tuple[int, int, int], Supposition]
+    supposed: dict[tuple[int, int, int], AssumedOrder]
     """The assumption behind each assumed edge, by (source, target, kind)."""
 
 
 @dataclass(frozen=True, slots=True)
-class _Proof:
+class _Refutation:
     """A refutation: every order that satisfies the assumptions in `uses` has one of the cycles in `wrong`."""
 
-    wrong: tuple[Wrong, ...]
-    uses: frozenset[Supposition]
+    wrong: tuple[ConditionalCycle, ...]
+    uses: frozenset[AssumedOrder]
 
     @classmethod
-    def of(cls, wrong: Wrong) -> _Proof:
+    def of(cls, wrong: ConditionalCycle) -> _Refutation:
         return cls((wrong,), frozenset(wrong.supposed.values()))
 
-    def or_else(self, other: _Proof, pair: _Pair) -> _Proof:
+    def combine_branches(self, other: _Refutation, pair: _Pair) -> _Refutation:
         """Combine the refutations of the two orders in `pair` into one that assumes neither."""
-        return _Proof(self.wrong + other.wrong, (self.uses | other.uses) - set(pair))
+        return _Refutation(self.wrong + other.wrong, (self.uses | other.uses) - set(pair))
 
 
-def find(history: History, forbidden: Collection[str]) -> dict[str, list[Case]]:
+def find_anomalies(history: History, forbidden: Collection[str]) -> dict[str, list[Case]]:
     """Return the forbidden anomaly that occurs in every order of the writes, with its cases, or {} if there
     is none.
 
@@ -127,13 +127,13 @@ def find(history: History, forbidden: Collection[str]) -> dict[str, list[Case]]:
     explained: list[tuple[int, int]] = []
     for level in reversed(range(len(LEVELS))):
         for family in FAMILIES[:-3:-1]:  # G2 and G-nonadjacent
-            name, rank = type_of(family, level), FAMILIES.index(family)
+            name, rank = anomaly_name(family, level), FAMILIES.index(family)
             if name not in forbidden or any(rank <= other and level <= at for other, at in explained):
                 continue
-            attempt = witness.explains(history, family, level, settle)
+            attempt = witness.search_acyclic_order(history, family, level, find_acyclic_order)
             try:
                 refuted = [] if attempt.explained else _refutation_cases(history, family, level, attempt)
-            except TooLong:
+            except SearchLimitExceeded:
                 if found:  # whether there is also a more severe anomaly stays open
                     return found
                 raise
@@ -144,19 +144,23 @@ def find(history: History, forbidden: Collection[str]) -> dict[str, list[Case]]:
     return found
 
 
-def _refutation_cases(history: History, family: str, level: int, attempt: witness.Attempt) -> list[Case]:
+def _refutation_cases(history: History, family: str, level: int, attempt: witness.OrderAttempt) -> list[Case]:
     """Return the cases that refute every order, or [] if some order explains the history. Raises TooLong."""
     if len(history.transactions) <= TRANSACTIONS_MAX:
-        return _cases(history, _refute_near(attempt.turn, history, family, level))
+        return _build_cases(history, _refute_from_guess(attempt.turn, history, family, level))
     if attempt.stuck is not None:
         part = history.part(attempt.stuck)
-        if wrong := _refute_near(attempt.turn[np.flatnonzero(attempt.stuck)], part, family, level):
-            return _cases(part, wrong)
-    raise TooLong(f"{UNSEEN}, and not all orders of more than {TRANSACTIONS_MAX} transactions are tried")
+        if wrong := _refute_from_guess(attempt.turn[np.flatnonzero(attempt.stuck)], part, family, level):
+            return _build_cases(part, wrong)
+    raise SearchLimitExceeded(
+        f"{UNOBSERVED_ORDER}, and not all orders of more than {TRANSACTIONS_MAX} transactions are tried"
+    )
 
 
-def _refute_near(turn: NDArray[np.int64], history: History, family: str, level: int) -> tuple[Wrong, ...]:
-    return refute(history.graph(level), family, level, _sort_writes(turn, history))
+def _refute_from_guess(
+    turn: NDArray[np.int64], history: History, family: str, level: int
+) -> tuple[ConditionalCycle, ...]:
+    return refute_all_orders(history.graph(level), family, level, _sort_writes(turn, history))
 
 
 def _sort_writes(turn: NDArray[np.int64], history: History) -> list[list[Write]]:
@@ -164,7 +168,9 @@ def _sort_writes(turn: NDArray[np.int64], history: History) -> list[list[Write]]
     return [sorted(writes, key=lambda write: turn[write.transaction]) for writes in history.unordered()]
 
 
-def refute(graph: Graph, family: str, level: int, keys: Sequence[Sequence[Write]]) -> tuple[Wrong, ...]:
+def refute_all_orders(
+    graph: Graph, family: str, level: int, keys: Sequence[Sequence[Write]]
+) -> tuple[ConditionalCycle, ...]:
     """Return cycles of the family such that every order of the writes has one, or () if some order has none.
 
     `graph` must have no such cycle itself. `keys` has each key's writes in the order to try first. Raises
@@ -172,12 +178,14 @@ def refute(graph: Graph, family: str, level: int, keys: Sequence[Sequence[Write]
     """
     search = _Search(graph, family, level)
     if not search.is_acyclic():
-        raise TooLong("the search for cycles was cut short")
+        raise SearchLimitExceeded("the search for cycles was cut short")
     proof = search.refute(search.known(), search.pairs(keys), 0)
     return proof.wrong if proof else ()
 
 
-def settle(turn: NDArray[np.int64], history: History, family: str, level: int) -> list[int] | None:
+def find_acyclic_order(
+    turn: NDArray[np.int64], history: History, family: str, level: int
+) -> list[int] | None:
     """Return an order of the transactions, close to `turn`, that has no cycle of the family.
 
     Return None if there is no such order, or if the search gives up.
@@ -187,9 +195,9 @@ def settle(turn: NDArray[np.int64], history: History, family: str, level: int) -
         return None
     try:
         search.refute(search.known(), search.pairs(_sort_writes(turn, history)), 0)
-    except TooLong:
+    except SearchLimitExceeded:
         return None
-    return None if search.explained is None else search.in_order(search.explained)
+    return None if search.explained is None else search.topological_order(search.explained)
 
 
 class _Closure(NamedTuple):
@@ -197,14 +205,14 @@ class _Closure(NamedTuple):
 
     reach: list[int]
     """For each node, a bit set of itself and the nodes that it reaches."""
-    supposed: tuple[Supposition, _Closure] | None
+    supposed: tuple[AssumedOrder, _Closure] | None
 
 
-_Forced = tuple[_Pair, Supposition, Callable[[], Wrong]]
+_ForcedOrders = tuple[_Pair, AssumedOrder, Callable[[], ConditionalCycle]]
 """A pair of orders, the one that is forced, and a function that builds the cycle which refutes the other."""
 
 
-_EVERY = np.ones(KINDS * (SUPPOSED + 1), np.bool_)
+_EVERY = np.ones(KINDS * (ASSUMED + 1), np.bool_)
 
 
 class _Search:
@@ -219,26 +227,30 @@ class _Search:
         self._left = WORK_MAX
         self.explained: _Closure | None = None
         """The closure under a complete set of assumptions without a cycle, once one is found."""
-        self._rows = self._walks(graph)
+        self._rows = self._adjacency_arrays(graph)
         first, to, how = self._rows
         ways = list(zip(to.tolist(), how.tolist(), strict=True))
         self._out = [ways[low:high] for low, high in pairwise(first.tolist())]
 
-    def _walks(self, graph: Graph) -> tuple[NDArray[np.int64], NDArray[np.int32], NDArray[np.int8]]:
+    def _adjacency_arrays(
+        self, graph: Graph
+    ) -> tuple[NDArray[np.int64], NDArray[np.int32], NDArray[np.int8]]:
         """Return the adjacency arrays of a graph whose cycles are exactly those of the family."""
         kept = cycles.ALLOWED[self._family][graph.edge]
         edges = graph.source[kept], graph.target[kept], graph.edge[kept]
         if self._twice:
-            return _graph.rows(2 * graph.nodes, *_graph.double_nodes(*edges))
-        return _graph.rows(graph.nodes, *edges)
+            return _graph.group_edges_by_source(
+                2 * graph.nodes, *_graph.build_snapshot_isolation_graph(*edges)
+            )
+        return _graph.group_edges_by_source(graph.nodes, *edges)
 
     def is_acyclic(self) -> bool:
-        return _graph.components(*self._rows, _EVERY)[1] == len(self._out)
+        return _graph.strongly_connected_components(*self._rows, _EVERY)[1] == len(self._out)
 
     def known(self) -> _Closure:
         """Return the transitive closure of the graph without assumptions."""
         reach = [0] * len(self._out)
-        component, _ = _graph.components(*self._rows, _EVERY)
+        component, _ = _graph.strongly_connected_components(*self._rows, _EVERY)
         for node in np.argsort(component).tolist():
             reach[node] = 1 << node
             for target, _ in self._out[node]:
@@ -249,19 +261,19 @@ class _Search:
         """Return the two possible orders for each pair of writes of a key. Raises TooLong."""
         self._spend_budget(sum(len(writes) ** 2 for writes in keys))
         pairs = (pair for writes in keys for pair in combinations(writes, 2))
-        return [(Supposition(one, other), Supposition(other, one)) for one, other in pairs]
+        return [(AssumedOrder(one, other), AssumedOrder(other, one)) for one, other in pairs]
 
-    def in_order(self, known: _Closure) -> list[int]:
+    def topological_order(self, known: _Closure) -> list[int]:
         """Return the transactions in topological order, by sorting on the number of nodes that each
         reaches."""
         copies = 2 if self._twice else 1
         leads_to = [known.reach[copies * node].bit_count() for node in range(self._graph.transactions)]
         return sorted(range(self._graph.transactions), key=lambda node: -leads_to[node])
 
-    def refute(self, known: _Closure, undecided: Sequence[_Pair], depth: int) -> _Proof | None:
+    def refute(self, known: _Closure, undecided: Sequence[_Pair], depth: int) -> _Refutation | None:
         """Return a refutation of all orders of the undecided pairs, or None if one has no cycle. Raises
         TooLong."""
-        forced: list[_Forced] = []
+        forced: list[_ForcedOrders] = []
         known, undecided, proof = self._propagate(known, undecided, forced)
         if proof is None and undecided:
             proof = self._branch(known, undecided, depth)
@@ -269,12 +281,12 @@ class _Search:
             self.explained = known
         for pair, right, opposite in reversed(forced):
             if proof is not None and right in proof.uses:
-                proof = proof.or_else(_Proof.of(opposite()), pair)
+                proof = proof.combine_branches(_Refutation.of(opposite()), pair)
         return proof
 
     def _propagate(
-        self, known: _Closure, undecided: Sequence[_Pair], forced: list[_Forced]
-    ) -> tuple[_Closure, Sequence[_Pair], _Proof | None]:
+        self, known: _Closure, undecided: Sequence[_Pair], forced: list[_ForcedOrders]
+    ) -> tuple[_Closure, Sequence[_Pair], _Refutation | None]:
         """Add forced orders until none is left (rule 2), and record them in `forced`.
 
         Return the new closure, the pairs that are still undecided, and a refutation if there is a
@@ -286,9 +298,13 @@ class _Search:
             still: list[_Pair] = []
             for pair in left:
                 one, other = pair
-                wrong, otherwise = self._cycle(known, one), self._cycle(known, other)
+                wrong, otherwise = self._find_closed_cycle(known, one), self._find_closed_cycle(known, other)
                 if wrong is not None and otherwise is not None:
-                    return known, still, _Proof.of(wrong()).or_else(_Proof.of(otherwise()), pair)
+                    return (
+                        known,
+                        still,
+                        _Refutation.of(wrong()).combine_branches(_Refutation.of(otherwise()), pair),
+                    )
                 if wrong is not None:
                     right, opposite = other, wrong
                 elif otherwise is not None:
@@ -297,46 +313,48 @@ class _Search:
                     still.append(pair)
                     continue
                 forced.append((pair, right, opposite))
-                after = self._suppose(known, right)
-                if isinstance(after, Wrong):
-                    return known, still, _Proof.of(after)
+                after = self._add_assumption(known, right)
+                if isinstance(after, ConditionalCycle):
+                    return known, still, _Refutation.of(after)
                 news = news or after is not known
                 known = after
             undecided = still
         return known, undecided, None
 
-    def _branch(self, known: _Closure, undecided: Sequence[_Pair], depth: int) -> _Proof | None:
+    def _branch(self, known: _Closure, undecided: Sequence[_Pair], depth: int) -> _Refutation | None:
         """Try both orders of the first undecided pair (rule 3). Return a refutation, or None."""
         if depth == DEPTH_MAX:
-            raise TooLong(f"{UNSEEN}, and there are too many to try them all")
+            raise SearchLimitExceeded(f"{UNOBSERVED_ORDER}, and there are too many to try them all")
         pair, *rest = undecided
-        proofs: list[_Proof] = []
+        proofs: list[_Refutation] = []
         for supposition in pair:
-            after = self._suppose(known, supposition)
-            if isinstance(after, Wrong):
-                proof: _Proof | None = _Proof.of(after)
+            after = self._add_assumption(known, supposition)
+            if isinstance(after, ConditionalCycle):
+                proof: _Refutation | None = _Refutation.of(after)
             else:
                 proof = self.refute(after, rest, depth + 1)
             if proof is None or supposition not in proof.uses:
                 return proof
             proofs.append(proof)
-        return proofs[0].or_else(proofs[1], pair)
+        return proofs[0].combine_branches(proofs[1], pair)
 
-    def _cycle(self, known: _Closure, supposition: Supposition) -> Callable[[], Wrong] | None:
+    def _find_closed_cycle(
+        self, known: _Closure, supposition: AssumedOrder
+    ) -> Callable[[], ConditionalCycle] | None:
         """Return a function that builds the cycle which a single edge of the assumption closes, or None."""
         for edge in supposition.edges:
-            for source, target in self._nodes(edge):
+            for source, target in self._node_edges(edge):
                 self._spend_budget(1)
                 if known.reach[target] >> source & 1:
                     return partial(self._build_cycle, known, supposition, edge, source, target)
         return None
 
-    def _suppose(self, known: _Closure, supposition: Supposition) -> _Closure | Wrong:
+    def _add_assumption(self, known: _Closure, supposition: AssumedOrder) -> _Closure | ConditionalCycle:
         """Add an assumption to the closure, or return the cycle that it closes. Return `known` if nothing
         changes."""
         after = known
         for edge in supposition.edges:
-            for source, target in self._nodes(edge):
+            for source, target in self._node_edges(edge):
                 if after.reach[target] >> source & 1:
                     return self._build_cycle(after, supposition, edge, source, target)
                 if after.reach[source] >> target & 1:
@@ -348,7 +366,7 @@ class _Search:
                 )
         return after
 
-    def _nodes(self, edge: tuple[int, int, int]) -> tuple[tuple[int, int], ...]:
+    def _node_edges(self, edge: tuple[int, int, int]) -> tuple[tuple[int, int], ...]:
         """Translate an edge between transactions to edges between the nodes of the search graph."""
         source, target, kind = edge
         if not self._twice:
@@ -360,11 +378,11 @@ class _Search:
     def _spend_budget(self, rounds: int) -> None:
         self._left -= rounds
         if self._left < 0:
-            raise TooLong(f"{UNSEEN}, and there are too many to try them all")
+            raise SearchLimitExceeded(f"{UNOBSERVED_ORDER}, and there are too many to try them all")
 
     def _build_cycle(
-        self, known: _Closure, supposition: Supposition, edge: tuple[int, int, int], source: int, target: int
-    ) -> Wrong:
+        self, known: _Closure, supposition: AssumedOrder, edge: tuple[int, int, int], source: int, target: int
+    ) -> ConditionalCycle:
         """Return a shortest cycle through the given edge of the assumption."""
         why = {edge: supposition}
         out: dict[int, list[tuple[int, int]]] = {}
@@ -373,8 +391,8 @@ class _Search:
             one, at = at.supposed
             for other in one.edges:
                 why.setdefault(other, one)
-                for start, goal in self._nodes(other):
-                    out.setdefault(start, []).append((goal, other[2] + KINDS * SUPPOSED))
+                for start, goal in self._node_edges(other):
+                    out.setdefault(start, []).append((goal, other[2] + KINDS * ASSUMED))
         came: dict[int, tuple[int, int]] = {target: (-1, -1)}
         waiting = deque([target])
         while source not in came:
@@ -390,26 +408,27 @@ class _Search:
             premise, kind = divmod(how, KINDS)
             if kind != LINK:
                 steps.append(Step(at_node // 2 if self._twice else at_node, kind, premise))
-        cycle = cycles.around([Step(edge[0], edge[2], SUPPOSED), *reversed(steps)])
+        cycle = cycles.around([Step(edge[0], edge[2], ASSUMED), *reversed(steps)])
         used = {}
         for step, to in zip(cycle, (*cycle[1:], cycle[0]), strict=True):
-            if step.premise == SUPPOSED:
+            if step.premise == ASSUMED:
                 other = step.transaction, to.transaction, step.kind
                 used[other] = why[other]
-        return Wrong(Cycle(type_of(self._family, self._level), self._level, cycle), used)
+        return ConditionalCycle(Cycle(anomaly_name(self._family, self._level), self._level, cycle), used)
 
 
 # --- Cases ---------------------------------------------------------------------------------------------
 
 
-def _cases(history: History, wrong: Sequence[Wrong]) -> list[Case]:
+def _build_cases(history: History, wrong: Sequence[ConditionalCycle]) -> list[Case]:
     return [
-        _case(history.explainer(), one, number, len(wrong)) for number, one in enumerate(wrong[:CASES_MAX], 1)
+        _build_case(history.explainer(), one, number, len(wrong))
+        for number, one in enumerate(wrong[:CASES_MAX], 1)
     ]
 
 
-def _case(explainer: Explainer, wrong: Wrong, number: int, cases: int) -> Case:
-    return of_cycle(
+def _build_case(explainer: Explainer, wrong: ConditionalCycle, number: int, cases: int) -> Case:
+    return case_from_cycle(
         _AssumptionExplainer(explainer, wrong.supposed),
         wrong.cycle,
         lambda names: (
@@ -429,14 +448,14 @@ class _AssumptionExplainer:
     """Explains a cycle that contains assumed edges. Implements `cases.Explainer`."""
 
     explainer: Explainer
-    supposed: dict[tuple[int, int, int], Supposition]
+    supposed: dict[tuple[int, int, int], AssumedOrder]
 
     @property
     def transactions(self) -> Transactions:
         return self.explainer.transactions
 
-    def reason(self, names: Names, level: int, step: Step, to: int) -> Reason:
-        if step.premise != SUPPOSED:
+    def reason(self, names: TransactionNames, level: int, step: Step, to: int) -> Reason:
+        if step.premise != ASSUMED:
             return self.explainer.reason(names, level, step, to)
         supposition = self.supposed[step.transaction, to, step.kind]
         columns, first = self.transactions, supposition.first
@@ -444,16 +463,28 @@ class _AssumptionExplainer:
         value, later = (
             columns.name(int(columns.value[write.micro])) for write in (first, supposition.second)
         )
-        told = _describe_assumption(columns, names, supposition)
+        text = _describe_assumption(columns, names, supposition)
         if step.kind == WW:
-            return Reason(f"supposing that {told}, which nobody saw", key, value, later)
+            return Reason(f"supposing that {text}, which no read shows", key, value, later)
         read = f"{names[step.transaction]} read {names[first.transaction]}'s {value_text(value)} in {key}"
-        return Reason(f"{read}, and supposing that {told}, which nobody saw", key, value, later)
+        return Reason(f"{read}, and supposing that {text}, which no read shows", key, value, later)
 
 
-def _describe_assumption(columns: Transactions, names: Names, supposition: Supposition) -> str:
+def _describe_assumption(columns: Transactions, names: TransactionNames, supposition: AssumedOrder) -> str:
     one, other = (
         f"{names[write.transaction]}'s {columns.name(int(columns.value[write.micro]))}"
         for write in (supposition.first, supposition.second)
     )
     return f"{one} came before {other} in {columns.keys[columns.key[supposition.first.micro]]}"
+
+
+# Earlier names.
+SUPPOSED = ASSUMED
+UNSEEN = UNOBSERVED_ORDER
+TooLong = SearchLimitExceeded
+by_key = group_writes_by_key
+Supposition = AssumedOrder
+Wrong = ConditionalCycle
+find = find_anomalies
+refute = refute_all_orders
+settle = find_acyclic_order

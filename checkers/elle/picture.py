@@ -63,7 +63,7 @@ def cycle_svg(case: Case) -> str:
     """Return the diagram of a cycle as an SVG document."""
     transactions = case.columns
     names = dict(case.names)
-    texts = [_lines(transactions, names[one], one) for one in case.transactions]
+    texts = [_box_lines(transactions, names[one], one) for one in case.transactions]
     boxes = _lay_out(texts)
     bottom = max(box.y + box.height for box in boxes) + 2 * _PAD
     reasons = [
@@ -86,18 +86,18 @@ def cycle_svg(case: Case) -> str:
     parts = [
         f'<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {width:.0f} {height:.0f}" '
         f'width="{width:.0f}" height="{height:.0f}">',
-        f"<title>{escape(case.type)}</title><style>{_STYLE}</style><defs>{_arrowheads()}</defs>",
+        f"<title>{escape(case.type)}</title><style>{_STYLE}</style><defs>{_draw_arrowheads()}</defs>",
         f'<text class="title" x="{_PAD}" y="{_LINE}">{escape(case.type)}</text>',
-        *(_arrow(boxes, number, edge) for number, edge in enumerate(case.edges)),
-        *(_box(box) for box in boxes),
-        *(_label(boxes, number, edge) for number, edge in enumerate(case.edges)),
+        *(_draw_arrow(boxes, number, edge) for number, edge in enumerate(case.edges)),
+        *(_draw_box(box) for box in boxes),
+        *(_draw_label(boxes, number, edge) for number, edge in enumerate(case.edges)),
     ]
     for number, line in enumerate(reasons):
-        parts.append(_text(_PAD, bottom + (number + 1) * _LINE, line, "why"))
+        parts.append(_draw_text(_PAD, bottom + (number + 1) * _LINE, line, "why"))
     return "\n".join([*parts, "</svg>\n"])
 
 
-def _lines(transactions: Transactions, name: str, transaction: int) -> list[str]:
+def _box_lines(transactions: Transactions, name: str, transaction: int) -> list[str]:
     """Return the text of a transaction's box: a title, and one line per micro-operation."""
     process, event = transactions.process[transaction], transactions.event(transaction)
     lines = [f"{name}  process {process}, event {event}"]
@@ -135,7 +135,7 @@ def _lay_out(texts: Sequence[list[str]]) -> list[_Box]:
     ]
 
 
-def _ends(boxes: list[_Box], number: int) -> tuple[tuple[float, float], tuple[float, float]]:
+def _arrow_endpoints(boxes: list[_Box], number: int) -> tuple[tuple[float, float], tuple[float, float]]:
     one, other = boxes[number], boxes[(number + 1) % len(boxes)]
     if len(boxes) > 2:
         return one.edge(other.centre), other.edge(one.centre)
@@ -145,23 +145,23 @@ def _ends(boxes: list[_Box], number: int) -> tuple[tuple[float, float], tuple[fl
     return (x1, y1 + shift), (x2, y2 + shift)
 
 
-def _arrow(boxes: list[_Box], number: int, edge: str) -> str:
-    (x1, y1), (x2, y2) = _ends(boxes, number)
+def _draw_arrow(boxes: list[_Box], number: int, edge: str) -> str:
+    (x1, y1), (x2, y2) = _arrow_endpoints(boxes, number)
     colour = _COLOURS.get(edge, "#777")
     return f'<path d="M{x1:.1f} {y1:.1f} L{x2:.1f} {y2:.1f}" stroke="{colour}" marker-end="url(#{edge})"/>'
 
 
-def _label(boxes: list[_Box], number: int, edge: str) -> str:
-    (x1, y1), (x2, y2) = _ends(boxes, number)
+def _draw_label(boxes: list[_Box], number: int, edge: str) -> str:
+    (x1, y1), (x2, y2) = _arrow_endpoints(boxes, number)
     x, y = (x1 + x2) / 2, (y1 + y2) / 2 + 4
     colour = _COLOURS.get(edge, "#777")
     at = f'x="{x:.1f}" y="{y:.1f}" text-anchor="middle"'
     return f'<text class="halo title" {at} style="fill:{colour}">{edge}</text>'
 
 
-def _box(box: _Box) -> str:
+def _draw_box(box: _Box) -> str:
     lines = [
-        _text(box.x + _PAD, box.y + _PAD + (number + 0.75) * _LINE, line, "" if number else "title")
+        _draw_text(box.x + _PAD, box.y + _PAD + (number + 0.75) * _LINE, line, "" if number else "title")
         for number, line in enumerate(box.lines)
     ]
     return (
@@ -170,11 +170,11 @@ def _box(box: _Box) -> str:
     )
 
 
-def _text(x: float, y: float, text: str, kind: str) -> str:
+def _draw_text(x: float, y: float, text: str, kind: str) -> str:
     return f'<text class="{kind}" x="{x:.1f}" y="{y:.1f}" xml:space="preserve">{escape(text)}</text>'
 
 
-def _arrowheads() -> str:
+def _draw_arrowheads() -> str:
     return "".join(
         f'<marker id="{edge}" viewBox="0 0 8 8" refX="7" refY="4" markerWidth="7" markerHeight="7" '
         f'orient="auto-start-reverse"><polygon points="0,0 8,4 0,8" fill="{colour}"/></marker>'

@@ -2,8 +2,8 @@
 
 Under prefix consistency, a transaction reads a prefix of the commit order and commits later. So each
 transaction is split into its reads and its writes, each of which is atomic. The history is prefix consistent
-iff the halves are serializable with the reads first (R. Biswas and C. Enea, OOPSLA 2019). Each transaction
-gets its own process, whose order keeps its halves in sequence.
+iff the parts are serializable with the reads first (R. Biswas and C. Enea, OOPSLA 2019). Each transaction
+gets its own process, whose order keeps its parts in sequence.
 """
 
 from __future__ import annotations
@@ -17,17 +17,17 @@ from splitbrain.checkers.elle._decisions import DirectDecisions
 from splitbrain.checkers.elle._history import History
 from splitbrain.checkers.elle.cases import Case
 from splitbrain.checkers.elle.transactions import APPEND, READ, Transactions, Workload
-from splitbrain.checkers.elle.words import Names, transaction_text
+from splitbrain.checkers.elle.words import TransactionNames, transaction_text
 
 ANOMALY = "no-prefix"
 
 
-def find(history: History) -> tuple[dict[str, list[Case]], str]:
+def find_violations(history: History) -> tuple[dict[str, list[Case]], str]:
     """Return the violations of prefix consistency, and the reason if the result is unknown."""
     workload: Workload = "list-append" if (history.transactions.kind == APPEND).any() else "rw-register"
     options = Options(("strong-session-serializable",), ())
     found = analyse_with(DirectDecisions, _split_transactions(history), workload, options)
-    cases = [_case(history.transactions, found.cases[name][0]) for name in found.broken]
+    cases = [_translate_case(history.transactions, found.cases[name][0]) for name in found.broken]
     return ({ANOMALY: cases} if cases else {}), "; ".join(found.doubts + found.unsure)
 
 
@@ -56,10 +56,14 @@ def _split_transactions(history: History) -> Transactions:
     )
 
 
-def _case(transactions: Transactions, of_halves: Case) -> Case:
+def _translate_case(transactions: Transactions, of_halves: Case) -> Case:
     """Translate a case about split transactions back to the original ones."""
     chosen = sorted({half // 2 for half in of_halves.transactions})
-    names = Names(transactions, chosen)
+    names = TransactionNames(transactions, chosen)
     who = "; ".join(f"{name}: {transaction_text(transactions, one)}" for one, name in names.items())
     why = "in every commit order, one of them saw a transaction but missed an earlier one"
     return Case(transactions, ANOMALY, f"{who}. So {why}", tuple(chosen))
+
+
+# Earlier names.
+find = find_violations

@@ -18,11 +18,11 @@ from numpy.typing import NDArray
 
 from splitbrain.checkers.elle.transactions import Transactions, from_history, spoken
 from splitbrain.harness.history import OK, OPEN, files, formats, roles
-from splitbrain.harness.history.order import by_time
+from splitbrain.harness.history.order import order_by_time
 from splitbrain.harness.history.records import ReadOptions
 
 if TYPE_CHECKING:
-    from splitbrain.checkers.elle._scan import Tape
+    from splitbrain.checkers.elle._scan import ScanState
 
 PIECE_BYTES = 16 << 20
 SCAN_BYTES = 1 << 20
@@ -36,7 +36,7 @@ def read(
 
     Raises NotTransactions, BrokenHistory, LimitExceeded, OSError.
     """
-    path, options = files.locate(Path(path)), options or ReadOptions()
+    path, options = files.resolve_history_path(Path(path)), options or ReadOptions()
     scanned = _scan(path, warn) if not options.changes_content and _is_worth_scanning(path) else None
     if scanned is not None:
         return scanned
@@ -51,7 +51,7 @@ def _is_worth_scanning(path: Path) -> bool:
     if not path.is_file():  # a pipe cannot be read twice
         return False
     files.refuse_bomb(path)  # before its events fill the memory
-    with files.opened(path) as file:
+    with files.open_unpacked(path) as file:
         head = file.read(SCAN_BYTES)
     return len(head) == SCAN_BYTES and b"}" in head[SCAN_BYTES // 2 :]
 
@@ -61,11 +61,11 @@ def _scan(path: Path, warn: Callable[[str], None] = lambda warning: None) -> Tra
     from splitbrain.checkers.elle import _scan
 
     size = path.stat().st_size  # less than the content if the file is compressed
-    tape = _new_tape()
+    tape = _new_scan_state()
     buffer = np.empty(PIECE_BYTES, np.uint8)
     kept = base = 0  # bytes in the buffer, and where they begin in the file
     strict = files.is_stored_run(path)
-    with files.opened(path) as file:
+    with files.open_unpacked(path) as file:
         while True:
             came = file.readinto(buffer[kept:].data)
             filled = kept + came
@@ -75,8 +75,8 @@ def _scan(path: Path, warn: Callable[[str], None] = lambda warning: None) -> Tra
                 at += more
                 if status != _scan.GROW:
                     break
-                tape = _grow_tape(tape, size / max(1, base + at))
-            if status == _scan.STRANGE or (status == _scan.MORE and not came):
+                tape = _grow_scan_state(tape, size / max(1, base + at))
+            if status == _scan.UNSUPPORTED_INPUT or (status == _scan.MORE and not came):
                 return None
             if not came:
                 break
@@ -87,9 +87,9 @@ def _scan(path: Path, warn: Callable[[str], None] = lambda warning: None) -> Tra
                 buffer = np.concatenate([buffer, np.empty_like(buffer)])
     if tape.used[_scan.ENCLOSED] == _scan.OPENED:
         return None
-    transactions = _transactions(path, tape)
+    transactions = _build_transactions(path, tape)
     skipped = [
-        _atom(tape, atom).removeprefix(":") for atom in tape.fields[: tape.used[_scan.FIELDS]].tolist()
+        _atom_bytes(tape, atom).removeprefix(":") for atom in tape.fields[: tape.used[_scan.FIELDS]].tolist()
     ]
     skipped = [name for name in skipped if name not in ("version", "exception")]
     if transactions is None or not all(map(roles.is_inert, skipped)):
@@ -101,7 +101,7 @@ def _scan(path: Path, warn: Callable[[str], None] = lambda warning: None) -> Tra
     return transactions
 
 
-def _atom(tape: Tape, atom: int) -> str:
+def _atom_bytes(tape: ScanState, atom: int) -> str:
     from splitbrain.checkers.elle._scan import ATOM
 
     at = atom - ATOM
@@ -112,11 +112,11 @@ def _atom(tape: Tape, atom: int) -> str:
     )
 
 
-def _new_tape() -> Tape:
-    from splitbrain.checkers.elle._scan import Tape
+def _new_scan_state() -> ScanState:
+    from splitbrain.checkers.elle._scan import ScanState
 
     events, micro, elements, atoms, tokens = 1 << 10, 1 << 12, 1 << 14, 1 << 10, 1 << 14
-    return Tape(
+    return ScanState(
         type=np.empty(events, np.int8),
         process=np.empty(events, np.int64),
         f=np.empty(events, np.int64),
@@ -142,7 +142,7 @@ def _new_tape() -> Tape:
     )
 
 
-def _grow_tape(tape: Tape, share: float) -> Tape:
+def _grow_scan_state(tape: ScanState, share: float) -> ScanState:
     """Enlarge the tape's full arrays. `share`, the file's size over the bytes read, estimates the final
     size."""
     from splitbrain.checkers.elle import _scan
@@ -170,18 +170,18 @@ def _grow_tape(tape: Tape, share: float) -> Tape:
     return grown
 
 
-def _transactions(path: Path, tape: Tape) -> Transactions | None:
+def _build_transactions(path: Path, tape: ScanState) -> Transactions | None:
     """Build the transactions from the tape. Return None if the history is malformed or has other
     operations."""
     from splitbrain.checkers.elle import _scan
-    from splitbrain.checkers.linearizability._zones import intern
+    from splitbrain.checkers.linearizability._zones import intern_values
 
     events = int(tape.used[_scan.EVENTS])
     sorts = bool((np.diff(tape.time[:events]) < 0).any())
     if sorts:
         # Ties go to the process that appears first in the file, as in the general reader.
         _, appearance, owner = np.unique(tape.process[:events], return_index=True, return_inverse=True)
-        order = by_time(tape.time[:events], appearance[owner], tape.type[:events])
+        order = order_by_time(tape.time[:events], appearance[owner], tape.type[:events])
         if not len(order) or (tape.time[:events] < 0).any():
             return None
         columns = ("type", "process", "f", "time", "micro", "counts", "offset")
@@ -189,22 +189,22 @@ def _transactions(path: Path, tape: Tape) -> Transactions | None:
     type_, process, count = tape.type[:events], tape.process[:events], tape.counts[:events]
     clients = process >= 0
     codes = np.full(events, -1, np.int64)
-    codes[clients] = intern(np.zeros(int(clients.sum()), np.int32), process[clients])
+    codes[clients] = intern_values(np.zeros(int(clients.sum()), np.int32), process[clients])
     broken, partner = _scan.pair_events(type_, codes, tape.f[:events], int(codes.max(initial=-1)) + 1)
     if broken >= 0:
         return None
     invoke = np.flatnonzero(clients & (type_ == 0))
     complete = partner[invoke]
     outcome = np.where(complete >= 0, type_[complete], np.int8(OPEN)).astype(np.int8)
-    told = np.where(outcome == OK, complete, invoke)
-    if (count[told] == _scan.NO_TRANSACTION).any() or not _scan.completions_match(
+    value_event = np.where(outcome == OK, complete, invoke)
+    if (count[value_event] == _scan.NO_TRANSACTION).any() or not _scan.completions_match(
         tape, invoke, complete, outcome
     ):
         return None
-    begin = np.concatenate([[0], np.cumsum(count[told])])
-    which = np.repeat(tape.micro[told] - begin[:-1], count[told]) + np.arange(begin[-1])
+    begin = np.concatenate([[0], np.cumsum(count[value_event])])
+    which = np.repeat(tape.micro[value_event] - begin[:-1], count[value_event]) + np.arange(begin[-1])
     raw = tape.key[which]
-    key = intern(np.zeros(len(raw), np.int32), raw)
+    key = intern_values(np.zeros(len(raw), np.int32), raw)
     first = np.zeros(int(key.max(initial=-1)) + 1, np.int64)
     first[key[::-1]] = raw[::-1]
     ends = tape.atom_end[: int(tape.used[_scan.ATOMS])].tolist()
@@ -229,12 +229,12 @@ def _transactions(path: Path, tape: Tape) -> Transactions | None:
         elements=tape.elements[: int(tape.used[_scan.ELEMENTS])],
         keys=spoken([atoms[one - _scan.ATOM] if one >= _scan.ATOM else one for one in first.tolist()]),
         atoms=spoken(atoms),
-        line=partial(_line, path, tape.offset[:events].copy()),
+        line=partial(_line_number, path, tape.offset[:events].copy()),
         by_time=sorts,
     )
 
 
-def _line(path: Path, offsets: NDArray[np.int64], event: int) -> int:
+def _line_number(path: Path, offsets: NDArray[np.int64], event: int) -> int:
     """Return the line number of an event, by counting the newlines before its offset."""
-    with files.opened(path) as file:
+    with files.open_unpacked(path) as file:
         return file.read(int(offsets[event])).count(b"\n") + 1

@@ -14,14 +14,14 @@ from numpy.typing import NDArray
 
 from splitbrain.checkers.elle import _findings, _graph, _inference, _registers, cycles
 from splitbrain.checkers.elle._graph import CONSISTENT_VIEW, LINK, RW, SERIALIZABLE, WW
-from splitbrain.checkers.elle._guarantees import NOTHING, UNKNOWN, Observed
+from splitbrain.checkers.elle._guarantees import NOTHING, UNKNOWN, ObservedVersions
 from splitbrain.checkers.elle._writes import index_writes
 from splitbrain.checkers.elle.cycles import Step
-from splitbrain.checkers.elle.graph import KIND_NAMES, Graph, with_order
-from splitbrain.checkers.elle.orders import Write, by_key
-from splitbrain.checkers.elle.seen import Seen
+from splitbrain.checkers.elle.graph import KIND_NAMES, Graph, with_order_edges
+from splitbrain.checkers.elle.orders import Write, group_writes_by_key
+from splitbrain.checkers.elle.seen import ReadsAndWrites
 from splitbrain.checkers.elle.transactions import NIL, Transactions
-from splitbrain.checkers.elle.words import Names, Reason, order_reason, value_text
+from splitbrain.checkers.elle.words import Reason, TransactionNames, order_reason, value_text
 from splitbrain.harness.history import OK
 
 ROUNDS_MAX = 300
@@ -45,9 +45,9 @@ class RwRegister:
     ordered: ClassVar[bool] = False
     disordered: ClassVar[str] = ""
     transactions: Transactions
-    registers: _registers.Registers
+    registers: _registers.RegisterColumns
     saw: NDArray[np.int64]
-    """The write that each read saw; see `_registers.sources`."""
+    """The write that each read saw; see `_registers.find_read_sources`."""
     reads: NDArray[np.int64]
     """The micro-operations that inference starts from."""
     happened: NDArray[np.bool_]
@@ -68,7 +68,7 @@ class RwRegister:
         """Analyse the transactions. Raises BrokenHistory if a value is written twice."""
         keys = len(transactions.keys)
         of, is_read, failed, slots, previous, overwritten = index_writes(transactions)
-        registers = _registers.Registers(
+        registers = _registers.RegisterColumns(
             of=of,
             reads=is_read,
             key=transactions.key,
@@ -79,13 +79,13 @@ class RwRegister:
             previous=previous,
             overwritten=overwritten,
         )
-        saw = _registers.sources(registers, NIL)
+        saw = _registers.find_read_sources(registers, NIL)
         happened = _registers.effective_transactions(registers, saw)
         findings = _findings.empty_findings()
         _registers.find_direct_anomalies(registers, saw, keys, findings)
         count = int(is_read.sum())
         source, target, edge = np.empty(count, np.int32), np.empty(count, np.int32), np.empty(count, np.int8)
-        used, reads = _registers.known_edges(registers, saw, happened, source, target, edge)
+        used, reads = _registers.add_wr_edges(registers, saw, happened, source, target, edge)
         nodes = len(transactions)
         known = Graph(nodes, nodes, source[:used], target[:used], edge[:used])
         return cls(transactions, registers, saw, reads, happened, findings, known, infers=infers)
@@ -108,7 +108,7 @@ class RwRegister:
     def unfinished(self) -> bool:
         return bool(self.cut_short)
 
-    def suspect(self, level: int) -> tuple[RwRegister, int] | None:
+    def part_to_search(self, level: int) -> tuple[RwRegister, int] | None:
         """Return the part of the history to search for cycles and the lowest level, or None if `level` is
         acyclic."""
         if not self.infers:
@@ -116,9 +116,9 @@ class RwRegister:
         inference = Inference(self, level)
         inference.close(SERIALIZABLE)
         self.guides[level] = inference.graph
-        self._note(inference)
+        self._record_if_unfinished(inference)
         chosen = np.zeros(len(self.transactions), np.bool_)
-        chosen[cycles.members(inference.graph)] = True
+        chosen[cycles.transactions_on_cycles(inference.graph)] = True
         if not chosen.any():
             return None
         for _ in range(NEIGHBOURS_MAX):
@@ -128,7 +128,7 @@ class RwRegister:
             history = RwRegister.of(self.transactions.take(chosen))
             closer = Inference(history, level)
             closer.close(SERIALIZABLE)
-            if len(cycles.members(closer.graph)):
+            if len(cycles.transactions_on_cycles(closer.graph)):
                 return history, 0
         return self, 0 if len(chosen) <= PART_MAX else level
 
@@ -149,23 +149,23 @@ class RwRegister:
     def graph(self, level: int) -> Graph:
         """Return the graph of all dependencies that can be inferred at `level`."""
         if not self.infers:
-            return with_order(self.known, level, self.transactions, self.happened)
+            return with_order_edges(self.known, level, self.transactions, self.happened)
         inference = self.inferences[level] = Inference(self, level)
         inference.close(CONSISTENT_VIEW)
         if cycles.is_acyclic(inference.graph):
             inference.close(SERIALIZABLE)
-        self._note(inference)
+        self._record_if_unfinished(inference)
         return inference.graph
 
-    def part(self, which: NDArray[np.bool_]) -> RwRegister:
+    def select_transactions(self, which: NDArray[np.bool_]) -> RwRegister:
         """Return the analysis of only the selected transactions."""
         return RwRegister.of(self.transactions.take(which))
 
-    def guide(self, level: int) -> Graph:
+    def guide_graph(self, level: int) -> Graph:
         """Return the graph that guides the first guess at the order of all writes."""
-        return self.guides.get(level) or with_order(self.known, level, self.transactions, self.happened)
+        return self.guides.get(level) or with_order_edges(self.known, level, self.transactions, self.happened)
 
-    def _note(self, inference: Inference) -> None:
+    def _record_if_unfinished(self, inference: Inference) -> None:
         if not inference.finished:
             self.cut_short.append(inference.level)
 
@@ -174,19 +174,21 @@ class RwRegister:
         registers = self.registers
         return np.flatnonzero(~registers.reads & (registers.overwritten < 0) & self.happened[registers.of])
 
-    def seen(self) -> Seen:
+    def reads_and_writes(self) -> ReadsAndWrites:
         # Include every read of another transaction's write, also the repeated ones that the inference skips.
         writer = self.registers.of[np.maximum(self.saw, 0)]
         of_others = (self.saw >= 0) & self.happened[writer] & (writer != self.registers.of)
         reads = np.flatnonzero(of_others | (self.saw == NOTHING))
-        return Seen(_premises(self, reads), np.zeros_like(reads), self.final_writes(), self.known)
+        return ReadsAndWrites(
+            _premise_reads(self, reads), np.zeros_like(reads), self.final_writes(), self.known
+        )
 
-    def observed(self) -> Observed:
+    def observed_versions(self) -> ObservedVersions:
         saw = np.where(self.saw >= NOTHING, self.saw, UNKNOWN)
         none = np.empty(0, np.int64)
-        return Observed(saw, saw, none, none, np.zeros_like(saw))
+        return ObservedVersions(saw, saw, none, none, np.zeros_like(saw))
 
-    def unordered(self) -> list[list[Write]]:
+    def unordered_writes(self) -> list[list[Write]]:
         """Return, per key, the final write of each transaction."""
         registers = self.registers
         final = self.final_writes()
@@ -198,14 +200,22 @@ class RwRegister:
         for micro in final.tolist():
             at = int(registers.key[micro]), int(registers.of[micro])
             writes[at] = Write(micro, at[1], tuple(readers.get(at, ())))
-        return by_key(writes)
+        return group_writes_by_key(writes)
 
     def explainer(self) -> RegisterReasons:
         return RegisterReasons(self)
 
+    # The names that the `History` protocol requires.
+    suspect = part_to_search
+    part = select_transactions
+    guide = guide_graph
+    seen = reads_and_writes
+    observed = observed_versions
+    unordered = unordered_writes
+
 
 @dataclass(frozen=True, slots=True)
-class Round:
+class InferenceRound:
     """A batch of edges that were inferred from the edges of all earlier rounds."""
 
     first: int
@@ -222,14 +232,14 @@ class Inference:
     def __init__(self, history: RwRegister, level: int) -> None:
         self.history = history
         self.level = level
-        self.graph = with_order(history.known, level, history.transactions, history.happened)
-        self.rounds: list[Round] = []
+        self.graph = with_order_edges(history.known, level, history.transactions, history.happened)
+        self.rounds: list[InferenceRound] = []
         self.finished = True
         """False if the inference stopped at a limit before it reached a fixed point."""
         self._work = WORK_MAX
-        self._reads = _premises(history, history.reads)
-        self._chains = _chains(history, level, self.graph)
-        self._writers = _writers(history, self._chains)
+        self._reads = _premise_reads(history, history.reads)
+        self._chains = _build_chains(history, level, self.graph)
+        self._writers = _group_writers(history, self._chains)
 
     def close(self, premise: int) -> None:
         """Apply the rules under `premise` until no new edge follows.
@@ -239,40 +249,42 @@ class Inference:
         """
         every = np.ones(_graph.KINDS * (SERIALIZABLE + 1), np.bool_)
         if premise == SERIALIZABLE:
-            self._repeat(premise, every, (("overwriters", RW), ("overwritten", WW)))
+            self._repeat_rounds(premise, every, (("overwriters", RW), ("overwritten", WW)))
             return
         plain = every & (np.arange(len(every)) % _graph.KINDS != RW)
         # Also infer rw edges first: later rounds skip the transactions that are already on a cycle.
         sums: _Sums = {}
-        self._round(premise, plain, (("overwriters", RW),), sums)
-        self._repeat(premise, plain, (("overwriters", WW), ("overwritten", WW)))
-        self._round(premise, plain, (("overwriters", RW),), sums)
+        self._run_round(premise, plain, (("overwriters", RW),), sums)
+        self._repeat_rounds(premise, plain, (("overwriters", WW), ("overwritten", WW)))
+        self._run_round(premise, plain, (("overwriters", RW),), sums)
 
-    def _repeat(self, premise: int, allowed: NDArray[np.bool_], rules: tuple[_Rule, ...]) -> None:
+    def _repeat_rounds(self, premise: int, allowed: NDArray[np.bool_], rules: tuple[_Rule, ...]) -> None:
         sums: _Sums = {}
         for _ in range(ROUNDS_MAX):
-            if not self._round(premise, allowed, rules, sums):
+            if not self._run_round(premise, allowed, rules, sums):
                 return
         self.finished = False
 
-    def _round(self, premise: int, allowed: NDArray[np.bool_], rules: tuple[_Rule, ...], sums: _Sums) -> bool:
+    def _run_round(
+        self, premise: int, allowed: NDArray[np.bool_], rules: tuple[_Rule, ...], sums: _Sums
+    ) -> bool:
         """Apply the rules once, and return whether an edge was added.
 
-        `sums` has the clock sums by rule and block (see `_inference.overwriters`).
+        `sums` has the clock sums by rule and block (see `_inference.infer_rw_edges`).
         """
         graph, chains = self.graph, self._chains
         self._work -= len(graph.edge) * chains.number * len(rules)
         if self._work < 0:
             self.finished = False
             return False
-        rows = _graph.rows(graph.nodes, graph.source, graph.target, graph.edge)
-        component, count = _graph.components(*rows, allowed)
+        rows = _graph.group_edges_by_source(graph.nodes, graph.source, graph.target, graph.edge)
+        component, count = _graph.strongly_connected_components(*rows, allowed)
         lonely = (
             np.bincount(component, minlength=count)[component] == 1
         )  # skip nodes on a cycle, from which anything would follow
-        walk = _inference.Walk(*rows, allowed, component, np.argsort(component, kind="stable"))
+        walk = _inference.OrderedGraph(*rows, allowed, component, np.argsort(component, kind="stable"))
         room = 4 * len(self._reads.key) + 1024
-        inferred = _inference.Inferred(
+        inferred = _inference.InferredEdges(
             np.empty(room, np.int32),
             np.empty(room, np.int32),
             np.empty(room, np.int8),
@@ -284,13 +296,13 @@ class Inference:
         for block in range(0, chains.number, _inference.CLOCK):
             for rule, kind in rules:
                 if rule == "overwriters":
-                    _inference.clocks_after(walk, chains, block, clock)
+                    _inference.fill_successor_clocks(walk, chains, block, clock)
                 else:
-                    _inference.clocks_before(walk, chains, block, clock)
+                    _inference.fill_predecessor_clocks(walk, chains, block, clock)
                 known = sums.get((rule, block))
                 if known is None:
                     known = np.full(graph.nodes, _inference.NO_SUM, np.int64)
-                infer = _inference.overwriters if rule == "overwriters" else _inference.overwritten
+                infer = _inference.infer_rw_edges if rule == "overwriters" else _inference.infer_ww_edges
                 used = infer(
                     self._reads,
                     self._writers,
@@ -315,7 +327,7 @@ class Inference:
             inferred.target[:used],
             inferred.edge[:used],
         )
-        self.rounds.append(Round(len(graph.edge), inferred.read[:used].copy(), allowed))
+        self.rounds.append(InferenceRound(len(graph.edge), inferred.read[:used].copy(), allowed))
         self.graph = graph.with_edges(added)
         return True
 
@@ -325,9 +337,9 @@ _Rule = tuple[Literal["overwriters", "overwritten"], int]
 """A rule of `checkers.elle._inference`, and the kind of edge that it adds."""
 
 
-def _premises(history: RwRegister, reads: NDArray[np.int64]) -> _inference.Premises:
+def _premise_reads(history: RwRegister, reads: NDArray[np.int64]) -> _inference.PremiseReads:
     registers, writes = history.registers, history.saw[reads]
-    return _inference.Premises(
+    return _inference.PremiseReads(
         micro=reads,
         key=registers.key[reads],
         reader=registers.of[reads],
@@ -335,18 +347,18 @@ def _premises(history: RwRegister, reads: NDArray[np.int64]) -> _inference.Premi
     )
 
 
-def _chains(history: RwRegister, level: int, graph: Graph) -> _inference.Chains:
+def _build_chains(history: RwRegister, level: int, graph: Graph) -> _inference.Chains:
     transactions = history.transactions
     if level == 0:
-        rows = _graph.rows(graph.nodes, graph.source, graph.target, graph.edge)
+        rows = _graph.group_edges_by_source(graph.nodes, graph.source, graph.target, graph.edge)
         every = np.ones(_graph.KINDS, np.bool_)
-        component, count = _graph.components(*rows, every)
+        component, count = _graph.strongly_connected_components(*rows, every)
         lonely = np.bincount(component, minlength=count)[component] == 1
         return _inference.path_chains(*rows, every, component, lonely & history.happened, len(transactions))
     if level == 1:
-        from splitbrain.checkers.linearizability._zones import intern
+        from splitbrain.checkers.linearizability._zones import intern_values
 
-        process = intern(np.zeros(len(transactions), np.int32), transactions.process)
+        process = intern_values(np.zeros(len(transactions), np.int32), transactions.process)
         return _inference.process_chains(process, history.happened, int(process.max(initial=-1)) + 1)
     # An indeterminate transaction has committed by the time that one of its readers completes.
     over = np.where(transactions.outcome == OK, transactions.complete, transactions.events)
@@ -356,7 +368,7 @@ def _chains(history: RwRegister, level: int, graph: Graph) -> _inference.Chains:
     return _inference.real_time_chains(transactions.events, invoke, over)
 
 
-def _writers(history: RwRegister, chains: _inference.Chains) -> _inference.Writers:
+def _group_writers(history: RwRegister, chains: _inference.Chains) -> _inference.Writers:
     final = history.final_writes()
     of, key = history.registers.of[final], history.registers.key[final]
     return _inference.group_writers(
@@ -368,7 +380,7 @@ def _writers(history: RwRegister, chains: _inference.Chains) -> _inference.Write
 
 NESTED_MAX = 2
 """The maximum depth of nested explanations."""
-WAY_MAX = 6
+PATH_SHOWN_MAX = 6
 """A longer path is summarized by its length."""
 
 
@@ -378,12 +390,12 @@ class RegisterReasons:
     def __init__(self, history: RwRegister) -> None:
         self.history = history
         self.transactions = history.transactions
-        self._ways: dict[tuple[int, int], _graph.Rows] = {}
+        self._ways: dict[tuple[int, int], _graph.SparseGraph] = {}
 
-    def reason(self, names: Names, level: int, step: Step, to: int) -> Reason:
+    def reason(self, names: TransactionNames, level: int, step: Step, to: int) -> Reason:
         return self._reason(names, level, step, to, NESTED_MAX)
 
-    def _reason(self, names: Names, level: int, step: Step, to: int, depth: int) -> Reason:
+    def _reason(self, names: TransactionNames, level: int, step: Step, to: int, depth: int) -> Reason:
         kind = KIND_NAMES[step.kind]
         if kind in ("process", "realtime"):
             return order_reason(self.transactions, names, step.transaction, to, kind)
@@ -391,44 +403,46 @@ class RegisterReasons:
             return self._explain_wr(names, step.transaction, to)
         return self._explain_inferred(names, level, step, to, depth)
 
-    def _explain_wr(self, names: Names, a: int, b: int) -> Reason:
-        for micro in self._micro(b):
+    def _explain_wr(self, names: TransactionNames, a: int, b: int) -> Reason:
+        for micro in self._micro_operations(b):
             write = int(self.history.saw[micro])
             if write >= 0 and self.history.registers.of[write] == a:
-                key, value = self._key(micro), self._value(micro)
+                key, value = self._key(micro), self._original_value(micro)
                 return Reason(f"{names[b]} read {key} = {value}, which {names[a]} wrote", key, value, value)
         raise AssertionError("a wr edge follows from a read")
 
-    def _explain_inferred(self, names: Names, level: int, step: Step, to: int, depth: int) -> Reason:
+    def _explain_inferred(
+        self, names: TransactionNames, level: int, step: Step, to: int, depth: int
+    ) -> Reason:
         """Explain an inferred edge: from a reader to a later writer, or from an earlier writer to the one
         read."""
-        read, number = self._origin(level, step, to)
+        read, number = self._edge_origin(level, step, to)
         registers = self.history.registers
         reader, write = int(registers.of[read]), int(self.history.saw[read])
-        key, saw = self._key(read), self._value(read)
+        key, saw = self._key(read), self._original_value(read)
         if reader == step.transaction:
-            value = self._written(to, int(registers.key[read]))
+            value = self._last_written_value(to, int(registers.key[read]))
             both = (
                 f" (and both write the same key, so {names[reader]} was first there)"
                 if step.kind == WW
                 else ""
             )
             if write < 0:
-                said = f"{names[reader]} read {key} = {value_text(saw)}"
-                why = f"{said}, so before {names[to]} wrote {key} = {value}{both}"
+                text = f"{names[reader]} read {key} = {value_text(saw)}"
+                why = f"{text}, so before {names[to]} wrote {key} = {value}{both}"
                 return Reason(why, key, saw, value)
             writer = int(registers.of[write])
             way = self._explain_path(names, level, number, writer, to, depth)
             read_it = f"{names[reader]} read {key} = {saw} of {names[writer]}"
             why = f"{read_it}, not {names[to]}'s {value}, which is later{both}: {way}"
             return Reason(why, key, saw, value)
-        value = self._written(step.transaction, int(registers.key[read]))
+        value = self._last_written_value(step.transaction, int(registers.key[read]))
         way = self._explain_path(names, level, number, step.transaction, reader, depth)
         read_it = f"{names[reader]} read {key} = {saw} of {names[to]}"
         there = f"{names[step.transaction]}'s {value} was there before {names[reader]}"
         return Reason(f"{read_it}, and {there}, so {saw} is later: {way}", key, value, saw)
 
-    def _origin(self, level: int, step: Step, to: int) -> tuple[int, int]:
+    def _edge_origin(self, level: int, step: Step, to: int) -> tuple[int, int]:
         """Return the read from which an inferred edge follows, and the number of the round that added it."""
         inference = self.history.inferences[level]
         graph = inference.graph
@@ -443,14 +457,18 @@ class RegisterReasons:
         number = max(i for i, one in enumerate(inference.rounds) if one.first <= at)
         return int(inference.rounds[number].read[at - inference.rounds[number].first]), number
 
-    def _explain_path(self, names: Names, level: int, number: int, start: int, goal: int, depth: int) -> str:
+    def _explain_path(
+        self, names: TransactionNames, level: int, number: int, start: int, goal: int, depth: int
+    ) -> str:
         """Explain why `start` precedes `goal`, using only the edges known before round `number`."""
         inference = self.history.inferences[level]
         graph, made = inference.graph, inference.rounds[number]
         if (level, number) not in self._ways:
             known = slice(0, made.first)
             self._ways[level, number] = _graph.make_searchable(
-                *_graph.rows(graph.nodes, graph.source[known], graph.target[known], graph.edge[known])
+                *_graph.group_edges_by_source(
+                    graph.nodes, graph.source[known], graph.target[known], graph.edge[known]
+                )
             )
         rows = self._ways[level, number]
         anywhere = np.zeros(graph.nodes, np.int32)
@@ -461,7 +479,7 @@ class RegisterReasons:
             if rows.how[at] % _graph.KINDS != LINK
         ]
         around = [*(step.transaction for step in steps), goal]
-        if not depth or len(steps) > WAY_MAX:
+        if not depth or len(steps) > PATH_SHOWN_MAX:
             kinds = ", ".join(sorted({KIND_NAMES[step.kind] for step in steps}))
             return f"that follows in {len(steps)} steps ({kinds})"
         return ", and ".join(
@@ -469,21 +487,26 @@ class RegisterReasons:
             for step, to in zip(steps, around[1:], strict=True)
         )
 
-    def _micro(self, transaction: int) -> range:
+    def _micro_operations(self, transaction: int) -> range:
         begin = self.transactions.begin
         return range(int(begin[transaction]), int(begin[transaction + 1]))
 
-    def _written(self, transaction: int, key: int) -> Any:
+    def _last_written_value(self, transaction: int, key: int) -> Any:
         """Return the last value that the transaction wrote to the key."""
         registers = self.history.registers
-        for micro in self._micro(transaction):
+        for micro in self._micro_operations(transaction):
             final = not registers.reads[micro] and registers.overwritten[micro] < 0
             if final and registers.key[micro] == key:
-                return self._value(micro)
+                return self._original_value(micro)
         raise AssertionError("the transaction writes the key")
 
     def _key(self, micro: int) -> Any:
         return self.transactions.keys[self.transactions.key[micro]]
 
-    def _value(self, micro: int) -> Any:
-        return self.transactions.told(micro)
+    def _original_value(self, micro: int) -> Any:
+        return self.transactions.original_value(micro)
+
+
+# Earlier names.
+WAY_MAX = PATH_SHOWN_MAX
+Round = InferenceRound

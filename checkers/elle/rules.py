@@ -14,7 +14,7 @@ from typing import Literal, NamedTuple
 
 from splitbrain.checkers.elle import consistency
 
-Name = Literal["order", "cycles", "sight", "guarantee", "halves", "neighbours"]
+Name = Literal["order", "cycles", "visibility", "guarantee", "split transactions", "other models"]
 
 
 class Method(NamedTuple):
@@ -41,7 +41,7 @@ METHODS: Mapping[Name, Method] = {
         "nothing",
         "O(n)",
     ),
-    "sight": Method(
+    "visibility": Method(
         "some commit order exists in which a reader that observed a transaction reads its writes or newer "
         "ones",
         "more than a billion transactions × clients, under PRAM and causal",
@@ -60,12 +60,12 @@ METHODS: Mapping[Name, Method] = {
         "counterexample is found",
         "O(n) for lists, O(n × clients) for registers",
     ),
-    "halves": Method(
+    "split transactions": Method(
         "as order, with each transaction split into its reads followed by its writes",
         "as order",
         "twice that of order",
     ),
-    "neighbours": Method(
+    "other models": Method(
         "violated if a weaker model is violated or a forbidden anomaly is found; holds if a stronger model "
         "holds",
         "histories that satisfy the weaker models and violate the stronger ones",
@@ -76,31 +76,33 @@ METHODS: Mapping[Name, Method] = {
 RULES: Mapping[str, Rule] = {
     "read-uncommitted": Rule("cycles", "the writes of two transactions do not interleave"),
     "read-committed": Rule("cycles", "reads see only committed writes"),
-    "monotonic-atomic-view": Rule("sight", "after seeing part of a transaction, a reader sees all of it"),
-    "monotonic-view": Rule("neighbours", "monotonic-atomic-view, including the transaction's dependencies"),
-    "monotonic-snapshot-read": Rule("neighbours", "each read sees a snapshot no older than the last"),
-    "cursor-stability": Rule("neighbours", "no other write comes between a read and its update"),
-    "consistent-view": Rule("neighbours", "all reads see one consistent state"),
-    "forward-consistent-view": Rule("neighbours", "consistent-view; the state may be newer than the start"),
-    "read-atomic": Rule("sight", "a reader sees all of a transaction or none of it"),
-    "ROLA": Rule("neighbours", "read-atomic, and no update is lost"),
-    "causal-cerone": Rule("sight", "read-atomic, including everything that the transaction saw"),
-    "prefix": Rule("halves", "a reader that sees a transaction sees all earlier commits"),
-    "parallel-snapshot-isolation": Rule("neighbours", "causal-cerone, and no update is lost"),
+    "monotonic-atomic-view": Rule(
+        "visibility", "after seeing part of a transaction, a reader sees all of it"
+    ),
+    "monotonic-view": Rule("other models", "monotonic-atomic-view, including the transaction's dependencies"),
+    "monotonic-snapshot-read": Rule("other models", "each read sees a snapshot no older than the last"),
+    "cursor-stability": Rule("other models", "no other write comes between a read and its update"),
+    "consistent-view": Rule("other models", "all reads see one consistent state"),
+    "forward-consistent-view": Rule("other models", "consistent-view; the state may be newer than the start"),
+    "read-atomic": Rule("visibility", "a reader sees all of a transaction or none of it"),
+    "ROLA": Rule("other models", "read-atomic, and no update is lost"),
+    "causal-cerone": Rule("visibility", "read-atomic, including everything that the transaction saw"),
+    "prefix": Rule("split transactions", "a reader that sees a transaction sees all earlier commits"),
+    "parallel-snapshot-isolation": Rule("other models", "causal-cerone, and no update is lost"),
     "repeatable-read": Rule("order", "serializable, except for predicates"),
-    "update-serializable": Rule("neighbours", "the writers are serializable together with any one reader"),
+    "update-serializable": Rule("other models", "the writers are serializable together with any one reader"),
     "snapshot-isolation": Rule("order", "reads see one snapshot; writers of a key do not overlap"),
     "serializable": Rule("order", "transactions appear to run one at a time"),
     "strong-session-read-uncommitted": Rule("cycles", "read-uncommitted, in each client's order"),
     "strong-session-read-committed": Rule("cycles", "read-committed, in each client's order"),
     "strong-session-monotonic-atomic-view": Rule(
-        "sight", "monotonic-atomic-view, in each client's order (AWDIT: read committed)"
+        "visibility", "monotonic-atomic-view, in each client's order (AWDIT: read committed)"
     ),
     "strong-session-read-atomic": Rule(
-        "sight", "read-atomic, and clients see their own writes (AWDIT: read atomic)"
+        "visibility", "read-atomic, and clients see their own writes (AWDIT: read atomic)"
     ),
-    "PRAM": Rule("sight", "a reader that sees a client's write sees its earlier writes"),
-    "causal": Rule("sight", "PRAM, and all that the client had seen (AWDIT: causal consistency)"),
+    "PRAM": Rule("visibility", "a reader that sees a client's write sees its earlier writes"),
+    "causal": Rule("visibility", "PRAM, and all that the client had seen (AWDIT: causal consistency)"),
     "strong-session-snapshot-isolation": Rule("order", "snapshot-isolation, in each client's order"),
     "strong-session-serializable": Rule("order", "serializable, in each client's order"),
     "strong-read-uncommitted": Rule("cycles", "read-uncommitted, in real time"),
@@ -122,23 +124,25 @@ CONCUR 2017.
 """
 
 
-def weaker(model: str) -> Iterator[str]:
+def weaker_decidable_models(model: str) -> Iterator[str]:
     """Yield the strongest models that `model` implies and that have their own method."""
-    implied = {name for name in consistency.weaker(model) - {model} if RULES[name].method != "neighbours"}
+    implied = {
+        name for name in consistency.implied_models(model) - {model} if RULES[name].method != "other models"
+    }
     for name in sorted(implied):
-        if not any(name in consistency.weaker(other) for other in implied - {name}):
+        if not any(name in consistency.implied_models(other) for other in implied - {name}):
             yield name
 
 
-def stronger(model: str) -> Iterator[str]:
+def stronger_decidable_models(model: str) -> Iterator[str]:
     """Yield the models that imply `model` and have their own method, weakest first."""
-    implying = {name for name in RULES if model in consistency.weaker(name)}
-    for name in sorted(implying, key=lambda name: len(consistency.weaker(name))):
-        if RULES[name].method != "neighbours":
+    implying = {name for name in RULES if model in consistency.implied_models(name)}
+    for name in sorted(implying, key=lambda name: len(consistency.implied_models(name))):
+        if RULES[name].method != "other models":
             yield name
 
 
-def page() -> str:
+def format_tables() -> str:
     """Return the tables of methods and models as Markdown, for docs/reference/transactions.md."""
     names: dict[str, list[str]] = {}
     for other, name in consistency.SYNONYMS.items():
@@ -157,3 +161,9 @@ def page() -> str:
             ),
         ]
     )
+
+
+# Earlier names.
+weaker = weaker_decidable_models
+stronger = stronger_decidable_models
+page = format_tables

@@ -7,16 +7,16 @@ from dataclasses import dataclass
 import numpy as np
 from numpy.typing import NDArray
 
-from splitbrain.checkers.elle._inference import Premises
+from splitbrain.checkers.elle._inference import PremiseReads
 from splitbrain.checkers.elle.graph import Graph
 from splitbrain.checkers.elle.transactions import Transactions
 
 
 @dataclass(frozen=True, slots=True)
-class Seen:
+class ReadsAndWrites:
     """The reads and final writes of a history, from which visibility is checked."""
 
-    reads: Premises
+    reads: PremiseReads
     """The reads with their writers, sorted by reader and then in execution order."""
     length: NDArray[np.int64]
     """The length of the list that each read found."""
@@ -29,3 +29,7 @@ class Seen:
         """Return the transaction and the key of each write in `written`."""
         of = np.searchsorted(transactions.begin, self.written, side="right") - 1
         return of.astype(np.int32), transactions.key[self.written]
+
+
+# Earlier names.
+Seen = ReadsAndWrites

@@ -31,7 +31,7 @@ NIL = -(1 << 62)
 """The code of nil."""
 ATOM = 1 << 62
 """A value that is not an integer has the code ATOM + its index in `atoms`."""
-GONE = NIL - 1
+LACKS_INITIAL = NIL - 1
 """Marks a list that was read without the initial elements that it should start with."""
 
 FUNCTIONS = {"r": READ, "w": WRITE, "append": APPEND}
@@ -103,7 +103,7 @@ class Transactions:
         columns |= {name: getattr(self, name)[micro] for name in ("kind", "key", "value", "low", "high")}
         return replace(self, begin=begin, **columns)
 
-    def of_micro(self, micro: int) -> int:
+    def transaction_of(self, micro: int) -> int:
         """Return the transaction to which a micro-operation belongs."""
         return int(np.searchsorted(self.begin, micro, side="right")) - 1
 
@@ -118,25 +118,28 @@ class Transactions:
             return None
         return self.atoms[value - ATOM] if value >= ATOM else value
 
-    def told(self, micro: int) -> Any:
+    def original_value(self, micro: int) -> Any:
         """Return the value that a micro-operation read or wrote, as it appears in the history."""
         value, first = int(self.value[micro]), self.initial.get(int(self.key[micro]), NIL)
         return self.name(first if value == NIL else NIL if value == first else value)
 
-    def told_list(self, micro: int) -> list[Any]:
+    def original_list(self, micro: int) -> list[Any]:
         """Return the list that a micro-operation read, as it appears in the history."""
         elements = self.elements[self.low[micro] : self.high[micro]].tolist()
         first = self.lists.get(int(self.key[micro]), ())
-        return [self.name(one) for one in (elements[1:] if elements[:1] == [GONE] else [*first, *elements])]
+        return [
+            self.name(one)
+            for one in (elements[1:] if elements[:1] == [LACKS_INITIAL] else [*first, *elements])
+        ]
 
     def micro_operations(self, transaction: int) -> list[list[Any]]:
         """Return the transaction as it appears in the history, such as [["r", "x", [1, 2]], ["append", "x",
         3]]."""
         found: list[list[Any]] = []
         for at in range(int(self.begin[transaction]), int(self.begin[transaction + 1])):
-            value: Any = self.told(at)
+            value: Any = self.original_value(at)
             if self.low[at] >= 0:
-                value = self.told_list(at)
+                value = self.original_list(at)
             elif self.kind[at] == READ and self.outcome[transaction] != OK:
                 value = None
             found.append([NAMES[self.kind[at]], self.keys[self.key[at]], value])
@@ -145,6 +148,11 @@ class Transactions:
     def broken(self, event: int, why: str) -> BrokenHistory:
         """Return a BrokenHistory error for the event's line."""
         return BrokenHistory(self.source, self.line(event), why)
+
+    # Earlier names.
+    of_micro = transaction_of
+    told = original_value
+    told_list = original_list
 
 
 def from_history(history: History) -> Transactions:
@@ -158,7 +166,10 @@ def from_history(history: History) -> Transactions:
     # An unsuccessful transaction may have its micro-operations only in its completion.
     completed = operations.outcome == OK
     completed |= np.array(
-        [told is None and isinstance(result, list) for told, result in zip(arguments, results, strict=True)],
+        [
+            argument is None and isinstance(result, list)
+            for argument, result in zip(arguments, results, strict=True)
+        ],
         bool,
     )
     values = [
@@ -166,8 +177,8 @@ def from_history(history: History) -> Transactions:
         for argument, result, over in zip(arguments, results, completed.tolist(), strict=True)
     ]
     columns = _Columns(history)
-    told = np.where(completed, operations.complete, operations.invoke)
-    counts = [columns.add(event, value) for event, value in zip(told.tolist(), values, strict=True)]
+    value_event = np.where(completed, operations.complete, operations.invoke)
+    counts = [columns.add(event, value) for event, value in zip(value_event.tolist(), values, strict=True)]
     begin = np.concatenate([[0], np.cumsum(counts)]).astype(np.int64)
     made = Transactions(
         source=history.source,
@@ -189,7 +200,7 @@ def from_history(history: History) -> Transactions:
         by_time=history.by_time,
     )
     for argument, result, outcome, event in zip(
-        arguments, values, operations.outcome.tolist(), told.tolist(), strict=True
+        arguments, values, operations.outcome.tolist(), value_event.tolist(), strict=True
     ):
         if outcome == OK and isinstance(argument, list) and not _matches_invocation(argument, result):
             raise made.broken(event, "the transaction that completed is not the one that began")
@@ -273,20 +284,20 @@ class _Columns:
         )
 
 
-def of_workload(transactions: Transactions, workload: Workload) -> Transactions:
+def validate_workload(transactions: Transactions, workload: Workload) -> Transactions:
     """Validate that the transactions belong to the workload, and return them.
 
     Raises NotTransactions if they do not, and BrokenHistory for a write of nil or of a list.
     """
     writes = APPEND if workload == "list-append" else WRITE
-    for at in _positions((transactions.kind != READ) & (transactions.kind != writes)):
-        f, key, value = _micro(transactions, at)
+    for at in _first_true_position((transactions.kind != READ) & (transactions.kind != writes)):
+        f, key, value = _micro_operation_at(transactions, at)
         other = "rw-register" if workload == "list-append" else "list-append"
         raise NotTransactions(
-            f"{_place(transactions, at)}: [{f} {key} {value}]: that is {other}, not {workload}"
+            f"{_source_location(transactions, at)}: [{f} {key} {value}]: that is {other}, not {workload}"
         )
     nothing = (transactions.kind == writes) & ((transactions.value == NIL) | (transactions.low >= 0))
-    for at in _positions(nothing):
+    for at in _first_true_position(nothing):
         key = transactions.keys[transactions.key[at]]
         raise transactions.broken(
             _event_of(transactions, at),
@@ -298,33 +309,38 @@ def of_workload(transactions: Transactions, workload: Workload) -> Transactions:
         wrong = read & (transactions.low < 0) & (transactions.value != NIL)
     else:
         wrong = read & (transactions.low >= 0)
-    for at in _positions(wrong):
-        f, key, value = _micro(transactions, at)
+    for at in _first_true_position(wrong):
+        f, key, value = _micro_operation_at(transactions, at)
         raise NotTransactions(
-            f"{_place(transactions, at)}: {value} is read from key {key}: {workload} reads "
+            f"{_source_location(transactions, at)}: {value} is read from key {key}: {workload} reads "
             f"{'a list' if workload == 'list-append' else 'one value'}"
         )
     return transactions
 
 
-def _positions(mask: NDArray[np.bool_]) -> Iterator[int]:
+def _first_true_position(mask: NDArray[np.bool_]) -> Iterator[int]:
     """Yield the first position at which the mask is true, if there is one."""
     if mask.any():
         yield int(mask.argmax())
 
 
 def _event_of(transactions: Transactions, at: int) -> int:
-    return transactions.event(transactions.of_micro(at))
+    return transactions.event(transactions.transaction_of(at))
 
 
-def _place(transactions: Transactions, at: int) -> str:
+def _source_location(transactions: Transactions, at: int) -> str:
     return f"{transactions.source}:{transactions.line(_event_of(transactions, at))}"
 
 
-def _micro(transactions: Transactions, at: int) -> list[Any]:
-    transaction = transactions.of_micro(at)
+def _micro_operation_at(transactions: Transactions, at: int) -> list[Any]:
+    transaction = transactions.transaction_of(at)
     return transactions.micro_operations(transaction)[at - int(transactions.begin[transaction])]
 
 
 spoken = strip_keyword_colons
 """The earlier name of `strip_keyword_colons`."""
+
+
+# Earlier names.
+GONE = LACKS_INITIAL
+of_workload = validate_workload

@@ -36,13 +36,13 @@ from splitbrain.checkers.elle._graph import KINDS, PROCESS, RW, WR, WW
 from splitbrain.checkers.elle._history import History
 from splitbrain.checkers.elle._inference import Chains, Writers
 from splitbrain.checkers.elle._visibility import NOTHING, CommitEdges
-from splitbrain.checkers.elle.cases import Case, Explainer, of_cycle
+from splitbrain.checkers.elle.cases import Case, Explainer, case_from_cycle
 from splitbrain.checkers.elle.cycles import Cycle, Step
-from splitbrain.checkers.elle.graph import Graph, with_order
-from splitbrain.checkers.elle.seen import Seen
+from splitbrain.checkers.elle.graph import Graph, with_order_edges
+from splitbrain.checkers.elle.seen import ReadsAndWrites
 from splitbrain.checkers.elle.transactions import Transactions
-from splitbrain.checkers.elle.words import Names, Reason, value_text
-from splitbrain.checkers.linearizability._zones import intern
+from splitbrain.checkers.elle.words import Reason, TransactionNames, value_text
+from splitbrain.checkers.linearizability._zones import intern_values
 
 WORK_MAX = 1_000_000_000
 """The limit on transactions times chains, which takes a few seconds."""
@@ -51,11 +51,11 @@ SEEN = _graph.SERIALIZABLE + 2
 SHOWN_MAX = 3
 
 
-class TooMany(Exception):
+class WorkLimitExceeded(Exception):
     """The history is too large to decide the model. The message gives its size."""
 
 
-class Sight(NamedTuple):
+class VisibilityRule(NamedTuple):
     """A model's visibility rule, and the anomaly that violates it."""
 
     anomaly: str
@@ -64,19 +64,19 @@ class Sight(NamedTuple):
     older: Callable[[_VisibilityGraphs], CommitEdges]
 
 
-def find(history: History, model: str) -> dict[str, list[Case]]:
+def find_violations(history: History, model: str) -> dict[str, list[Case]]:
     """Return the violations of a model in SIGHTS. Raises TooMany."""
-    sight = SIGHTS[model]
-    look = _VisibilityGraphs(history, sight.sessions)
-    older = sight.older(look)
+    rule = VISIBILITY_RULES[model]
+    look = _VisibilityGraphs(history, rule.sessions)
+    older = rule.older(look)
     count = int(older.used[0])
     older = CommitEdges(older.source[:count], older.target[:count], older.read[:count], older.used)
     found = _initial_read_cycles(look, older) or _commit_order_cycles(look, older)
     if not found:
         return {}
     explainer = _VisibilityExplainer(history.explainer(), look, older)
-    level = int(sight.sessions)
-    return {sight.anomaly: [of_cycle(explainer, Cycle(sight.anomaly, level, steps)) for steps in found]}
+    level = int(rule.sessions)
+    return {rule.anomaly: [case_from_cycle(explainer, Cycle(rule.anomaly, level, steps)) for steps in found]}
 
 
 class _VisibilityGraphs:
@@ -84,22 +84,22 @@ class _VisibilityGraphs:
 
     def __init__(self, history: History, sessions: bool) -> None:
         self.transactions = history.transactions
-        self.seen: Seen = history.seen()
+        self.seen: ReadsAndWrites = history.seen()
         self.happened = history.happened
         self.sessions = sessions
         proven = self.seen.proven
-        self.reading = with_order(
+        self.reading = with_order_edges(
             proven.only(proven.edge == WR), int(sessions), self.transactions, self.happened
         )
         """The edges along which transactions become visible: wr, and process order if sessions count."""
-        self.order = with_order(proven, int(sessions), self.transactions, self.happened)
+        self.order = with_order_edges(proven, int(sessions), self.transactions, self.happened)
 
     def writers(self, chains: Chains) -> Writers:
         of, key = self.seen.writers(self.transactions)
         return _inference.group_writers(of, key, len(self.transactions.keys), len(self.transactions), chains)
 
     def clients(self) -> Chains:
-        process = intern(np.zeros(len(self.transactions), np.int32), self.transactions.process)
+        process = intern_values(np.zeros(len(self.transactions), np.int32), self.transactions.process)
         return _inference.process_chains(process, self.happened, int(process.max(initial=-1)) + 1)
 
     def single_chain(self) -> Chains:
@@ -131,18 +131,18 @@ def _concatenate(one: CommitEdges, other: CommitEdges) -> CommitEdges:
 
 
 def _pram_edges(look: _VisibilityGraphs) -> CommitEdges:
-    return _by_clocks(
+    return _edges_from_clocks(
         look,
         look.clients(),
-        lambda chains, block, clock: _visibility.clocks_of_sessions(look.seen.reads, chains, block, clock),
+        lambda chains, block, clock: _visibility.fill_session_clocks(look.seen.reads, chains, block, clock),
     )
 
 
 def _causal_edges(look: _VisibilityGraphs) -> CommitEdges:
     graph = look.reading
     every = np.ones(KINDS, np.bool_)
-    rows = _graph.rows(graph.nodes, graph.source, graph.target, graph.edge)
-    component, count = _graph.components(*rows, every)
+    rows = _graph.group_edges_by_source(graph.nodes, graph.source, graph.target, graph.edge)
+    component, count = _graph.strongly_connected_components(*rows, every)
     if look.sessions:
         chains = look.clients()
     else:
@@ -150,18 +150,22 @@ def _causal_edges(look: _VisibilityGraphs) -> CommitEdges:
         chains = _inference.path_chains(
             *rows, every, component, lonely & look.happened, len(look.transactions)
         )
-    walk = _inference.Walk(*rows, every, component, np.argsort(component, kind="stable"))
-    return _by_clocks(
-        look, chains, lambda chains, block, clock: _inference.clocks_before(walk, chains, block, clock)
+    walk = _inference.OrderedGraph(*rows, every, component, np.argsort(component, kind="stable"))
+    return _edges_from_clocks(
+        look,
+        chains,
+        lambda chains, block, clock: _inference.fill_predecessor_clocks(walk, chains, block, clock),
     )
 
 
-def _by_clocks(
+def _edges_from_clocks(
     look: _VisibilityGraphs, chains: Chains, set_clocks: Callable[[Chains, int, NDArray[np.int32]], None]
 ) -> CommitEdges:
     count = len(look.transactions)
     if count * chains.number > WORK_MAX:
-        raise TooMany(f"{count} transactions, up to {chains.number} at once, are too many to compare")
+        raise WorkLimitExceeded(
+            f"{count} transactions, up to {chains.number} at once, are too many to compare"
+        )
     older = _visibility.empty_edges(1024)
     writers = look.writers(chains)
     clock = np.empty((count, min(_inference.CLOCK, chains.number)), np.int32)
@@ -171,16 +175,16 @@ def _by_clocks(
     return older
 
 
-SIGHTS: Mapping[str, Sight] = {
-    "monotonic-atomic-view": Sight("observed-transaction-vanishes", False, _monotonic_view_edges),
-    "strong-session-monotonic-atomic-view": Sight(
+VISIBILITY_RULES: Mapping[str, VisibilityRule] = {
+    "monotonic-atomic-view": VisibilityRule("observed-transaction-vanishes", False, _monotonic_view_edges),
+    "strong-session-monotonic-atomic-view": VisibilityRule(
         "observed-transaction-vanishes-process", True, _monotonic_view_edges
     ),
-    "read-atomic": Sight("fractured-read", False, _read_atomic_edges),
-    "strong-session-read-atomic": Sight("fractured-read-process", True, _read_atomic_edges),
-    "causal-cerone": Sight("causally-inconsistent-read", False, _causal_edges),
-    "PRAM": Sight("out-of-order-read-process", True, _pram_edges),
-    "causal": Sight("causally-inconsistent-read-process", True, _causal_edges),
+    "read-atomic": VisibilityRule("fractured-read", False, _read_atomic_edges),
+    "strong-session-read-atomic": VisibilityRule("fractured-read-process", True, _read_atomic_edges),
+    "causal-cerone": VisibilityRule("causally-inconsistent-read", False, _causal_edges),
+    "PRAM": VisibilityRule("out-of-order-read-process", True, _pram_edges),
+    "causal": VisibilityRule("causally-inconsistent-read-process", True, _causal_edges),
 }
 """The visibility rule of each model."""
 
@@ -201,9 +205,9 @@ def _commit_order_cycles(look: _VisibilityGraphs, older: CommitEdges) -> list[tu
     count = len(look.transactions)
     edge = np.full(len(older.source), WW + KINDS * SEEN, np.int8)
     graph = look.order.with_edges(Graph(count, count, older.source, older.target, edge))
-    rows = _graph.rows(graph.nodes, graph.source, graph.target, graph.edge)
+    rows = _graph.group_edges_by_source(graph.nodes, graph.source, graph.target, graph.edge)
     every = np.ones(KINDS * (SEEN + 1), np.bool_)
-    component, number = _graph.components(*rows, every)
+    component, number = _graph.strongly_connected_components(*rows, every)
     if number == graph.nodes:
         return []
     searchable = _graph.make_searchable(*rows)
@@ -238,7 +242,7 @@ class _VisibilityExplainer:
     def transactions(self) -> Transactions:
         return self.explainer.transactions
 
-    def reason(self, names: Names, level: int, step: Step, to: int) -> Reason:
+    def reason(self, names: TransactionNames, level: int, step: Step, to: int) -> Reason:
         if step.premise != SEEN:
             return self.explainer.reason(names, level, step, to)
         reads, older, columns = self.look.seen.reads, self.older, self.transactions
@@ -278,22 +282,31 @@ def _visibility_path(look: _VisibilityGraphs, start: int, goal: int) -> list[Ste
     process, reads = look.transactions.process, look.seen.reads
     if look.sessions and process[start] == process[goal]:
         return [Step(start, PROCESS, 0)]
-    told = (reads.writer == start) & (reads.reader == goal)
-    if look.sessions and not told.any():
+    text = (reads.writer == start) & (reads.reader == goal)
+    if look.sessions and not text.any():
         # Look for a read by goal's client, up to goal, of a transaction of start's client, from start on.
-        told = (process[reads.reader] == process[goal]) & (reads.reader <= goal)
-        told &= (reads.writer >= start) & (process[reads.writer] == process[start])
-    if told.any():
-        row = int(told.argmax())
+        text = (process[reads.reader] == process[goal]) & (reads.reader <= goal)
+        text &= (reads.writer >= start) & (process[reads.writer] == process[start])
+    if text.any():
+        row = int(text.argmax())
         writer, reader = int(reads.writer[row]), int(reads.reader[row])
         steps = [Step(start, PROCESS, 0)] if writer != start else []
         steps.append(Step(writer, WR, 0))
         return [*steps, Step(reader, PROCESS, 0)] if reader != goal else steps
     graph = look.reading
-    rows = _graph.make_searchable(*_graph.rows(graph.nodes, graph.source, graph.target, graph.edge))
+    rows = _graph.make_searchable(
+        *_graph.group_edges_by_source(graph.nodes, graph.source, graph.target, graph.edge)
+    )
     anywhere = np.zeros(graph.nodes, np.int32)
     _graph.shortest_path(rows, anywhere, start, goal, np.ones(KINDS, np.bool_), graph.nodes)
     return [
         Step(int(rows.origin[at]), int(rows.how[at]), 0)
         for at in _graph.path_edges(rows, start, goal).tolist()
     ]
+
+
+# Earlier names.
+TooMany = WorkLimitExceeded
+Sight = VisibilityRule
+SIGHTS = VISIBILITY_RULES
+find = find_violations

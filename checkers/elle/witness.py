@@ -22,14 +22,15 @@ from numpy.typing import NDArray
 from splitbrain.checkers.elle import _execution, _graph, _inference
 from splitbrain.checkers.elle._graph import KINDS, RW, SERIALIZABLE, WW
 from splitbrain.checkers.elle._history import History
-from splitbrain.checkers.elle._inference import Chains, Premises
-from splitbrain.checkers.elle.graph import Graph, with_order
+from splitbrain.checkers.elle._inference import Chains, PremiseReads
+from splitbrain.checkers.elle.graph import Graph, with_order_edges
 
-Settle = Callable[[NDArray[np.int64], History, str, int], list[int] | None]
-"""A function that finds a valid order of a short history, close to the given one (`orders.settle`)."""
+OrderFinder = Callable[[NDArray[np.int64], History, str, int], list[int] | None]
+"""A function that finds a valid order of a short history, close to the given one
+(`orders.find_acyclic_order`)."""
 
 TRIES = 5
-NEAR = 25
+NEIGHBOURHOOD_RADIUS = 25
 """The number of positions before and after a cycle that form its neighbourhood. It doubles with each
 attempt."""
 PART_MAX = 1000
@@ -42,8 +43,8 @@ def guess_serial_order(history: History, graph: Graph) -> NDArray[np.int64]:
     """Return the position of each of the graph's nodes in a greedy serial execution."""
     transactions, seen = history.transactions, history.seen()
     count = len(transactions)
-    rows = _graph.rows(graph.nodes, graph.source, graph.target, graph.edge)
-    component, _ = _graph.components(*rows, _EVERY)
+    rows = _graph.group_edges_by_source(graph.nodes, graph.source, graph.target, graph.edge)
+    component, _ = _graph.strongly_connected_components(*rows, _EVERY)
     row = Chains(np.zeros(count, np.int32), np.arange(count, dtype=np.int32), 1)
     writers = _inference.group_writers(*seen.writers(transactions), len(transactions.keys), count, row)
     over = np.full(graph.nodes, -1)  # auxiliary nodes go first
@@ -57,7 +58,7 @@ def guess_serial_order(history: History, graph: Graph) -> NDArray[np.int64]:
     )
 
 
-class Attempt(NamedTuple):
+class OrderAttempt(NamedTuple):
     """The result of guessing an order of the transactions."""
 
     explained: bool
@@ -68,24 +69,24 @@ class Attempt(NamedTuple):
     """A mask of the transactions for which, on their own, no order was found."""
 
 
-def explains(history: History, family: str, level: int, settle: Settle) -> Attempt:
+def search_acyclic_order(history: History, family: str, level: int, settle: OrderFinder) -> OrderAttempt:
     """Look for an order of the transactions that has no cycle of the family."""
     turn = guess_serial_order(history, history.guide(level))
     for number in range(TRIES):
         circles = _find_cycles(history, turn, family, level)
         if circles is None:
-            return Attempt(True, turn)
-        for around, its_turn in circles.neighbourhoods(turn, NEAR << number):
+            return OrderAttempt(True, turn)
+        for around, its_turn in circles.neighbourhoods(turn, NEIGHBOURHOOD_RADIUS << number):
             if around.sum() > PART_MAX:
-                return Attempt(False, turn)
+                return OrderAttempt(False, turn)
             members = np.flatnonzero(around)
             order = settle(turn[members], history.part(around), family, level)
             if order is None:
-                return Attempt(False, turn, around)
+                return OrderAttempt(False, turn, around)
             moved = members[order]
             moved = moved[its_turn[moved]]
             turn[moved] = np.sort(turn[moved])
-    return Attempt(False, turn)
+    return OrderAttempt(False, turn)
 
 
 def _dependencies(history: History, turn: NDArray[np.int64], level: int) -> Graph:
@@ -105,7 +106,7 @@ def _dependencies(history: History, turn: NDArray[np.int64], level: int) -> Grap
     there = there[key[following[there]] == reads.key[there]]
     there = there[of[following[there]] != reads.reader[there]]
     missed, reader = of[following[there]], reads.reader[there]
-    graph = with_order(seen.proven, level, transactions, history.happened)
+    graph = with_order_edges(seen.proven, level, transactions, history.happened)
     edge = np.repeat(np.array([WW, RW], np.int8), (len(after), len(there)))
     source, target = np.concatenate([of[after], reader]), np.concatenate([of[after + 1], missed])
     return graph.with_edges(Graph(count, graph.nodes, source.astype(np.int32), target.astype(np.int32), edge))
@@ -116,8 +117,10 @@ def _find_cycles(history: History, turn: NDArray[np.int64], family: str, level: 
     graph = _dependencies(history, turn, level)
     edges, nodes, copies = (graph.source, graph.target, graph.edge), graph.nodes, 1
     if family == "G-nonadjacent":
-        nodes, edges, copies = 2 * nodes, _graph.double_nodes(*edges), 2
-    component, number = _graph.components(*_graph.rows(nodes, *edges), _EVERY)
+        nodes, edges, copies = 2 * nodes, _graph.build_snapshot_isolation_graph(*edges), 2
+    component, number = _graph.strongly_connected_components(
+        *_graph.group_edges_by_source(nodes, *edges), _EVERY
+    )
     if number == nodes:
         return None
     circle = np.where(np.bincount(component, minlength=number)[component] > 1, component, -1)
@@ -129,7 +132,7 @@ def _find_cycles(history: History, turn: NDArray[np.int64], family: str, level: 
 class _Cycles:
     """The cycles that a guessed order of writes causes."""
 
-    reads: Premises
+    reads: PremiseReads
     happened: NDArray[np.bool_]
     circle: NDArray[np.int64]
     """The strongly connected component of each node, or -1 if it is on no cycle."""
@@ -155,3 +158,10 @@ class _Cycles:
 
 executed = guess_serial_order
 """The earlier name of `guess_serial_order`."""
+
+
+# Earlier names.
+Settle = OrderFinder
+NEAR = NEIGHBOURHOOD_RADIUS
+Attempt = OrderAttempt
+explains = search_acyclic_order

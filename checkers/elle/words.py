@@ -16,7 +16,7 @@ SHOWN_MAX = 8
 NAMED_MAX = 9
 
 
-class Names(dict[int, str]):
+class TransactionNames(dict[int, str]):
     """The names T1, T2, ... of the transactions in one explanation.
 
     Looking up a new transaction assigns the next name. After NAMED_MAX names, it is identified by its event.
@@ -72,18 +72,25 @@ def transaction_text(transactions: Transactions, transaction: int, *, short: boo
     return f"process {transactions.process[transaction]}{outcome} {what}"
 
 
-def moment(transactions: Transactions, event: int) -> str:
+def time_text(transactions: Transactions, event: int) -> str:
     """Format an event's time, or its index if it has no time."""
     time = int(transactions.time[event])
     return f"at {time / 1e9:.6f} s" if time > 0 else f"at event {event}"
 
 
-def order_reason(transactions: Transactions, names: Names, one: int, other: int, kind: str) -> Reason:
+def order_reason(
+    transactions: Transactions, names: TransactionNames, one: int, other: int, kind: str
+) -> Reason:
     """Explain a process or real-time edge between two transactions."""
     over, begun = int(transactions.complete[one]), int(transactions.invoke[other])
     if kind == "process":
         return Reason(f"process {transactions.process[one]} did {names[one]} before {names[other]}")
     return Reason(
-        f"{names[one]} was over {moment(transactions, over)}, before {names[other]} began "
-        f"{moment(transactions, begun)}"
+        f"{names[one]} was over {time_text(transactions, over)}, before {names[other]} began "
+        f"{time_text(transactions, begun)}"
     )
+
+
+# Earlier names.
+Names = TransactionNames
+moment = time_text

@@ -59,8 +59,8 @@ ENTER = -1
 """The move that linearizes nothing. Any other move is an operation's position, or -2 - a crashed class."""
 
 RUNNING, LINEARIZABLE, EXHAUSTED, FULL, MISSING = range(5)
-"""The results of `run`: the budget is spent, a linearization was found, no move is left, an array is full, or
-a step is missing from the table."""
+"""The results of `run_search`: the budget is spent, a linearization was found, no move is left, an array is
+full, or a step is missing from the table."""
 
 (
     COUNT, STACKED, PARKED, SEEDS, ENTERED, FURTHEST, REACHED, LIMIT, FRONTIER, OPEN, STAMP, MISSING_STATE,
@@ -84,7 +84,7 @@ Words = NDArray[np.uint64]
 
 
 @njit(cache=True, nogil=True)
-def run(
+def run_search(
     ops: Shorts,
     returns: Shorts,
     begins: Shorts,
@@ -120,7 +120,7 @@ def run(
         if registers[STACKED] == 0:
             if registers[PARKED] == 0:
                 return EXHAUSTED
-            _begin_stretch(configurations, links, index, stack, parked, guards, registers, stretch)
+            _restart_from_parked(configurations, links, index, stack, parked, guards, registers, stretch)
         row = registers[COUNT]
         if row == len(configurations) or registers[STACKED] + room > len(stack) or 2 * row >= len(index):
             return FULL
@@ -154,7 +154,7 @@ def run(
 
 
 @njit(cache=True, nogil=True)
-def _begin_stretch(
+def _restart_from_parked(
     configurations: Words,
     links: Shorts,
     index: Shorts,
@@ -206,7 +206,7 @@ def _is_linearized(configurations: Words, row: int, slot: int) -> bool:
 
 
 @njit(cache=True, nogil=True)
-def _flip(configurations: Words, row: int, slot: int) -> None:
+def _toggle_slot(configurations: Words, row: int, slot: int) -> None:
     configurations[row, 1 + (slot >> 6)] ^= np.uint64(1) << np.uint64(slot & 63)
 
 
@@ -247,7 +247,7 @@ def _linearize(
         else:
             state = int(np.int64(move[WRITTEN]))
         if via >= 0:
-            _flip(configurations, row, ops[via, SLOT])
+            _toggle_slot(configurations, row, ops[via, SLOT])
         else:
             configurations[row, first_word + move[WORD]] += np.uint64(1) << np.uint64(move[SHIFT])
         if move[KIND] == WRITE:
@@ -255,7 +255,7 @@ def _linearize(
                 op = window[i]
                 useless = ops[op, KIND] == WRITE and ops[op, LAST_USE] < frontier
                 if useless and not _is_linearized(configurations, row, ops[op, SLOT]):
-                    _flip(configurations, row, ops[op, SLOT])
+                    _toggle_slot(configurations, row, ops[op, SLOT])
     fresh = True
     while fresh:
         # Linearize what is read-only and legal, and pass every completion whose operation is linearized.
@@ -277,9 +277,9 @@ def _linearize(
             else:
                 legal = False
             if legal:
-                _flip(configurations, row, ops[op, SLOT])
+                _toggle_slot(configurations, row, ops[op, SLOT])
         while frontier < len(returns) and _is_linearized(configurations, row, ops[returns[frontier], SLOT]):
-            _flip(configurations, row, ops[returns[frontier], SLOT])
+            _toggle_slot(configurations, row, ops[returns[frontier], SLOT])
             frontier += 1
             fresh = frontier < len(returns)
             if fresh:
@@ -412,7 +412,7 @@ def _push_moves(
             top += 1
     first = window[0]
     if register and ops[first, KIND] != WRITE and ops[first, OBSERVED] != state:
-        _prefer(ops[first, OBSERVED], ops, stack, bottom, top)
+        _move_writer_to_front(ops[first, OBSERVED], ops, stack, bottom, top)
     if len(crashed) and not held and successor == -1:
         top = _push_crashed(
             row, crashed, begins_crashed, makers, makers_from, configurations,
@@ -427,7 +427,7 @@ def _push_moves(
 
 
 @njit(cache=True, nogil=True)
-def _prefer(value: int, ops: Shorts, stack: Shorts, bottom: int, top: int) -> None:
+def _move_writer_to_front(value: int, ops: Shorts, stack: Shorts, bottom: int, top: int) -> None:
     """Move the first pending move that writes `value` to the front."""
     for at in range(bottom, top):
         op = stack[at, 1]
@@ -521,7 +521,7 @@ def _is_available(
 @njit(cache=True, nogil=True)
 def _next_state(state: int, class_: int, steps: Ints, registers: Ints) -> int:
     """Return the state after an operation of the class, or _ILLEGAL, or _UNKNOWN."""
-    place = _step_place(steps, state, class_)
+    place = _transition_slot(steps, state, class_)
     if steps[place, 0] == _EMPTY:
         registers[MISSING_STATE], registers[MISSING_CLASS] = state, class_
         return _UNKNOWN
@@ -529,7 +529,7 @@ def _next_state(state: int, class_: int, steps: Ints, registers: Ints) -> int:
 
 
 @njit(cache=True, nogil=True)
-def _step_place(steps: Ints, state: int, class_: int) -> int:
+def _transition_slot(steps: Ints, state: int, class_: int) -> int:
     mixed = (np.uint64(state) * np.uint64(0x9E3779B97F4A7C15) + np.uint64(class_)) * np.uint64(
         0xBF58476D1CE4E5B9
     )
@@ -543,7 +543,7 @@ def _step_place(steps: Ints, state: int, class_: int) -> int:
 @njit(cache=True, nogil=True)
 def add_step(steps: Ints, state: int, class_: int, after: int) -> None:
     """Add a state transition to the table, which must have a free slot."""
-    place = _step_place(steps, state, class_)
+    place = _transition_slot(steps, state, class_)
     steps[place, 0], steps[place, 1], steps[place, 2] = state, class_, after
 
 

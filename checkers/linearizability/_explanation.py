@@ -23,8 +23,8 @@ from numpy.typing import NDArray
 from splitbrain.checkers._common import describe
 from splitbrain.checkers._common.register_columns import Registers
 from splitbrain.checkers._common.register_kinds import CAS, READ, WRITE
-from splitbrain.checkers.linearizability._register_picture import register_picture
-from splitbrain.checkers.linearizability._strings import TwoPlaces
+from splitbrain.checkers.linearizability._register_picture import build_register_diagram
+from splitbrain.checkers.linearizability._strings import MisplacedAppend
 from splitbrain.harness.history import FAIL, History, Op
 from splitbrain.harness.verdict import Evidence
 
@@ -80,9 +80,9 @@ class ZoneExplainer:
         else:
             kind, summary, operations = self._explain_conflict(*at)
         # If the operation crashed, accuse the one that observed its effect.
-        accused = self._witness(operations[0])
+        accused = self._proving_operation(operations[0])
         operations = [one for one in operations if one >= 0]
-        operations += [self._witness(one) for one in operations]
+        operations += [self._proving_operation(one) for one in operations]
         operations += self._connecting_cas(operations)
         operations += [writer for one in operations for writer in self._writer_of(one)]
         rows = [int(self.columns.row[one]) for one in dict.fromkeys(operations)]
@@ -93,7 +93,7 @@ class ZoneExplainer:
         details = {
             "kind": kind,
             "operations": [describe.describe(self.history, row) for row in named],
-            **register_picture(
+            **build_register_diagram(
                 self.history,
                 rows,
                 guilty,
@@ -102,11 +102,11 @@ class ZoneExplainer:
             ),
         }
         if found == _zones.CONFLICT:
-            details["blocks"] = [self._zone(*at[:2]), self._zone(*at[2:])]
+            details["blocks"] = [self._describe_zone(*at[:2]), self._describe_zone(*at[2:])]
         return Evidence(
             kind=describe.slug(kind),
             summary=f"{kind}{where}: {summary}",
-            operations=describe.events(self.history, named),
+            operations=describe.event_indices(self.history, named),
             accused=int(self.history.operations.invoke[guilty]),
             key=name,
             details=details,
@@ -133,8 +133,8 @@ class ZoneExplainer:
     def _assumed_cas_rows(self, shown: Sequence[int]) -> list[int]:
         """Return the rows of the shown compare-and-sets whose expected value has no writer in the evidence.
 
-        This includes those that `_zones.restrict` turned into writes, because their expected value was
-        written twice.
+        This includes those that `_zones.drop_uncheckable_operations` turned into writes, because their
+        expected value was written twice.
         """
         trusted = [
             one
@@ -145,7 +145,7 @@ class ZoneExplainer:
         fs = self.history.operations.f
         return [row for row in rows if self.history.fs[fs[row]] == "cas"]
 
-    def _zone(self, first: int, last: int) -> dict[str, Any]:
+    def _describe_zone(self, first: int, last: int) -> dict[str, Any]:
         """Describe a block's zone as JSON: the interval between its first completion and its last invocation.
 
         The zone is forward if the completion comes first. The block then certainly occupies the register
@@ -154,7 +154,7 @@ class ZoneExplainer:
         time = self.history.time
         over = int(time[self.ends[first]]) if first >= 0 else 0
         begun = int(time[self.columns.start[last]])
-        value = self._observed(last) if self.columns.observed[last] >= 0 else self._written(last)
+        value = self._observed_text(last) if self.columns.observed[last] >= 0 else self._written_text(last)
         return {
             "value": value,
             "from": min(over, begun),
@@ -163,17 +163,17 @@ class ZoneExplainer:
         }
 
     def _describe(self, at: int) -> str:
-        said = describe.describe(self.history, int(self.columns.row[at]))
-        witness = self._witness(at)
-        return said if witness == at else f"{said}, which took effect because {self._describe(witness)}"
+        text = describe.describe(self.history, int(self.columns.row[at]))
+        witness = self._proving_operation(at)
+        return text if witness == at else f"{text}, which took effect because {self._describe(witness)}"
 
-    def _observed(self, at: int) -> str:
+    def _observed_text(self, at: int) -> str:
         """Format the value that the operation read or expected."""
         if self.texts is not None:
             return describe.value_text(self.texts[self.columns.observed[at]])
-        return describe.value_text(_observed(self.history, int(self.columns.row[at])))
+        return describe.value_text(_observed_value(self.history, int(self.columns.row[at])))
 
-    def _written(self, at: int) -> str:
+    def _written_text(self, at: int) -> str:
         if self.texts is not None:
             return describe.value_text(self.texts[self.columns.written[at]])
         return describe.value_text(_written_value(self.history.ops[int(self.columns.start[at])]))
@@ -183,15 +183,15 @@ class ZoneExplainer:
 
     def _explain_phantom(self, reader: int) -> tuple[str, str, list[int]]:
         operations = self.history.operations
-        value = self._observed(reader)
+        value = self._observed_text(reader)
         fs = [self.history.fs[f] for f in operations.f]
         failed = (operations.key == self.key) & (operations.outcome == FAIL)
         for row in np.flatnonzero(failed & (operations.invoke < self.columns.finish[reader])).tolist():
             op = self.history.ops[int(operations.invoke[row])]
             if fs[row] not in ("read", "get") and describe.value_text(_written_value(op)) == value:
                 self.failed.append(row)
-                said = f"{self._describe(reader)}, a value that only a failed write had attempted: "
-                return "Read of a failed write", said + f"{describe.describe(self.history, row)}.", [reader]
+                text = f"{self._describe(reader)}, a value that only a failed write had attempted: "
+                return "Read of a failed write", text + f"{describe.describe(self.history, row)}.", [reader]
         written = [
             _written_value(self.history.ops[int(self.columns.start[one])])
             for one in self.writers[self.writers >= 0]
@@ -199,12 +199,14 @@ class ZoneExplainer:
         but = (
             ""
             if self.texts
-            else describe.type_mismatch_hint(_observed(self.history, int(self.columns.row[reader])), written)
+            else describe.type_mismatch_hint(
+                _observed_value(self.history, int(self.columns.row[reader])), written
+            )
         )
         return "Read from nowhere", f"{self._describe(reader)}, but no client wrote {value}{but}.", [reader]
 
     def _explain_lost_update(self, one: int, other: int) -> tuple[str, str, list[int]]:
-        value = self._observed(one)
+        value = self._observed_text(one)
         summary = (
             f"{self._describe(one)} and {self._describe(other)}, but the register held {value} only once."
         )
@@ -213,13 +215,14 @@ class ZoneExplainer:
 
     def _explain_cycle(self, cas: int) -> tuple[str, str, list[int]]:
         summary = (
-            f"{self._describe(cas)}, but {self._observed(cas)} was itself derived from {self._written(cas)}."
+            f"{self._describe(cas)}, but {self._observed_text(cas)} was "
+            f"itself derived from {self._written_text(cas)}."
         )
         return "Circular compare-and-sets", summary, [cas, *self._writer_of(cas)]
 
     def _explain_order(self, finished: int, started: int) -> tuple[str, str, list[int]]:
         columns = self.columns
-        finished = self._witness(finished)
+        finished = self._proving_operation(finished)
         if columns.written[started] == columns.observed[finished]:
             summary = f"{self._describe(finished)} before that value was written: {self._describe(started)}."
             return "Read from the future", summary, [finished, started]
@@ -229,16 +232,16 @@ class ZoneExplainer:
                 f"{self._describe(started)}."
             )
             return "Read from the future", summary, [finished, started]
-        chain = self._chain(finished, started)
-        why = f" although {self._observed(started)} had already been replaced"
-        if chain and self._observed(started) == describe.value_text(None):
-            why = f": it found no value, although {self._written(chain[0])} had been written"
+        chain = self._cas_chain_ends(finished, started)
+        why = f" although {self._observed_text(started)} had already been replaced"
+        if chain and self._observed_text(started) == describe.value_text(None):
+            why = f": it found no value, although {self._written_text(chain[0])} had been written"
         summary = f"{self._describe(started)}{why}: {' and '.join(map(self._describe, chain))}" + (
             "" if finished in chain else f", and {self._describe(finished)}"
         )
         return "Stale read", summary + ".", [started, *self._writer_of(started), *chain, finished]
 
-    def _chain(self, later: int, earlier: int) -> list[int]:
+    def _cas_chain_ends(self, later: int, earlier: int) -> list[int]:
         """Return the first and the last cas on the chain from the value that `earlier` observed to
         `later`."""
         columns = self.columns
@@ -255,13 +258,13 @@ class ZoneExplainer:
 
     def _explain_conflict(self, f_a: int, s_a: int, f_b: int, s_b: int) -> tuple[str, str, list[int]]:
         columns = self.columns
-        f_a, f_b = self._witness(f_a) if f_a >= 0 else f_a, self._witness(f_b)
-        new_writer = self._root(f_b)
+        f_a, f_b = self._proving_operation(f_a) if f_a >= 0 else f_a, self._proving_operation(f_b)
+        new_writer = self._first_write_of_block(f_b)
         s_a = self._first_stale_observer(s_a, f_b)
         # Prefer the writes themselves where they prove the violation: that gives the simplest summary.
         if columns.finish[new_writer] < columns.start[s_a]:
             f_b = new_writer
-        old = self._observed(s_a)
+        old = self._observed_text(s_a)
         if f_a >= 0 and columns.finish[f_a] < columns.start[new_writer]:
             s_b = new_writer
         for old_writer in self._writer_of(s_a):
@@ -269,11 +272,11 @@ class ZoneExplainer:
                 f_a = old_writer
         kind = "Stale read"
         note = ""
-        if not self._was_observed(self._block(int(columns.written[new_writer]))):
+        if not self._was_observed(self._block_values(int(columns.written[new_writer]))):
             if self._has_later_observed_write(new_writer):
-                note = f" (no client read {self._written(new_writer)} before it was overwritten)"
+                note = f" (no client read {self._written_text(new_writer)} before it was overwritten)"
             elif not self.writes_last:
-                kind, note = "Lost write", f" (no client ever read {self._written(new_writer)})"
+                kind, note = "Lost write", f" (no client ever read {self._written_text(new_writer)})"
         gap = (self.history.time[columns.start[s_a]] - self.history.time[columns.finish[f_b]]) / 1e9
         since = f"{gap:.3f} s before that began, " if gap > 0 else "before that began, "
         summary = f"{self._describe(s_a)}, but {since}{self._describe(f_b)}{note}. "
@@ -299,7 +302,7 @@ class ZoneExplainer:
         root = columns.observed[late]
         while (writer := self.writers[root]) >= 0 and columns.kind[writer] == CAS:
             root = columns.observed[writer]
-        for value in self._block(int(root)):
+        for value in self._block_values(int(root)):
             observers = self.mine[columns.observed[self.mine] == value]
             began_late = observers[
                 (columns.start[observers] > columns.finish[over]) & (self.ends[observers] < columns.horizon)
@@ -308,7 +311,7 @@ class ZoneExplainer:
                 return int(began_late[np.argmin(self.ends[began_late])])
         return late
 
-    def _witness(self, at: int) -> int:
+    def _proving_operation(self, at: int) -> int:
         """Return the operation whose completion proves that this one took effect.
 
         That is the operation itself unless it crashed. Then it is the first to complete of those that
@@ -339,14 +342,14 @@ class ZoneExplainer:
         writer = int(self.writers[value]) if value >= 0 else -1
         return [] if writer < 0 else [writer]
 
-    def _root(self, at: int) -> int:
+    def _first_write_of_block(self, at: int) -> int:
         """Return the plain write that starts the operation's block."""
         columns = self.columns
         while columns.kind[at] != WRITE:
             [at] = self._writer_of(at)
         return at
 
-    def _block(self, first: int) -> list[int]:
+    def _block_values(self, first: int) -> list[int]:
         """Return the values of a block: `first`, followed by those that successive compare-and-sets wrote."""
         columns = self.columns
         values = [first]
@@ -358,30 +361,30 @@ class ZoneExplainer:
         return values
 
 
-def two_places(history: History, found: TwoPlaces) -> Evidence:
+def misplaced_append_evidence(history: History, found: MisplacedAppend) -> Evidence:
     """Build the evidence for an appended string that was read at two different positions."""
     one, other = found.reads
     piece = describe.value_text(history.ops[int(history.operations.invoke[found.makers[0]])].value)
     first, second = (f"{describe.value_text(text) if text else 'nothing'}" for text in found.after)
     if one == other:
-        kind, said = "Appended twice", f"{describe.describe(history, one)}, which has {piece}"
-        said += f" both after {first} and after {second}"
+        kind, description = "Appended twice", f"{describe.describe(history, one)}, which has {piece}"
+        description += f" both after {first} and after {second}"
     else:
         kind = "Two orders"
-        said = f"{describe.describe(history, one)}, which has {piece} after {first}; but "
-        said += f"{describe.describe(history, other)}, which has it after {second}"
+        description = f"{describe.describe(history, one)}, which has {piece} after {first}; but "
+        description += f"{describe.describe(history, other)}, which has it after {second}"
     name = history.keys[found.key]
     where = "" if name is None else f" on key {name}"
     rows = sorted({one, other, *found.makers})
     return Evidence(
         kind=describe.slug(kind),
-        summary=f"{kind}{where}: {said}.",
-        operations=describe.events(history, rows),
+        summary=f"{kind}{where}: {description}.",
+        operations=describe.event_indices(history, rows),
         key=name,
         details={
             "kind": kind,
             "operations": [describe.describe(history, row) for row in rows],
-            **register_picture(history, rows, None, f"{kind}: {said}."),
+            **build_register_diagram(history, rows, None, f"{kind}: {description}."),
         },
     )
 
@@ -398,24 +401,24 @@ class VersionExplainer:
         from splitbrain.checkers.linearizability import _versioned
 
         shown = [at for at in shown if at >= 0]
-        said = [self._describe(at) for at in shown]
+        text = [self._describe(at) for at in shown]
         accused = shown[-1]
         if found == _versioned.TWO_WRITES:
-            kind, summary = "Two writes of one version", f"{said[0]}, and {said[1]}."
+            kind, summary = "Two writes of one version", f"{text[0]}, and {text[1]}."
         elif found == _versioned.TWO_VALUES:
-            kind, summary = "Two values of one version", f"{said[0]}, but {said[1]}."
+            kind, summary = "Two values of one version", f"{text[0]}, but {text[1]}."
         elif found == _versioned.NO_WRITE:
-            kind, summary = "Version from nowhere", f"{said[0]}, but no write can have created that version."
+            kind, summary = "Version from nowhere", f"{text[0]}, but no write can have created that version."
         elif found == _versioned.BACKWARD:
             kind = "Versions against time"
-            summary = f"{said[0]}, which completed before {said[1]}."
+            summary = f"{text[0]}, which completed before {text[1]}."
             if accused in self._writer(shown[0]):  # it read a value that was not written yet
                 accused = shown[0]
         else:
-            kind, summary = "Compare-and-set of another value", f"{said[0]}, but the version before it "
+            kind, summary = "Compare-and-set of another value", f"{text[0]}, but the version before it "
             accused = shown[0]
-            if len(said) > 1:
-                summary += f"has another value: {said[1]}."
+            if len(text) > 1:
+                summary += f"has another value: {text[1]}."
             else:
                 summary += "is the initial value."
         writers = [writer for at in shown if at != accused for writer in self._writer(at)]
@@ -426,13 +429,13 @@ class VersionExplainer:
         return Evidence(
             kind=describe.slug(kind),
             summary=f"{kind}{where}: {summary}",
-            operations=describe.events(self.history, rows),
+            operations=describe.event_indices(self.history, rows),
             accused=int(self.history.operations.invoke[guilty]),
             key=name,
             details={
                 "kind": kind,
-                "operations": [*said, *map(partial(describe.describe, self.history), rows[len(shown) :])],
-                **register_picture(
+                "operations": [*text, *map(partial(describe.describe, self.history), rows[len(shown) :])],
+                **build_register_diagram(
                     self.history,
                     rows,
                     guilty,
@@ -473,7 +476,7 @@ def _written_value(op: Op) -> Any:
     return op.value[1] if op.f == "cas" else op.value
 
 
-def _observed(history: History, row: int) -> Any:
+def _observed_value(history: History, row: int) -> Any:
     """Return the value that an operation read or expected."""
     operations = history.operations
     op = history.ops[int(operations.invoke[row])]

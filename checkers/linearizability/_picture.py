@@ -25,7 +25,7 @@ from typing import Any
 
 from splitbrain.checkers._common import describe
 from splitbrain.checkers._common.decimals import to_json_number
-from splitbrain.checkers._common.values import original
+from splitbrain.checkers._common.values import from_hashable
 from splitbrain.checkers.linearizability.models import IMPOSSIBLE, UNKNOWN, Call, Model
 from splitbrain.harness.history import INFO, History
 
@@ -37,7 +37,7 @@ _Configuration = tuple[int, Any, tuple[int, ...]]
 """A bit set of the linearized operations, the state after them, and their order."""
 
 
-def calls_of(history: History, model: Model, rows: Sequence[int]) -> list[Call]:
+def to_model_calls(history: History, model: Model, rows: Sequence[int]) -> list[Call]:
     """Convert the operations at `rows` to the calls that the model takes."""
     operations = history.operations
     made = []
@@ -50,7 +50,7 @@ def calls_of(history: History, model: Model, rows: Sequence[int]) -> list[Call]:
     return made
 
 
-def picture(
+def build_diagram(
     history: History,
     model: Model,
     rows: Sequence[int],
@@ -61,7 +61,7 @@ def picture(
     """Build the diagram of the operations at `rows`, which are in invocation order. Return None if that
     fails.
 
-    `calls` overrides `calls_of`. `accused` is the position of an operation without which the others are
+    `calls` overrides `to_model_calls`. `accused` is the position of an operation without which the others are
     linearizable. By default, the stuck operation is the one whose completion no order passes.
     """
     if len(rows) > OPERATIONS_MAX:
@@ -74,7 +74,7 @@ def picture(
         for row, lost in zip(rows, crashed, strict=True)
     ]
     if calls is None:
-        calls = calls_of(history, model, rows)
+        calls = to_model_calls(history, model, rows)
     order, stuck = _find_furthest_order(model, calls, start, finish, len(history), accused)
     if stuck is None:
         return None
@@ -149,9 +149,13 @@ def _call_text(call: Call) -> str:
 
 
 def _state_text(state: Any) -> str:
-    state = original(state)
+    state = from_hashable(state)
     if isinstance(state, tuple):
         return "[" + ", ".join(map(_state_text, state)) + "]"
     if isinstance(state, frozenset):
         return "{" + ", ".join(sorted(map(_state_text, state))) + "}"
     return describe.value_text(to_json_number(state) if isinstance(state, Fraction) else state)
+
+
+# Earlier names.
+picture = build_diagram

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 
 import numpy as np
 
-from splitbrain.harness.faults.timeline import faults
+from splitbrain.harness.faults.timeline import injected_faults
 from splitbrain.harness.history import History
 from splitbrain.harness.verdict import Evidence
 
@@ -42,7 +42,7 @@ def rank_violations(history: History, found: Sequence[Candidate], count: int) ->
     over = np.array([one.event if one.over is None else max(one.over, 0) for one in found])
     at = history.time[event]
     when = np.full(len(found), 2)
-    for fault in faults(history):
+    for fault in injected_faults(history):
         when[(when == 2) & (at >= fault.begin_ns)] = 1
         when[(at >= fault.begin_ns) & (at <= fault.end_ns)] = 0
     searched = np.array([one.over is None for one in found])

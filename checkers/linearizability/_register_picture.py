@@ -7,7 +7,7 @@ from typing import Any
 
 from splitbrain.checkers._common import describe
 from splitbrain.checkers._common.values import hashable
-from splitbrain.checkers.linearizability._picture import calls_of, picture
+from splitbrain.checkers.linearizability._picture import build_diagram, to_model_calls
 from splitbrain.checkers.linearizability.models import IMPOSSIBLE, Call, CasRegister, Kv
 from splitbrain.harness.history import FAIL, History
 
@@ -32,7 +32,7 @@ class _FailedCasRegister(CasRegister):
         return super().step(state, call)
 
 
-def register_picture(
+def build_register_diagram(
     history: History,
     rows: Sequence[int],
     accused: int | None,
@@ -53,9 +53,9 @@ def register_picture(
     operations = history.operations
     without = None if accused is None else rows.index(accused)
     if any(history.fs[operations.f[row]] in Kv.functions for row in rows):
-        drawn = picture(history, Kv(), rows, why, accused=without)
+        drawn = build_diagram(history, Kv(), rows, why, accused=without)
         return {} if drawn is None else {"picture": drawn}
-    calls = calls_of(history, CasRegister(), rows)
+    calls = to_model_calls(history, CasRegister(), rows)
     for at, row in enumerate(rows):
         if operations.outcome[row] == FAIL:
             calls[at] = Call(_FAILED, calls[at].argument, calls[at].argument)
@@ -66,7 +66,7 @@ def register_picture(
         values |= {hashable(call.argument[0]) for call in calls if call.f in ("cas", _FAILED)}
     best = None
     for value in sorted(values, key=repr):
-        drawn = picture(history, _FailedCasRegister(value, given), rows, why, calls, without)
+        drawn = build_diagram(history, _FailedCasRegister(value, given), rows, why, calls, without)
         if drawn is not None and (best is None or len(drawn["order"]) > len(best["order"])):
             best = drawn
     if best is None or (accused is None and describe.describe(history, rows[best["stuck"]]) not in why):

@@ -13,7 +13,7 @@ import numpy as np
 
 from splitbrain.checkers._common import describe
 from splitbrain.checkers._common.register_kinds import CAS, READ, WRITE
-from splitbrain.checkers.linearizability._register_picture import register_picture
+from splitbrain.checkers.linearizability._register_picture import build_register_diagram
 from splitbrain.checkers.linearizability._search import Ints, Problem
 from splitbrain.harness.history import History
 from splitbrain.harness.verdict import Evidence
@@ -22,7 +22,7 @@ KIND = "Stale read"
 
 
 @dataclass(frozen=True, slots=True)
-class Stale:
+class StaleRead:
     """A stale read and the writes that prove it, as positions in a `Problem`."""
 
     read: int
@@ -32,7 +32,7 @@ class Stale:
     """The last write of the read's value, or -1 if that is the initial value."""
 
 
-def find_stale_read(problem: Problem, read: int) -> Stale | None:
+def find_stale_read(problem: Problem, read: int) -> StaleRead | None:
     """Return the proof that the operation is a stale read, or None if there is no direct proof."""
     if problem.kind[read] != READ:
         return None
@@ -44,10 +44,10 @@ def find_stale_read(problem: Problem, read: int) -> Stale | None:
     over = problem.finish[writer] if writer >= 0 else -1
     others = writes & (problem.written != value)
     late = np.flatnonzero(others & (problem.start > over) & (problem.finish < problem.start[read]))
-    return Stale(read, int(late[np.argmin(problem.finish[late])]), writer) if len(late) else None
+    return StaleRead(read, int(late[np.argmin(problem.finish[late])]), writer) if len(late) else None
 
 
-def evidence(history: History, key: int, rows: Ints, found: Stale, initial: Any) -> Evidence:
+def evidence(history: History, key: int, rows: Ints, found: StaleRead, initial: Any) -> Evidence:
     """Build the evidence for a stale read. `rows` maps the problem's operations to `History.operations`."""
     read, replaced = int(rows[found.read]), int(rows[found.replaced])
     operations, time = history.operations, history.time
@@ -69,13 +69,13 @@ def evidence(history: History, key: int, rows: Ints, found: Stale, initial: Any)
     return Evidence(
         kind=describe.slug(KIND),
         summary=f"{KIND}{where}: {summary}",
-        operations=describe.events(history, named),
+        operations=describe.event_indices(history, named),
         accused=int(operations.invoke[read]),
         key=name,
         details={
             "kind": KIND,
             "operations": [describe.describe(history, row) for row in named],
-            **register_picture(
+            **build_register_diagram(
                 history,
                 named,
                 read,

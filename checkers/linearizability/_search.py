@@ -39,7 +39,7 @@ from splitbrain.checkers.linearizability._configurations import (
     TABLE_READ_ONLY,
     WRITE,
 )
-from splitbrain.checkers.linearizability._simplify import Plan, plan_of
+from splitbrain.checkers.linearizability._simplify import Plan, build_plan
 
 __all__ = [
     "CAS",
@@ -124,15 +124,18 @@ def search(
     `deadline` is a `time.monotonic` value. `step(state, class)` returns the state after a TABLE operation, or
     -1 if the operation is illegal in that state.
     """
-    values = 1 + max(problem.initial, _largest(problem.observed), _largest(problem.written))
-    plan = plan_of(
+    values = 1 + max(problem.initial, _max_or_zero(problem.observed), _max_or_zero(problem.written))
+    plan = build_plan(
         problem.kind, problem.observed, problem.written, problem.start, problem.finish, problem.horizon,
         problem.initial, values,
     )  # fmt: skip
     if not len(plan.returns):
         return Result("linearizable", 0)
-    steps = _Steps(plan, step)
-    runs = [_Run(plan, problem.initial, steps, 0), _Run(plan, problem.initial, steps, _STRETCH)]
+    steps = _TransitionTable(plan, step)
+    runs = [
+        _SearchState(plan, problem.initial, steps, 0),
+        _SearchState(plan, problem.initial, steps, _STRETCH),
+    ]
     outcome = _race_searches(runs, _HEAD_START * len(plan.returns), deadline, memory_bytes_max // 2)
     passed = max(run.reached for run in runs)
     stuck = -1 if passed == len(plan.returns) else int(plan.position[plan.returns[passed]])
@@ -141,7 +144,7 @@ def search(
     )
 
 
-def _largest(numbers: Ints) -> int:
+def _max_or_zero(numbers: Ints) -> int:
     return int(numbers.max(initial=0))
 
 
@@ -158,7 +161,7 @@ def load() -> None:
         search(problem, lambda state, _: state, deadline=math.inf, memory_bytes_max=1 << 24)
 
 
-def _race_searches(runs: list[_Run], patience: int, deadline: float, memory_bytes_max: int) -> int:
+def _race_searches(runs: list[_SearchState], patience: int, deadline: float, memory_bytes_max: int) -> int:
     """Run the searches until one ends, and return its status.
 
     The first runs alone until it has visited the given number of configurations. Then all get equal time.
@@ -179,7 +182,7 @@ def _race_searches(runs: list[_Run], patience: int, deadline: float, memory_byte
     return kernel.FULL
 
 
-class _Steps:
+class _TransitionTable:
     """A model's state transition table, filled on demand."""
 
     def __init__(self, plan: Plan, step: Callable[[int, int], int] | None) -> None:
@@ -205,10 +208,10 @@ class _Steps:
                 kernel.add_step(self.table, state, class_, self._step(state, class_))
 
 
-class _Run:
+class _SearchState:
     """The state of one search: the arrays that the compiled code works on, which grow as needed."""
 
-    def __init__(self, plan: Plan, initial: int, steps: _Steps, stretch: int) -> None:
+    def __init__(self, plan: Plan, initial: int, steps: _TransitionTable, stretch: int) -> None:
         self._plan = plan
         self._steps = steps
         self._stretch = stretch
@@ -247,7 +250,7 @@ class _Run:
         """Make up to `_MOVES` moves. Return RUNNING, LINEARIZABLE, EXHAUSTED, or FULL at the memory limit."""
         plan, registers = self._plan, self._registers
         while True:
-            outcome: int = kernel.run(
+            outcome: int = kernel.run_search(
                 plan.ops, plan.returns, plan.begins, plan.begun, plan.crashed, plan.begins_crashed,
                 plan.makers, plan.makers_from, plan.values, plan.guards, self._configurations, self._links,
                 self._index, self._stack, self._parked, self._window, self._stamps, self._demanded,

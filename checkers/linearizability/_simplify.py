@@ -210,7 +210,7 @@ class Plan(NamedTuple):
 
 
 @njit(cache=True, nogil=True)
-def plan_of(
+def build_plan(
     kind: NDArray[np.int8],
     observed: Ints,
     written: Ints,
@@ -230,7 +230,7 @@ def plan_of(
         keep, written, finish, after, once = simplify(
             kind, observed, written, start, finish, horizon, initial, values
         )
-        classes, class_count = _classes_of(kind, observed, written)
+        classes, class_count = _operation_classes(kind, observed, written)
         values += 1
     else:
         keep = (kind != TABLE_READ_ONLY) | (finish < horizon)
@@ -388,7 +388,7 @@ def _assign_bit_fields(crashed: Shorts) -> NDArray[np.uint64]:
 
 
 @njit(cache=True, nogil=True)
-def _classes_of(kind: NDArray[np.int8], observed: Ints, written: Ints) -> tuple[Ints, int]:
+def _operation_classes(kind: NDArray[np.int8], observed: Ints, written: Ints) -> tuple[Ints, int]:
     """Return a dense class id for each distinct (kind, observed, written), and the number of classes."""
     capacity = 16
     while capacity < 2 * len(kind):

@@ -32,7 +32,7 @@ Mask = NDArray[np.bool_]
 
 
 @dataclass(frozen=True, slots=True)
-class Part:
+class Counterexample:
     """A counterexample: a subset of a problem's operations, by position."""
 
     operations: NDArray[np.int64]
@@ -42,7 +42,7 @@ class Part:
     """Whether the part includes the start of the history. If not, it fails from every starting state."""
 
 
-def shrink_counterexample(problem: Problem, step: Step, stuck: int) -> Part:
+def shrink_counterexample(problem: Problem, step: Step, stuck: int) -> Counterexample:
     """Return a small non-linearizable part of the problem, near the completion of `stuck`."""
     return _Shrinker(problem, step).part(stuck)
 
@@ -58,16 +58,16 @@ class _Shrinker:
         completions = np.sort(problem.finish[problem.finish < problem.horizon])
         self.ends: NDArray[np.int64] = completions
 
-    def part(self, stuck: int) -> Part:
+    def part(self, stuck: int) -> Counterexample:
         near = int(np.searchsorted(self.ends, self.problem.finish[stuck]))
-        first, last = self._bounds(near)
+        first, last = self._invalid_interval(near)
         begin = -1 if first <= 0 else int(self.ends[first - 1])
         end = int(self.ends[last])
         chosen = self._drop_operations(begin, end, self._operations_within(begin, end))
         ending = np.where(chosen & (self.problem.finish <= end), self.problem.finish, -1)
-        return Part(np.flatnonzero(chosen), int(np.argmax(ending)), begin < 0)
+        return Counterexample(np.flatnonzero(chosen), int(np.argmax(ending)), begin < 0)
 
-    def _bounds(self, near: int) -> tuple[int, int]:
+    def _invalid_interval(self, near: int) -> tuple[int, int]:
         """Return the first and the last completion of a short interval that is not linearizable."""
         count = len(self.ends)
         if not self.register:
@@ -119,8 +119,8 @@ class _Shrinker:
             states = [problem.initial]
         else:
             # One fresh value stands for all values that are never observed.
-            nobodys = 1 + max(int(problem.observed.max()), int(problem.written.max()), problem.initial)
-            states = np.unique([*part.observed[part.observed >= 0], problem.initial, nobodys]).tolist()
+            unread_values = 1 + max(int(problem.observed.max()), int(problem.written.max()), problem.initial)
+            states = np.unique([*part.observed[part.observed >= 0], problem.initial, unread_values]).tolist()
         if len(states) > _VALUES_MAX:
             return False
         for state in states:
@@ -139,7 +139,7 @@ class _Shrinker:
         on."""
         size = len(chosen)
         while size and self._has_time_left():
-            candidates = self._droppable(chosen)[::-1]
+            candidates = self._droppable_operations(chosen)[::-1]
             size = min(size, len(candidates))
             dropped = False
             for at in range(0, len(candidates), max(size, 1)):
@@ -154,7 +154,7 @@ class _Shrinker:
                 size //= 2
         return chosen
 
-    def _droppable(self, chosen: Mask) -> NDArray[np.int64]:
+    def _droppable_operations(self, chosen: Mask) -> NDArray[np.int64]:
         problem = self.problem
         candidates = problem.read_only & chosen
         if self.register and not (problem.kind[chosen] == FAILED_CAS).any():

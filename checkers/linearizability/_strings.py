@@ -10,7 +10,7 @@ state only once, and moves from there to the next node or to a state that is nev
 
 If a piece was put or appended only once, the operation that created its node is known. A put is a write of
 the node, and an append is a compare-and-set from the parent node. An operation that created no node was never
-observed: it came after all reads before the next put, or at the end, and is a write of a value that is never
+observed. It came after all reads before the next put, or at the end, and is a write of a value that is never
 read. The history is linearizable iff these registers are. If several operations may have created a node,
 some assignment of operations to nodes must give linearizable registers.
 
@@ -42,7 +42,7 @@ Rows = NDArray[np.int64]
 
 
 @dataclass(frozen=True, slots=True)
-class TwoPlaces:
+class MisplacedAppend:
     """A piece that was read at more positions than it was written. Operations are rows of
     `History.operations`."""
 
@@ -56,7 +56,7 @@ class TwoPlaces:
 
 
 @dataclass(frozen=True, slots=True)
-class Strings:
+class StringKeys:
     """The keys of a `kv` history, grouped by how they can be checked."""
 
     known: list[Registers]
@@ -65,7 +65,7 @@ class Strings:
     """For each key with several possible assignments, one register per assignment."""
     texts: list[str]
     """The string for each value id."""
-    two_places: list[TwoPlaces]
+    two_places: list[MisplacedAppend]
     left: list[tuple[int, Rows]]
     """The keys whose strings cannot be split, with their operations. They are left to the search."""
 
@@ -83,20 +83,20 @@ class _Calls:
     finish: list[int]
 
 
-def translate_strings(history: History, by_key: Iterable[tuple[int, Rows]]) -> Strings:
+def translate_strings(history: History, by_key: Iterable[tuple[int, Rows]]) -> StringKeys:
     """Translate each key's get, put and append operations to register operations, where possible."""
-    found = Strings([], {}, [""] * len(history.keys), [], [])
+    found = StringKeys([], {}, [""] * len(history.keys), [], [])
     known: _Columns = []
     for key, mine in by_key:
-        ways = _register_candidates(key, _calls(history, mine), found)
+        ways = _register_candidates(key, _calls_on_key(history, mine), found)
         if ways is None:
             found.left.append((key, mine))
         elif len(ways) == 1:
             known += ways[0]
         elif ways:
-            found.choices[key] = [_registers(history, way, len(found.texts)) for way in ways]
+            found.choices[key] = [_build_registers(history, way, len(found.texts)) for way in ways]
     if known:
-        found.known.append(_registers(history, known, len(found.texts)))
+        found.known.append(_build_registers(history, known, len(found.texts)))
     return found
 
 
@@ -104,7 +104,7 @@ _Columns = list[tuple[int, int, int, int, int]]
 """Register operations as (row, kind, key, observed, written)."""
 
 
-def _registers(history: History, columns: _Columns, values: int) -> Registers:
+def _build_registers(history: History, columns: _Columns, values: int) -> Registers:
     operations = history.operations
     table = np.array(sorted(columns), np.int64).reshape(-1, 5)
     row = table[:, 0].copy()
@@ -123,7 +123,7 @@ def _registers(history: History, columns: _Columns, values: int) -> Registers:
     )
 
 
-def _calls(history: History, rows: Rows) -> _Calls:
+def _calls_on_key(history: History, rows: Rows) -> _Calls:
     mine = history.operations.take(rows)
     f = [history.fs[code] for code in mine.f.tolist()]
     arguments, results = history.arguments(mine), history.results(mine)
@@ -132,7 +132,7 @@ def _calls(history: History, rows: Rows) -> _Calls:
     return _Calls(rows, f, value, mine.invoke.tolist(), finish.tolist())
 
 
-def _register_candidates(key: int, calls: _Calls, found: Strings) -> list[_Columns] | None:
+def _register_candidates(key: int, calls: _Calls, found: StringKeys) -> list[_Columns] | None:
     """Return the register operations for each possible assignment of one key's operations to nodes.
 
     Return [] if a piece is at too many positions, and record that in `found`. Return None if the strings
@@ -148,7 +148,7 @@ def _register_candidates(key: int, calls: _Calls, found: Strings) -> list[_Colum
     appended = {value for f, value in zip(calls.f, calls.value, strict=True) if f == "append"}
     if len(put) < calls.f.count("put") or not _is_prefix_free(makers):
         return None
-    tree = _Tree(key, put, appended, found.texts)
+    tree = _PrefixTree(key, put, appended, found.texts)
     nodes = [tree.node(value) if f == "get" else -1 for f, value in zip(calls.f, calls.value, strict=True)]
     choices = []
     for piece, places in tree.places.items():
@@ -157,17 +157,17 @@ def _register_candidates(key: int, calls: _Calls, found: Strings) -> list[_Colum
             return None  # the object may have been in that state twice
         if len(behind) > len(makers[piece]) - (piece in put) or len(places) > len(makers[piece]):
             places = (behind + places)[:2]
-            found.two_places.append(_two_places(key, calls, tree, nodes, makers[piece], places))
+            found.two_places.append(_misplaced_append(key, calls, tree, nodes, makers[piece], places))
             return []
         if math.perm(len(makers[piece]), len(places)) > CHOICES_MAX:
             return None
         choices.append(tree.assignments(places, makers[piece], calls, nodes))
     if math.prod(map(len, choices)) > CHOICES_MAX:
         return None
-    nobodys = {}
+    unread_values = {}
     for at, f in enumerate(calls.f):
         if f != "get":
-            nobodys[at] = len(found.texts)
+            unread_values[at] = len(found.texts)
             found.texts.append(calls.value[at])
     ways = []
     for choice in itertools.product(*choices):
@@ -180,7 +180,7 @@ def _register_candidates(key: int, calls: _Calls, found: Strings) -> list[_Colum
             elif node is not None and calls.f[at] == "append":
                 columns.append((row, CAS, key, tree.before[node], node))
             else:
-                columns.append((row, WRITE, key, -1, nobodys[at] if node is None else node))
+                columns.append((row, WRITE, key, -1, unread_values[at] if node is None else node))
         ways.append(columns)
     return ways
 
@@ -193,14 +193,19 @@ def _is_prefix_free(values: Iterable[str]) -> bool:
     )
 
 
-def _two_places(
-    key: int, calls: _Calls, tree: _Tree, nodes: Sequence[int], makers: Sequence[int], places: Sequence[int]
-) -> TwoPlaces:
+def _misplaced_append(
+    key: int,
+    calls: _Calls,
+    tree: _PrefixTree,
+    nodes: Sequence[int],
+    makers: Sequence[int],
+    places: Sequence[int],
+) -> MisplacedAppend:
     saw = [
         next(at for at, node in enumerate(nodes) if node >= 0 and place in tree.path(node))
         for place in places[:2]
     ]
-    return TwoPlaces(
+    return MisplacedAppend(
         key=key,
         makers=[int(calls.rows[at]) for at in makers],
         reads=(int(calls.rows[saw[0]]), int(calls.rows[saw[1]])),
@@ -208,7 +213,7 @@ def _two_places(
     )
 
 
-class _Tree:
+class _PrefixTree:
     """The prefix tree of the strings that were read under one key. A node is a value id."""
 
     def __init__(self, key: int, put: set[str], appended: set[str], texts: list[str]) -> None:

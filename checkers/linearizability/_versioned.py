@@ -33,7 +33,7 @@ from typing import NamedTuple
 import numpy as np
 from numpy.typing import NDArray
 
-from splitbrain.checkers._common.register_columns import Arrays, Registers
+from splitbrain.checkers._common.register_columns import RegisterArrays, Registers
 from splitbrain.checkers._common.register_kinds import CAS, READ, WRITE
 from splitbrain.harness.history import History
 from splitbrain.harness.kernels.cache import njit
@@ -74,7 +74,7 @@ def check_versions(history: History, columns: Registers) -> tuple[Bytes, Shorts]
     return found
 
 
-class Crashed(NamedTuple):
+class CrashedOperations(NamedTuple):
     """The crashed operations that may have created a version."""
 
     unused: Shorts
@@ -86,7 +86,7 @@ class Crashed(NamedTuple):
 
 
 @njit(cache=True, nogil=True)
-def _check_keys(operations: Arrays, version: Ints, order: Ints) -> tuple[Bytes, Shorts]:
+def _check_keys(operations: RegisterArrays, version: Ints, order: Ints) -> tuple[Bytes, Shorts]:
     """Check every key, and return the arrays that `check_versions` describes.
 
     `order` sorts the operations by key and version, with crashed operations (version -1) first and each
@@ -101,7 +101,7 @@ def _check_keys(operations: Arrays, version: Ints, order: Ints) -> tuple[Bytes, 
     for i in range(len(order) - 1, -1, -1):
         last = i + 1 == len(order) or key[order[i + 1]] != key[order[i]]
         limit[i] = min(finish[order[i]], horizon if last else limit[i + 1])
-    crashed = Crashed(
+    crashed = CrashedOperations(
         np.full(values, -1, np.int32), np.full(len(kind), -1, np.int32), np.zeros(values, np.bool_)
     )
     for i in range(len(order) - 1, -1, -1):
@@ -128,7 +128,12 @@ def _check_keys(operations: Arrays, version: Ints, order: Ints) -> tuple[Bytes, 
 
 @njit(cache=True, nogil=True)
 def _check_key(
-    operations: Arrays, version: Ints, order: Ints, limit: Ints, initial: int, crashed: Crashed
+    operations: RegisterArrays,
+    version: Ints,
+    order: Ints,
+    limit: Ints,
+    initial: int,
+    crashed: CrashedOperations,
 ) -> tuple[int, int, int]:
     kind, observed, written = operations.kind, operations.observed, operations.written
     start, finish, horizon = operations.start, operations.finish, operations.horizon

@@ -47,7 +47,7 @@ from splitbrain.checkers._common.register_columns import Registers
 from splitbrain.checkers._common.register_kinds import CAS, FAILED_CAS, READ, WRITE
 from splitbrain.harness.kernels.cache import njit
 
-SOUND, PHANTOM, TWO_SUCCESSORS, CYCLE, ORDER, CONFLICT = range(6)
+NO_VIOLATION, PHANTOM, TWO_SUCCESSORS, CYCLE, ORDER, CONFLICT = range(6)
 """The result for a key, with the operations that show it (see `check_zones`):
 
 - PHANTOM: [observer] of a value that was never written;
@@ -64,7 +64,7 @@ Ints = NDArray[np.int64]
 
 
 @njit(cache=True, nogil=True)
-def intern(key: NDArray[np.int32], value: NDArray[np.int64]) -> NDArray[np.int64]:
+def intern_values(key: NDArray[np.int32], value: NDArray[np.int64]) -> NDArray[np.int64]:
     """Return a dense id for each (key, value) pair, numbered in order of first appearance."""
     capacity = 16
     while capacity < 2 * len(key):
@@ -91,7 +91,7 @@ def intern(key: NDArray[np.int32], value: NDArray[np.int64]) -> NDArray[np.int64
 
 
 @njit(cache=True, nogil=True)
-def restrict(
+def drop_uncheckable_operations(
     kind: Bytes, key: Shorts, observed: Ints, written: Ints, keys: int, values: int
 ) -> tuple[NDArray[np.bool_], Bytes, Ints, Ints]:
     """Remove what zones cannot check: values that are written more than once, and failed compare-and-sets.
@@ -127,7 +127,8 @@ def restrict(
 
 
 def check_zones(columns: Registers) -> tuple[Bytes, Shorts, Ints]:
-    """Check every key. Each value must be written at most once (see `restrict`). Return three arrays:
+    """Check every key. Each value must be written at most once (see `drop_uncheckable_operations`). Return
+    three arrays:
 
     - the result for each key, SOUND to CONFLICT;
     - up to four operations that show it. -1 is no operation or, as f(A) of a CONFLICT, the initial value;
@@ -193,7 +194,7 @@ def _check_zones(
     successor = np.full(values, -1, np.int32)
     for i in range(count):
         k, value = key[i], observed[i]
-        if found[k] != SOUND or value < 0 or ends[i] == horizon:
+        if found[k] != NO_VIOLATION or value < 0 or ends[i] == horizon:
             continue
         if value >= keys and writer[value] < 0:
             found[k] = PHANTOM
@@ -222,7 +223,7 @@ def _check_zones(
         if root >= keys and (writes < 0 or kind[writes] == CAS or ends[writes] == horizon):
             continue
         k = root if root < keys else key[writes]
-        if found[k] != SOUND and found[k] != ORDER:
+        if found[k] != NO_VIOLATION and found[k] != ORDER:
             continue
         low, low_at = (-1, -1) if root < keys else (ends[writes], writes)
         high, high_at = (-1, -1) if root < keys else (start[writes], writes)
@@ -262,7 +263,12 @@ def _check_zones(
         elif high >= 0:
             reach[k], reaching[k] = high, root
     for i in range(count):
-        if found[key[i]] == SOUND and written[i] >= 0 and ends[i] < horizon and not in_block[written[i]]:
+        if (
+            found[key[i]] == NO_VIOLATION
+            and written[i] >= 0
+            and ends[i] < horizon
+            and not in_block[written[i]]
+        ):
             found[key[i]] = CYCLE
             shown[key[i], 0] = i
 
@@ -272,7 +278,7 @@ def _check_zones(
         if root < 0:
             continue
         k = root if root < keys else key[writer[root]]
-        if found[k] != SOUND and found[k] != ORDER and found[k] != CONFLICT:
+        if found[k] != NO_VIOLATION and found[k] != ORDER and found[k] != CONFLICT:
             continue
         low, high = ends[first_finish[root]], start[last_start[root]]
         if reach[k] - low > widest[k]:

@@ -51,19 +51,28 @@ from numpy.typing import NDArray
 
 from splitbrain.checkers._common import describe
 from splitbrain.checkers._common.initial_values import (
-    by_name,
     candidate_initial_values,
     infer_initial_values,
+    match_initial_keys,
     note_initial_values,
     specified_initial_values,
 )
-from splitbrain.checkers._common.register_columns import FailedCas, NotARegister, Registers, registers
-from splitbrain.checkers._common.values import FOUND_OUT
+from splitbrain.checkers._common.register_columns import (
+    FailedCas,
+    NotARegister,
+    Registers,
+    to_register_columns,
+)
+from splitbrain.checkers._common.values import INFER_INITIAL
 from splitbrain.checkers.linearizability import _strings as _kv
-from splitbrain.checkers.linearizability._explanation import VersionExplainer, ZoneExplainer, two_places
-from splitbrain.checkers.linearizability._picture import picture
+from splitbrain.checkers.linearizability._explanation import (
+    VersionExplainer,
+    ZoneExplainer,
+    misplaced_append_evidence,
+)
+from splitbrain.checkers.linearizability._picture import build_diagram
 from splitbrain.checkers.linearizability._ranking import PLAIN, Candidate, rank_violations
-from splitbrain.checkers.linearizability._register_picture import register_picture
+from splitbrain.checkers.linearizability._register_picture import build_register_diagram
 from splitbrain.checkers.linearizability.models import (
     IMPOSSIBLE,
     UNKNOWN,
@@ -75,7 +84,7 @@ from splitbrain.checkers.linearizability.models import (
     model_named,
 )
 from splitbrain.checkers.linearizability.monitors import Ambiguous, Calls, Rows, monitor_of
-from splitbrain.checkers.linearizability.monitors._evidence import evidence_of
+from splitbrain.checkers.linearizability.monitors._evidence import build_evidence
 from splitbrain.harness.history import INFO, OK, History
 from splitbrain.harness.verdict import Evidence, Validity, Verdict, worst
 
@@ -121,47 +130,47 @@ class Linearizable:
             return _unknown("There is nothing to judge: no client did anything.")
         if self.model not in ("register", "cas-register"):
             try:
-                return _Check(self, history).objects(self._model(history))
+                return _Check(self, history).check_objects(self._build_model(history))
             except (ModelFailed, NotARegister) as error:
                 return _unknown(f"Not judged: {error}.")
         if self.model == "register" and "cas" in history.fs:
             return _unknown("Operations cas: the model register has read and write; try cas-register.")
         try:
-            if self.initial is FOUND_OUT:
+            if self.initial is INFER_INITIAL:
                 return self._check_inferring_initial(history)
-            columns = self._columns(history, specified_initial_values(history, self.initial))
+            columns = self._build_columns(history, specified_initial_values(history, self.initial))
         except NotARegister as error:
             return _unknown(f"Not judged: {error}.")
         return _Check(self, history).registers(columns)
 
-    def _model(self, history: History) -> Model:
+    def _build_model(self, history: History) -> Model:
         model = model_named(self.model)
         if isinstance(model, MultiRegister) and isinstance(self.initial, Mapping):
-            return model.beginning(by_name(self.initial, model.keys(history)))
-        if self.initial is FOUND_OUT or (self.initial is None and not isinstance(model, MultiRegister)):
+            return model.beginning(match_initial_keys(self.initial, model.keys(history)))
+        if self.initial is INFER_INITIAL or (self.initial is None and not isinstance(model, MultiRegister)):
             return model
         return model.beginning(self.initial)
 
-    def _columns(self, history: History, initial: Mapping[int, Any] | None = None) -> Registers:
-        columns = registers(history, self.failed_cas, initial)
-        return columns.stale() if self.stale_reads else columns
+    def _build_columns(self, history: History, initial: Mapping[int, Any] | None = None) -> Registers:
+        columns = to_register_columns(history, self.failed_cas, initial)
+        return columns.with_stale_reads_allowed() if self.stale_reads else columns
 
     def _check_inferring_initial(self, history: History) -> Verdict:
         """Check registers whose initial values must be inferred from the history."""
-        columns = self._columns(history)
+        columns = self._build_columns(history)
         initial = infer_initial_values(history, columns)
         if initial:
-            columns = self._columns(history, initial)
+            columns = self._build_columns(history, initial)
         keys = _Check(self, history)
         verdict = keys.registers(columns)
         if initial is None or not (keys.violations or initial):
             return verdict
         left = keys.invalid - initial.keys()
         if left and self.stale_reads:  # any read may be of the initial value, which is too many to try
-            columns = keys.contradicting(columns, left)
+            columns = keys.evidence_operations(columns, left)
         if left and (more := self._try_initial_values(history, columns, left)):
             initial |= more
-            verdict = _Check(self, history).registers(self._columns(history, initial))
+            verdict = _Check(self, history).registers(self._build_columns(history, initial))
         return note_initial_values(verdict, {history.keys[key]: value for key, value in initial.items()})
 
     def _try_initial_values(self, history: History, columns: Registers, left: set[int]) -> dict[int, Any]:
@@ -175,7 +184,7 @@ class Linearizable:
                 for key, value in zip(ways, values, strict=True)
                 if value is not None and key not in found
             }
-            some = self._columns(history, by_key).take(list(by_key))
+            some = self._build_columns(history, by_key).take(list(by_key))
             keys = _Check(replace(self, evidence_max=0), history)
             keys.registers(some)
             found |= {key: value for key, value in by_key.items() if key not in keys.invalid}
@@ -194,7 +203,7 @@ class _Object:
     rows: NDArray[Any]
     """Positions in `History.operations`."""
     problem: Callable[[], Problem]
-    table: _Table | None = None
+    table: _TransitionTable | None = None
     initial: Any = None
     """The initial value, if the object is a register."""
 
@@ -216,7 +225,7 @@ class _Check:
         """The keys that are not linearizable."""
         return {one.key for one in self.violations}
 
-    def contradicting(self, columns: Registers, keys: Collection[int]) -> Registers:
+    def evidence_operations(self, columns: Registers, keys: Collection[int]) -> Registers:
         """Return only the operations that appear in the evidence against these keys."""
         events = [event for one in self.violations if one.key in keys for event in one.evidence().operations]
         return columns.only(np.isin(self.history.operations.invoke[columns.row], events))
@@ -225,7 +234,7 @@ class _Check:
         """Check registers: by zones where they apply, then by reported versions, and the rest by search."""
         from splitbrain.checkers.linearizability import _versioned, _zones
 
-        general, kind, observed, written = _zones.restrict(
+        general, kind, observed, written = _zones.drop_uncheckable_operations(
             columns.kind, columns.key, columns.observed, columns.written, columns.keys, columns.values
         )
         once = replace(columns, kind=kind, observed=observed, written=written) if general.any() else columns
@@ -245,7 +254,7 @@ class _Check:
                     self._add_invalid(key, last, partial(evidence, key))
         self._search_all(_objects_to_search(columns, np.flatnonzero(general & sound)))
         keys = np.bincount(columns.key, minlength=1)
-        return self._verdict(len(columns.row), int(np.count_nonzero(keys)))
+        return self._build_verdict(len(columns.row), int(np.count_nonzero(keys)))
 
     def _check_by_zones(self, columns: Registers, texts: Sequence[str] | None = None) -> NDArray[np.bool_]:
         """Check registers with unique written values, and return a mask of the keys without a violation."""
@@ -262,7 +271,7 @@ class _Check:
             event = int(self.history.operations.invoke[columns.row[began]])
             over = PLAIN if finished < 0 else int(ends[finished])
             self._add_invalid(key, event, partial(evidence, key), over)
-        sound: NDArray[np.bool_] = found == _zones.SOUND
+        sound: NDArray[np.bool_] = found == _zones.NO_VIOLATION
         return sound
 
     def _check_candidates(self, key: int, ways: Sequence[Registers], texts: Sequence[str]) -> None:
@@ -270,7 +279,7 @@ class _Check:
         from splitbrain.checkers.linearizability import _zones
 
         results = [_zones.check_zones(way) for way in ways]
-        if any(found[key] == _zones.SOUND for found, _, _ in results):
+        if any(found[key] == _zones.NO_VIOLATION for found, _, _ in results):
             return
 
         def evidence() -> Evidence:
@@ -289,7 +298,7 @@ class _Check:
 
         self._add_invalid(key, 0, evidence)
 
-    def objects(self, model: Model) -> Verdict:
+    def check_objects(self, model: Model) -> Verdict:
         """Check objects of a model with its specialized algorithm, and search whatever that leaves
         undecided."""
         history, operations = self.history, self.history.operations
@@ -309,10 +318,10 @@ class _Check:
         left = self._check_strings(by_key) if strings else self._check_by_monitor(model, by_key)
         objects = []
         for key, part in left:
-            table = _Table(model, history, part, self.checker.memory_limit)
+            table = _TransitionTable(model, history, part, self.checker.memory_limit)
             objects.append(_Object(key, part, partial(table.problem, read_only[part]), table))
         self._search_all(objects)
-        return self._verdict(len(rows), len(keys))
+        return self._build_verdict(len(rows), len(keys))
 
     def _check_by_monitor(self, model: Model, by_key: Sequence[tuple[int, Rows]]) -> list[tuple[int, Rows]]:
         """Check objects with the model's monitor. Return the keys and rows that are left to the search."""
@@ -330,7 +339,7 @@ class _Check:
             if violation is not None:
                 name = self.history.keys[key]
                 begun = int(self.history.operations.invoke[violation.stuck])
-                self._add_invalid(key, begun, partial(evidence_of, self.history, model, violation, name))
+                self._add_invalid(key, begun, partial(build_evidence, self.history, model, violation, name))
         return left
 
     def _check_strings(self, by_key: Sequence[tuple[int, Rows]]) -> list[tuple[int, Rows]]:
@@ -339,7 +348,9 @@ class _Check:
         found = _kv.translate_strings(self.history, by_key)
         for violation in found.two_places:
             begun = int(self.history.operations.invoke[violation.reads[0]])
-            self._add_invalid(violation.key, begun, partial(two_places, self.history, violation))
+            self._add_invalid(
+                violation.key, begun, partial(misplaced_append_evidence, self.history, violation)
+            )
         for known in found.known:
             self._check_by_zones(known, found.texts)
         for key, ways in found.choices.items():
@@ -396,8 +407,8 @@ class _Check:
         elif result.verdict != "linearizable":
             why = f"{result.verdict} after {result.configurations} configurations"
             if result.stuck >= 0:
-                said = describe.describe(self.history, int(one.rows[result.stuck]))
-                why += f", at completion {result.passed + 1} of {result.completions}: {said}"
+                text = describe.describe(self.history, int(one.rows[result.stuck]))
+                why += f", at completion {result.passed + 1} of {result.completions}: {text}"
             self.undecided[str(self.history.keys[one.key])] = why
 
     def _add_invalid(
@@ -407,7 +418,7 @@ class _Check:
         if not self.violations or self.violations[-1].key != key:  # else another part of the same object
             self.violations.append(Candidate(key, event, evidence, over))
 
-    def _verdict(self, count: int, keys: int) -> Verdict:
+    def _build_verdict(self, count: int, keys: int) -> Verdict:
         scope = f"{count} operations" + (f" on {keys} keys" if keys > 1 else "")
         validities: list[Validity] = ["valid"]
         evidence = [
@@ -484,7 +495,7 @@ class _TooManyStates(Exception):
     """A model's states have exceeded the search's memory limit."""
 
 
-class _Table:
+class _TransitionTable:
     """Numbers a model's states and classes of equal operations, and computes transitions for the search."""
 
     def __init__(
@@ -561,14 +572,14 @@ def _search_evidence(history: History, one: _Object, problem: Problem, stuck_at:
     since = "" if part.from_start else ", whatever the value was before"
     why = f"{describe.describe(history, stuck)} fits in no order{before}{since}."
     if one.table is None:
-        drawn = register_picture(history, shown, stuck, from_start=part.from_start, initial=one.initial)
+        drawn = build_register_diagram(history, shown, stuck, from_start=part.from_start, initial=one.initial)
     else:
-        made = picture(history, one.table.model, shown, why)
+        made = build_diagram(history, one.table.model, shown, why)
         drawn = {} if made is None else {"picture": made}
     return Evidence(
         kind="no-order",
         summary=f"No order explains it{where}: {why}",
-        operations=describe.events(history, shown),
+        operations=describe.event_indices(history, shown),
         accused=int(history.operations.invoke[stuck]),
         key=name,
         details={

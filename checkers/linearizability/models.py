@@ -29,7 +29,7 @@ from copy import copy
 from dataclasses import dataclass
 from typing import Any, ClassVar, Final, Self
 
-from splitbrain.checkers._common.decimals import exact, is_number, is_rounded
+from splitbrain.checkers._common.decimals import is_number, is_rounded, to_exact_number
 from splitbrain.checkers._common.values import hashable
 from splitbrain.harness.history import History
 
@@ -61,9 +61,12 @@ class Call:
     process: int = -1
     """The process that ran the operation, if the model sets `by_process`. Otherwise -1."""
 
-    def gave(self, value: Any) -> bool:
+    def may_have_returned(self, value: Any) -> bool:
         """Return whether the call may have returned `value`: its result equals `value`, or is UNKNOWN."""
         return self.result is UNKNOWN or hashable(self.result) == hashable(value)
+
+    # Earlier names.
+    gave = may_have_returned
 
 
 class Model:
@@ -80,7 +83,7 @@ class Model:
             initial = 0
 
             def step(self, state, call):
-                return state + 1 if call.gave(state + 1) else IMPOSSIBLE
+                return state + 1 if call.may_have_returned(state + 1) else IMPOSSIBLE
 
     Select it with `--model=module:Ticket`. States must be hashable, and `step` must have no side effects.
     Failed operations are never passed to `step`, and crashed ones have the result UNKNOWN.
@@ -304,7 +307,7 @@ class Counter(Model):
     initial = 0
 
     def holding(self, value: Any) -> Any:
-        return exact(_require_type(value, int | float, "a number"))
+        return to_exact_number(_require_type(value, int | float, "a number"))
 
     def step(self, state: Any, call: Call) -> Any:
         number = call.result if call.f == "read" else call.argument
@@ -315,8 +318,8 @@ class Counter(Model):
         if is_rounded(number):
             raise ModelFailed(f"{number} looks like a sum that a machine has rounded: count whole numbers")
         if call.f == "read":
-            return state if exact(number) == state else IMPOSSIBLE
-        return exact(state + exact(number))
+            return state if to_exact_number(number) == state else IMPOSSIBLE
+        return to_exact_number(state + to_exact_number(number))
 
 
 class Set(Model):

@@ -54,7 +54,7 @@ from bisect import bisect_left
 from typing import Any, Final, Protocol
 
 from splitbrain.checkers._common import describe
-from splitbrain.checkers._common.values import hashable, original
+from splitbrain.checkers._common.values import from_hashable, hashable
 from splitbrain.harness.history import Op
 from splitbrain.harness.verdict import Violation
 
@@ -172,7 +172,7 @@ class _Key:
             above += 1
         del stairs[at + 1 : above], firsts[at + 1 : above]
 
-    def forget(self, horizon: int) -> None:
+    def discard_before(self, horizon: int) -> None:
         """Discard the versions and stairs that only operations invoked before `horizon` could legally
         observe."""
         for value, version in list(self.versions.items()):
@@ -221,7 +221,7 @@ class RegisterFollower:
                 self._begin_write(op)
             return None
         begun = self._open.pop(process, None)
-        key = self._key(op.key)
+        key = self._state_of_key(op.key)
         if begun is None or key is None:
             return None
         if isinstance(begun, int):
@@ -231,11 +231,11 @@ class RegisterFollower:
             return None if begun.block is not None else self._mark_effective(key, begun, op)
         if kind == "fail":
             if begun.block is not None:
-                return _violation(op, "read of a failed write", f"{_value(begun)} had been read")
+                return _violation(op, "read of a failed write", f"{_value_text(begun)} had been read")
             del key.versions[begun.value]
         return None
 
-    def _key(self, name: int | str | None) -> _Key | None:
+    def _state_of_key(self, name: int | str | None) -> _Key | None:
         try:
             return self._keys[name]
         except KeyError:
@@ -243,7 +243,7 @@ class RegisterFollower:
             return key
 
     def _begin_write(self, op: Op) -> None:
-        key = self._key(op.key)
+        key = self._state_of_key(op.key)
         if key is None:
             return
         if op.f == "write":
@@ -264,12 +264,12 @@ class RegisterFollower:
         self._open[op.process] = version
         self._written += 1
         if self._written >= self._forget_at:
-            self._forget(op.index)
+            self._discard_old_versions(op.index)
 
     def _check_read(self, key: _Key, op: Op, start: int) -> Violation | None:
         version = key.versions.get(hashable(op.value))
         if version is None:
-            return _from_nowhere(op, op.value)
+            return _unwritten_value_violation(op, op.value)
         block = version.block
         if block is None:
             violation = self._mark_effective(key, version, op)
@@ -280,8 +280,8 @@ class RegisterFollower:
         if start <= block.last and start <= version.replaced:
             return None  # an operation that began later has observed the block already
         if key.is_overwritten_before(version, block, start):
-            said = f"{_value(version)} had certainly been overwritten before that read began"
-            return _violation(op, "stale read", said)
+            text = f"{_value_text(version)} had certainly been overwritten before that read began"
+            return _violation(op, "stale read", text)
         if start > block.last:
             key.extend_zone(block, start)
         return None
@@ -293,12 +293,12 @@ class RegisterFollower:
         while chain[-1].made_from is not _WRITE:
             before = key.versions.get(chain[-1].made_from)
             if before is None:
-                return _from_nowhere(op, chain[-1].made_from)
+                return _unwritten_value_violation(op, chain[-1].made_from)
             if before.block is not None:
                 break
             if before in chain:
                 return _violation(
-                    op, "circular compare-and-sets", f"{_value(version)} was derived from itself"
+                    op, "circular compare-and-sets", f"{_value_text(version)} was derived from itself"
                 )
             chain.append(before)
         else:
@@ -310,14 +310,14 @@ class RegisterFollower:
             block = before.block
             assert block is not None
             if before.replaced != NEVER:
-                said = f"{_value(before)} was replaced both by {_value(made)} and by another value"
-                return _violation(op, "lost update", said)
+                text = f"{_value_text(before)} was replaced both by {_value_text(made)} and by another value"
+                return _violation(op, "lost update", text)
             if key.is_overwritten_before(before, block, made.start):
-                said = (
-                    f"{_value(before)} had certainly been overwritten before a cas replaced it by "
-                    f"{_value(made)}"
+                text = (
+                    f"{_value_text(before)} had certainly been overwritten before a cas replaced it by "
+                    f"{_value_text(made)}"
                 )
-                return _violation(op, "stale read", said)
+                return _violation(op, "stale read", text)
             if made.start > block.last:
                 key.extend_zone(block, made.start)
             before.replaced = op.index
@@ -330,7 +330,7 @@ class RegisterFollower:
         where = "" if op.key is None else f" on key {op.key}"
         self.gave_up = self.gave_up or f"event {op.index}{where}: {why}"
 
-    def _forget(self, now: int) -> None:
+    def _discard_old_versions(self, now: int) -> None:
         """Discard old versions, and schedule the next pass so that its cost per write stays constant."""
         starts = [
             begun if isinstance(begun, int) else begun.start
@@ -340,25 +340,26 @@ class RegisterFollower:
         horizon = min(starts, default=now)
         for key in self._keys.values():
             if key is not None:
-                key.forget(horizon)
+                key.discard_before(horizon)
         self._written = 0
         self._forget_at = max(_FORGET_AFTER, self.kept)
 
 
-def _value(version: _Version) -> str:
-    return "the initial value" if version.value is None else describe.value_text(original(version.value))
+def _value_text(version: _Version) -> str:
+    return "the initial value" if version.value is None else describe.value_text(from_hashable(version.value))
 
 
-def _from_nowhere(op: Op, value: Any) -> Violation:
+def _unwritten_value_violation(op: Op, value: Any) -> Violation:
     return _violation(
         op,
         "read from nowhere",
-        f"no client had written {describe.value_text(original(value))}, or it was overwritten long before",
+        f"no client had written {describe.value_text(from_hashable(value))}, "
+        "or it was overwritten long before",
     )
 
 
 def _violation(op: Op, kind: str, why: str) -> Violation:
     where = "" if op.key is None else f" on key {op.key}"
     by = f"process {op.process}" + (f" on {op.node}" if op.node else "")
-    said = f"{kind.capitalize()}{where}, as the {op.f} of {by} ended as {op.type}: {why}."
-    return Violation(event=op.index, kind=kind, summary=said, key=op.key)
+    text = f"{kind.capitalize()}{where}, as the {op.f} of {by} ended as {op.type}: {why}."
+    return Violation(event=op.index, kind=kind, summary=text, key=op.key)

@@ -41,7 +41,7 @@ class Instance:
         )
 
 
-def instances(history: History) -> dict[Any, Instance]:
+def registered_instances(history: History) -> dict[Any, Instance]:
     """Return the instances that the history registers, by name."""
     found: dict[Any, Instance] = {}
     for invoke, completion in history.pairs():

@@ -37,7 +37,7 @@ class Sample(NamedTuple):
         return self.view.get(target, "missing")
 
 
-class Stretch(NamedTuple):
+class ConditionInterval(NamedTuple):
     """An interval in which a condition held: from the completion of its cause to the invocation of its
     end."""
 
@@ -57,20 +57,20 @@ class Membership:
     """The liveness and connectivity over time that the nemesis caused."""
     known: list[Condition]
     """The conditions in `injected`, combined with the graceful departures."""
-    departures: list[Departure]
+    departures: list[GracefulLeave]
     end_ns: int
 
     @staticmethod
     def of(history: History, nodes: Sequence[str] = ()) -> Membership:
         """Extract the membership from a history. `nodes` defaults to all nodes whose view was sampled."""
-        found = sorted(_samples(history), key=lambda sample: sample.begin_ns)
+        found = sorted(_read_samples(history), key=lambda sample: sample.begin_ns)
         names = tuple(nodes) or tuple(sorted({sample.observer for sample in found}))
-        departures = list(_departures(history))
+        departures = list(_graceful_leaves(history))
         end_ns = int(history.time[-1]) if len(history) else 0
         injected = conditions(history)
         known = injected
         for departure in departures:
-            known = list(_apply_departure(known, departure))
+            known = list(_apply_leave(known, departure))
         return Membership(names, found, injected, known, departures, end_ns)
 
     @cached_property
@@ -89,7 +89,7 @@ class Membership:
             if mine[at].end_ns <= end_ns:
                 yield mine[at]
 
-    def undisturbed(self) -> Iterator[tuple[Stretch, frozenset[str]]]:
+    def healthy_intervals(self) -> Iterator[tuple[ConditionInterval, frozenset[str]]]:
         """Yield each fully connected component of running agents, with each maximal interval in which it
         lasts.
 
@@ -102,9 +102,9 @@ class Membership:
             after = self._healthy_components(following) if following is not None else []
             for component in list(open_since):
                 if component not in after:
-                    yield Stretch(open_since.pop(component), condition.end_ns), component
+                    yield ConditionInterval(open_since.pop(component), condition.end_ns), component
 
-    def unreachable(self, observer: str) -> Iterator[tuple[Stretch, str]]:
+    def unreachable_intervals(self, observer: str) -> Iterator[tuple[ConditionInterval, str]]:
         """Yield each maximal interval in which the running observer was cut off from an agent, with that
         agent."""
         open_since: dict[str, int] = {}
@@ -114,9 +114,9 @@ class Membership:
             after = self._unreachable_from(following, observer) if following is not None else []
             for target in list(open_since):
                 if target not in after:
-                    yield Stretch(open_since.pop(target), condition.end_ns), target
+                    yield ConditionInterval(open_since.pop(target), condition.end_ns), target
 
-    def lived_through(self, node: str, begin_ns: int, end_ns: int) -> bool:
+    def has_run_throughout(self, node: str, begin_ns: int, end_ns: int) -> bool:
         """Return whether the node certainly did not restart or leave during the interval."""
         own = [one for one in self.departures if one.node == node]
         if any(one.leaving_ns <= end_ns and one.there_ns >= begin_ns for one in own):
@@ -131,11 +131,11 @@ class Membership:
                     return False
         return True
 
-    def same_lives(self, nodes: Iterable[str], first: Sample, last: Sample) -> bool:
+    def has_no_restart_between(self, nodes: Iterable[str], first: Sample, last: Sample) -> bool:
         """Return whether none of the nodes can have restarted or left between the two views."""
-        return all(self.lived_through(node, first.begin_ns, last.end_ns) for node in nodes)
+        return all(self.has_run_throughout(node, first.begin_ns, last.end_ns) for node in nodes)
 
-    def told(self, departure: Departure) -> frozenset[str]:
+    def agents_informed_of(self, departure: GracefulLeave) -> frozenset[str]:
         """Return the agents that must have learned of a departure.
 
         They were fully connected with the departing agent before and while it left, and with each other
@@ -176,7 +176,7 @@ class Membership:
         return []  # the observer is not running
 
 
-def _samples(history: History) -> Iterator[Sample]:
+def _read_samples(history: History) -> Iterator[Sample]:
     for invoke, completion in history.pairs():
         if invoke.f != "members" or completion is None or completion.type != "ok":
             continue
@@ -197,7 +197,7 @@ def _samples(history: History) -> Iterator[Sample]:
 
 
 @dataclass(frozen=True, slots=True)
-class Departure:
+class GracefulLeave:
     """A node's graceful leave, and its rejoin. Its state is indeterminate during both operations."""
 
     node: str
@@ -210,9 +210,9 @@ class Departure:
     events: list[int]
 
 
-def _departures(history: History) -> Iterator[Departure]:
+def _graceful_leaves(history: History) -> Iterator[GracefulLeave]:
     never = (int(history.time[-1]) if len(history) else 0) + 1
-    open_: dict[str, Departure] = {}
+    open_: dict[str, GracefulLeave] = {}
     over: dict[str, int] = {}
     for invoke, completion in history.pairs():
         if invoke.f not in ("leave", "join") or (completion is not None and completion.type == "fail"):
@@ -227,13 +227,13 @@ def _departures(history: History) -> Iterator[Departure]:
         if invoke.f == "leave":
             events = [invoke.index, *([completion.index] if completion is not None else [])]
             began_ns = open_[node].leaving_ns if node in open_ else invoke.time
-            open_[node] = Departure(node, began_ns, ended, never, never, events)
+            open_[node] = GracefulLeave(node, began_ns, ended, never, never, events)
         elif node in open_:
             yield replace(open_.pop(node), back_ns=invoke.time, there_ns=never if ended is None else ended)
     yield from open_.values()
 
 
-def _apply_departure(known: list[Condition], departure: Departure) -> Iterator[Condition]:
+def _apply_leave(known: list[Condition], departure: GracefulLeave) -> Iterator[Condition]:
     """Yield the conditions, split so that the node counts as dead while it has left.
 
     While the node leaves or rejoins, it may or may not be running, so only what holds in both cases is

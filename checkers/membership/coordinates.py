@@ -53,7 +53,7 @@ class Coordinates:
         return "coordinates"
 
     def check(self, history: History) -> Verdict:
-        pairs = list(_pairs(history))
+        pairs = list(_read_estimates(history))
         calm = [
             (one.begin_ns + (int(self.settle * 1e9) if one.begin_ns else 0), one.end_ns)
             for one in conditions(history)
@@ -62,7 +62,7 @@ class Coordinates:
         judged = [
             one for one in pairs if any(begin <= one.begin_ns and one.end_ns <= end for begin, end in calm)
         ]
-        bound = self._bound()
+        bound = self._describe_bound()
         if not judged:
             why = "no coordinates were sampled" if not pairs else "they were sampled only near faults"
             return Verdict(
@@ -94,14 +94,14 @@ class Coordinates:
             },
         )
 
-    def _bound(self) -> str:
+    def _describe_bound(self) -> str:
         bounds = [f"median {self.median:g}"] if self.median is not None else []
         bounds += [f"p95 {self.p95:g}"] if self.p95 is not None else []
         text = f"bounds: {', '.join(bounds) or 'none'}, {self.settle:g} s after faults"
         return f"{text} ({self.formula})" if self.formula else text
 
 
-class _Pair(NamedTuple):
+class _RoundTripEstimate(NamedTuple):
     """One agent's estimate of its round-trip time to another, and the measured time."""
 
     observer: str
@@ -118,7 +118,7 @@ class _Pair(NamedTuple):
         return abs(self.estimate - real) / real
 
 
-def _pairs(history: History) -> Iterator[_Pair]:
+def _read_estimates(history: History) -> Iterator[_RoundTripEstimate]:
     for invoke, completion in history.pairs():
         if invoke.f != "coordinates" or completion is None or completion.type != "ok":
             continue
@@ -133,13 +133,13 @@ def _pairs(history: History) -> Iterator[_Pair]:
                 raise ValueError(
                     f'event {completion.index}: {target} needs {{"estimate": ..., "measured": ...}}'
                 )
-            yield _Pair(
+            yield _RoundTripEstimate(
                 observer, target, invoke.time, completion.time, float(times["estimate"]),
                 float(times["measured"]), [invoke.index, completion.index],
             )  # fmt: skip
 
 
-def _evidence(one: _Pair) -> Evidence:
+def _evidence(one: _RoundTripEstimate) -> Evidence:
     return Evidence(
         kind="coordinates",
         summary=(

@@ -35,8 +35,8 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from splitbrain.checkers._common import describe
-from splitbrain.checkers.membership._instances import Instance, instances, node_of
-from splitbrain.checkers.membership._membership import Membership, Stretch
+from splitbrain.checkers.membership._instances import Instance, node_of, registered_instances
+from splitbrain.checkers.membership._membership import ConditionInterval, Membership
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.verdict import Evidence, Validity, Verdict, worst
 
@@ -62,13 +62,13 @@ class Discovery:
         return "discovery"
 
     def check(self, history: History) -> Verdict:
-        ran, looks = instances(history), _lookups(history)
+        ran, looks = registered_instances(history), _read_lookups(history)
         nodes = tuple(self.nodes) or tuple(
             sorted({one.node for one in ran.values()} | {look.node for look in looks})
         )
         check = _Check(self.bound, Membership.of(history, nodes), ran, looks)
         check.check_unexpected()
-        for stretch, component in check.membership.undisturbed():
+        for stretch, component in check.membership.healthy_intervals():
             if component.issuperset(self.servers):
                 check.check_stable_period(stretch, component)
         validities: list[Validity] = ["valid"]
@@ -77,7 +77,7 @@ class Discovery:
             summary = check.evidence[0].summary.rstrip(".")
         elif not check.judged:
             validities.append("unknown")
-            summary = "There is nothing to judge: nobody looked for a service after a time without changes"
+            summary = "There is nothing to judge: no client looked up a service after a stable period"
         else:
             summary = f"{check.judged} times clients correctly saw an instance as present or absent"
             if check.vanished:
@@ -111,7 +111,7 @@ class _Lookup:
     found: frozenset[Any]
 
 
-def _lookups(history: History) -> list[_Lookup]:
+def _read_lookups(history: History) -> list[_Lookup]:
     return [
         _Lookup(node_of(invoke), invoke.key, invoke, completion, frozenset(completion.value))
         for invoke, completion in history.pairs()
@@ -130,14 +130,16 @@ class _Check:
     judged: int = 0
     vanished: list[float] = field(default_factory=list)
     evidence: list[Evidence] = field(default_factory=list)
-    told: set[tuple[str, Any]] = field(default_factory=set)
+    reported: set[tuple[str, Any]] = field(default_factory=set)
 
     def check_unexpected(self) -> None:
         for look in self.looks:
             for name in sorted(look.found - self.instances.keys(), key=str):
-                self._report("unexpected", name, f"found {_text(name)}, which no client had registered", look)
+                self._report(
+                    "unexpected", name, f"found {_name_text(name)}, which no client had registered", look
+                )
 
-    def check_stable_period(self, stretch: Stretch, component: frozenset[str]) -> None:
+    def check_stable_period(self, stretch: ConditionInterval, component: frozenset[str]) -> None:
         """Check the lookups in a component that began after it had been stable for `bound` seconds."""
         bound_ns = self.bound * 1e9
         inside = [
@@ -164,28 +166,28 @@ class _Check:
                 if there and one.runs_ns <= since_ns and look.end.time <= one.leaves_ns:
                     self.judged += 1
                     if not found:
-                        said = f"did not find {_text(one.name)}, which runs at {one.node}"
-                        self._report("missing", one.name, said, look, one.begun)
+                        text = f"did not find {_name_text(one.name)}, which runs at {one.node}"
+                        self._report("missing", one.name, text, look, one.begun)
                 elif not there or one.left_ns <= since_ns:
                     self.judged += 1
                     if found:
                         why = "had been deregistered" if there else f"ran at {one.node}, out of reach"
-                        said = f"still found {_text(one.name)}, which {why}"
-                        self._report("stale" if there else "dead", one.name, said, look, one.begun)
+                        text = f"still found {_name_text(one.name)}, which {why}"
+                        self._report("stale" if there else "dead", one.name, text, look, one.begun)
             if last_ns:
                 self.vanished.append(last_ns / 1e9)
 
-    def _report(self, kind: str, name: Any, said: str, look: _Lookup, *others: Op) -> None:
-        if (kind, name) in self.told:
+    def _report(self, kind: str, name: Any, description: str, look: _Lookup, *others: Op) -> None:
+        if (kind, name) in self.reported:
             return
-        self.told.add((kind, name))
+        self.reported.add((kind, name))
         events = sorted({op.index for op in (look.begin, look.end, *others)})
-        summary = f"At {look.end.time / 1e9:.3f} s {look.node} {said}."
+        summary = f"At {look.end.time / 1e9:.3f} s {look.node} {description}."
         details: dict[str, Any] = {"kind": kind, "node": look.node}
         self.evidence.append(
             Evidence(kind=describe.slug(kind), summary=summary, operations=events, details=details)
         )
 
 
-def _text(name: Any) -> str:
+def _name_text(name: Any) -> str:
     return describe.value_text(name)

@@ -37,8 +37,8 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from splitbrain.checkers._common import describe
-from splitbrain.checkers.membership._instances import Instance, instances, node_of
-from splitbrain.checkers.membership._membership import Membership, Stretch
+from splitbrain.checkers.membership._instances import Instance, node_of, registered_instances
+from splitbrain.checkers.membership._membership import ConditionInterval, Membership
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.verdict import Evidence, Validity, Verdict, worst
 
@@ -74,7 +74,7 @@ class Failover:
 
     def check(self, history: History) -> Verdict:
         nodes = [node for one in self.datacenters.values() for node in one.nodes]
-        check = _Check(self, Membership.of(history, nodes), instances(history))
+        check = _Check(self, Membership.of(history, nodes), registered_instances(history))
         answers = [
             (invoke, completion)
             for invoke, completion in history.pairs()
@@ -82,7 +82,7 @@ class Failover:
         ]
         for asked, answered in answers:
             check.check_unexpected(asked, answered)
-        for stretch, component in check.membership.undisturbed():
+        for stretch, component in check.membership.healthy_intervals():
             check.measure_outages(answers, stretch, component)
             for asked, answered in answers:
                 settled = asked.time - stretch.begin_ns >= self.bound * 1e9
@@ -94,7 +94,7 @@ class Failover:
             summary = check.evidence[0].summary.rstrip(".")
         elif not (check.at_home or check.elsewhere):
             validities.append("unknown")
-            summary = "There is nothing to judge: nobody asked after a quiet time"
+            summary = "There is nothing to judge: no client sent a query after a stable period"
         else:
             summary = (
                 f"In running datacenters, the longest service outage was {check.without:.1f} s. "
@@ -139,7 +139,7 @@ class _Check:
                 )
 
     def measure_outages(
-        self, answers: Sequence[tuple[Op, Op]], stretch: Stretch, component: frozenset[str]
+        self, answers: Sequence[tuple[Op, Op]], stretch: ConditionInterval, component: frozenset[str]
     ) -> None:
         """Update the longest outage with the gaps between non-empty responses in each running datacenter."""
         for datacenter in self.checker.datacenters.values():
@@ -151,7 +151,7 @@ class _Check:
                         self.without = max(self.without, (answered.time - found_ns) / 1e9)
                         found_ns = answered.time
 
-    def _are_acquainted(self, one: Datacenter, other: Datacenter, at_ns: int) -> bool:
+    def _have_been_connected(self, one: Datacenter, other: Datacenter, at_ns: int) -> bool:
         """Return whether both datacenters had been running and connected for `acquainted` seconds at
         `at_ns`."""
         since_ns = at_ns - self.checker.acquainted * 1e9
@@ -163,7 +163,9 @@ class _Check:
                     return False
         return True
 
-    def check_response(self, asked: Op, answered: Op, stretch: Stretch, component: frozenset[str]) -> None:
+    def check_response(
+        self, asked: Op, answered: Op, stretch: ConditionInterval, component: frozenset[str]
+    ) -> None:
         """Check a response to a query that began after its component had been stable for `bound` seconds."""
         since_ns = asked.time - self.checker.bound * 1e9
         of_it = [one for one in self.instances.values() if one.service == asked.key]
@@ -185,7 +187,7 @@ class _Check:
             name: _is_any_running(runs, [one for one in of_it if one.node in datacenter.nodes])
             for name, datacenter in datacenters.items()
             if datacenter.is_reached(component)
-            and (name == own or self._are_acquainted(datacenters[own], datacenter, asked.time))
+            and (name == own or self._have_been_connected(datacenters[own], datacenter, asked.time))
         }
         datacenter, names = answered.value
         for name in names:
@@ -202,8 +204,8 @@ class _Check:
             # the instances decide, whichever datacenter the response names
             if datacenter != own or strangers:
                 to = strangers[0].node if datacenter == own else datacenter or "nowhere"
-                said = f"was sent to {to}, though {own} has the service"
-                self._report("away", said, asked, answered, *strangers[:1])
+                text = f"was sent to {to}, though {own} has the service"
+                self._report("away", text, asked, answered, *strangers[:1])
         elif any(there.values()):
             self.elsewhere += 1
             self.after_a_loss += not all(one.is_reached(component) for one in datacenters.values())
@@ -211,11 +213,11 @@ class _Check:
                 others = " and ".join(name for name, has in there.items() if has)
                 self._report("missing", f"found nothing, though {others} has the service", asked, answered)
 
-    def _report(self, kind: str, said: str, asked: Op, answered: Op, *others: Instance) -> None:
+    def _report(self, kind: str, description: str, asked: Op, answered: Op, *others: Instance) -> None:
         if any(one.details["kind"] == kind for one in self.evidence):
             return  # one example of each kind is enough
         events = sorted({asked.index, answered.index, *(one.begun.index for one in others)})
-        summary = f"At {answered.time / 1e9:.3f} s {asked.node} {said}."
+        summary = f"At {answered.time / 1e9:.3f} s {asked.node} {description}."
         details: dict[str, Any] = {"kind": kind, "node": asked.node}
         self.evidence.append(
             Evidence(kind=describe.slug(kind), summary=summary, operations=events, details=details)

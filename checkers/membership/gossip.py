@@ -40,7 +40,13 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from splitbrain.checkers._common import describe
-from splitbrain.checkers.membership._membership import SEEN_ALIVE, Departure, Membership, Sample, Stretch
+from splitbrain.checkers.membership._membership import (
+    SEEN_ALIVE,
+    ConditionInterval,
+    GracefulLeave,
+    Membership,
+    Sample,
+)
 from splitbrain.harness.faults.timeline import FAULTS, OBSERVATIONS, last_heal_ns
 from splitbrain.harness.history import History
 from splitbrain.harness.verdict import Evidence, Validity, Verdict, worst
@@ -81,28 +87,30 @@ class Gossip:
                 checker=self.name, valid="unknown", summary=f"No agent's view was ever sampled; {bounds}."
             )
         found = _Findings()
-        for stretch, component in membership.undisturbed():
+        for stretch, component in membership.healthy_intervals():
             self._check_accuracy(membership, stretch, component, found)
             self._check_agreement(membership, stretch, component, found)
         for observer in membership.nodes:
-            for stretch, target in membership.unreachable(observer):
+            for stretch, target in membership.unreachable_intervals(observer):
                 self._check_completeness(membership, stretch, observer, target, found)
             self._check_incarnations(membership, observer, found)
         for departure in membership.departures:
             self._check_leaving(membership, departure, found)
         found.evidence.sort(key=lambda one: one.operations)
-        converged, doubts = _convergence(membership, last_heal_ns(history))
+        converged, doubts = _convergence_seconds(membership, last_heal_ns(history))
         return self._build_verdict(history, membership, found, converged, doubts, bounds)
 
     # --- The rules -----------------------------------------------------------------------------------------
 
     def _check_accuracy(
-        self, membership: Membership, stretch: Stretch, component: frozenset[str], found: _Findings
+        self, membership: Membership, stretch: ConditionInterval, component: frozenset[str], found: _Findings
     ) -> None:
         """Check that agents which have been fully connected for `converge` see each other as alive."""
         for observer in sorted(component):
             reported: set[str] = set()
-            for sample in membership.views(observer, stretch.begin_ns + _ns(self.converge), stretch.end_ns):
+            for sample in membership.views(
+                observer, stretch.begin_ns + _to_nanoseconds(self.converge), stretch.end_ns
+            ):
                 found.accurate += 1
                 for target in sorted(component):
                     status = sample.status(target)
@@ -116,17 +124,17 @@ class Gossip:
                         f"{observer} saw {target} {status} at {_format_sample_time(sample)}, "
                         f"although {target} was running. "
                         f"{who} had been connected without a fault for {lasted:.1f} s, "
-                        f"since {_seconds(stretch.begin_ns)}",
+                        f"since {_format_seconds(stretch.begin_ns)}",
                         sample.events,
                         observer,
                         target,
                     )
 
     def _check_completeness(
-        self, membership: Membership, stretch: Stretch, observer: str, target: str, found: _Findings
+        self, membership: Membership, stretch: ConditionInterval, observer: str, target: str, found: _Findings
     ) -> None:
         """Check that the observer does not see a target as alive that has been unreachable for `detect`."""
-        due = stretch.begin_ns + _ns(self.detect)
+        due = stretch.begin_ns + _to_nanoseconds(self.detect)
         detected: Sample | None = None
         for sample in membership.views(observer, *stretch):
             status = sample.status(target)
@@ -139,35 +147,35 @@ class Gossip:
             if status not in SEEN_ALIVE:
                 continue
             since = (
-                f"although nothing had passed between them since {_seconds(stretch.begin_ns)}, "
+                f"although nothing had passed between them since {_format_seconds(stretch.begin_ns)}, "
                 f"{(sample.begin_ns - stretch.begin_ns) / 1e9:.1f} s before"
             )
             if detected is None:
-                said = f"{observer} still saw {target} {status} at {_format_sample_time(sample)}, {since}"
-                found.add("completeness", said, sample.events, observer, target)
+                text = f"{observer} still saw {target} {status} at {_format_sample_time(sample)}, {since}"
+                found.add("completeness", text, sample.events, observer, target)
             else:
-                said = (
+                text = (
                     f"{observer} saw {target} {status} at {_format_sample_time(sample)}, "
                     f"{since}, and it had been seen "
                     f"{detected.status(target)} at {_format_sample_time(detected)}"
                 )
-                found.add("resurrection", said, [*detected.events, *sample.events], observer, target)
+                found.add("resurrection", text, [*detected.events, *sample.events], observer, target)
             return
 
     def _check_agreement(
-        self, membership: Membership, stretch: Stretch, component: frozenset[str], found: _Findings
+        self, membership: Membership, stretch: ConditionInterval, component: frozenset[str], found: _Findings
     ) -> None:
         """Check that fully connected agents agree within `converge` that a member has left rather than
         failed."""
         # An earlier view may be outdated, for example if it dates from the other side of a partition.
-        settled_ns = stretch.begin_ns + _ns(self.converge)
+        settled_ns = stretch.begin_ns + _to_nanoseconds(self.converge)
         outside = sorted(set(membership.nodes) - component)
         left: dict[str, Sample] = {}
         views = (view for observer in sorted(component) for view in membership.views(observer, *stretch))
         for sample in sorted(views, key=lambda view: view.begin_ns):
             for name in outside:
                 known = left.get(name)
-                if known is None or known.end_ns + _ns(self.converge) > sample.begin_ns:
+                if known is None or known.end_ns + _to_nanoseconds(self.converge) > sample.begin_ns:
                     if sample.begin_ns >= settled_ns and sample.status(name) == "left":
                         left.setdefault(name, sample)
                     continue
@@ -180,20 +188,20 @@ class Gossip:
                         f"{_format_sample_time(sample)}, although {known.observer} "
                         f"saw it left at {_format_sample_time(known)}, and the two had been "
                         "connected without a fault since "
-                        f"{_seconds(stretch.begin_ns)}",
+                        f"{_format_seconds(stretch.begin_ns)}",
                         [*known.events, *sample.events],
                         sample.observer,
                         name,
                     )
 
-    def _check_leaving(self, membership: Membership, departure: Departure, found: _Findings) -> None:
+    def _check_leaving(self, membership: Membership, departure: GracefulLeave, found: _Findings) -> None:
         """Check that the agents which were connected to a departing member do not see it as failed."""
         if departure.left_ns is None:
             return
-        since = departure.left_ns + _ns(self.converge)
-        for observer in sorted(membership.told(departure)):
+        since = departure.left_ns + _to_nanoseconds(self.converge)
+        for observer in sorted(membership.agents_informed_of(departure)):
             for sample in membership.views(observer, since, departure.back_ns):
-                if not membership.lived_through(observer, departure.leaving_ns, sample.end_ns):
+                if not membership.has_run_throughout(observer, departure.leaving_ns, sample.end_ns):
                     break
                 found.left += 1
                 if sample.status(departure.node) == "failed":
@@ -201,7 +209,7 @@ class Gossip:
                         "leaving",
                         f"{observer} saw {departure.node} failed at "
                         f"{_format_sample_time(sample)}, although it had left "
-                        f"gracefully by {_seconds(departure.left_ns)}, and could reach that observer",
+                        f"gracefully by {_format_seconds(departure.left_ns)}, and could reach that observer",
                         [*departure.events, *sample.events],
                         observer,
                         departure.node,
@@ -218,7 +226,11 @@ class Gossip:
                 found.incarnations += 1
                 before = last.get(target)
                 apart = before is not None and before.events[1] < sample.events[0]
-                if before is not None and apart and membership.same_lives((observer, target), before, sample):
+                if (
+                    before is not None
+                    and apart
+                    and membership.has_no_restart_between((observer, target), before, sample)
+                ):
                     known, status = before.incarnations[target], sample.status(target)
                     fell = incarnation < known
                     seen = alive.get(target)  # the last view in which the target was alive
@@ -227,7 +239,7 @@ class Gossip:
                         and status in SEEN_ALIVE
                         and before.status(target) not in SEEN_ALIVE
                         and seen is not None
-                        and sample.end_ns < seen.begin_ns + _ns(self.remember)
+                        and sample.end_ns < seen.begin_ns + _to_nanoseconds(self.remember)
                     )
                     if fell or again:
                         found.add(
@@ -296,7 +308,7 @@ class Gossip:
         )
 
 
-def _convergence(membership: Membership, heal: int | None) -> tuple[float | None, list[str]]:
+def _convergence_seconds(membership: Membership, heal: int | None) -> tuple[float | None, list[str]]:
     """Return the seconds from the last heal until all views were permanently all-alive.
 
     Also return the reasons why that cannot be determined. If there are any, the seconds are None.
@@ -337,20 +349,20 @@ class _Findings:
     left: int = 0
     incarnations: int = 0
 
-    def add(self, kind: str, said: str, events: list[int], observer: str, target: str) -> None:
+    def add(self, kind: str, description: str, events: list[int], observer: str, target: str) -> None:
         details: dict[str, Any] = {"kind": kind, "observer": observer, "target": target}
         self.evidence.append(
-            Evidence(kind=describe.slug(kind), summary=said, operations=events, details=details)
+            Evidence(kind=describe.slug(kind), summary=description, operations=events, details=details)
         )
 
 
-def _ns(seconds: float) -> int:
+def _to_nanoseconds(seconds: float) -> int:
     return int(seconds * 1e9)
 
 
 def _format_sample_time(sample: Sample) -> str:
-    return _seconds(sample.begin_ns)
+    return _format_seconds(sample.begin_ns)
 
 
-def _seconds(ns: int) -> str:
+def _format_seconds(ns: int) -> str:
     return f"{ns / 1e9:.3f} s"

@@ -32,7 +32,7 @@ import numpy as np
 
 from splitbrain.checkers._common import describe
 from splitbrain.checkers._common.monotonic import find_decreases
-from splitbrain.checkers.versions.servers import Lives
+from splitbrain.checkers.versions.servers import Incarnations
 from splitbrain.harness.history import OK, History
 from splitbrain.harness.verdict import Evidence, Validity, Verdict
 
@@ -60,12 +60,12 @@ class Indexes:
         rows = np.flatnonzero(asked & (operations.outcome == OK))
         rows = rows[history.version[operations.complete[rows]] > 0]
         if len(rows) < 2:
-            said = "There is nothing to judge: the system told no two indexes."
+            text = "There is nothing to judge: the system told no two indexes."
             valid: Validity = "valid" if not (self.required or len(rows)) else "unknown"
-            return Verdict(checker=self.name, valid=valid, summary=said)
-        answers = _Answers(history, rows.tolist())
+            return Verdict(checker=self.name, valid=valid, summary=text)
+        answers = _IndexedLookups(history, rows.tolist())
         evidence = [
-            *answers.check_decreases(None if self.fresh else Lives(history, self.nodes)),
+            *answers.check_decreases(None if self.fresh else Incarnations(history, self.nodes)),
             *answers.check_uniqueness(),
         ]
         indexes = len(answers.of_index)
@@ -80,7 +80,7 @@ class Indexes:
         )
 
 
-class _Answers:
+class _IndexedLookups:
     """The lookups that reported an index, as positions in `History.operations`."""
 
     def __init__(self, history: History, rows: list[int]) -> None:
@@ -93,7 +93,7 @@ class _Answers:
         for row in rows:
             self.of_index.setdefault((int(operations.key[row]), self.index[row]), []).append(row)
 
-    def check_decreases(self, lives: Lives | None) -> Iterator[Evidence]:
+    def check_decreases(self, lives: Incarnations | None) -> Iterator[Evidence]:
         operations = self.history.operations
         sequences: dict[Any, list[int]] = {}
         for row in self.rows:
@@ -116,13 +116,13 @@ class _Answers:
 
     def _evidence(self, kind: str, what: str, *rows: int) -> Evidence:
         key = self.history.keys[int(self.history.operations.key[rows[0]])]
-        said = ", and then ".join(
+        text = ", and then ".join(
             f"{describe.describe(self.history, row)} at index {self.index[row]}" for row in rows
         )
         return Evidence(
             kind=describe.slug(kind),
-            summary=f"{what}{'' if key is None else f' on key {key}'}: {said}.",
-            operations=describe.events(self.history, list(rows)),
+            summary=f"{what}{'' if key is None else f' on key {key}'}: {text}.",
+            operations=describe.event_indices(self.history, list(rows)),
             key=key,
             details={"kind": kind},
         )

@@ -35,7 +35,7 @@ from typing import Any
 
 from splitbrain.checkers._common import describe
 from splitbrain.checkers._common.quantiles import quantiles
-from splitbrain.checkers.membership._membership import Membership, Stretch
+from splitbrain.checkers.membership._membership import ConditionInterval, Membership
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.verdict import Evidence, Validity, Verdict, worst
 
@@ -79,7 +79,7 @@ class UserEvents:
         elif not check.seconds or check.unseen:
             validities.append("unknown")
             summary = (
-                f"Of {check.unseen} deliveries nobody looked in time whether they had been made"
+                f"No client checked in time whether {check.unseen} deliveries were made"
                 if check.unseen
                 else "There is nothing to judge: no event had undisturbed agents to spread to"
             )
@@ -132,7 +132,7 @@ def _fired_events(history: History) -> list[_FiredEvent]:
     for invoke, completion in history.pairs():
         if invoke.f == "fire" and (completion is None or completion.type != "fail"):
             ok = completion is not None and completion.type == "ok"
-            found.append(_FiredEvent(invoke.value, _node(invoke), invoke, completion if ok else None))
+            found.append(_FiredEvent(invoke.value, _require_node(invoke), invoke, completion if ok else None))
     return found
 
 
@@ -142,11 +142,13 @@ def _delivery_samples(history: History) -> list[_DeliverySample]:
         if invoke.f == "events" and completion is not None and completion.type == "ok":
             if not isinstance(completion.value, list):
                 raise ValueError(f"event {completion.index}: what was delivered must be a list of names")
-            found.append(_DeliverySample(_node(invoke), invoke, completion, Counter(completion.value)))
+            found.append(
+                _DeliverySample(_require_node(invoke), invoke, completion, Counter(completion.value))
+            )
     return found
 
 
-def _node(op: Op) -> str:
+def _require_node(op: Op) -> str:
     if op.node is None:
         raise ValueError(f"event {op.index}: {op.f} needs the node to which it was sent")
     return op.node
@@ -168,35 +170,37 @@ class _Check:
         """Check that agents deliver only fired events, deliver none twice, and forget none."""
         begun = {one.name: one for one in self.fired}
         last: dict[str, _DeliverySample] = {}
-        told: set[tuple[str, Any]] = set()
+        description: set[tuple[str, Any]] = set()
         for look in self.looks:
             for name, count in look.names.items():
-                if (look.node, name) in told:
+                if (look.node, name) in description:
                     continue
                 if count > 1:
-                    told.add((look.node, name))
-                    self._report("duplicated", f"delivered {_text(name)} {count} times", look)
+                    description.add((look.node, name))
+                    self._report("duplicated", f"delivered {_name_text(name)} {count} times", look)
                 one = begun.get(name)
                 if one is None or one.begin.index > look.end.index:
-                    told.add((look.node, name))
-                    self._report("unexpected", f"delivered {_text(name)}, which no client had fired", look)
+                    description.add((look.node, name))
+                    self._report(
+                        "unexpected", f"delivered {_name_text(name)}, which no client had fired", look
+                    )
             before = last.get(look.node)
             if before is None or before.end.index < look.begin.index:
                 last[look.node] = look
             if before is None or before.end.index > look.begin.index:
                 continue
             forgotten = [name for name in before.names if name not in look.names]
-            if forgotten and self.membership.lived_through(look.node, before.begin.time, look.end.time):
-                said = (
-                    f"had delivered {_text(forgotten[0])} at "
+            if forgotten and self.membership.has_run_throughout(look.node, before.begin.time, look.end.time):
+                text = (
+                    f"had delivered {_name_text(forgotten[0])} at "
                     f"{_format_time(before.end)}, and no longer knows of it"
                 )
-                self._report("forgotten", said, look, before.begin, before.end)
+                self._report("forgotten", text, look, before.begin, before.end)
 
     def check_spread(self) -> None:
         """Check that every agent which was fully connected to an event's sender delivered the event in
         time."""
-        stretches = list(self.membership.undisturbed())
+        stretches = list(self.membership.healthy_intervals())
         by_node: dict[str, list[_DeliverySample]] = {}
         for look in self.looks:
             by_node.setdefault(look.node, []).append(look)
@@ -210,7 +214,7 @@ class _Check:
                         self._check_delivery(one, one.end, node, stretch, by_node.get(node, []))
 
     def _check_delivery(
-        self, one: _FiredEvent, end: Op, node: str, stretch: Stretch, looks: list[_DeliverySample]
+        self, one: _FiredEvent, end: Op, node: str, stretch: ConditionInterval, looks: list[_DeliverySample]
     ) -> None:
         due = end.time + int(self.checker.spread * 1e9)
         inside = [look for look in looks if look.end.time <= stretch.end_ns]
@@ -225,23 +229,23 @@ class _Check:
             return
         kind = "late" if any(one.name in look.names for look in looks) else "lost"
         after = (missed.begin.time - end.time) / 1e9
-        said = (
-            f"had not delivered {_text(one.name)}, which {one.node} had fired by "
+        text = (
+            f"had not delivered {_name_text(one.name)}, which {one.node} had fired by "
             f"{_format_time(end)}, {after:.1f} s "
             f"before, although the two had been connected without a fault"
         )
-        self._report(kind, said, missed, one.begin, end)
+        self._report(kind, text, missed, one.begin, end)
 
-    def _report(self, kind: str, said: str, look: _DeliverySample, *others: Op) -> None:
+    def _report(self, kind: str, problem: str, look: _DeliverySample, *others: Op) -> None:
         events = sorted({op.index for op in (look.begin, look.end, *others)})
         details: dict[str, Any] = {"kind": kind, "node": look.node}
-        summary = f"At {_format_time(look.end)} {look.node} {said}."
+        summary = f"At {_format_time(look.end)} {look.node} {problem}."
         self.evidence.append(
             Evidence(kind=describe.slug(kind), summary=summary, operations=events, details=details)
         )
 
 
-def _text(name: Any) -> str:
+def _name_text(name: Any) -> str:
     return describe.value_text(name)
 
 

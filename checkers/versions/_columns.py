@@ -10,7 +10,7 @@ from numpy.typing import NDArray
 Column = NDArray[np.int64]
 
 
-class Seen(NamedTuple):
+class VersionFacts(NamedTuple):
     """Facts about the version that each operation observed and the one that it wrote, parallel to
     `Registers`."""
 
@@ -33,7 +33,7 @@ class Seen(NamedTuple):
     next_number: Column
 
 
-class Order(NamedTuple):
+class VersionOrder(NamedTuple):
     """The columns of `Versions` that compiled functions need."""
 
     repeated: NDArray[np.bool_]

@@ -26,9 +26,9 @@ class VersionDescriber:
         """Format the value of a version."""
         if version < self.known.registers.keys:
             return "the initial value"
-        return self._value(version)
+        return self._written_value_text(version)
 
-    def _value(self, version: int) -> str:
+    def _written_value_text(self, version: int) -> str:
         columns = self.known.registers
         history = self.known.history
         operations = history.operations
@@ -43,7 +43,7 @@ class VersionDescriber:
         written = history.ops[int(columns.start[writer])].value
         return describe.value_text(written[1] if columns.observed[writer] >= 0 else written)
 
-    def say(self, operation: int) -> str:
+    def describe_operation(self, operation: int) -> str:
         return describe.describe(self.history, int(self.known.registers.row[operation]))
 
     def key(self, version: int) -> int | str | None:
@@ -66,13 +66,13 @@ class VersionDescriber:
     def events(self, operations: list[int]) -> list[int]:
         """Return the sorted event indices of these operations."""
         rows = [int(self.known.registers.row[one]) for one in dict.fromkeys(operations) if one >= 0]
-        return describe.events(self.history, rows)
+        return describe.event_indices(self.history, rows)
 
-    def described(self, operations: list[int]) -> list[str]:
+    def describe_operations(self, operations: list[int]) -> list[str]:
         """Describe each operation, in invocation order."""
-        return [self.say(one) for one in sorted(set(operations)) if one >= 0]
+        return [self.describe_operation(one) for one in sorted(set(operations)) if one >= 0]
 
-    def witness(self, version: int) -> int:
+    def proving_operation(self, version: int) -> int:
         """Return the operation whose completion proves that the version took effect, or -1 for an initial
         version."""
         columns = self.known.registers
@@ -82,7 +82,7 @@ class VersionDescriber:
     def writer(self, version: int) -> int:
         return int(self.known.writer[version])
 
-    def older(self, earlier: int, later: int) -> tuple[str, list[int]]:
+    def explain_older(self, earlier: int, later: int) -> tuple[str, list[int]]:
         """Return an explanation of why `earlier` is older than `later`, and the operations that prove it."""
         known = self.known
         numbers = int(known.number[earlier]), int(known.number[later])
@@ -90,34 +90,39 @@ class VersionDescriber:
             return "the initial value is the oldest", [self.writer(later)]
         writer = self.writer(later)
         if writer >= 0 and known.registers.observed[writer] == earlier:
-            return f"{self.value(later)} replaced it by a cas: {self.say(writer)}", [writer]
+            return f"{self.value(later)} replaced it by a cas: {self.describe_operation(writer)}", [writer]
         if known.by[earlier] < known.since[later]:
-            witness = self.witness(earlier)
+            witness = self.proving_operation(earlier)
             shown = [self.writer(earlier), witness, writer]
-            said = f"{self.say(witness)}, before {self.value(later)} was written: {self.say(writer)}"
-            return said, shown
+            text = (
+                f"{self.describe_operation(witness)}, before {self.value(later)} was written: "
+                f"{self.describe_operation(writer)}"
+            )
+            return text, shown
         if 0 <= numbers[0] < numbers[1]:
-            said = f"{self.value(earlier)} has version {numbers[0]}, and {self.value(later)} has {numbers[1]}"
-            return said, [self.writer(earlier), writer]
+            text = f"{self.value(earlier)} has version {numbers[0]}, and {self.value(later)} has {numbers[1]}"
+            return text, [self.writer(earlier), writer]
         return f"{self.value(earlier)} had to come before {self.value(later)}", [self.writer(earlier), writer]
 
-    def misnumbered(self, version: int, one: int, other: int) -> tuple[str, list[int]]:
+    def explain_number_conflict(self, version: int, one: int, other: int) -> tuple[str, list[int]]:
         """Describe two operations whose reported version numbers conflict. Return the text and the
         operations."""
         known, columns = self.known, self.known.registers
         if version in (columns.written[other], columns.observed[other]):
-            said = (
+            text = (
                 f"the system gave {self.value(version)} two versions, {known.number_of_row[one]} and "
-                f"{known.number_of_row[other]}: {self.say(one)}, and {self.say(other)}"
+                f"{known.number_of_row[other]}: {self.describe_operation(one)}, "
+                f"and {self.describe_operation(other)}"
             )
         else:
-            said = (
-                f"the system gave two values one version, {known.number[version]}: {self.say(one)}, and "
-                f"{self.say(other)}"
+            text = (
+                f"the system gave two values one version, {known.number[version]}: "
+                f"{self.describe_operation(one)}, and "
+                f"{self.describe_operation(other)}"
             )
-        return said, [one, other]
+        return text, [one, other]
 
-    def circle(
+    def explain_cycle(
         self, circle: list[tuple[int, int]], demand: Callable[[int, int], tuple[str, list[int]]]
     ) -> tuple[str, list[int]]:
         """Explain a cycle of versions that must each precede the next. Return the text and the operations.
@@ -131,7 +136,7 @@ class VersionDescriber:
                 why, shown = demand(earlier, label)
                 steps.append(why)
             else:
-                why, shown = self.older(earlier, later)
+                why, shown = self.explain_older(earlier, later)
                 steps.append(f"{self.value(earlier)} is older than {self.value(later)}: {why}")
             operations += shown
         return f"no order of the versions fits: {'; '.join(steps)}", operations

@@ -17,8 +17,8 @@ from typing import NamedTuple
 import numpy as np
 from numpy.typing import NDArray
 
-from splitbrain.checkers._common.register_columns import Arrays
-from splitbrain.checkers.versions._columns import Order
+from splitbrain.checkers._common.register_columns import RegisterArrays
+from splitbrain.checkers.versions._columns import VersionOrder
 from splitbrain.checkers.versions._versions import Versions
 from splitbrain.harness.kernels.cache import njit
 
@@ -80,7 +80,7 @@ def known_order_graph(known: Versions) -> Graph:
     at = np.concatenate([known.since[begun], known.by[there]])
     ends = np.arange(len(version)) >= len(begun)
     order = np.lexsort((at, known.key[version]))
-    graph.add(*time_edges(known.key[version][order], version[order], ends[order], graph.vertices))
+    graph.add(*real_time_edges(known.key[version][order], version[order], ends[order], graph.vertices))
 
     made = np.flatnonzero((columns.written >= 0) & (columns.observed >= 0) & ~known.repeated[columns.key])
     numbered = every[usable & (known.number >= 0)]
@@ -164,7 +164,7 @@ def _append_growing(array: Column, count: int, value: int) -> Column:
 
 
 @njit(cache=True, nogil=True)
-def time_edges(
+def real_time_edges(
     key: Column, version: Column, ends: NDArray[np.bool_], vertices: int
 ) -> tuple[Column, Column, Column, int]:
     """Build the real-time edges: a version that took effect before another's write began precedes it.
@@ -247,7 +247,7 @@ def session_edges(
     return source[:count], target[:count], label[:count], vertices
 
 
-class Written(NamedTuple):
+class WriteIndex(NamedTuple):
     """An index of the writes by session and key."""
 
     session: Column
@@ -267,8 +267,12 @@ class Written(NamedTuple):
 
 
 @njit(cache=True, nogil=True)
-def past_edges(
-    operations: Arrays, observes: NDArray[np.bool_], order: Order, writes: Written, causal: bool
+def causal_edges(
+    operations: RegisterArrays,
+    observes: NDArray[np.bool_],
+    order: VersionOrder,
+    writes: WriteIndex,
+    causal: bool,
 ) -> tuple[Column, Column, Column, Column]:
     """Build the edges of PRAM or causal consistency. Edges that real time already implies are omitted.
 

@@ -5,16 +5,16 @@ from __future__ import annotations
 import numpy as np
 from numpy.typing import NDArray
 
-from splitbrain.checkers._common.register_columns import Arrays
-from splitbrain.checkers.versions._columns import Order
+from splitbrain.checkers._common.register_columns import RegisterArrays
+from splitbrain.checkers.versions._columns import VersionOrder
 from splitbrain.harness.kernels.cache import njit
 
 LAST_NUMBER = np.iinfo(np.int64).max
 
 
 @njit(cache=True, nogil=True)
-def intervals(
-    operations: Arrays,
+def version_intervals(
+    operations: RegisterArrays,
 ) -> tuple[NDArray[np.int64], NDArray[np.int64], NDArray[np.int64], NDArray[np.bool_]]:
     """Return each version's `writer`, `since` and `by`, and a mask of the keys with repeated values."""
     key, observed, written, start, finish = (
@@ -51,7 +51,7 @@ def intervals(
 
 @njit(cache=True, nogil=True)
 def find_overwrites(
-    order: Order, observed: NDArray[np.int64], numbered: NDArray[np.int64], horizon: int
+    order: VersionOrder, observed: NDArray[np.int64], numbered: NDArray[np.int64], horizon: int
 ) -> tuple[NDArray[np.int64], NDArray[np.int64], NDArray[np.int64], NDArray[np.int64]]:
     """Return each version's `over`, `over_by`, `next_number` and `maybe_over`.
 
@@ -81,7 +81,7 @@ def find_overwrites(
             following[version] = ends[by[version]]
             ends[by[version]] = version
         else:
-            _insert(began[key[version]], since[version])
+            _keep_two_smallest(began[key[version]], since[version])
     for event in range(horizon - 1, -1, -1):
         version = begins[event]
         if version >= 0:
@@ -96,7 +96,7 @@ def find_overwrites(
             k = key[version]
             over[version], over_by[version] = there[k], there_first[k]
             next_number[version] = least_number[k]
-            _insert(began[k], since[version])
+            _keep_two_smallest(began[k], since[version])
             version = following[version]
     for k in range(keys):
         if not repeated[k]:
@@ -126,7 +126,7 @@ def find_overwrites(
 
 
 @njit(cache=True, nogil=True)
-def _insert(pair: NDArray[np.int64], value: int) -> None:
+def _keep_two_smallest(pair: NDArray[np.int64], value: int) -> None:
     """Insert a value into a sorted pair that keeps the two smallest values."""
     if value < pair[0]:
         pair[1] = pair[0]
@@ -137,7 +137,7 @@ def _insert(pair: NDArray[np.int64], value: int) -> None:
 
 @njit(cache=True, nogil=True)
 def count_versions_behind(
-    order: Order,
+    order: VersionOrder,
     value: NDArray[np.int64],
     start: NDArray[np.int64],
     finish: NDArray[np.int64],

@@ -119,7 +119,7 @@ class _WatchArgument(msgspec.Struct):
     start: int | None
 
 
-class _Polled(msgspec.Struct, forbid_unknown_fields=True):
+class _PollResult(msgspec.Struct, forbid_unknown_fields=True):
     events: list[_Event] = []
     progress: int | None = None
     oldest: int | None = None
@@ -171,7 +171,7 @@ class Calls:
             case "poll":
                 if begun.process not in self._open:
                     raise ValueError("its process has no watch")
-                for polled in msgspec.convert(result, list[_Polled]):
+                for polled in msgspec.convert(result, list[_PollResult]):
                     events = [self._add_event(event, call) for event in polled.events]
                     notification = Notification(call, events, polled.progress, polled.oldest)
                     self._open[begun.process].notifications.append(notification)
@@ -215,7 +215,7 @@ class Log:
                 for key in (key for key, value in write.values.items() if value is None):
                     self._first_unknown_delete.setdefault(key, write.call.begun.index)
             elif write.changed and write.revision is not None:
-                self._place(write, write.revision, write.call)
+                self._place_write(write, write.revision, write.call)
         self._acknowledged = sorted(self._owners)
         reads = [*calls.reads, *calls.previous]
         shown = [*calls.events(), *(item for read in reads for item in read.items.values())]
@@ -237,7 +237,7 @@ class Log:
             for key in (key for key, value in write.values.items() if value is not None):
                 self._first_unplaced_put.setdefault(key, write.call.begun.index)
 
-    def placed(self) -> list[tuple[int, Call]]:
+    def known_revisions(self) -> list[tuple[int, Call]]:
         """Return each revision whose write is known, with an operation that shows it, in order."""
         witnesses = {one.revision: one.witness for one in self._ordered if one.revision in self._owners}
         return list(witnesses.items())
@@ -282,7 +282,7 @@ class Log:
     def _has_unknown_delete(self, key: str, witness: Call) -> bool:
         return self._first_unknown_delete.get(key, witness.last_index) < witness.last_index
 
-    def _place(self, write: Write, revision: int, witness: Call) -> None:
+    def _place_write(self, write: Write, revision: int, witness: Call) -> None:
         write.revision = revision
         owner = self._owners.setdefault(revision, write)
         if owner is not write:
@@ -298,7 +298,7 @@ class Log:
         if write is None or write.call.begun.index > witness.last_index:
             self._reject(change)
         elif write.revision is None:
-            self._place(write, change.revision, witness)
+            self._place_write(write, change.revision, witness)
         elif write.revision != change.revision:
             known = self._changes.get((write.revision, change.key))
             first = known.witness if known is not None and known.value == change.value else write.call

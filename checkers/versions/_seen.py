@@ -5,11 +5,11 @@ from __future__ import annotations
 import numpy as np
 from numpy.typing import NDArray
 
-from splitbrain.checkers.versions._columns import Column, Seen
+from splitbrain.checkers.versions._columns import Column, VersionFacts
 from splitbrain.checkers.versions._versions import Versions
 
 
-def seen_by(session: Column, known: Versions) -> Seen:
+def build_version_facts(session: Column, known: Versions) -> VersionFacts:
     """Build the columns. `session` has the session of each operation, from 0, or -1 if it has none."""
     columns, horizon = known.registers, known.horizon
     observed, written = columns.observed, columns.written
@@ -25,7 +25,7 @@ def seen_by(session: Column, known: Versions) -> Seen:
     of_read = np.where(repeated, np.where(written < 0, number_of_row, -1), known.number[observed])
     of_write = np.where(repeated, number_of_row, known.number[written])
     place = pair_ids(session, columns.key)
-    return Seen(
+    return VersionFacts(
         session=session,
         place=place,
         spot=pair_ids(place, observed),
@@ -43,12 +43,13 @@ def seen_by(session: Column, known: Versions) -> Seen:
 
 
 def find_regressions(
-    seen: Seen, known: Versions, *, one_sequence: bool
+    seen: VersionFacts, known: Versions, *, one_sequence: bool
 ) -> tuple[NDArray[np.int64], NDArray[np.int64], NDArray[np.int64]]:
-    """Find operations that saw an older version than their session had seen (`_session_order.pairs`)."""
+    """Find operations that saw an older version than their session had seen
+    (`_session_order.find_regressing_pairs`)."""
     from splitbrain.checkers.versions import _session_order
 
-    return _session_order.pairs(known.registers.arrays, seen, one_sequence)
+    return _session_order.find_regressing_pairs(known.registers.arrays, seen, one_sequence)
 
 
 def pair_ids(one: NDArray[np.integer], other: NDArray[np.integer]) -> Column:

@@ -26,9 +26,9 @@ import numpy as np
 from numpy.typing import NDArray
 
 from splitbrain.checkers._common.initial_values import infer_initial_values, specified_initial_values
-from splitbrain.checkers._common.register_columns import Registers, registers
-from splitbrain.checkers._common.values import FOUND_OUT
-from splitbrain.checkers.versions._columns import Order
+from splitbrain.checkers._common.register_columns import Registers, to_register_columns
+from splitbrain.checkers._common.values import INFER_INITIAL
+from splitbrain.checkers.versions._columns import VersionOrder
 from splitbrain.harness.history import OK, History
 
 Writes = Literal["linearizable", "unordered"]
@@ -73,10 +73,10 @@ class Versions:
         return self.registers.horizon
 
     @property
-    def order(self) -> Order:
-        return Order(self.repeated, self.key, self.writer, self.since, self.by, self.number)
+    def order(self) -> VersionOrder:
+        return VersionOrder(self.repeated, self.key, self.writer, self.since, self.by, self.number)
 
-    def precede(self, earlier: NDArray[np.int64], later: NDArray[np.int64]) -> NDArray[np.bool_]:
+    def is_certainly_older(self, earlier: NDArray[np.int64], later: NDArray[np.int64]) -> NDArray[np.bool_]:
         """Return, for each pair of versions of one key, whether the one in `earlier` is certainly the
         older."""
         in_time = self.by[earlier] < self.since[later]
@@ -86,19 +86,23 @@ class Versions:
         return np.asarray(in_time | numbered | made_from)
 
 
-def versions(history: History, writes: Writes = "linearizable", initial: Any = None) -> Versions:
+def infer_versions(history: History, writes: Writes = "linearizable", initial: Any = None) -> Versions:
     """Infer the order of versions. `initial` is the registers' initial value, or FOUND_OUT. Raises
     NotARegister."""
     from splitbrain.checkers.versions import _order
 
-    columns = registers(history, "dropped", specified_initial_values(history, initial))
-    first = (infer_initial_values(history, columns.stale()) if initial is FOUND_OUT else None) or {}
+    columns = to_register_columns(history, "dropped", specified_initial_values(history, initial))
+    first = (
+        infer_initial_values(history, columns.with_stale_reads_allowed())
+        if initial is INFER_INITIAL
+        else None
+    ) or {}
     if first:
-        columns = registers(history, "dropped", first)
+        columns = to_register_columns(history, "dropped", first)
     complete = history.operations.complete[columns.row]
     ok = history.operations.outcome[columns.row] == OK
     number_of_row = np.where(ok, history.version[complete], -1)
-    writer, since, by, repeated = _order.intervals(columns.arrays)
+    writer, since, by, repeated = _order.version_intervals(columns.arrays)
     key = np.full(columns.values, -1, np.int64)
     key[columns.written[columns.written >= 0]] = columns.key[columns.written >= 0]
     key[columns.observed[columns.observed >= 0]] = columns.key[columns.observed >= 0]
@@ -106,11 +110,11 @@ def versions(history: History, writes: Writes = "linearizable", initial: Any = N
     happened = by < columns.horizon
     if writes == "unordered":
         by = np.where(np.arange(columns.values) < columns.keys, -1, columns.horizon)
-    number = _numbers(columns, number_of_row, repeated)
+    number = _version_numbers(columns, number_of_row, repeated)
     numbered = np.flatnonzero(number >= 0)
     numbered = numbered[np.lexsort((number[numbered], key[numbered]))]
     over, over_by, next_number, maybe_over = _order.find_overwrites(
-        Order(repeated, key, writer, since, by, number), columns.observed, numbered, columns.horizon
+        VersionOrder(repeated, key, writer, since, by, number), columns.observed, numbered, columns.horizon
     )
     return Versions(
         history, columns, number_of_row, repeated, key, writer, since, by, happened, number, over, over_by,
@@ -118,15 +122,17 @@ def versions(history: History, writes: Writes = "linearizable", initial: Any = N
     )  # fmt: skip
 
 
-def _numbers(
+def _version_numbers(
     columns: Registers, number_of_row: NDArray[np.int64], repeated: NDArray[np.bool_]
 ) -> NDArray[np.int64]:
     """Return each version's number, as the first operation to report it gave it, or -1."""
     number = np.full(columns.values, -1, np.int64)
     number[: columns.keys] = 0
-    told = np.flatnonzero((number_of_row >= 0) & ~repeated[columns.key])[::-1]
-    shown = np.where(columns.written[told] >= 0, columns.written[told], columns.observed[told])
-    number[shown] = number_of_row[told]
+    with_number = np.flatnonzero((number_of_row >= 0) & ~repeated[columns.key])[::-1]
+    shown = np.where(
+        columns.written[with_number] >= 0, columns.written[with_number], columns.observed[with_number]
+    )
+    number[shown] = number_of_row[with_number]
     return number
 
 
@@ -137,12 +143,14 @@ def find_number_conflicts(known: Versions) -> list[tuple[int, int, int]]:
     """
     columns, numbers = known.registers, known.number_of_row
     version = np.where(columns.written >= 0, columns.written, columns.observed)
-    told = np.flatnonzero((numbers >= 0) & ~known.repeated[columns.key] & (version >= columns.keys))
+    with_number = np.flatnonzero((numbers >= 0) & ~known.repeated[columns.key] & (version >= columns.keys))
     first = np.full(columns.values, -1, np.int64)
-    first[version[told][::-1]] = told[::-1]
-    differ = told[numbers[told] != known.number[version[told]]]
+    first[version[with_number][::-1]] = with_number[::-1]
+    differ = with_number[numbers[with_number] != known.number[version[with_number]]]
     found = [(int(version[at]), int(first[version[at]]), int(at)) for at in differ]
-    shown = told[np.lexsort((version[told], known.number[version[told]], columns.key[told]))]
+    shown = with_number[
+        np.lexsort((version[with_number], known.number[version[with_number]], columns.key[with_number]))
+    ]
     one, other = shown[:-1], shown[1:]
     shared = (
         (columns.key[one] == columns.key[other])

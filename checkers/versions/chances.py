@@ -23,7 +23,7 @@ from splitbrain.harness.history import OK, History
 
 
 @dataclass(frozen=True, slots=True)
-class Chances:
+class ForcedStaleReads:
     """The reads that had to be stale in one history."""
 
     cut: bool
@@ -32,7 +32,9 @@ class Chances:
     """The reads that had to be stale, as positions in `History.operations`."""
 
 
-def chances(history: History, servers: Sequence[str], nodes: Sequence[str]) -> Chances:
+def find_forced_stale_reads(
+    history: History, servers: Sequence[str], nodes: Sequence[str]
+) -> ForcedStaleReads:
     """Find the reads that had to be stale, in a history of reads, writes and compare-and-sets."""
     found = [np.zeros(0, np.int64)]
     cut = False
@@ -40,7 +42,7 @@ def chances(history: History, servers: Sequence[str], nodes: Sequence[str]) -> C
         if condition.cut and (winning := _majority_side(condition, servers, nodes)) is not None:
             cut = True
             found.append(_forced_stale_reads(history, condition, winning))
-    return Chances(cut, np.concatenate(found))
+    return ForcedStaleReads(cut, np.concatenate(found))
 
 
 def _majority_side(
@@ -68,3 +70,8 @@ def _forced_stale_reads(history: History, condition: Condition, winning: frozens
     reads = rows[(side < 0) & read]
     late: NDArray[np.int64] = reads[begun[reads] > acknowledged[operations.key[reads]]]
     return late
+
+
+# Earlier names.
+Chances = ForcedStaleReads
+chances = find_forced_stale_reads

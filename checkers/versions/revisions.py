@@ -38,7 +38,7 @@ from dataclasses import dataclass
 from itertools import accumulate, pairwise
 
 from splitbrain.checkers._common import describe
-from splitbrain.checkers._common.calls import Anomaly, Call, first_of_each_kind
+from splitbrain.checkers._common.calls import Anomaly, Call, first_anomaly_of_each_kind
 from splitbrain.checkers.versions._revision_log import Calls, Change, Log, Read, Watch
 from splitbrain.harness.history import History
 from splitbrain.harness.verdict import Validity, Verdict
@@ -74,7 +74,7 @@ class Revisions:
             return Verdict(checker=self.name, valid="unknown", summary=f"{error}.")
         anomalies = sorted(self._find_anomalies(calls), key=lambda a: (_RANKS.get(a.kind, 0), a.last_index))
         violations = [one for one in anomalies if self.fresh or one.kind != _STALE_READ]
-        evidence = first_of_each_kind(violations or anomalies)
+        evidence = first_anomaly_of_each_kind(violations or anomalies)
         figures = _count(calls)
         valid: Validity
         if violations:
@@ -134,14 +134,14 @@ def _check_real_time(calls: Calls, *, fresh: bool) -> Iterator[Anomaly]:
         *((read.revision, read.call) for read in calls.reads),
         *((event.revision, event.witness) for event in calls.events()),
     ]
-    anywhere = _Highest(seen)
+    anywhere = _HighestRevisions(seen)
     for revision, write in writes:
         needs_new_revision = bool(write.changed) or write.call.ended is None
         floor, witness = anywhere.before(write.call)
         if witness is not None and revision < floor + needs_new_revision:
             yield _describe_regression(_DECREASING, write.call, revision, witness, floor)
     nodes = {read.call.begun.node for read in calls.reads if fresh} - {None}
-    by_node = {node: _Highest([one for one in seen if one[1].begun.node == node]) for node in nodes}
+    by_node = {node: _HighestRevisions([one for one in seen if one[1].begun.node == node]) for node in nodes}
     for read in calls.reads:
         # A node that is behind the others is stale. A node that is behind itself has lost revisions.
         for kind, highest in ((_DECREASING, by_node.get(read.call.begun.node)), (_STALE_READ, anywhere)):
@@ -151,7 +151,7 @@ def _check_real_time(calls: Calls, *, fresh: bool) -> Iterator[Anomaly]:
                 break
 
 
-class _Highest:
+class _HighestRevisions:
     """The highest revision that some operations had returned, as a function of time."""
 
     def __init__(self, seen: Iterable[tuple[int, Call]]) -> None:
@@ -177,7 +177,7 @@ def _describe_regression(kind: str, call: Call, revision: int, witness: Call, fl
 def _check_density(log: Log) -> Iterator[Anomaly]:
     """Find the first gap in the revisions that the writes of unknown outcome cannot fill."""
     begins, skipped = [write.call.begun.index for write in log.unplaced], 0
-    for (before, earlier), (revision, witness) in pairwise(log.placed()):
+    for (before, earlier), (revision, witness) in pairwise(log.known_revisions()):
         skipped += revision - before - 1
         candidates = bisect_left(begins, witness.last_index)
         if revision > before + 1 and skipped > candidates:

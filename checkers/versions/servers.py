@@ -37,8 +37,8 @@ from splitbrain.checkers._common import describe
 from splitbrain.checkers._common.initial_values import note_initial_values
 from splitbrain.checkers._common.register_columns import NotARegister
 from splitbrain.checkers.versions._explain import VersionDescriber
-from splitbrain.checkers.versions._seen import find_regressions, seen_by
-from splitbrain.checkers.versions._versions import Versions, versions
+from splitbrain.checkers.versions._seen import build_version_facts, find_regressions
+from splitbrain.checkers.versions._versions import Versions, infer_versions
 from splitbrain.harness.faults.timeline import Restarts
 from splitbrain.harness.history import OK, History
 from splitbrain.harness.verdict import Evidence, Validity, Verdict, worst
@@ -68,13 +68,13 @@ class Servers:
         if not (history.operations.outcome == OK).any():
             return self._unknown("There is nothing to judge: no operation succeeded.")
         try:
-            known = versions(history, initial=self.initial)
+            known = infer_versions(history, initial=self.initial)
         except NotARegister as error:
             return self._unknown(f"Not judged: {error}.")
-        life, names = lives(known, self.nodes)
+        life, names = assign_incarnations(known, self.nodes)
         if not len(names):
             return self._unknown("There is nothing to judge: no operation says which node it talked to.")
-        seen = seen_by(life, known)
+        seen = build_version_facts(life, known)
         earlier, same, judged = find_regressions(seen, known, one_sequence=self.one_sequence)
         back = np.flatnonzero(earlier[_MONOTONIC] >= 0)
         torn = np.flatnonzero((earlier[_PREFIX] >= 0) & (earlier[_MONOTONIC] < 0))
@@ -119,7 +119,7 @@ class Servers:
         return Verdict(checker=self.name, valid="unknown", summary=summary)
 
 
-class Lives:
+class Incarnations:
     """Maps events to the incarnations ("lives") of servers. An incarnation lasts from a start to the next
     kill.
 
@@ -140,11 +140,11 @@ class Lives:
         return None if life is None else (node, life)
 
 
-def lives(known: Versions, nodes: Sequence[str]) -> tuple[NDArray[np.int64], list[str]]:
+def assign_incarnations(known: Versions, nodes: Sequence[str]) -> tuple[NDArray[np.int64], list[str]]:
     """Return the id of the server incarnation that served each operation (or -1), and each incarnation's
     node."""
     history, columns = known.history, known.registers
-    of_servers = Lives(history, nodes)
+    of_servers = Incarnations(history, nodes)
     names: list[str] = []
     ids: dict[tuple[str, int], int] = {}
     found = np.full(len(columns.row), -1, np.int64)
@@ -173,14 +173,18 @@ class _EvidenceBuilder:
         words, observed = self.words, self.known.registers.observed
         version = int(observed[at])
         if same >= 0:
-            said = (
-                f"{words.say(same)}, then {words.say(before)}, and then {words.say(at)}: whichever value is "
+            text = (
+                f"{words.describe_operation(same)}, then {words.describe_operation(before)}, "
+                f"and then {words.describe_operation(at)}: whichever value is "
                 f"the older, the server went back"
             )
-            return self._evidence("monotonic-reads", at, said, [same, before, at])
-        why, shown = words.older(version, int(observed[before]))
-        said = f"{words.say(before)}, and then {words.say(at)}, which is older: {why}"
-        return self._evidence("monotonic-reads", at, said, [before, at, *shown])
+            return self._evidence("monotonic-reads", at, text, [same, before, at])
+        why, shown = words.explain_older(version, int(observed[before]))
+        text = (
+            f"{words.describe_operation(before)}, "
+            f"and then {words.describe_operation(at)}, which is older: {why}"
+        )
+        return self._evidence("monotonic-reads", at, text, [before, at, *shown])
 
     def prefix_evidence(self, at: int, before: int) -> Evidence:
         """Build the evidence for a read of a value that was overwritten before a write that the server had
@@ -188,32 +192,38 @@ class _EvidenceBuilder:
         known, words = self.known, self.words
         version, newer = int(known.registers.observed[at]), int(known.registers.observed[before])
         writer = words.writer(newer)
-        said = (
-            f"{words.say(before)}{words.where(newer)}, and then {words.say(at)}{words.where(version)}; but "
+        text = (
+            f"{words.describe_operation(before)}{words.where(newer)}, "
+            f"and then {words.describe_operation(at)}{words.where(version)}; but "
         )
         if known.over[version] < known.since[newer]:
             successor = int(known.over_by[version])
-            witness = words.witness(successor)
-            said += (
+            witness = words.proving_operation(successor)
+            text += (
                 f"{words.value(version)} had been overwritten before {words.value(newer)} was written: "
-                f"{words.say(witness)}, and {words.say(writer)}"
+                f"{words.describe_operation(witness)}, and {words.describe_operation(writer)}"
             )
-            return self._evidence("prefix", at, said, [before, at, words.writer(successor), witness, writer])
-        said += (
+            return self._evidence("prefix", at, text, [before, at, words.writer(successor), witness, writer])
+        text += (
             f"{words.value(version)} was overwritten at version {known.next_number[version]}, and what the "
             f"server had shown has version {known.number[newer]}"
         )
-        return self._evidence("prefix", at, said, [before, at, writer])
+        return self._evidence("prefix", at, text, [before, at, writer])
 
-    def _evidence(self, kind: str, at: int, said: str, operations: list[int]) -> Evidence:
+    def _evidence(self, kind: str, at: int, description: str, operations: list[int]) -> Evidence:
         words, node = self.words, self.nodes[at]
         version = int(self.known.registers.observed[at])
         operations = words.with_writers(operations, at)
         return Evidence(
             kind=describe.slug(kind),
-            summary=f"{node} broke {kind}{words.where(version)}: {said}.",
+            summary=f"{node} broke {kind}{words.where(version)}: {description}.",
             operations=words.events(operations),
             accused=words.begun(at),
             key=words.key(version),
-            details={"kind": kind, "node": node, "operations": words.described(operations)},
+            details={"kind": kind, "node": node, "operations": words.describe_operations(operations)},
         )
+
+
+# Earlier names.
+Lives = Incarnations
+lives = assign_incarnations

@@ -48,8 +48,8 @@ from splitbrain.checkers._common import describe
 from splitbrain.checkers._common.initial_values import note_initial_values
 from splitbrain.checkers._common.register_columns import NotARegister
 from splitbrain.checkers.versions._explain import VersionDescriber
-from splitbrain.checkers.versions._seen import find_regressions, pair_ids, seen_by
-from splitbrain.checkers.versions._versions import Versions, Writes, find_number_conflicts, versions
+from splitbrain.checkers.versions._seen import build_version_facts, find_regressions, pair_ids
+from splitbrain.checkers.versions._versions import Versions, Writes, find_number_conflicts, infer_versions
 from splitbrain.harness.history import OK, History
 from splitbrain.harness.verdict import Evidence, Validity, Verdict, worst
 
@@ -90,7 +90,7 @@ class Sessions:
         if not (history.operations.outcome == OK).any():
             return self._unknown("There is nothing to judge: no operation succeeded.")
         try:
-            known = versions(history, self.writes, self.initial)
+            known = infer_versions(history, self.writes, self.initial)
         except NotARegister as error:
             return self._unknown(f"Not judged: {error}.")
         return note_initial_values(_Check(self, known).verdict(), known.found_out)
@@ -100,7 +100,7 @@ class Sessions:
 
 
 @dataclass(frozen=True, slots=True)
-class _Past:
+class _CausalEdges:
     """The edges that pram or causal consistency requires. Each source version precedes its target."""
 
     source: Column
@@ -120,7 +120,7 @@ class _Check:
         self.words = VersionDescriber(known)
         process = known.history.operations.process[known.registers.row]
         self.session = np.unique(process, return_inverse=True)[1].astype(np.int64)
-        self.seen = seen_by(self.session, known)
+        self.seen = build_version_facts(self.session, known)
         self.broken: dict[str, int] = {}
         self.evidence: dict[str, list[Evidence]] = {}
         self.doubts: list[str] = []
@@ -135,9 +135,9 @@ class _Check:
                 for at in behind[:EVIDENCE_MAX].tolist()
             ]
         for name in ("pram", "causal"):
-            past = self.pasts.get(name)
+            past = self.causal_constraints.get(name)
             if past is not None:
-                behind = np.flatnonzero(self.known.precede(past.target, past.source))
+                behind = np.flatnonzero(self.known.is_certainly_older(past.target, past.source))
                 self.broken[name] = len(behind)
                 self.evidence[name] = [
                     self._causal_evidence(name, past, at) for at in behind[:EVIDENCE_MAX].tolist()
@@ -152,20 +152,20 @@ class _Check:
         """Record the violations that no pair of operations shows, but a longer cycle does."""
         from splitbrain.checkers.versions._graph import known_order_graph
 
-        told = known_order_graph(self.known)
-        if circle := told.cycle():
+        text = known_order_graph(self.known)
+        if circle := text.cycle():
             self._record_cycle("version order", circle)
             return
         open_ = [name for name in self.checker.promised if not self.broken.get(name)]
-        if not self._with_guarantees(told, open_).cycle():
+        if not self._with_guarantees(text, open_).cycle():
             return
         for name in open_:
-            if circle := self._with_guarantees(told, [name]).cycle():
+            if circle := self._with_guarantees(text, [name]).cycle():
                 self._record_cycle(name, circle)
         if not any(map(self.broken.get, open_)):
-            self._record_cycle("guarantees together", self._with_guarantees(told, open_).cycle())
+            self._record_cycle("guarantees together", self._with_guarantees(text, open_).cycle())
 
-    def _with_guarantees(self, told: Graph, names: Sequence[str]) -> Graph:
+    def _with_guarantees(self, base_graph: Graph, names: Sequence[str]) -> Graph:
         """Return a copy of the graph with the edges that the named guarantees require."""
         from splitbrain.checkers.versions._graph import session_edges
 
@@ -177,7 +177,7 @@ class _Check:
         single |= set(SINGLE[:3]) if "pram" in names else set()
         single |= set(SINGLE) if "causal" in names else set()
         rows = np.lexsort((columns.start, seen.place))
-        graph = told.copy()
+        graph = base_graph.copy()
         for name, push, check in (
             ("read-your-writes", writes, reads),
             ("monotonic-reads", reads, reads),
@@ -188,15 +188,15 @@ class _Check:
                 edges = session_edges(rows, seen.place, push, check, columns.values, graph.vertices)
                 graph.add(*edges)
         for name in ("pram", "causal"):
-            if name in names and name in self.pasts:
-                past = self.pasts[name]
+            if name in names and name in self.causal_constraints:
+                past = self.causal_constraints[name]
                 graph.add(past.source, past.target, past.label, graph.vertices)
         return graph
 
     @cached_property
-    def pasts(self) -> dict[str, _Past]:
+    def causal_constraints(self) -> dict[str, _CausalEdges]:
         """The edges that pram and causal consistency require in addition to the single-key guarantees."""
-        from splitbrain.checkers.versions._graph import Written, past_edges
+        from splitbrain.checkers.versions._graph import WriteIndex, causal_edges
 
         known, columns, seen = self.known, self.known.registers, self.seen
         usable = ~known.repeated[columns.key]
@@ -223,10 +223,12 @@ class _Check:
         key_places = np.argsort(key_of_place, kind="stable")
         place_begin = np.searchsorted(place[place_rows], np.arange(places + 1))
         key_begin = np.searchsorted(key_of_place[key_places], np.arange(columns.keys + 1))
-        where = Written(self.session, position, place, place_rows, place_begin, key_places, key_begin, kept)
+        where = WriteIndex(
+            self.session, position, place, place_rows, place_begin, key_places, key_begin, kept
+        )
         operations = columns.arrays._replace(written=written)
         return {
-            name: _Past(*past_edges(operations, observes, known.order, where, name == "causal"))
+            name: _CausalEdges(*causal_edges(operations, observes, known.order, where, name == "causal"))
             for name in ("pram", "causal")
         }
 
@@ -243,11 +245,14 @@ class _Check:
             version = int(columns.observed[at])
             writer = words.writer(version)
             if writer < 0:
-                said = f"{words.say(at)}, but no client wrote {words.value(version)}"
+                text = f"{words.describe_operation(at)}, but no client wrote {words.value(version)}"
             else:
-                said = f"{words.say(at)} before that value was written: {words.say(writer)}"
+                text = (
+                    f"{words.describe_operation(at)} before that value was written: "
+                    f"{words.describe_operation(writer)}"
+                )
             kind = "read from nowhere" if writer < 0 else "read from the future"
-            found.append(self._evidence(kind, version, said, [at, writer], at))
+            found.append(self._evidence(kind, version, text, [at, writer], at))
         return found + self._number_conflicts()
 
     def _number_conflicts(self) -> list[Evidence]:
@@ -255,7 +260,10 @@ class _Check:
         words = self.words
         return [
             self._evidence(
-                "version numbers", version, *words.misnumbered(version, *operations), operations[-1]
+                "version numbers",
+                version,
+                *words.explain_number_conflict(version, *operations),
+                operations[-1],
             )
             for version, *operations in find_number_conflicts(self.known)
         ]
@@ -266,27 +274,35 @@ class _Check:
         reads = name in ("read-your-writes", "monotonic-reads")
         version = int(columns.observed[at] if reads else columns.written[at])
         if name == "monotonic-reads" and same >= 0:
-            said = (
-                f"{words.say(same)}, then {words.say(before)}, and then {words.say(at)}: whichever value is "
+            text = (
+                f"{words.describe_operation(same)}, then {words.describe_operation(before)}, "
+                f"and then {words.describe_operation(at)}: whichever value is "
                 f"the older, the session went back"
             )
-            return self._evidence(name, version, said, [same, before, at], before)
+            return self._evidence(name, version, text, [same, before, at], before)
         wrote = name in ("read-your-writes", "monotonic-writes")
         past = int(columns.written[before] if wrote else columns.observed[before])
-        why, shown = words.older(version, past)
-        said = f"{words.say(before)}, and then {words.say(at)}, which is older: {why}"
-        return self._evidence(name, version, said, [before, at, *shown], at)
+        why, shown = words.explain_older(version, past)
+        text = (
+            f"{words.describe_operation(before)}, "
+            f"and then {words.describe_operation(at)}, which is older: {why}"
+        )
+        return self._evidence(name, version, text, [before, at, *shown], at)
 
-    def _causal_evidence(self, name: str, past: _Past, edge: int) -> Evidence:
+    def _causal_evidence(self, name: str, past: _CausalEdges, edge: int) -> Evidence:
         """Build the evidence for an operation that regresses behind a write in its session's causal past."""
         words = self.words
         source, target = int(past.source[edge]), int(past.target[edge])
         operation, via = int(past.label[edge]), int(past.via[edge])
         writer = words.writer(source)
-        knew = f"{words.say(via)}, which comes after {words.say(writer)}" if via >= 0 else words.say(writer)
-        why, shown = words.older(target, source)
-        said = f"{knew}; and then {words.say(operation)}, which is older: {why}"
-        return self._evidence(name, target, said, [writer, via, operation, *shown], operation)
+        knew = (
+            f"{words.describe_operation(via)}, which comes after {words.describe_operation(writer)}"
+            if via >= 0
+            else words.describe_operation(writer)
+        )
+        why, shown = words.explain_older(target, source)
+        text = f"{knew}; and then {words.describe_operation(operation)}, which is older: {why}"
+        return self._evidence(name, target, text, [writer, via, operation, *shown], operation)
 
     def _record_cycle(self, name: str, circle: list[tuple[int, int]]) -> None:
         """Record a cycle of constraints as a violation of the guarantee `name`."""
@@ -294,14 +310,18 @@ class _Check:
 
         def demand(version: int, operation: int) -> tuple[str, list[int]]:
             before = self._previous_access(operation, version)
-            had = words.say(before) if before >= 0 else f"with {words.value(version)} in its past"
-            return f"{had}, {words.say(operation)}", [words.writer(version), before, operation]
+            had = (
+                words.describe_operation(before)
+                if before >= 0
+                else f"with {words.value(version)} in its past"
+            )
+            return f"{had}, {words.describe_operation(operation)}", [words.writer(version), before, operation]
 
-        said, operations = words.circle(circle, demand)
+        text, operations = words.explain_cycle(circle, demand)
         self.broken[name] = 1
         demanding = [operation for _, operation in circle if operation >= 0]
         accused = demanding[-1] if demanding else operations[-1]
-        self.evidence[name] = [self._evidence(name, circle[-1][0], said, operations, accused)]
+        self.evidence[name] = [self._evidence(name, circle[-1][0], text, operations, accused)]
 
     def _previous_access(self, operation: int, version: int) -> int:
         """Return the session's last earlier operation that wrote or observed the version, or -1."""
@@ -310,16 +330,18 @@ class _Check:
         found = np.flatnonzero(own & ((columns.observed == version) | (columns.written == version)))
         return int(found[-1]) if len(found) else -1
 
-    def _evidence(self, kind: str, version: int, said: str, operations: list[int], accused: int) -> Evidence:
+    def _evidence(
+        self, kind: str, version: int, description: str, operations: list[int], accused: int
+    ) -> Evidence:
         words = self.words
         operations = words.with_writers(operations, accused)
         return Evidence(
             kind=describe.slug(kind),
-            summary=f"{kind.capitalize()}{words.where(version)}: {said}.",
+            summary=f"{kind.capitalize()}{words.where(version)}: {description}.",
             operations=words.events(operations),
             accused=words.begun(accused),
             key=words.key(version),
-            details={"kind": kind, "operations": words.described(operations)},
+            details={"kind": kind, "operations": words.describe_operations(operations)},
         )
 
     # --- The verdict ---------------------------------------------------------------------------------------

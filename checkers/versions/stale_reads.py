@@ -9,7 +9,7 @@ Verifies
 Does not verify
     monotonic reads or read-your-writes; `sessions` does. If no read was stale, the verdict is `valid`. The
     exception is a run with a partition and no bound on staleness: it should have shown stale reads, so its
-    verdict is unknown (`chances`).
+    verdict is unknown (`find_forced_stale_reads`).
 
 Algorithm and source
     Runs `checkers.linearizability` twice: normally, and with reads that may take effect at any time before
@@ -28,9 +28,9 @@ from typing import Any
 import msgspec
 
 from splitbrain.checkers._common.initial_values import note_initial_values
-from splitbrain.checkers._common.values import FOUND_OUT
+from splitbrain.checkers._common.values import INFER_INITIAL
 from splitbrain.checkers.linearizability.linearizable import Linearizable
-from splitbrain.checkers.versions.chances import Chances, chances
+from splitbrain.checkers.versions.chances import ForcedStaleReads, find_forced_stale_reads
 from splitbrain.checkers.versions.staleness import Staleness
 from splitbrain.harness.history import History
 from splitbrain.harness.verdict import Models, Validity, Verdict
@@ -61,7 +61,7 @@ class StaleReads:
             return promised
         first = dict(promised.details.get("initial", ()))
         if self.seconds is not None:
-            initial = first if self.initial is FOUND_OUT else self.initial
+            initial = first if self.initial is INFER_INITIAL else self.initial
             bounded = Staleness(self.seconds, initial=initial).check(history)
             if bounded.valid != "valid":
                 return msgspec.structs.replace(bounded, checker=self.name)
@@ -71,7 +71,7 @@ class StaleReads:
         if found.valid == "invalid" and first != dict(found.details.get("initial", ())):
             # Only with stale reads allowed can a late read reveal the initial value.
             found = Linearizable(writes_last=True, initial=first).check(history)
-        had = chances(history, self.servers, self.nodes)
+        had = find_forced_stale_reads(history, self.servers, self.nodes)
         fresh = found.valid == "valid"
         validity: Validity = found.valid
         summary = found.summary
@@ -89,13 +89,13 @@ class StaleReads:
         return verdict if fresh else note_initial_values(verdict, first)
 
 
-def _describe_forced_reads(had: Chances) -> str:
+def _describe_forced_reads(had: ForcedStaleReads) -> str:
     """Return a sentence with the number of reads that had to be stale, or "" if there were none."""
     count = len(had.reads)
     return f"Reads from isolated servers that had to be stale: {count:,}. " if count else ""
 
 
-def _explain_no_stale_read(had: Chances) -> str:
+def _explain_no_stale_read(had: ForcedStaleReads) -> str:
     if len(had.reads):
         return (
             f"{len(had.reads):,} reads had to be stale, and none was: the servers that were cut off knew "

@@ -34,7 +34,7 @@ from splitbrain.checkers._common.quantiles import quantiles
 from splitbrain.checkers._common.register_columns import NotARegister
 from splitbrain.checkers._common.register_kinds import READ
 from splitbrain.checkers.versions._explain import VersionDescriber
-from splitbrain.checkers.versions._versions import Versions, versions
+from splitbrain.checkers.versions._versions import Versions, infer_versions
 from splitbrain.harness.history import History
 from splitbrain.harness.verdict import Evidence, Verdict
 
@@ -56,7 +56,7 @@ class Staleness:
 
     def check(self, history: History) -> Verdict:
         try:
-            known = versions(history, initial=self.initial)
+            known = infer_versions(history, initial=self.initial)
         except NotARegister as error:
             return self._unknown(f"Not judged: {error}.")
         measured = _ReadStaleness.of(known)
@@ -73,14 +73,15 @@ class Staleness:
         summary = (
             f"{stale} of {len(measured.read)} reads were certainly stale: {figures['0.5']:.3g} s median "
             f"over all reads, at worst {figures['1.0']:.3g} s and {measured.versions_least.max()} "
-            f"versions{self._bounds()}."
+            f"versions{self._describe_bounds()}."
         )
         evidence = [
             _evidence(known, measured, at) for at in worst_first[wrong[worst_first]][:EVIDENCE_MAX].tolist()
         ]
         if evidence:
             summary = (
-                f"{int(wrong.sum())} reads were staler than promised{self._bounds()}: {evidence[0].summary}"
+                f"{int(wrong.sum())} reads were staler than promised{self._describe_bounds()}: "
+                f"{evidence[0].summary}"
             )
         verdict = Verdict(
             checker=self.name,
@@ -91,7 +92,7 @@ class Staleness:
         )
         return note_initial_values(verdict, known.found_out)
 
-    def _bounds(self) -> str:
+    def _describe_bounds(self) -> str:
         bounds = [f"{self.seconds:g} s"] if self.seconds is not None else []
         bounds += [f"{self.versions} versions"] if self.versions is not None else []
         return f" (bound: {', '.join(bounds)})" if bounds else ""
@@ -113,7 +114,7 @@ class Staleness:
             "bound versions": self.versions,
             "certainly beyond the bound": wrong,
             "perhaps beyond the bound": int(perhaps.sum()) - wrong,
-            "by node": _by_node(known, measured),
+            "by node": _staleness_by_node(known, measured),
             "keys not judged": int(known.repeated.sum()),
         }
 
@@ -155,13 +156,14 @@ def _evidence(known: Versions, measured: _ReadStaleness, at: int) -> Evidence:
     words, read = VersionDescriber(known), int(measured.read[at])
     version = int(known.registers.observed[read])
     successor = int(known.over_by[version])
-    witness = words.witness(successor)
+    witness = words.proving_operation(successor)
     seconds, behind = float(measured.seconds_least[at]), int(measured.versions_least[at])
     return Evidence(
         kind="stale-read",
         summary=(
-            f"Stale read{words.where(version)}: {words.say(read)}, at least {seconds:.3f} s and {behind} "
-            f"versions after that was overwritten: {words.say(witness)}."
+            f"Stale read{words.where(version)}: {words.describe_operation(read)}, "
+            f"at least {seconds:.3f} s and {behind} "
+            f"versions after that was overwritten: {words.describe_operation(witness)}."
         ),
         operations=words.events([words.writer(version), read, words.writer(successor), witness]),
         accused=words.begun(read),
@@ -170,12 +172,14 @@ def _evidence(known: Versions, measured: _ReadStaleness, at: int) -> Evidence:
             "kind": "stale read",
             "seconds": round(seconds, 6),
             "versions": behind,
-            "operations": words.described([words.writer(version), read, words.writer(successor), witness]),
+            "operations": words.describe_operations(
+                [words.writer(version), read, words.writer(successor), witness]
+            ),
         },
     )
 
 
-def _by_node(known: Versions, measured: _ReadStaleness) -> dict[str, dict[str, float]]:
+def _staleness_by_node(known: Versions, measured: _ReadStaleness) -> dict[str, dict[str, float]]:
     """Return, per node, the number of reads, the number that were certainly stale, and the worst
     staleness."""
     node = known.history.node[known.registers.start[measured.read]]

@@ -43,9 +43,9 @@ from splitbrain.checkers._common import describe
 from splitbrain.checkers._common.quantiles import quantiles
 from splitbrain.checkers._common.register_columns import NotARegister
 from splitbrain.checkers.versions._explain import VersionDescriber
-from splitbrain.checkers.versions._seen import find_regressions, seen_by
-from splitbrain.checkers.versions._versions import Versions, find_number_conflicts, versions
-from splitbrain.checkers.versions.servers import lives
+from splitbrain.checkers.versions._seen import build_version_facts, find_regressions
+from splitbrain.checkers.versions._versions import Versions, find_number_conflicts, infer_versions
+from splitbrain.checkers.versions.servers import assign_incarnations
 from splitbrain.harness.faults.timeline import conditions
 from splitbrain.harness.history import FAIL, INFO, OK, History, Op
 from splitbrain.harness.verdict import Evidence, Validity, Verdict, worst
@@ -73,7 +73,7 @@ class Watch:
 
     def check(self, history: History) -> Verdict:
         try:
-            known = versions(_as_reads(history))
+            known = infer_versions(_as_reads(history))
         except (NotARegister, _NotAWatch) as error:
             return self._unknown(f"Not judged: {error}.")
         watches = _Watches.of(history, known)
@@ -241,20 +241,20 @@ class _Check:
     def check_delays(self) -> Iterator[Evidence]:
         """Yield evidence of watches that returned late or never, although the cluster was healthy."""
         for at in np.flatnonzero(self.watches.outcome != FAIL).tolist():
-            began, ended, due = self._times(at)
+            began, ended, due = self._watch_times(at)
             wait = float(self.watches.wait[at]) if self.watches.index[at] else 0.0
             if due is not None and self._healthy_seconds(max(began, due), ended) > self.checker.wake:
                 yield self._wake_up_evidence(at, due)
             elif self._healthy_seconds(began + int(wait * (1 + JITTER) * 1e9), ended) > self.checker.wake:
                 seconds = (ended - began) / 1e9
-                said = f"{self._describe(at)}: {seconds:.3f} s, though its wait limit was {wait:g} s"
-                yield self._evidence("overdue", at, said, [])
+                text = f"{self._describe(at)}: {seconds:.3f} s, though its wait limit was {wait:g} s"
+                yield self._evidence("overdue", at, text, [])
 
     def _wake_up_evidence(self, at: int, due: int) -> Evidence:
         watches, words = self.watches, self.words
         version = int(watches.due_by[at])
-        witness = words.witness(version)
-        began, ended, _ = self._times(at)
+        witness = words.proving_operation(version)
+        began, ended, _ = self._watch_times(at)
         late = (ended - max(began, due)) / 1e9
         if watches.outcome[at] != OK:
             kind, how = "missed wake-up", f"was not answered in the {late:.3f} s that followed"
@@ -262,10 +262,13 @@ class _Check:
             kind, how = "missed wake-up", f"was answered {late:.3f} s later, without that change"
         else:
             kind, how = "late wake-up", f"was answered only {late:.3f} s later"
-        said = f"{self._describe(at)}: the key changed when {words.say(witness)}, and the watch {how}"
-        return self._evidence(kind, at, said, [words.writer(version), witness])
+        text = (
+            f"{self._describe(at)}: the key changed when {words.describe_operation(witness)}, "
+            f"and the watch {how}"
+        )
+        return self._evidence(kind, at, text, [words.writer(version), witness])
 
-    def _times(self, at: int) -> tuple[int, int, int | None]:
+    def _watch_times(self, at: int) -> tuple[int, int, int | None]:
         """Return the times in nanoseconds at which a watch began, ended, and was due to wake (or None)."""
         watches, time = self.watches, self.history.time
         complete = int(watches.complete[at])
@@ -289,20 +292,23 @@ class _Check:
         if self.checker.fresh:
             life = np.zeros(len(columns.row), np.int64)
         else:
-            life, _ = lives(known, self.checker.nodes)
-        earlier, same, _ = find_regressions(seen_by(life, known), known, one_sequence=False)
+            life, _ = assign_incarnations(known, self.checker.nodes)
+        earlier, same, _ = find_regressions(build_version_facts(life, known), known, one_sequence=False)
         for code in (0, 1) if self.checker.fresh else (1,):
             for at in np.flatnonzero(earlier[code] >= 0).tolist():
                 before, again = int(earlier[code, at]), int(same[at]) if code else -1
-                said = f"{words.say(before)}, and then {words.say(at)}"
+                text = f"{words.describe_operation(before)}, and then {words.describe_operation(at)}"
                 shown = [again, before, at]
                 if again < 0:
                     past = columns.written[before] if code == 0 else columns.observed[before]
-                    why, more = words.older(int(columns.observed[at]), int(past))
-                    said, shown = f"{said}, which is older: {why}", [*shown, *more]
+                    why, more = words.explain_older(int(columns.observed[at]), int(past))
+                    text, shown = f"{text}, which is older: {why}", [*shown, *more]
                 else:
-                    said = f"{words.say(again)}, {said}: whichever value is the older, it went back"
-                yield self._version_evidence("back", int(columns.observed[at]), said, shown)
+                    text = (
+                        f"{words.describe_operation(again)}, {text}: "
+                        "whichever value is the older, it went back"
+                    )
+                yield self._version_evidence("back", int(columns.observed[at]), text, shown)
 
     def index(self) -> Iterator[Evidence]:
         """Yield evidence of values that were never written, and of indices that contradict each other or real
@@ -313,42 +319,42 @@ class _Check:
         strange = (columns.observed >= columns.keys) & (known.writer[columns.observed] < 0)
         for at in np.flatnonzero(strange).tolist():
             version = int(columns.observed[at])
-            said = f"{words.say(at)}, but no client wrote {words.value(version)}"
-            yield self._version_evidence("read from nowhere", version, said, [at])
+            text = f"{words.describe_operation(at)}, but no client wrote {words.value(version)}"
+            yield self._version_evidence("read from nowhere", version, text, [at])
         for version, one, other in find_number_conflicts(known):
-            said, shown = words.misnumbered(version, one, other)
-            yield self._version_evidence("index", version, said, shown)
+            text, shown = words.explain_number_conflict(version, one, other)
+            yield self._version_evidence("index", version, text, shown)
         circle = known_order_graph(known).cycle()
         if circle:
-            said, shown = words.circle(circle, lambda version, label: ("", []))
-            yield self._version_evidence("index", circle[-1][0], said, shown)
+            text, shown = words.explain_cycle(circle, lambda version, label: ("", []))
+            yield self._version_evidence("index", circle[-1][0], text, shown)
 
     # --- Evidence and metrics ----------------------------------------------------------------------------
 
     def _describe(self, at: int) -> str:
         return describe.describe(self.history, int(self.watches.row[at]))
 
-    def _evidence(self, kind: str, at: int, said: str, operations: list[int]) -> Evidence:
+    def _evidence(self, kind: str, at: int, description: str, operations: list[int]) -> Evidence:
         row = int(self.watches.row[at])
         rows = [int(self.known.registers.row[one]) for one in operations if one >= 0]
         key = self.history.keys[int(self.history.operations.key[row])]
         where = "" if key is None else f" on key {key}"
         return Evidence(
             kind=describe.slug(kind),
-            summary=f"{kind.capitalize()}{where}: {said}.",
-            operations=describe.events(self.history, [row, *rows]),
+            summary=f"{kind.capitalize()}{where}: {description}.",
+            operations=describe.event_indices(self.history, [row, *rows]),
             key=key,
             details={"kind": kind},
         )
 
-    def _version_evidence(self, kind: str, version: int, said: str, operations: list[int]) -> Evidence:
+    def _version_evidence(self, kind: str, version: int, description: str, operations: list[int]) -> Evidence:
         words = self.words
         return Evidence(
             kind=describe.slug(kind),
-            summary=f"{kind.capitalize()}{words.where(version)}: {said}.",
+            summary=f"{kind.capitalize()}{words.where(version)}: {description}.",
             operations=words.events(operations),
             key=words.key(version),
-            details={"kind": kind, "operations": words.described(operations)},
+            details={"kind": kind, "operations": words.describe_operations(operations)},
         )
 
     def compute_metrics(self) -> dict[str, Any]:
@@ -358,7 +364,7 @@ class _Check:
         seconds = (self.history.time[watches.complete] - self.history.time[watches.invoke]) / 1e9
         delays = []
         for at in np.flatnonzero(later).tolist():
-            began, ended, due = self._times(at)
+            began, ended, due = self._watch_times(at)
             delays.append(max(0, ended - max(began, due)) / 1e9 if due is not None else 0.0)
         return {
             "watches": len(watches.row),

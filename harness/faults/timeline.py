@@ -27,7 +27,7 @@ from splitbrain.harness.history import COMPARE, History, Op
 Link = tuple[str, str]
 """A directed link, as (sender, receiver)."""
 
-TOLD_LATER = ("fell", "lacked", "done", "refused")
+STOP_FIELDS = ("fell", "lacked", "done", "refused")
 """Fields that the stop of a fault adds to its value: the nodes that reached a crash point, hit a limit, or
 completed or refused an operator's action."""
 
@@ -153,7 +153,7 @@ class Fault:
     end_ns: int
     """The invocation of the operation that ended it, or the last event."""
     value: Any
-    """The value of its start's completion, with the `TOLD_LATER` fields of its stop."""
+    """The value of its start's completion, with the `STOP_FIELDS` fields of its stop."""
     leaders: tuple[tuple[int, str | None], ...] = ()
     """Each leader that the system named during the fault, with its time. None means that it named no
     leader."""
@@ -188,11 +188,11 @@ def _replay_faults(history: History) -> Iterator[tuple[Op, Op | None, Condition 
     current: Condition | None = Condition(0, 0)
     for begun, completed in history.nemesis:
         if is_fault(begun.f):
-            current = None if current is None or completed is None else after(current, completed)
+            current = None if current is None or completed is None else condition_after(current, completed)
             yield begun, completed, current
 
 
-def meant(value: Any) -> str | None:
+def describe_target(value: Any) -> str | None:
     """Return a fault's target and, if it has one, its variant: "one (rotten)". Return None if it names no
     target."""
     if not isinstance(value, Mapping) or not isinstance(target := value.get("target"), str):
@@ -201,7 +201,7 @@ def meant(value: Any) -> str | None:
     return target if how is None else f"{target} ({how})"
 
 
-def hits(value: Any) -> bool:
+def has_effect(value: Any) -> bool:
     """Return whether a fault affected anything, according to the value of its completion.
 
     Its target may have been down, or had no data to damage or no connection to reset. A crash point affects
@@ -227,7 +227,7 @@ def hits(value: Any) -> bool:
     return not whom or any(whom)
 
 
-def faults(history: History) -> list[Fault]:
+def injected_faults(history: History) -> list[Fault]:
     """Return all faults that were injected, ordered by their beginnings.
 
     A fault ends with the stop of its kind, with the next start of its kind, with any other operation that
@@ -270,7 +270,9 @@ def election_kills(history: History) -> Iterator[Fault]:
 def effective_faults(history: History) -> list[Fault]:
     """Return the faults that hit something, and lasted long enough to matter."""
     known = conditions(history)
-    return [fault for fault in faults(history) if hits(fault.value) and _has_mattered(fault, known)]
+    return [
+        fault for fault in injected_faults(history) if has_effect(fault.value) and _has_mattered(fault, known)
+    ]
 
 
 def _has_mattered(fault: Fault, known: Iterable[Condition]) -> bool:
@@ -294,11 +296,14 @@ def _read_leader_changes(value: Any) -> Iterator[tuple[int, str | None]]:
                 yield round(seconds * 1e9), node
 
 
-def _end_fault(fault: Fault, begun: Op, told: Op | None) -> Fault:
-    """Return the fault with its end time, and with the `TOLD_LATER` fields of its stop."""
+def _end_fault(fault: Fault, begun: Op, stop_completion: Op | None) -> Fault:
+    """Return the fault with its end time, and with the `STOP_FIELDS` fields of its stop."""
     value = fault.value
-    if told is not None and isinstance(told.value, dict) and isinstance(value, dict):
-        value = {**value, **{name: told.value[name] for name in TOLD_LATER if name in told.value}}
+    if stop_completion is not None and isinstance(stop_completion.value, dict) and isinstance(value, dict):
+        value = {
+            **value,
+            **{name: stop_completion.value[name] for name in STOP_FIELDS if name in stop_completion.value},
+        }
     return replace(fault, end_ns=begun.time, value=value)
 
 
@@ -314,14 +319,14 @@ def _select_leader_changes(
     leaders: Iterable[tuple[int, str | None]], fault: Fault
 ) -> tuple[tuple[int, str | None], ...]:
     """Return the first leader that was named during the fault, and each later change."""
-    said: list[tuple[int, str | None]] = []
+    declared: list[tuple[int, str | None]] = []
     for at, node in leaders:
-        if fault.begin_ns <= at <= fault.end_ns and (not said or said[-1][1] != node):
-            said.append((at, node))
-    return tuple(said)
+        if fault.begin_ns <= at <= fault.end_ns and (not declared or declared[-1][1] != node):
+            declared.append((at, node))
+    return tuple(declared)
 
 
-def after(current: Condition, completed: Op) -> Condition | None:
+def condition_after(current: Condition, completed: Op) -> Condition | None:
     """Return the condition that a fault's start or stop left, or None if its completion does not tell."""
     value, starts = completed.value, is_start(completed.f)
     if completed.error is not None or not isinstance(value, dict):
@@ -363,7 +368,7 @@ def last_heal_ns(history: History) -> int | None:
     return heal
 
 
-def first_beyond_links(history: History) -> Op | None:
+def first_non_link_fault(history: History) -> Op | None:
     """Return the first invocation of the nemesis that may affect more than links."""
     for begun, completed in history.nemesis:
         if begun.f in OBSERVATIONS or (is_fault(begun.f) and not is_start(begun.f)):
@@ -401,12 +406,12 @@ class Restarts:
             elif starts and (kind.restarts == "while it lasts" or (kind.kills and nodes is None)):
                 lasting.setdefault(kind.name, begun.index)
             elif starts and kind.kills:
-                self._note(nodes, end)
+                self._record_restart(nodes, end)
             elif not starts and kind.stop_starts != "none":  # also a node that had crashed
-                self._note(nodes, begun.index)
+                self._record_restart(nodes, begun.index)
         self._unseen += [(begin, last) for begin in lasting.values()]
 
-    def _note(self, nodes: Iterable[str] | None, event: int) -> None:
+    def _record_restart(self, nodes: Iterable[str] | None, event: int) -> None:
         for node in nodes or ():
             self._replaced.setdefault(node, []).append(event)
 
@@ -419,3 +424,10 @@ class Restarts:
             return None
         replaced = sum(one < event for one in self._replaced.get(node, ()))
         return replaced + sum(end < event for _, end in self._unseen)
+
+
+# Earlier names.
+TOLD_LATER = STOP_FIELDS
+meant = describe_target
+hits = has_effect
+faults = injected_faults

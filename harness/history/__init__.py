@@ -46,8 +46,8 @@ from splitbrain.harness.history.columns import (
     PAIR,
     PLAIN,
     Values,
-    columns_of,
-    values_of,
+    build_columns,
+    build_value_columns,
 )
 from splitbrain.harness.history.op import (
     COMPARE,
@@ -147,7 +147,7 @@ class History:
         if not isinstance(ops, Events):
             rows = ops if isinstance(ops, list) else list(ops)
             index = np.fromiter([op.index for op in rows], np.int64, len(rows))
-            ops = Events(rows, columns_of(rows), index=index)
+            ops = Events(rows, build_columns(rows), index=index)
         self.ops: Sequence[Op] = ops.rows
         """The events as `Op` objects, in order."""
         self.source = str(source)
@@ -231,7 +231,7 @@ class History:
         place[order] = np.arange(len(order))
         rows = [msgspec.structs.replace(self.ops[at], index=index) for index, at in enumerate(order.tolist())]
         partner = self._partner[order]
-        events = Events(rows, columns_of(rows), partner=np.where(partner >= 0, place[partner], -1))
+        events = Events(rows, build_columns(rows), partner=np.where(partner >= 0, place[partner], -1))
         lines = [self.line(at) for at in order.tolist()]
         return History(events, source=self.source, lines=lines, by_time=self.by_time)
 
@@ -242,7 +242,7 @@ class History:
     @cached_property
     def values(self) -> Values:
         """The values of the events, as integer columns where possible."""
-        return self._events.values or values_of([op.value for op in self.ops])
+        return self._events.values or build_value_columns([op.value for op in self.ops])
 
     @cached_property
     def operations(self) -> Operations:

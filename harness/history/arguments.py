@@ -12,7 +12,7 @@ from splitbrain.harness.history.roles import ROLES
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
-    """Add the options. The caller applies `--limit` with `limits.adjusted(arguments.limit)`."""
+    """Add the options. The caller applies `--limit` with `limits.override_limits(arguments.limit)`."""
     add = parser.add_argument_group("reading histories (docs/reference/histories.md)").add_argument
     add("--keyed", action="store_true", help="values are [key value] tuples of jepsen.independent")
     add(

@@ -8,8 +8,8 @@ import numpy as np
 
 from splitbrain.harness.history import NEMESIS, edn
 from splitbrain.harness.history.op import TYPE_CODES
-from splitbrain.harness.history.order import by_time
-from splitbrain.harness.history.records import brief
+from splitbrain.harness.history.order import order_by_time
+from splitbrain.harness.history.records import quote_briefly
 from splitbrain.harness.history.table import Table
 
 _REMEDY = "sort the lines, or pass --field=time=index or --ignore-field=index"
@@ -21,7 +21,7 @@ def check_indices(table: Table, indices: list[Any]) -> None:
     if set(map(type, known)) <= {int} and all(map(int.__lt__, known, known[1:])):
         skipped = known[-1] - known[0] + 1 - len(known) if len(known) == len(indices) else 0
         if skipped:
-            table.warn(f"the indices skip {brief(skipped)} numbers: events may be missing")
+            table.warn(f"the indices skip {quote_briefly(skipped)} numbers: events may be missing")
         return
     if None not in table.time and len(set(table.time)) > 1:
         return
@@ -34,11 +34,15 @@ def check_indices(table: Table, indices: list[Any]) -> None:
         if isinstance(index, str) and index.isascii() and index.isdecimal() and len(index) < 20:
             index = indices[at] = int(index)
         if not isinstance(index, int | float):
-            raise table.broken(at, f"the index {brief(index)} is no number: pass --ignore-field=index")
+            raise table.broken(
+                at, f"the index {quote_briefly(index)} is no number: pass --ignore-field=index"
+            )
         if index <= last.get(process, -np.inf):
-            raise table.broken(at, f"index {brief(index)} follows index {brief(last[process])}: {_REMEDY}")
+            raise table.broken(
+                at, f"index {quote_briefly(index)} follows index {quote_briefly(last[process])}: {_REMEDY}"
+            )
         if descent is None and index <= previous:
-            descent = at, f"index {brief(index)} follows index {brief(previous)}: {_REMEDY}"
+            descent = at, f"index {quote_briefly(index)} follows index {quote_briefly(previous)}: {_REMEDY}"
         last[process] = previous = index
     if descent is not None:
         numbers = [index for index in indices if index is not None and index != -1]
@@ -63,7 +67,7 @@ def put_in_order(table: Table) -> None:
     types = np.array([TYPE_CODES[type_] for type_ in table.type], np.int8)
     if table.by_time:  # whole operations, among which only those of the nemesis may overlap
         process = [-1 - at if table.process[at] == NEMESIS else code for at, code in enumerate(process)]
-    order = [] if untimed else by_time(times, np.array(process, np.int64), types).tolist()
+    order = [] if untimed else order_by_time(times, np.array(process, np.int64), types).tolist()
     if order:
         if not table.by_time:
             table.warn(f"times go back at {backward} events; the times decide")

@@ -23,7 +23,7 @@ NOTHING = int(np.iinfo(np.int64).min)
 """Stands for None in an integer column. This integer itself, and those beyond 64 bits, have the kind
 OTHER."""
 
-NEMESIS_CODE, STRANGER = -1, -2
+NEMESIS_CODE, OTHER_PROCESS_CODE = -1, -2
 """The codes in `Columns.process` for the nemesis, and for a process that is neither a client nor the
 nemesis."""
 
@@ -65,7 +65,7 @@ class Values:
         return len(self.kind)
 
 
-def columns_of(ops: Sequence[Op]) -> Columns:
+def build_columns(ops: Sequence[Op]) -> Columns:
     """Convert events to columns."""
     count = len(ops)
     fs: Codes[str] = Codes()
@@ -92,11 +92,11 @@ def columns_of(ops: Sequence[Op]) -> Columns:
 def process_code(process: int | str) -> int:
     """Return the code of a process in `Columns.process`."""
     if isinstance(process, str):
-        return NEMESIS_CODE if process == NEMESIS else STRANGER
-    return process if process >= 0 else STRANGER
+        return NEMESIS_CODE if process == NEMESIS else OTHER_PROCESS_CODE
+    return process if process >= 0 else OTHER_PROCESS_CODE
 
 
-def values_of(values: Sequence[Any]) -> Values:
+def build_value_columns(values: Sequence[Any]) -> Values:
     """Convert the values of events to columns."""
     count = len(values)
     kind = np.full(count, PLAIN, np.int8)
@@ -127,7 +127,7 @@ def _is_plain(value: Any) -> bool:
     return value is None or (value.__class__ is int and NOTHING < value <= -(NOTHING + 1))
 
 
-def no_versions(count: int) -> NDArray[np.int64]:
+def empty_version_column(count: int) -> NDArray[np.int64]:
     """Return a read-only version column for a history without versions. It takes almost no memory."""
     return np.broadcast_to(np.int64(-1), count)
 

@@ -106,7 +106,7 @@ _CHARACTERS = {
 }
 
 
-def value(text: str) -> Any:
+def parse_value(text: str) -> Any:
     """Parse one value of JSON or EDN, as typed on a command line. Raises EdnError."""
     try:
         found = json.loads(text)
@@ -359,3 +359,7 @@ def dumps(value: Any) -> str:
     if isinstance(value, list | tuple):
         return "[" + " ".join(map(dumps, value)) + "]"
     raise TypeError(f"no EDN for {type(value).__name__}: {value!r}")
+
+
+# Earlier names.
+value = parse_value

@@ -9,8 +9,8 @@ from typing import Any
 
 from splitbrain.harness import limits
 from splitbrain.harness.history import BrokenHistory, edn
-from splitbrain.harness.history.records import ReadOptions, Records, brief
-from splitbrain.harness.history.roles import unwrap
+from splitbrain.harness.history.records import ReadOptions, Records, quote_briefly
+from splitbrain.harness.history.roles import find_record_array
 
 _TYPE = re.compile(r"[ \t]:(invoke|ok|fail|info)(?!\S)", re.IGNORECASE)
 _BARE_OPERATION = re.compile(r"\s*(\S+)\s+(invoke|ok|fail|info)\s+(?=[A-Za-z]\S*\s+\S)", re.IGNORECASE)
@@ -21,7 +21,7 @@ _DAMAGED = re.compile(r"(?:^\s*|jepsen\.util:?(?: -)? )[^\s\[({]+(?:\t:?\w+\t|(?
 _COMMENT = re.compile(r"\s*(?:#|//|;|\Z)")
 
 
-def elements(
+def load_elements(
     text: str, place: str, enclosed: bool = False, map_lines: dict[int, int] | None = None
 ) -> Iterator[tuple[int, Any]]:
     """Run `edn.loads` within the limits. In `place`, "{line}" is the line. Raises EdnError, LimitExceeded."""
@@ -41,7 +41,7 @@ def parse(path: Path, text: str, enclosed: bool, options: ReadOptions) -> Record
     records = Records(path, [], [])
     place = f"{path}:{{line}}"
     try:
-        for line, element in elements(text, place, enclosed):
+        for line, element in load_elements(text, place, enclosed):
             records.lines.append(line)
             records.maps.append(element)
     except edn.EdnError as error:
@@ -51,17 +51,17 @@ def parse(path: Path, text: str, enclosed: bool, options: ReadOptions) -> Record
         records.notes.append(
             f"{path}:{error.line}: the last form is cut short ({error.why}); the history ends before it"
         )
-    if len(records.maps) == 1 and unwrap(path, records.maps[0], options, []) is not None:
+    if len(records.maps) == 1 and find_record_array(path, records.maps[0], options, []) is not None:
         map_lines: dict[int, int] = {}
-        line, document = next(elements(text, place, enclosed, map_lines))
-        records.maps = unwrap(path, document, options, records.notes) or []
+        line, document = next(load_elements(text, place, enclosed, map_lines))
+        records.maps = find_record_array(path, document, options, records.notes) or []
         records.lines = [map_lines.get(id(one), line) for one in records.maps]
     return records
 
 
 def is_log(text: str) -> bool:
     """Return whether the text has a line with an operation, as Jepsen logs it."""
-    return any(map(_split, text.split("\n")))
+    return any(map(_split_log_line, text.split("\n")))
 
 
 def parse_log(path: Path, text: str) -> Records:
@@ -76,10 +76,10 @@ def parse_log(path: Path, text: str) -> Records:
     for number, line in enumerate(lines, 1):
         if _COMMENT.match(line):
             continue
-        parts = _split(line)
+        parts = _split_log_line(line)
         if parts is None:
             if _DAMAGED.search(line, 0, 500):
-                raise BrokenHistory(path, number, f"not an operation: {brief(line)}")
+                raise BrokenHistory(path, number, f"not an operation: {quote_briefly(line)}")
             skipped.append(number)
             continue
         process, type_, rest = parts
@@ -91,18 +91,18 @@ def parse_log(path: Path, text: str) -> Records:
                 raise ValueError("text follows the value")
         except ValueError as wrong:
             why = wrong.why if isinstance(wrong, edn.EdnError) else wrong
-            raise BrokenHistory(path, number, f"not an operation ({why}): {brief(line)}") from None
+            raise BrokenHistory(path, number, f"not an operation ({why}): {quote_briefly(line)}") from None
         records.lines.append(number)
         records.maps.append({"process": process, "type": type_, "f": f, "value": value, "error": error})
     if skipped:
         records.notes.append(
             f"{path}:{skipped[0]}: {len(skipped)} lines are not operations and are skipped; the first is "
-            f"{brief(lines[skipped[0] - 1].strip())}"
+            f"{quote_briefly(lines[skipped[0] - 1].strip())}"
         )
     return records
 
 
-def _split(line: str) -> tuple[int | str, str, str] | None:
+def _split_log_line(line: str) -> tuple[int | str, str, str] | None:
     """Return the process, the type and the rest of a line with an operation."""
     match = _TYPE.search(line)
     if match is None:
@@ -132,7 +132,7 @@ def _split(line: str) -> tuple[int | str, str, str] | None:
 
 def _parse_call(text: str, place: str) -> tuple[Any, Any, str | None]:
     """Parse a function, a value and an optional error. Raises ValueError, LimitExceeded."""
-    forms = (form for _, form in elements(text, place))
+    forms = (form for _, form in load_elements(text, place))
     missing = object()
     f, value = next(forms, missing), next(forms, missing)
     if value is missing:

@@ -33,38 +33,38 @@ from splitbrain.harness.history import NEMESIS, History, Op, edn, operations
 from splitbrain.harness.history.chronology import check_indices, put_in_order
 from splitbrain.harness.history.missed_key import refuse_missed_key
 from splitbrain.harness.history.op import TYPE_CODES
-from splitbrain.harness.history.records import ReadOptions, Records, brief, listed
+from splitbrain.harness.history.records import ReadOptions, Records, format_field_list, quote_briefly
 from splitbrain.harness.history.roles import (
     EVENT,
     Fields,
     is_record,
+    normalize_word,
     ok_with_error_warning,
     type_remedy,
-    word,
 )
 from splitbrain.harness.history.table import (
     READS,
     Table,
     function_names,
+    function_synonyms,
     is_kv,
-    synonyms,
-    texts,
+    text_values,
     timestamps,
-    typed,
+    typed_values,
 )
 
 WRITES = frozenset({"write", "cas", "add", "append", "enqueue", "push", "insert", "put"})
 """Functions whose completion may state the written value."""
 TRIES = frozenset({"cas", "acquire"})
 """Functions that have failed if they end with `false`."""
-DOUBTED = (WRITES | {"release"}) - TRIES - {"add"}
+AMBIGUOUS_IF_FALSE = (WRITES | {"release"}) - TRIES - {"add"}
 """Functions for which `false` is ambiguous. For an add it means that the set already had the element."""
 
 _MICRO = frozenset({"r", "w", "append", "read", "write"})
 _INT64 = np.iinfo(np.int64)
 
 
-def history_of(records: Records, options: ReadOptions) -> History:
+def build_history(records: Records, options: ReadOptions) -> History:
     """Interpret the records. Raises BrokenHistory, LimitExceeded."""
     _check_maps(records, options)
     if not records.maps:
@@ -72,7 +72,7 @@ def history_of(records: Records, options: ReadOptions) -> History:
     operations.pair_events(records)
     operations.flatten(records, options)
     fields = Fields(records, options)
-    table = operations.table_of(fields) if operations.are_operations(fields) else _table_of(fields)
+    table = operations.build_table(fields) if operations.are_operations(fields) else _build_table(fields)
     records.maps = records.maps if fields.unused else []  # frees most of the memory
     put_in_order(table)
     _number_processes(table)
@@ -81,7 +81,7 @@ def history_of(records: Records, options: ReadOptions) -> History:
     _fill_in_omitted(table, invocation, options)
     clients = [process != NEMESIS for process in table.process]
     events = compress(zip(table.type, table.f, table.value, strict=True), clients)
-    table.warnings += fields.review(list(compress(table.source, clients)), events)
+    table.warnings += fields.check_unassigned_fields(list(compress(table.source, clients)), events)
     if options.keyed or _has_tuples(table, clients):
         _split_tuples(table, invocation)
     refuse_missed_key(fields, table)
@@ -101,20 +101,20 @@ def _check_maps(records: Records, options: ReadOptions) -> None:
     maps = records.maps
     if not set(map(type, maps)) <= {dict}:
         at = next(at for at, one in enumerate(maps) if type(one) is not dict)
-        what = "a map with repeated keys" if isinstance(maps[at], edn.Pairs) else brief(maps[at])
+        what = "a map with repeated keys" if isinstance(maps[at], edn.Pairs) else quote_briefly(maps[at])
         raise records.broken(at, f"an event is a map of fields, not {what}")
     for edge, neighbour in ((0, 1), (-1, -2)):
         if len(maps) > 2 and not records.untyped and is_record(maps[neighbour], options):
             shared = maps[edge].keys() & maps[neighbour].keys()
             if maps[edge] and len(shared) < 2 and not is_record(maps[edge], options):
-                line, names = records.lines.pop(edge), listed(maps.pop(edge))
+                line, names = records.lines.pop(edge), format_field_list(maps.pop(edge))
                 records.notes.append(f"{records.path}:{line}: not an event, and skipped: a map of {names}")
 
 
-def _table_of(fields: Fields) -> Table:
+def _build_table(fields: Fields) -> Table:
     """Return one event for each record."""
     records = fields.records
-    type_ = _types(fields)
+    type_ = _event_types(fields)
     fields.assign(EVENT)
     f = function_names(fields.column("f"), fields.options, records.broken)
     warnings: list[str] = []
@@ -124,14 +124,14 @@ def _table_of(fields: Fields) -> Table:
         line=records.lines,
         source=list(range(len(type_))),
         type=type_,
-        process=typed(fields, "process"),
+        process=typed_values(fields, "process"),
         f=f,
-        key=typed(fields, "key"),
-        value=(texts if is_text else typed)(fields, "value"),
+        key=typed_values(fields, "key"),
+        value=(text_values if is_text else typed_values)(fields, "value"),
         time=timestamps(fields, "time", fields.column("time"), warnings),
-        error=typed(fields, "error"),
-        node=typed(fields, "node"),
-        version=typed(fields, "version"),
+        error=typed_values(fields, "error"),
+        node=typed_values(fields, "node"),
+        version=typed_values(fields, "version"),
         warnings=warnings,
     )
     if is_text:
@@ -139,26 +139,29 @@ def _table_of(fields: Fields) -> Table:
             "" if value is None and type_ == ("ok" if f == "get" else "invoke") else value
             for type_, f, value in zip(table.type, table.f, table.value, strict=True)
         ]
-    for name in fields.matching("exception"):
+    for name in fields.unassigned_fields_matching("exception"):
         table.error = [
-            error or raised or None for error, raised in zip(table.error, fields.raw(name), strict=True)
+            error or raised or None
+            for error, raised in zip(table.error, fields.raw_column(name), strict=True)
         ]
         fields.unused.remove(name)
     if any(table.error):
         for at, stated in enumerate(fields.column("type")):
-            if table.error[at] and word(stated) == "return":  # it does not say that the call succeeded
+            if (
+                table.error[at] and normalize_word(stated) == "return"
+            ):  # it does not say that the call succeeded
                 table.type[at] = "info"
         doubtful = [at for at in compress(table.source, table.error) if table.type[at] == "ok"]
         if doubtful:
             warnings.append(ok_with_error_warning(records, doubtful))
     if fields.has("index"):
-        check_indices(table, typed(fields, "index"))
+        check_indices(table, typed_values(fields, "index"))
     return table
 
 
-def _types(fields: Fields) -> list[str]:
-    names = fields.matching("type")
-    column = fields.column("type") if fields.has("type") or not names else fields.raw(names[0])
+def _event_types(fields: Fields) -> list[str]:
+    names = fields.unassigned_fields_matching("type")
+    column = fields.column("type") if fields.has("type") or not names else fields.raw_column(names[0])
     if set(map(type, column)) <= {str, int}:
         known = {one: type_ for one in set(column) if (type_ := fields.type_of(one))}
         if len(known) == len(set(column)):
@@ -169,7 +172,7 @@ def _types(fields: Fields) -> list[str]:
     at = types.index("")
     wrong = column[at]
     if wrong in (None, ""):
-        present = listed(fields.records.maps[at]) or "an empty map"
+        present = format_field_list(fields.records.maps[at]) or "an empty map"
         raise fields.records.broken(
             at,
             f"not an event: it has no type (invoke, ok, fail or info), only {present}; "
@@ -179,7 +182,8 @@ def _types(fields: Fields) -> list[str]:
     meant = "".join(f": {near}?" for near in get_close_matches(str(wrong)[:40].lower(), TYPE_CODES, 1))
     raise fields.records.broken(
         at,
-        f"not an event: its type is {brief(wrong)}{meant} (invoke, ok, fail or info); {type_remedy(wrong)}",
+        f"not an event: its type is {quote_briefly(wrong)}{meant} (invoke, "
+        f"ok, fail or info); {type_remedy(wrong)}",
     )
 
 
@@ -191,7 +195,7 @@ def _number_processes(table: Table) -> None:
     process = table.process
     if set(map(type, process)) != {int} or min(process) < 0:
         if not set(map(type, process)) <= {int, str, type(None)}:
-            process = [_scalar(one) for one in process]
+            process = [_to_identifier(one) for one in process]
         names = {one: _process_name(one) for one in set(process)}
         process = table.process = list(map(names.__getitem__, process))
         numbers = [one for one in names.values() if isinstance(one, int)]
@@ -209,7 +213,8 @@ def _number_processes(table: Table) -> None:
         table.process = [one if isinstance(one, int) else given.get(one, NEMESIS) for one in process]
         if given:
             table.warn(
-                f"processes have names; below, {listed(f'{_quote_name(a)} is {b}' for a, b in given.items())}"
+                "processes have names; below, "
+                f"{format_field_list(f'{_quote_name(a)} is {b}' for a, b in given.items())}"
             )
     largest = max((one for one in set(table.process) if one != NEMESIS), default=0)
     if largest > _INT64.max - len(table):
@@ -336,11 +341,12 @@ def _fill_in_omitted(table: Table, invocation: list[int], options: ReadOptions) 
                     column[begun] = column[at]
     if None in table.f:
         table.f = [f or "txn" for f in table.f]
-    renamed = synonyms(set(compress(table.f, map("invoke".__eq__, table.type))), options)
+    renamed = function_synonyms(set(compress(table.f, map("invoke".__eq__, table.type))), options)
     if renamed:
         table.f = [renamed.get(f, f) for f in table.f]
         table.warn(
-            f"functions are renamed for the model: {listed(f'{a} is {b}' for a, b in renamed.items())}"
+            "functions are renamed for the model: "
+            f"{format_field_list(f'{a} is {b}' for a, b in renamed.items())}"
         )
 
 
@@ -411,7 +417,7 @@ def _reinterpret_false_results(table: Table, invocation: list[int]) -> None:
         return
     changed: Counter[str] = Counter()
     for at, value in enumerate(table.value):
-        is_refusal = value is False and table.type[at] == "ok" and table.f[at] in TRIES | DOUBTED
+        is_refusal = value is False and table.type[at] == "ok" and table.f[at] in TRIES | AMBIGUOUS_IF_FALSE
         if is_refusal and (invocation[at] < 0 or table.value[invocation[at]] is not False):
             table.type[at] = "fail" if table.f[at] in TRIES else "info"
             changed[table.type[at]] += 1
@@ -442,7 +448,7 @@ def as_transaction(value: Any) -> Any:
     return micros
 
 
-def _scalar(value: Any) -> Any:
+def _to_identifier(value: Any) -> Any:
     """Return an identifier as an integer, a string or None. Spreadsheets write 1 as 1.0."""
     if type(value) is float and value.is_integer():
         return int(value)
@@ -453,24 +459,27 @@ def _build_ops(table: Table) -> list[Op]:
     def has_only(column: list[Any], *types: type) -> bool:
         return set(map(type, column)) <= {*types, type(None)}
 
-    key = table.key if has_only(table.key, int, str) else list(map(_scalar, table.key))
+    key = table.key if has_only(table.key, int, str) else list(map(_to_identifier, table.key))
     value = table.value if has_only(table.value, int, str) else list(map(as_transaction, table.value))
     error, node = (
-        column if has_only(column, str) else [_text(one) for one in column]
+        column if has_only(column, str) else [_to_text(one) for one in column]
         for column in (table.error, table.node)
     )
     names = {one: one and one.removeprefix(":") for one in set(node)}
     node = list(map(names.__getitem__, node))
     version = table.version
     if version.count(None) < len(version):
-        version = [_process_name(_scalar(one)) if one != -1 else None for one in version]
+        version = [_process_name(_to_identifier(one)) if one != -1 else None for one in version]
         for at, one in enumerate(version):
             if one is not None and not (isinstance(one, int) and one <= _INT64.max):
-                why = f"the version {brief(one)} is no integer from 0 to 2^63: pass --ignore-field=version"
+                why = (
+                    f"the version {quote_briefly(one)} is no integer from 0 to 2^63: "
+                    "pass --ignore-field=version"
+                )
                 raise table.broken(at, why)
     columns = (table.time, table.type, table.process, table.f, key, value, error, node, version)
     return list(map(Op, range(len(table)), *columns))
 
 
-def _text(value: Any) -> str | None:
+def _to_text(value: Any) -> str | None:
     return value if value is None or isinstance(value, str) else edn.dumps(value)

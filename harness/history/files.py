@@ -43,21 +43,21 @@ _BYTE_ORDER_MARKS = {
 }
 
 
-def history_in(directory: Path) -> Path | None:
+def find_history_file(directory: Path) -> Path | None:
     """Return the history file of a run of splitbrain, Jepsen or Maelstrom, if the directory is one."""
     return next((directory / name for name in NAMES if (directory / name).is_file()), None)
 
 
-def locate(path: Path) -> Path:
+def resolve_history_path(path: Path) -> Path:
     """Return the history file that a path means. For a directory without one, that file does not exist."""
-    return history_in(path) or path / NAMES[0] if path.is_dir() else path
+    return find_history_file(path) or path / NAMES[0] if path.is_dir() else path
 
 
-def runs_in(directory: Path) -> list[Path]:
+def find_runs(directory: Path) -> list[Path]:
     """Return the directories of all runs in a directory, which may be a run itself."""
     found = []
     for parent, children, _ in os.walk(directory):
-        if history_in(Path(parent)) is not None:
+        if find_history_file(Path(parent)) is not None:
             found.append(Path(parent))
             # Jepsen repeats the history there, split by key.
             children[:] = [child for child in children if child != "independent"]
@@ -82,11 +82,11 @@ def is_stored_run(file: Path) -> bool:
     return False
 
 
-class Unpacked(io.RawIOBase):
+class GzipReader(io.RawIOBase):
     """The content of a gzip stream. Reading raises LimitExceeded for a decompression bomb."""
 
     def __init__(self, packed: IO[bytes], place: object) -> None:
-        self._packed = _Counted(packed)
+        self._packed = _CountingReader(packed)
         self._content = gzip.GzipFile(fileobj=self._packed, mode="rb")
         self._place = place
         self._size = 0
@@ -102,7 +102,7 @@ class Unpacked(io.RawIOBase):
         return len(chunk)
 
 
-class _Counted(io.RawIOBase):
+class _CountingReader(io.RawIOBase):
     """Counts the bytes that are read from a stream, which may be a pipe."""
 
     def __init__(self, file: IO[bytes]) -> None:
@@ -115,10 +115,10 @@ class _Counted(io.RawIOBase):
         return chunk
 
 
-def chunks(path: Path) -> Iterator[bytes]:
+def read_chunks(path: Path) -> Iterator[bytes]:
     """Yield the unpacked content of a file. Raises BrokenHistory, LimitExceeded, OSError."""
     with path.open("rb") as file:
-        source = Unpacked(file, path) if file.peek(2).startswith(_GZIP) else file
+        source = GzipReader(file, path) if file.peek(2).startswith(_GZIP) else file
         length, longest = 0, limits.LINE.value
         try:
             while chunk := source.read(min(_CHUNK_BYTES, longest)):
@@ -160,7 +160,7 @@ class _Stream(io.RawIOBase):
     """The chunks of a file as a stream, without a byte-order mark of UTF-8."""
 
     def __init__(self, path: Path) -> None:
-        self._chunks = chunks(path)
+        self._chunks = read_chunks(path)
         self._rest = memoryview(next(self._chunks, b"").removeprefix(codecs.BOM_UTF8))
 
     def readable(self) -> bool:
@@ -177,8 +177,9 @@ class _Stream(io.RawIOBase):
         super().close()
 
 
-def opened(path: str | Path) -> io.BufferedReader:
-    """Open a file's unpacked content, after its byte-order mark. This and reading raise as `chunks` does."""
+def open_unpacked(path: str | Path) -> io.BufferedReader:
+    """Open a file's unpacked content, after its byte-order mark. This and reading raise as `read_chunks`
+    does."""
     path = Path(path)
     if not is_plain(path):
         return io.BufferedReader(_Stream(path))
@@ -190,12 +191,13 @@ def opened(path: str | Path) -> io.BufferedReader:
 
 
 def refuse_bomb(path: Path) -> None:
-    """Raise LimitExceeded for a decompression bomb, without keeping its content. Raises as `chunks` does.
+    """Raise LimitExceeded for a decompression bomb, without keeping its content. Raises as `read_chunks`
+    does.
 
     Only a file whose start is compressed unusually well is read to its end.
     """
     if path.is_file() and not is_plain(path):
-        with opened(path) as file:
+        with open_unpacked(path) as file:
             head = file.read(1 << 20)
             if len(zlib.compress(head)) * limits.ORDINARY_COMPRESSION < len(head):
                 while file.read(1 << 20):
@@ -213,7 +215,7 @@ def is_plain(path: Path) -> bool:
 def load(path: Path) -> bytes:
     """Return the unpacked content of a file. Raises BrokenHistory, LimitExceeded, OSError."""
     if not is_plain(path):
-        return b"".join(chunks(path))
+        return b"".join(read_chunks(path))
     _check_lines(path)
     return path.read_bytes()
 
@@ -265,3 +267,8 @@ def decode(path: Path, data: bytes, notes: list[str] | None = None) -> str:
             raise BrokenHistory(path, line, f"not UTF-8 ({error.reason}): save the file as UTF-8") from error
         notes.append(f"{path}:{line}: not UTF-8; the file is read as Latin-1")
         return data.decode("latin-1")
+
+
+# Earlier names.
+runs_in = find_runs
+Unpacked = GzipReader

@@ -36,13 +36,23 @@ from splitbrain.harness.history import (
     json_text,
     native,
 )
-from splitbrain.harness.history.files import opened
+from splitbrain.harness.history.files import open_unpacked
 from splitbrain.harness.history.json_array import write_json
-from splitbrain.harness.history.records import ReadOptions, Records, brief
+from splitbrain.harness.history.records import ReadOptions, Records, quote_briefly
 from splitbrain.harness.history.roles import ROLES
 from splitbrain.harness.history.writers import WRITERS, write_edn
 
-__all__ = ["WRITERS", "ReadOptions", "detect", "opened", "read", "read_with", "write_edn", "write_json"]
+__all__ = [
+    "WRITERS",
+    "ReadOptions",
+    "detect",
+    "open_unpacked",
+    "opened",
+    "read",
+    "read_with",
+    "write_edn",
+    "write_json",
+]
 
 _KNOWN = "JSON, EDN, CSV with a header such as process,type,f,value, Jepsen's history.txt or log"
 _PREAMBLE_LINES = 200
@@ -86,8 +96,8 @@ def read(
 
 def read_with(path: str | Path, options: ReadOptions, *, keep: bool = False) -> History:
     """Read a history as `read` does, with all options."""
-    with _without_collection():
-        return _copy_written_values(_read(files.locate(Path(path)), options, keep))
+    with _garbage_collection_paused():
+        return _copy_written_values(_read(files.resolve_history_path(Path(path)), options, keep))
 
 
 def _read(path: Path, options: ReadOptions, keep: bool) -> History:
@@ -101,11 +111,11 @@ def _read(path: Path, options: ReadOptions, keep: bool) -> History:
             return history
     records = _parse(path, files.as_utf8(path, data), options)
     del data
-    return events.history_of(records, options)
+    return events.build_history(records, options)
 
 
 @contextmanager
-def _without_collection() -> Iterator[None]:
+def _garbage_collection_paused() -> Iterator[None]:
     """Pause the cycle collector, which would scan millions of new objects again and again."""
     was_enabled = gc.isenabled()
     gc.disable()
@@ -171,7 +181,7 @@ def _parse(path: Path, data: bytes, options: ReadOptions) -> Records:
     if format_.name == "empty":
         return Records(path, [], [], [f"{path}: the file is empty"])
     if format_.preamble:
-        count, first = len(format_.preamble), brief(format_.preamble[0])
+        count, first = len(format_.preamble), quote_briefly(format_.preamble[0])
         notes.append(f"{path}: {count} lines before the history are skipped; the first is {first}")
     if format_.start:
         data = b"\n" * data.count(b"\n", 0, format_.start) + data[format_.start :]
@@ -192,7 +202,7 @@ def _parse_log(path: Path, data: bytes, notes: list[str]) -> Records:
     text = files.decode(path, data, notes)
     if edn_text.is_log(text):
         return edn_text.parse_log(path, text)
-    raise BrokenHistory(path, 1, f"none of the known formats ({_KNOWN}): {brief(text[:200].strip())}")
+    raise BrokenHistory(path, 1, f"none of the known formats ({_KNOWN}): {quote_briefly(text[:200].strip())}")
 
 
 def _copy_written_values(history: History) -> History:
@@ -216,3 +226,7 @@ def _copy_written_values(history: History) -> History:
         lines=history.lines,
         by_time=history.by_time,
     )
+
+
+# Earlier names.
+opened = open_unpacked

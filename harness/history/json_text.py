@@ -14,7 +14,7 @@ from numpy.typing import NDArray
 from splitbrain.harness import limits
 from splitbrain.harness.history import BrokenHistory, files
 from splitbrain.harness.history.records import ReadOptions, Records
-from splitbrain.harness.history.roles import unwrap
+from splitbrain.harness.history.roles import find_record_array
 
 _STRING = rb'"[^"\\\n]*+(?:\\.[^"\\\n]*+)*+"'
 _COMMENT = re.compile(rb"(%s)|(?:\#|//|;)[^\n]*|/\*.*?(?:\*/|\Z)|\"[^\n]*" % _STRING, re.DOTALL)
@@ -48,10 +48,10 @@ class _Outline:
 def check_limits(path: Path, data: bytes, first_line: int = 1) -> None:
     """Raise LimitExceeded if JSON text is nested too deeply or has too long a number."""
     if len(data) > limits.NUMBER.default or data.count(b"[") + data.count(b"{") > limits.NESTING.default:
-        _outline(path, data, first_line)
+        _build_outline(path, data, first_line)
 
 
-def _outline(path: Path, data: bytes, first_line: int = 1) -> _Outline:
+def _build_outline(path: Path, data: bytes, first_line: int = 1) -> _Outline:
     """Return the bracket structure of JSON text. Raises LimitExceeded."""
     if b"\\" in data:
         data = data.replace(b"\\\\", b"").replace(b'\\"', b"")
@@ -93,8 +93,8 @@ def parse(path: Path, data: bytes, options: ReadOptions) -> Records:
     depth, before = 1, 0
     if values and set(map(type, values)) == {list}:
         depth, values = 2, [one for array in values for one in array]
-    elif len(values) == 1 and (inner := unwrap(path, values[0], options, notes)) is not None:
-        depth, before = _place_of(inner, values[0])
+    elif len(values) == 1 and (inner := find_record_array(path, values[0], options, notes)) is not None:
+        depth, before = _locate_array(inner, values[0])
         _check_enclosing(path, outline, values[0], depth)
         values = inner
     lines, members = (column[before : before + len(values)] for column in outline.objects(depth))
@@ -125,7 +125,7 @@ def _check_enclosing(path: Path, outline: _Outline, document: Any, depth: int) -
 
 def _decode(path: Path, data: bytes) -> tuple[_Outline, list[Any]]:
     """Decode all top-level values. Raises BrokenHistory, LimitExceeded."""
-    outline = _outline(path, data)
+    outline = _build_outline(path, data)
     try:
         return outline, _decoder.decode_lines(data)
     except RecursionError:  # an unpaired quote hid the brackets from the outline
@@ -173,7 +173,7 @@ def _decode_leniently(path: Path, data: bytes, notes: list[str]) -> tuple[_Outli
             raise error from None
 
 
-def _place_of(array: list[Any], document: Any) -> tuple[int, int]:
+def _locate_array(array: list[Any], document: Any) -> tuple[int, int]:
     """Return the depth of an array's elements in a document, and how many objects precede them there."""
     level, depth = [document], 1
     while True:

@@ -21,13 +21,13 @@ import msgspec
 import numpy as np
 from numpy.typing import NDArray
 
-from splitbrain.harness.history.columns import NEMESIS_CODE, NOTHING, OTHER, PAIR, PLAIN, STRANGER
+from splitbrain.harness.history.columns import NEMESIS_CODE, NOTHING, OTHER, OTHER_PROCESS_CODE, PAIR, PLAIN
 from splitbrain.harness.kernels.cache import njit
 
 Bytes = NDArray[np.uint8]
 
 
-class Scanned(NamedTuple):
+class ScannedLines(NamedTuple):
     """The fields of the scanned lines, as columns with one entry per line."""
 
     start: NDArray[np.int64]
@@ -50,11 +50,11 @@ class Scanned(NamedTuple):
     second: NDArray[np.int64]
 
 
-def scan(data: bytes) -> tuple[Scanned, tuple[list[Any], list[Any], list[Any]]]:
+def scan(data: bytes) -> tuple[ScannedLines, tuple[list[Any], list[Any], list[Any]]]:
     """Return the columns of all lines, and the functions, keys and nodes by code. `data` ends with a
     newline."""
     count = data.count(b"\n")
-    scanned = Scanned(
+    scanned = ScannedLines(
         start=np.empty(count + 1, np.int64),
         plain=np.empty(count, np.bool_),
         number=np.empty(count, np.int64),
@@ -108,7 +108,11 @@ _LITERAL_LENGTHS = np.array([4, 4, 5])
 
 @njit(cache=True, nogil=True)
 def _scan(
-    data: Bytes, scanned: Scanned, fs: NDArray[np.int64], keys: NDArray[np.int64], nodes: NDArray[np.int64]
+    data: Bytes,
+    scanned: ScannedLines,
+    fs: NDArray[np.int64],
+    keys: NDArray[np.int64],
+    nodes: NDArray[np.int64],
 ) -> None:
     start, plain, number, time, type_, process, f, key, node, version, kind, first, second = scanned
     at = 0
@@ -192,7 +196,7 @@ def _parse_number(data: Bytes, at: int, field: int) -> tuple[int, int]:
     if number >= 0:
         return end, number
     if field == _PROCESS:
-        return end, STRANGER
+        return end, OTHER_PROCESS_CODE
     return -1 if field == _VERSION else end, number
 
 
@@ -210,15 +214,15 @@ def _parse_type(data: Bytes, at: int) -> tuple[int, int]:
 def _parse_value(data: Bytes, at: int) -> tuple[int, int, int, int]:
     """Parse an event's value. Return its end offset (-1 if it is malformed), its kind and its two
     integers."""
-    end = _plain_end(data, at)
+    end = _integer_or_null_end(data, at)
     if end >= 0:
         return end, PLAIN, _parse_integer(data, at, end), 0
     if data[at] == _OPEN_LIST:
         one = _skip_spaces(data, at + 1)
-        one_end = _plain_end(data, one)
+        one_end = _integer_or_null_end(data, one)
         two = _skip_byte(data, one_end, _COMMA)
         if two >= 0:
-            two_end = _plain_end(data, two)
+            two_end = _integer_or_null_end(data, two)
             end = _skip_byte(data, two_end, _CLOSE_LIST)
             if end >= 0:
                 return end, PAIR, _parse_integer(data, one, one_end), _parse_integer(data, two, two_end)
@@ -226,7 +230,7 @@ def _parse_value(data: Bytes, at: int) -> tuple[int, int, int, int]:
 
 
 @njit(cache=True, nogil=True)
-def _plain_end(data: Bytes, at: int) -> int:
+def _integer_or_null_end(data: Bytes, at: int) -> int:
     """Return the end offset of the integer or null at `at`, or -1."""
     return _word_end(data, at, _LITERALS[0], 4) if data[at] == _N else _integer_end(data, at)
 

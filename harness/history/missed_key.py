@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from typing import Any
 
 from splitbrain.harness.history import NEMESIS
-from splitbrain.harness.history.roles import HARMLESS, Fields
+from splitbrain.harness.history.roles import IGNORABLE_FIELDS, Fields
 from splitbrain.harness.history.table import Table
 
 _SAMPLE_EVENTS = 10_000
@@ -24,7 +24,10 @@ _OBJECT = re.compile(r"(?:input\.)?(?:.*key|item|entry|row|path|account|resource
 
 def refuse_missed_key(fields: Fields, table: Table) -> None:
     """Raise BrokenHistory if the events have no keys, and a field without a role seems to hold them."""
-    exempt = {*fields.matching(HARMLESS), *fields.matching(_NO_KEY)}
+    exempt = {
+        *fields.unassigned_fields_matching(IGNORABLE_FIELDS),
+        *fields.unassigned_fields_matching(_NO_KEY),
+    }
     names = [name for name in fields.unused if name not in exempt]
     if not names or fields.has("key") or table.key.count(None) < len(table):
         return
@@ -35,7 +38,7 @@ def refuse_missed_key(fields: Fields, table: Table) -> None:
     sample = [at for at in sample if table.process[at] != NEMESIS and table.f[at] != "txn"]
     begun = [at for at in sample if table.type[at] == "invoke"]
     ended = [at for at in sample if table.type[at] != "invoke"]
-    objects = set(fields.matching(_OBJECT))
+    objects = set(fields.unassigned_fields_matching(_OBJECT))
 
     def values(name: Any, events: Sequence[int]) -> list[Any]:
         return [fields.records.maps[table.source[at]].get(name) for at in events]
@@ -56,4 +59,4 @@ def refuse_missed_key(fields: Fields, table: Table) -> None:
             or follows(name, table.f, begun)
             or follows(name, table.type, ended)
         ):
-            raise fields.ambiguous(table.source[begun[0]], name, "key")
+            raise fields.ambiguous_field_error(table.source[begun[0]], name, "key")

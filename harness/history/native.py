@@ -23,10 +23,10 @@ from splitbrain.harness.history import (
     json_text,
     stored,
 )
-from splitbrain.harness.history.events import DOUBTED, TRIES, as_transaction
+from splitbrain.harness.history.events import AMBIGUOUS_IF_FALSE, TRIES, as_transaction
 from splitbrain.harness.history.op import NotAnEvent, decode
 from splitbrain.harness.history.records import ReadOptions
-from splitbrain.harness.history.table import READS, function_name, synonyms
+from splitbrain.harness.history.table import READS, function_name, function_synonyms
 
 LARGE_BYTES = 4 << 20
 """Smaller files take the general reader less time than it takes to load Numba."""
@@ -71,7 +71,7 @@ def read_file(path: Path, data: bytes, options: ReadOptions) -> History | None:
 def _needs_no_interpretation(history: History, options: ReadOptions) -> bool:
     operations = history.operations
     functions = [history.fs[f] for f in np.flatnonzero(np.bincount(operations.f)).tolist()]
-    if history.time[0] < 0 or synonyms(functions, options) or _has_refusals(history):
+    if history.time[0] < 0 or function_synonyms(functions, options) or _has_refusals(history):
         return False
     if any(function_name(f, options) != f for f in history.fs):
         return False
@@ -89,7 +89,7 @@ def _needs_no_interpretation(history: History, options: ReadOptions) -> bool:
 def _has_refusals(history: History) -> bool:
     """Return whether an `ok` has the value `false`, which may mean that the operation had no effect."""
     operations = history.operations
-    may_refuse = np.array([f in TRIES | DOUBTED for f in history.fs] or [False])[operations.f]
+    may_refuse = np.array([f in TRIES | AMBIGUOUS_IF_FALSE for f in history.fs] or [False])[operations.f]
     ended = operations.complete[may_refuse & (operations.outcome == OK)]
     unusual = ended[history.values.kind[ended] == OTHER] if len(ended) else ended
     return any(value is False for value in history.values_at(unusual))

@@ -18,23 +18,23 @@ from itertools import pairwise
 from typing import Any
 
 from splitbrain.harness.history import NEMESIS, edn
-from splitbrain.harness.history.records import ReadOptions, Records, brief
+from splitbrain.harness.history.records import ReadOptions, Records, quote_briefly
 from splitbrain.harness.history.roles import (
     OPERATION,
     Fields,
-    normal,
+    normalize_name,
+    normalize_word,
     ok_with_error_warning,
     type_remedy,
-    word,
 )
 from splitbrain.harness.history.table import (
     READS,
     Table,
     function_names,
     is_kv,
-    texts,
+    text_values,
     timestamps,
-    typed,
+    typed_values,
 )
 
 _NEVER = 2**63 - 1
@@ -50,7 +50,7 @@ _CODES = {
 
 def pair_events(records: Records) -> None:
     """Join Porcupine's `Event` records (Kind, Id, Value) to operations, timed by their positions."""
-    names = {normal(name): name for name in records.maps[0]}
+    names = {normalize_name(name): name for name in records.maps[0]}
     if not {"kind", "id", "value"} <= names.keys() or {"type", "f", "op"} & names.keys() or records.untyped:
         return
     kind, id_, value = names["kind"], names["id"], names["value"]
@@ -60,14 +60,14 @@ def pair_events(records: Records) -> None:
     for at, record in enumerate(records.maps):
         rest = {name: field for name, field in record.items() if name not in (kind, id_, value)}
         identifier = edn.dumps(record.get(id_))
-        if record.get(kind) == 0 or word(record.get(kind)) == "call":
+        if record.get(kind) == 0 or normalize_word(record.get(kind)) == "call":
             if identifier in open_:
                 raise records.broken(at, f"a second call with the Id {identifier[:40]}")
             open_[identifier] = rest | {"Input": record.get(value), "Call": at + 1, "Return": None}
             operations.append(open_[identifier])
             lines.append(records.lines[at])
-        elif record.get(kind) != 1 and word(record.get(kind)) != "return":
-            raise records.broken(at, f"its Kind is {brief(record.get(kind))}, not call or return")
+        elif record.get(kind) != 1 and normalize_word(record.get(kind)) != "return":
+            raise records.broken(at, f"its Kind is {quote_briefly(record.get(kind))}, not call or return")
         elif identifier not in open_:
             raise records.broken(at, f"a return with the Id {identifier[:40]}, which no open call has")
         else:
@@ -79,13 +79,16 @@ def pair_events(records: Records) -> None:
 def flatten(records: Records, options: ReadOptions) -> None:
     """Replace the maps in `Input` and `Output`, and those that `--field` reaches into, by `Input.Key` etc."""
     dotted = {
-        normal(name).partition(".")[0] for names in options.fields.values() for name in names if "." in name
+        normalize_name(name).partition(".")[0]
+        for names in options.fields.values()
+        for name in names
+        if "." in name
     }
-    first = {normal(name): name for name in records.maps[0]}
+    first = {normalize_name(name): name for name in records.maps[0]}
     if "input" not in first and not dotted:
         return
     known = re.compile("|".join(re.sub(r"\?P<\w+>", "?:", one) for one in OPERATION.values() if one))
-    names = {name: normal(name) for name in set().union(*records.maps)}
+    names = {name: normalize_name(name) for name in set().union(*records.maps)}
     if {"input", "output"} <= set(names.values()):
         for record in records.maps:
             _translate_etcd(record)
@@ -97,7 +100,11 @@ def flatten(records: Records, options: ReadOptions) -> None:
             member: f"{str(name).removeprefix(':')}.{str(member).removeprefix(':')}"
             for member in set().union(*(record[name] for record in nested))
         }
-        if plain in dotted or not members or any(known.fullmatch(normal(one)) for one in members.values()):
+        if (
+            plain in dotted
+            or not members
+            or any(known.fullmatch(normalize_name(one)) for one in members.values())
+        ):
             for record in nested:
                 record.update({members[member]: value for member, value in record.pop(name).items()})
 
@@ -138,25 +145,28 @@ def _etcd_value(value: Any) -> Any:
 def are_operations(fields: Fields) -> bool:
     """Return whether each record is a whole operation with a start and an end."""
     for role in ("start", "end"):
-        if not fields.has(role) and not fields.matching(OPERATION[role]):
+        if not fields.has(role) and not fields.unassigned_fields_matching(OPERATION[role]):
             return False
     types = {one for one in fields.column("type") if isinstance(one, str)}
     return all(fields.type_of(one) != "invoke" for one in types)
 
 
-def table_of(fields: Fields) -> Table:
+def build_table(fields: Fields) -> Table:
     """Return two events for each operation, in no particular order. Raises BrokenHistory, LimitExceeded."""
     fields.assign(OPERATION)
     records, count = fields.records, len(fields.records.maps)
     warnings: list[str] = []
-    start, end = _intervals(fields, warnings)
+    start, end = _read_intervals(fields, warnings)
     f = function_names(fields.column("f"), fields.options, records.broken)
     f = _decode_functions(fields, f, warnings)
-    error = [None if word(one) in _NO_ERROR[1:] or not one else one for one in typed(fields, "error")]
-    outcome = _outcomes(fields, f, end, error, warnings)
-    arguments, results = _values(fields, f)
+    error = [
+        None if normalize_word(one) in _NO_ERROR[1:] or not one else one
+        for one in typed_values(fields, "error")
+    ]
+    outcome = _read_outcomes(fields, f, end, error, warnings)
+    arguments, results = _read_values(fields, f)
     end = [began if ended is None else ended for began, ended in zip(start, end, strict=True)]
-    process = _processes(fields, start, end, warnings)
+    process = _assign_processes(fields, start, end, warnings)
     table = Table(
         path=records.path,
         line=records.lines * 2,
@@ -164,12 +174,12 @@ def table_of(fields: Fields) -> Table:
         type=["info" if one == NEMESIS else "invoke" for one in process] + outcome,
         process=process * 2,
         f=f * 2,
-        key=typed(fields, "key") * 2,
+        key=typed_values(fields, "key") * 2,
         value=arguments + results,
         time=start + end,
         error=[None] * count + error,
-        node=typed(fields, "node") * 2,
-        version=[None] * count + typed(fields, "version"),
+        node=typed_values(fields, "node") * 2,
+        version=[None] * count + typed_values(fields, "version"),
         warnings=warnings,
         by_time=True,
     )
@@ -178,7 +188,7 @@ def table_of(fields: Fields) -> Table:
     return table
 
 
-def _intervals(fields: Fields, warnings: list[str]) -> tuple[list[Any], list[Any]]:
+def _read_intervals(fields: Fields, warnings: list[str]) -> tuple[list[Any], list[Any]]:
     """Return the start of each operation, and its end or None."""
     starts, ends = fields.column("start"), fields.column("end")
     for at, (start, end) in enumerate(zip(starts, ends, strict=True)):
@@ -212,11 +222,11 @@ def _decode_functions(fields: Fields, f: list[Any], warnings: list[str]) -> list
     return [codes.get(one, one) for one in f]
 
 
-def _outcomes(
+def _read_outcomes(
     fields: Fields, f: list[Any], end: list[Any], error: list[Any], warnings: list[str]
 ) -> list[str]:
     """Return the outcome of each operation: "ok", "fail" or "info" (rules 2 and 3)."""
-    ok, unknown = typed(fields, "ok"), typed(fields, "unknown")
+    ok, unknown = typed_values(fields, "ok"), typed_values(fields, "unknown")
     reports_ok = {one for one, succeeded in zip(f, ok, strict=True) if succeeded}
     if not any(name.startswith("output.") for name in fields.names("ok")):
         reports_ok = set(f)
@@ -225,7 +235,7 @@ def _outcomes(
     for at, type_ in enumerate(fields.column("type")):
         stated = fields.type_of(type_)
         if stated is None and type_ not in (None, ""):
-            why = f"its outcome is {brief(type_)}, not ok, fail (no effect) or info (unknown)"
+            why = f"its outcome is {quote_briefly(type_)}, not ok, fail (no effect) or info (unknown)"
             why += f": {type_remedy(type_)}"
             raise fields.records.broken(at, why)
         is_refused = ok[at] is not None and not ok[at]
@@ -252,13 +262,13 @@ def _outcomes(
     return outcomes
 
 
-def _values(fields: Fields, f: list[Any]) -> tuple[list[Any], list[Any]]:
+def _read_values(fields: Fields, f: list[Any]) -> tuple[list[Any], list[Any]]:
     """Return the value of each invocation and of each completion."""
     kv = is_kv(set(f), fields.options)
     arguments, results, olds, news = (
-        (texts if kv else typed)(fields, role) for role in ("value", "result", "old", "new")
+        (text_values if kv else typed_values)(fields, role) for role in ("value", "result", "old", "new")
     )
-    found = typed(fields, "found")
+    found = typed_values(fields, "found")
     # A single field holds both the argument of a write and the result of a read.
     is_shared = not any(name.startswith(("input", "arg")) for name in fields.names("value"))
     for at, function in enumerate(f):
@@ -280,10 +290,12 @@ def _values(fields: Fields, f: list[Any]) -> tuple[list[Any], list[Any]]:
     return arguments, results
 
 
-def _processes(fields: Fields, start: list[int], end: list[int], warnings: list[str]) -> list[Any]:
+def _assign_processes(fields: Fields, start: list[int], end: list[int], warnings: list[str]) -> list[Any]:
     """Return the process of each operation. Overlapping operations of a client get separate processes (rule
     4)."""
-    process: list[Any] = [NEMESIS if word(one) == NEMESIS else one for one in typed(fields, "process")]
+    process: list[Any] = [
+        NEMESIS if normalize_word(one) == NEMESIS else one for one in typed_values(fields, "process")
+    ]
     clients: dict[str, list[int]] = {}
     for at in sorted(range(len(process)), key=lambda at: (start[at], end[at])):
         if process[at] != NEMESIS:

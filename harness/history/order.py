@@ -5,9 +5,9 @@ timestamps can be trusted if they never go back within a process.
 
 A coarse clock gives many events the same timestamp. If several processes each complete one operation and
 invoke another at one timestamp, no total order expresses exactly what is known, namely that each process ran
-sequentially. `by_time` then picks an arbitrary order, or the opposite one with `other`. `loosely` assumes
-less than is known: that all these operations overlap. A violation in the loose order is a violation in every
-order (`checkers.coarse_clocks`).
+sequentially. `order_by_time` then picks an arbitrary order, or the opposite one with `other`.
+`order_with_ties_concurrent` assumes less than is known: that all these operations overlap. A violation in the
+loose order is a violation in every order (`checkers.coarse_clocks`).
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ Order = NDArray[np.int64]
 """A permutation of events: their positions, earliest first."""
 
 
-def by_time(
+def order_by_time(
     time: NDArray[np.int64], process: NDArray[np.int64], type_: NDArray[np.int8], *, other: bool = False
 ) -> Order:
     """Return the events in time order, with invocations first among equal timestamps.
@@ -49,12 +49,14 @@ def by_time(
     return np.lexsort((place, turn, rank, time))
 
 
-def loosely(time: NDArray[np.int64], process: NDArray[np.int64], type_: NDArray[np.int8]) -> Order:
-    """Return an order in which, at each timestamp that `by_time` ordered arbitrarily, all invocations come
-    first.
+def order_with_ties_concurrent(
+    time: NDArray[np.int64], process: NDArray[np.int64], type_: NDArray[np.int8]
+) -> Order:
+    """Return an order in which, at each timestamp that `order_by_time` ordered arbitrarily, all invocations
+    come first.
 
-    The events must already be sorted by `by_time`. Operations of one process may overlap in the result. The
-    result is empty if no order was arbitrary.
+    The events must already be sorted by `order_by_time`. Operations of one process may overlap in the result.
+    The result is empty if no order was arbitrary.
     """
     clients = np.flatnonzero(process >= 0)
     if not len(clients):

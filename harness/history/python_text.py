@@ -8,7 +8,7 @@ import re
 import warnings
 from functools import partial
 
-from splitbrain.harness.history.records import brief
+from splitbrain.harness.history.records import quote_briefly
 
 STARTS = ("set()", "frozenset(", "np.")
 """How Python's values start, besides with a bracket or a quote."""
@@ -37,7 +37,7 @@ def to_edn(text: str) -> str:
     outline = re.sub(_STRING, "0", text)
     if _NEEDS_PARSER.search(outline) and not _EDN_ONLY.search(outline):
         if len(text) > _PARSED_LENGTH_MAX and "," in outline:
-            raise ValueError(f"{brief(text)} is too long for a value of Python: write it as JSON")
+            raise ValueError(f"{quote_briefly(text)} is too long for a value of Python: write it as JSON")
         try:
             if len(text) <= _PARSED_LENGTH_MAX:
                 _parse(outline)  # Python would join the adjacent strings of EDN
@@ -73,7 +73,9 @@ def _as_edn(node: ast.expr | None) -> str:
         case ast.Call(function, [argument], []) if _NUMPY_SCALAR.fullmatch(ast.unparse(function)):
             return _as_edn(argument)
         case ast.Call(ast.Name() | ast.Attribute()):
-            raise ValueError(f"{brief(ast.unparse(node))} is an object of Python: write the value as JSON")
+            raise ValueError(
+                f"{quote_briefly(ast.unparse(node))} is an object of Python: write the value as JSON"
+            )
     raise _NotPython
 
 

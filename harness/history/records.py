@@ -52,13 +52,13 @@ class Records:
         return BrokenHistory(self.path, self.lines[at], why)
 
 
-def brief(value: Any) -> str:
+def quote_briefly(value: Any) -> str:
     """Quote a value of a file in a message."""
     text = repr(value[:200] if isinstance(value, str | list) else value)
     return text if len(text) <= 60 else text[:57] + "..."
 
 
-def listed(names: Iterable[Any]) -> str:
+def format_field_list(names: Iterable[Any]) -> str:
     """Name the first few of some fields in a message."""
     first = [str(name).removeprefix(":")[:40] for name in islice(names, 9)]
     return ", ".join(first[:8]) + (", ..." if len(first) > 8 else "")

@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import Any
 
 from splitbrain.harness.history import BrokenHistory
-from splitbrain.harness.history.records import ReadOptions, Records, listed
+from splitbrain.harness.history.records import ReadOptions, Records, format_field_list
 
 TYPES = {"invoke": "invoke", "ok": "ok", "fail": "fail", "info": "info"}
 TYPES |= {"call": "invoke", "return": "ok", "success": "ok", "timeout": "info", "unknown": "info"}
@@ -62,8 +62,10 @@ ROLES = ("type", *dict.fromkeys([*EVENT, *OPERATION]), "events")
 """What `--field` accepts. `events` names the array inside an object."""
 
 _NANOSECONDS = {"n": 1, "u": 10**3, "mic": 10**3, "m": 10**6, "s": 10**9}
-HARMLESS = re.compile(r"opindex|id|opid|latency.*|duration.*|elapsed.*|comment|notes?|metadata|column\d+")
-_LIKE = {
+IGNORABLE_FIELDS = re.compile(
+    r"opindex|id|opid|latency.*|duration.*|elapsed.*|comment|notes?|metadata|column\d+"
+)
+_SIMILAR_NAMES = {
     "value": re.compile(
         r"(?:output\.)?(?:v|val|values|res|result|ret|retval|returned|out|output|response|data)"
     ),
@@ -75,21 +77,21 @@ _WITHOUT_VALUE = frozenset({"acquire", "release", "lock", "unlock"})
 _MARKS_A_RECORD = re.compile(r"type|f|process|value|input|clientid|op")
 
 
-def normal(name: Any) -> str:
+def normalize_name(name: Any) -> str:
     """Return a field's name in the form in which names are compared."""
     return re.sub(r"[^\w.]|_", "", str(name).lower())
 
 
-def word(value: Any) -> str | None:
+def normalize_word(value: Any) -> str | None:
     """Return a string or a keyword in lower case, without its colon."""
     return value.strip().removeprefix(":").lower() if isinstance(value, str) else None
 
 
 def is_header(cells: Sequence[str], options: ReadOptions) -> bool:
     """Return whether the cells name at least three roles, or the type and one more."""
-    mapped = {normal(name): role for role, names in options.fields.items() for name in names}
+    mapped = {normalize_name(name): role for role, names in options.fields.items() for name in names}
     roles = set()
-    for name in map(normal, cells[:200]):
+    for name in map(normalize_name, cells[:200]):
         patterns = [("type", _TYPE_FIELDS), *EVENT.items(), *OPERATION.items()]
         known = (role for role, pattern in patterns if name == role or re.fullmatch(pattern, name))
         roles.add(mapped.get(name) or next(known, None) if name else None)
@@ -100,12 +102,12 @@ def is_header(cells: Sequence[str], options: ReadOptions) -> bool:
 def is_record(candidate: Any, options: ReadOptions) -> bool:
     """Return whether a value is a map with fields of an event or an operation."""
     return isinstance(candidate, dict) and (
-        any(_MARKS_A_RECORD.fullmatch(normal(name)) for name in candidate)
+        any(_MARKS_A_RECORD.fullmatch(normalize_name(name)) for name in candidate)
         or is_header(list(candidate), options)
     )
 
 
-def unwrap(path: Path, document: Any, options: ReadOptions, notes: list[str]) -> list[Any] | None:
+def find_record_array(path: Path, document: Any, options: ReadOptions, notes: list[str]) -> list[Any] | None:
     """Return the array of records inside an object, or None if the object has none.
 
     Raises BrokenHistory if it has several.
@@ -119,43 +121,53 @@ def unwrap(path: Path, document: Any, options: ReadOptions, notes: list[str]) ->
             elif type(member) is list:
                 yield dotted, member
 
-    if not isinstance(document, dict) or any(word(one) in TYPES for one in _members(document, "type")):
+    if not isinstance(document, dict) or any(
+        normalize_word(one) in TYPES for one in _members_named(document, "type")
+    ):
         return None
-    wanted = set(map(normal, options.fields.get("events", ())))
+    wanted = set(map(normalize_name, options.fields.get("events", ())))
     found = {
         name: array
         for name, array in arrays(document, "")
-        if (normal(name) in wanted if wanted else array and is_record(array[0], options))
+        if (normalize_name(name) in wanted if wanted else array and is_record(array[0], options))
     }
     if len(found) > 1:
-        why = f"several arrays may be the history ({listed(found)}): choose one with --field=events=NAME"
+        why = (
+            f"several arrays may be the history ({format_field_list(found)}): "
+            "choose one with --field=events=NAME"
+        )
         raise BrokenHistory(path, 1, why)
     for name, array in found.items():
         others = [one for one in document if str(one).removeprefix(":") != name.partition(".")[0]]
         if others:
-            notes.append(f"{path}: the history is the array {name[:40]}; ignored beside it: {listed(others)}")
+            notes.append(
+                f"{path}: the history is the array {name[:40]}; "
+                f"ignored beside it: {format_field_list(others)}"
+            )
         return array
     return None
 
 
-def _members(record: Mapping[Any, Any], name: str) -> list[Any]:
-    return [value for key, value in record.items() if normal(key) == name]
+def _members_named(record: Mapping[Any, Any], name: str) -> list[Any]:
+    return [value for key, value in record.items() if normalize_name(key) == name]
 
 
 def is_inert(name: str) -> bool:
     """Return whether a field of this name can be skipped, with at most a warning, in any complete event."""
-    plain = normal(name)
+    plain = normalize_name(name)
     if plain in ("type", *EVENT) or re.fullmatch(f"{_TYPE_FIELDS}|{EVENT['time']}|{EVENT['f']}", plain):
         return False
-    return not any(pattern.fullmatch(plain) for pattern in _LIKE.values())
+    return not any(pattern.fullmatch(plain) for pattern in _SIMILAR_NAMES.values())
 
 
 def ignored_warning(path: Path, names: Iterable[Any]) -> list[str]:
     """Return the warning about fields without a role, if any of them may matter."""
-    reported = [name for name in names if not HARMLESS.fullmatch(normal(name))]
+    reported = [name for name in names if not IGNORABLE_FIELDS.fullmatch(normalize_name(name))]
     if not reported:
         return []
-    return [f"{path}: unknown fields are ignored: {listed(reported)} (see --field and --ignore-field)"]
+    return [
+        f"{path}: unknown fields are ignored: {format_field_list(reported)} (see --field and --ignore-field)"
+    ]
 
 
 def ok_with_error_warning(records: Records, rows: Sequence[int]) -> str:
@@ -168,7 +180,7 @@ def ok_with_error_warning(records: Records, rows: Sequence[int]) -> str:
 
 def type_remedy(value: Any) -> str:
     """Return the advice for a type that is not known."""
-    return f"say what it means, as in --type=ok={shlex.quote(ascii(listed([value]))[1:-1])}"
+    return f"say what it means, as in --type=ok={shlex.quote(ascii(format_field_list([value]))[1:-1])}"
 
 
 class Fields:
@@ -177,20 +189,20 @@ class Fields:
     def __init__(self, records: Records, options: ReadOptions) -> None:
         self.records = records
         self.options = options
-        self.types = TYPES | {word(theirs) or "": ours for theirs, ours in options.types.items()}
+        self.types = TYPES | {normalize_word(theirs) or "": ours for theirs, ours in options.types.items()}
         """`TYPES`, with the words of `--type`."""
         self._sources: dict[str, list[Any]] = {}
         self._customary: dict[str, str] = {}
-        ignored = set(map(normal, options.ignored))
+        ignored = set(map(normalize_name, options.ignored))
         names = sorted(set().union(*records.maps), key=str)
-        self._normal = {name: normal(name) for name in names}
+        self._normal = {name: normalize_name(name) for name in names}
         self.unused = [name for name in names if self._normal[name] not in ignored]
         """The fields that have no role so far."""
         for role, wanted in options.fields.items():
             for name in wanted if role != "events" else ():
-                self._assign(role, [one for one in names if self._normal[one] == normal(name)])
-                if normal(name) not in self._normal.values():
-                    why = f"--field={role}={name}: there is no such field, only {listed(names)}"
+                self._assign(role, [one for one in names if self._normal[one] == normalize_name(name)])
+                if normalize_name(name) not in self._normal.values():
+                    why = f"--field={role}={name}: there is no such field, only {format_field_list(names)}"
                     raise records.broken(0, why)
         self._find_type()
 
@@ -200,7 +212,7 @@ class Fields:
             taken = set(names)
             self.unused = [name for name in self.unused if name not in taken]
 
-    def matching(self, pattern: str | re.Pattern[str]) -> list[Any]:
+    def unassigned_fields_matching(self, pattern: str | re.Pattern[str]) -> list[Any]:
         """Return the fields without a role whose normal names match."""
         return [
             name for name in self.unused if self._normal[name] and re.fullmatch(pattern, self._normal[name])
@@ -210,25 +222,31 @@ class Fields:
         """Find the type by its values: in some files, `type` is the function and `status` the type."""
         if self.has("type"):
             return
-        states = self.matching("state") if self.options.types else []
+        states = self.unassigned_fields_matching("state") if self.options.types else []
         for name in dict.fromkeys(
-            [*self.matching("type"), *self.matching(f"{_TYPE_FIELDS}|result"), *states]
+            [
+                *self.unassigned_fields_matching("type"),
+                *self.unassigned_fields_matching(f"{_TYPE_FIELDS}|result"),
+                *states,
+            ]
         ):
-            values = self.raw(name)
+            values = self.raw_column(name)
             if self._normal[name] == "result":
-                is_type = bool(self.matching("value")) and all(self.type_of(one) for one in values)
+                is_type = bool(self.unassigned_fields_matching("value")) and all(
+                    self.type_of(one) for one in values
+                )
             else:
                 is_type = any(self.type_of(one) for one in values)
             if is_type:
-                self._assign("type", self.matching(re.escape(self._normal[name])))
-                self._note("type")
+                self._assign("type", self.unassigned_fields_matching(re.escape(self._normal[name])))
+                self._record_renamed_fields("type")
                 return
         if self.options.types:
             raise self.records.broken(0, "--type: no field is known to hold the type: pass --field=type=NAME")
 
     def type_of(self, value: Any) -> str | None:
         """Return the type that a value of the file stands for. `--type` may name a number or a boolean."""
-        return self.types.get(str(value).lower() if isinstance(value, int) else word(value) or "")
+        return self.types.get(str(value).lower() if isinstance(value, int) else normalize_word(value) or "")
 
     def assign(self, roles: Mapping[str, str]) -> None:
         """Give the remaining fields these roles: `EVENT` or `OPERATION`."""
@@ -237,19 +255,19 @@ class Fields:
         for role in roles:
             # `--field=value=result` leaves the arguments of writes in `value`.
             if not self.has(role) or role == "value":
-                self._assign(role, self.matching(role))
+                self._assign(role, self.unassigned_fields_matching(role))
         for role, pattern in roles.items():
             if not self.has(role):
-                names = self.matching(pattern)
+                names = self.unassigned_fields_matching(pattern)
                 if role == "f" and len(names) > 1:
                     names = [name for name in names if self._normal[name] not in ("type", "kind")] or names
                 self._assign(role, names)
-                self._note(role)
+                self._record_renamed_fields(role)
 
-    def _note(self, role: str) -> None:
+    def _record_renamed_fields(self, role: str) -> None:
         for name in self._sources.get(role, ()):
             if self._normal[name] != role:
-                self._customary[listed([name])] = role
+                self._customary[format_field_list([name])] = role
 
     def has(self, role: str) -> bool:
         return role in self._sources
@@ -266,7 +284,7 @@ class Fields:
                 return _NANOSECONDS.get(match["unit"][:3]) or _NANOSECONDS[match["unit"][0]]
         return None
 
-    def raw(self, name: Any) -> list[Any]:
+    def raw_column(self, name: Any) -> list[Any]:
         """Return one field of every record, or None where it is absent."""
         return [record.get(name) for record in self.records.maps]
 
@@ -275,15 +293,16 @@ class Fields:
         if not self.has(role):
             return [None] * len(self.records.maps)
         first, *others = self._sources[role]
-        column = self.raw(first)
+        column = self.raw_column(first)
         for name in others:
-            for at, value in enumerate(self.raw(name)):
+            for at, value in enumerate(self.raw_column(name)):
                 if self._is_empty(column[at]):
                     column[at] = value if value is not None else column[at]
                 elif role not in self.options.fields and not self._is_empty(value) and value != column[at]:
                     why = (
-                        f"the fields {listed(self._sources[role])} disagree about the {role}: choose one "
-                        f"with --field={role}={listed([name])}, or use --ignore-field"
+                        f"the fields {format_field_list(self._sources[role])} "
+                        f"disagree about the {role}: choose one "
+                        f"with --field={role}={format_field_list([name])}, or use --ignore-field"
                     )
                     raise self.records.broken(at, why)
         return column
@@ -291,7 +310,9 @@ class Fields:
     def _is_empty(self, value: Any) -> bool:
         return value is None or (self.records.untyped and value == "")
 
-    def review(self, source: Sequence[int], events: Iterable[tuple[str, str, Any]]) -> list[str]:
+    def check_unassigned_fields(
+        self, source: Sequence[int], events: Iterable[tuple[str, str, Any]]
+    ) -> list[str]:
         """Apply rule 3, and return the warnings. Raises BrokenHistory.
 
         `events` has the type, function and value of the clients' events, and `source` their records.
@@ -308,11 +329,11 @@ class Fields:
             return warnings
         for role in ("key", "time"):
             if not self.has(role) and not self.has("start" if role == "time" else role):
-                for name in self.matching(_LIKE[role]):
-                    raise self.ambiguous(present[name], name, role)
-        for name in () if self.has("type") else self.matching("status|outcome|state"):
+                for name in self.unassigned_fields_matching(_SIMILAR_NAMES[role]):
+                    raise self.ambiguous_field_error(present[name], name, role)
+        for name in () if self.has("type") else self.unassigned_fields_matching("status|outcome|state"):
             if len({str(maps[at].get(name)) for at in source}) > 1:
-                raise self.ambiguous(present[name], name, "type")
+                raise self.ambiguous_field_error(present[name], name, "type")
         succeeded: dict[str, list[int]] = {}
         valued: dict[str, list[int]] = {}
         for at, (type_, f, value) in zip(source, events, strict=True):
@@ -320,11 +341,11 @@ class Fields:
                 succeeded.setdefault(f, []).append(at)
             if value is not None and (type_ == "ok" or f not in ("read", "get")):
                 valued.setdefault(f, []).append(at)
-        for name in self.matching(_LIKE["outcome"]):
+        for name in self.unassigned_fields_matching(_SIMILAR_NAMES["outcome"]):
             for f, rows in succeeded.items():
                 for at in rows if f in valued and f not in ("read", "get") else ():
-                    if maps[at].get(name) is False or word(maps[at].get(name)) == "false":
-                        raise self.ambiguous(at, name, "ok" if self.has("start") else "value")
+                    if maps[at].get(name) is False or normalize_word(maps[at].get(name)) == "false":
+                        raise self.ambiguous_field_error(at, name, "ok" if self.has("start") else "value")
         self._check_values({f: rows for f, rows in succeeded.items() if f not in valued}, valued)
         return warnings + ignored_warning(path, self.unused)
 
@@ -333,17 +354,17 @@ class Fields:
         valueless = {f: rows for f, rows in valueless.items() if f not in _WITHOUT_VALUE}
         if not valueless:
             return
-        unused = set(self.unused) - set(self.matching(HARMLESS))
+        unused = set(self.unused) - set(self.unassigned_fields_matching(IGNORABLE_FIELDS))
         # A field that also accompanies values, such as a region, is no value itself.
         general = self._first_filled_rows((at for rows in valued.values() for at in rows), unused)
-        value_like = set(self.matching(_LIKE["value"]))
+        value_like = set(self.unassigned_fields_matching(_SIMILAR_NAMES["value"]))
         for f, rows in valueless.items():
             role = "result" if self.has("start") and f not in ("write", "put", "cas") else "value"
             is_stated = any(name in self.records.maps[rows[0]] for name in self._sources.get(role, ()))
             found = self._first_filled_rows(rows, unused)
             for name in sorted(found, key=lambda name: name not in value_like):
                 if name in value_like or not (is_stated or name in general):
-                    raise self.ambiguous(found[name], name, role)
+                    raise self.ambiguous_field_error(found[name], name, role)
 
     def _first_filled_rows(self, rows: Iterable[int], names: Collection[Any]) -> dict[Any, int]:
         """Return, for each of the fields that has a value in these records, the first such record."""
@@ -356,9 +377,9 @@ class Fields:
                 break
         return found
 
-    def ambiguous(self, at: int, name: Any, role: str) -> BrokenHistory:
+    def ambiguous_field_error(self, at: int, name: Any, role: str) -> BrokenHistory:
         """Return the error for a field without a role that seems to have this one."""
-        shown = listed([name])
+        shown = format_field_list([name])
         meaning = "outcome" if role in ("ok", "type") else role
         return self.records.broken(
             at,

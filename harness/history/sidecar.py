@@ -7,7 +7,7 @@ Rules
 2. The cache is used only if it has the current version, its own checksum matches, and it records the length
    and checksum of the JSON lines. Any other cache causes a warning, never an error.
 
-Format: a line with the name and version, a line of JSON (`_Head`), and then the arrays. Each array is
+Format: a line with the name and version, a line of JSON (`_Header`), and then the arrays. Each array is
 little-endian, in the narrowest integer type that fits. Times and line offsets are stored as differences.
 """
 
@@ -22,15 +22,21 @@ import msgspec
 import numpy as np
 from numpy.typing import NDArray
 
-from splitbrain.harness.history.columns import NOTHING, Columns, Values, no_versions, values_of
-from splitbrain.harness.history.stored import Events, Rows, cut_short
+from splitbrain.harness.history.columns import (
+    NOTHING,
+    Columns,
+    Values,
+    build_value_columns,
+    empty_version_column,
+)
+from splitbrain.harness.history.stored import Events, Rows, truncated_line_warning
 
 _MAGIC = b"splitbrain columns 1 "
 _FIRST_LINE = len(_MAGIC) + len("01234567\n")
 _CHUNK = 1 << 20
 
 
-class _Head(msgspec.Struct):
+class _Header(msgspec.Struct):
     lines: tuple[int, int]
     """Length and CRC-32 of history.jsonl."""
     arrays: list[tuple[str, str, int]]
@@ -40,7 +46,7 @@ class _Head(msgspec.Struct):
     nodes: list[str | None]
 
 
-def path_of(history: Path) -> Path:
+def cache_path(history: Path) -> Path:
     """Return the path of the cache for a `history.jsonl`."""
     return history.with_suffix(".columns")
 
@@ -53,7 +59,7 @@ def checksum(data: bytes) -> tuple[int, int]:
 def load(history: Path, warnings: list[str]) -> Events | None:
     """Return the cached events, or None if there is no valid cache. Raises OSError if the history is
     missing."""
-    path = path_of(history)
+    path = cache_path(history)
     try:
         data = path.read_bytes()
     except OSError:
@@ -68,14 +74,14 @@ def load(history: Path, warnings: list[str]) -> Events | None:
     assert events.start is not None
     end = int(events.start[-1])
     if end < lines[0]:
-        warnings.append(cut_short(history, len(events.rows) + 1, lines[0] - end))
+        warnings.append(truncated_line_warning(history, len(events.rows) + 1, lines[0] - end))
     return events
 
 
 def save(history: Path, lines: tuple[int, int], events: Events) -> None:
     """Write the cache beside the history, if the directory is writable. `lines` is the history's
     `checksum`."""
-    path = path_of(history)
+    path = cache_path(history)
     temporary = path.with_name(f".{path.name}.{os.getpid()}")
     try:
         temporary.write_bytes(_encode(lines, events))
@@ -99,7 +105,7 @@ def _file_checksum(path: Path) -> tuple[int, int]:
 
 def _encode(lines: tuple[int, int], events: Events) -> bytes:
     columns = events.columns
-    values = events.values or values_of([op.value for op in events.rows])
+    values = events.values or build_value_columns([op.value for op in events.rows])
     assert events.start is not None and events.partner is not None
     arrays: dict[str, NDArray[Any]] = {
         "length": np.diff(events.start),
@@ -115,8 +121,8 @@ def _encode(lines: tuple[int, int], events: Events) -> bytes:
         "second": values.second,
         "partner": events.partner,
     }
-    narrow = {name: _narrow(array) for name, array in arrays.items()}
-    head = _Head(
+    narrow = {name: _narrow_integers(array) for name, array in arrays.items()}
+    head = _Header(
         lines=lines,
         arrays=[(name, array.dtype.str, len(array)) for name, array in narrow.items()],
         fs=columns.fs,
@@ -133,7 +139,7 @@ def _decode(data: bytes, lines: tuple[int, int], history: Path) -> Events:
     if b"%08x\n" % zlib.crc32(memoryview(data)[_FIRST_LINE:]) != data[len(_MAGIC) : _FIRST_LINE]:
         raise _InvalidCache("it is damaged")
     at = data.index(b"\n", _FIRST_LINE) + 1
-    head = msgspec.json.decode(data[_FIRST_LINE:at], type=_Head)
+    head = msgspec.json.decode(data[_FIRST_LINE:at], type=_Header)
     if head.lines != lines:
         raise _InvalidCache(f"it was made of another {history.name}")
     arrays: dict[str, NDArray[Any]] = {}
@@ -145,20 +151,24 @@ def _decode(data: bytes, lines: tuple[int, int], history: Path) -> Events:
     columns = Columns(
         time=np.cumsum(arrays["time"], dtype=np.int64),
         type=arrays["type"].astype(np.int8),
-        process=_widen(arrays["process"]),
+        process=_widen_integers(arrays["process"]),
         f=arrays["f"].astype(np.int32),
         key=arrays["key"].astype(np.int32),
         node=arrays["node"].astype(np.int32),
-        version=_widen(arrays["version"]) if (arrays["version"] >= 0).any() else no_versions(len(start) - 1),
+        version=_widen_integers(arrays["version"])
+        if (arrays["version"] >= 0).any()
+        else empty_version_column(len(start) - 1),
         fs=head.fs,
         keys=head.keys,
         nodes=head.nodes,
     )
-    values = Values(arrays["kind"].astype(np.int8), _widen(arrays["first"]), _widen(arrays["second"]))
-    return Events(Rows(history, start), columns, start, values, partner=_widen(arrays["partner"]))
+    values = Values(
+        arrays["kind"].astype(np.int8), _widen_integers(arrays["first"]), _widen_integers(arrays["second"])
+    )
+    return Events(Rows(history, start), columns, start, values, partner=_widen_integers(arrays["partner"]))
 
 
-def _narrow(array: NDArray[Any]) -> NDArray[Any]:
+def _narrow_integers(array: NDArray[Any]) -> NDArray[Any]:
     """Convert an array to the narrowest integer type that fits. The type's minimum stands for NOTHING."""
     numbers = array[array != NOTHING]
     low, high = int(numbers.min(initial=0)), int(numbers.max(initial=0))
@@ -172,7 +182,7 @@ def _narrow(array: NDArray[Any]) -> NDArray[Any]:
     return array.astype("<i8")
 
 
-def _widen(array: NDArray[Any]) -> NDArray[np.int64]:
+def _widen_integers(array: NDArray[Any]) -> NDArray[np.int64]:
     if not array.any():
         return np.zeros(len(array), np.int64)  # takes no memory until it is written to
     wide = array.astype(np.int64)

@@ -14,7 +14,14 @@ from typing import overload
 import numpy as np
 from numpy.typing import NDArray
 
-from splitbrain.harness.history.columns import Codes, Columns, Values, columns_of, process_code, values_of
+from splitbrain.harness.history.columns import (
+    Codes,
+    Columns,
+    Values,
+    build_columns,
+    build_value_columns,
+    process_code,
+)
 from splitbrain.harness.history.op import TYPE_CODES, BrokenHistory, NotAnEvent, Op, decode, decode_lines
 
 _SCAN_BYTES = 4 << 20
@@ -108,7 +115,7 @@ def parse(path: Path, data: bytes, warnings: list[str], inspect: Inspect | None 
             decode(torn)
             body = data + b"\n"
         except NotAnEvent:
-            warnings.append(cut_short(path, body.count(b"\n") + 1, len(torn)))
+            warnings.append(truncated_line_warning(path, body.count(b"\n") + 1, len(torn)))
     events = _scan_events(path, body, inspect) if len(body) >= _SCAN_BYTES else None
     if events is None:
         if inspect is not None:
@@ -117,11 +124,11 @@ def parse(path: Path, data: bytes, warnings: list[str], inspect: Inspect | None 
         index = np.fromiter([op.index for op in rows], np.int64, len(rows))
         newlines = np.flatnonzero(np.frombuffer(body, np.uint8) == ord("\n"))
         start = np.concatenate([np.zeros(1, np.int64), newlines + 1])
-        events = Events(rows, columns_of(rows), start, index=index)
+        events = Events(rows, build_columns(rows), start, index=index)
     return events
 
 
-def cut_short(path: Path, line: int, size: int) -> str:
+def truncated_line_warning(path: Path, line: int, size: int) -> str:
     """Return the warning about an incomplete last line."""
     return (
         f"{path}:{line}: the last line is cut short ({size} bytes): the run was killed while writing it, and "
@@ -172,7 +179,7 @@ def _scan_events(path: Path, body: bytes, inspect: Inspect | None = None) -> Eve
         scanned.process[at] = process_code(op.process)
         scanned.f[at], scanned.key[at], scanned.node[at] = fs[op.f], keys[op.key], nodes[op.node]
         scanned.version[at] = -1 if op.version is None else op.version
-        one = values_of([op.value])
+        one = build_value_columns([op.value])
         values.kind[at], values.first[at], values.second[at] = one.kind[0], one.first[0], one.second[0]
     for column, codes in ((scanned.key, keys), (scanned.node, nodes)):
         absent = column < 0

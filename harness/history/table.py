@@ -8,8 +8,8 @@ from pathlib import Path
 from typing import Any
 
 from splitbrain.harness.history import BrokenHistory, csv_text, times
-from splitbrain.harness.history.records import ReadOptions, brief
-from splitbrain.harness.history.roles import Fields, word
+from splitbrain.harness.history.records import ReadOptions, quote_briefly
+from splitbrain.harness.history.roles import Fields, normalize_word
 
 _KV = frozenset({"get", "put", "append"})
 _BUILT_IN_FUNCTIONS = _KV | {
@@ -72,13 +72,15 @@ class Table:
         self.warnings.append(f"{self.path}: {text}")
 
 
-def typed(fields: Fields, role: str) -> list[Any]:
+def typed_values(fields: Fields, role: str) -> list[Any]:
     """Return the values of a role. CSV cells are converted from text. Raises BrokenHistory, LimitExceeded."""
     column, records = fields.column(role), fields.records
     if not records.untyped or not fields.has(role):
         return column
     if role in ("error", "node"):
-        return [None if word(cell) in ("", "null", "nil", "none") else cell.strip() for cell in column]
+        return [
+            None if normalize_word(cell) in ("", "null", "nil", "none") else cell.strip() for cell in column
+        ]
     known: dict[str, Any] = {}
     for at, cell in enumerate(column):
         if cell not in known:
@@ -90,7 +92,7 @@ def typed(fields: Fields, role: str) -> list[Any]:
     return column
 
 
-def texts(fields: Fields, role: str) -> list[Any]:
+def text_values(fields: Fields, role: str) -> list[Any]:
     """Return the values of a role for the `kv` model, to which a CSV cell is always a string."""
     column = fields.column(role)
     return [cell or None for cell in column] if fields.records.untyped else column
@@ -105,7 +107,7 @@ def is_kv(functions: Collection[Any], options: ReadOptions) -> bool:
 def timestamps(fields: Fields, role: str, column: Sequence[Any], warnings: list[str]) -> list[int | None]:
     """Convert times to nanoseconds. `column` may hold several times per record, one role after another."""
     records = fields.records
-    converted, assumed = times.nanoseconds(
+    converted, assumed = times.to_nanoseconds(
         column, fields.unit_ns(role), lambda at, why: records.broken(at % len(records.lines), why)
     )
     if assumed is not None:
@@ -121,7 +123,7 @@ def function_names(
         column = [str(f).lower() if isinstance(f, int) else f for f in column]
         for at, f in enumerate(column):
             if not isinstance(f, str | None):
-                raise broken(at, f"not an event: its function is {brief(f)}, not a name")
+                raise broken(at, f"not an event: its function is {quote_briefly(f)}, not a name")
     names = {f: function_name(f, options) for f in set(column)}
     return list(map(names.__getitem__, column))
 
@@ -131,7 +133,7 @@ def function_name(f: str | None, options: ReadOptions) -> str | None:
     name = (f or "").strip().removeprefix(":")
     folded = name.lower()
     for theirs, ours in options.functions.items():
-        if word(theirs) == folded:
+        if normalize_word(theirs) == folded:
             return ours
     if name in options.model_functions:
         return name
@@ -139,7 +141,7 @@ def function_name(f: str | None, options: ReadOptions) -> str | None:
     return spelled or (folded if folded in _BUILT_IN_FUNCTIONS else name or None)
 
 
-def synonyms(functions: Collection[str], options: ReadOptions) -> dict[str, str]:
+def function_synonyms(functions: Collection[str], options: ReadOptions) -> dict[str, str]:
     """Return new names, such as read for get, if the model then has all the clients' functions."""
     model = options.model_functions
     unknown = sorted(f for f in functions if f not in model)

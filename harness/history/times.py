@@ -22,7 +22,7 @@ from operator import itemgetter
 from typing import Any
 
 from splitbrain.harness.history import BrokenHistory
-from splitbrain.harness.history.records import brief
+from splitbrain.harness.history.records import quote_briefly
 
 _INT64_MAX = 2**63 - 1
 _HALF_DAY_NS = 12 * 3600 * 10**9
@@ -43,7 +43,7 @@ _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _UNITS = {10**9: "seconds", 10**6: "milliseconds", 10**3: "microseconds", 1: "nanoseconds"}
 
 
-def nanoseconds(
+def to_nanoseconds(
     column: Sequence[Any], unit_ns: int | None, broken: Callable[[int, str], BrokenHistory]
 ) -> tuple[list[int | None], str | None]:
     """Return the times from 0 up, and their unit if it was assumed. Raises what `broken` returns."""
@@ -51,7 +51,7 @@ def nanoseconds(
     types = set(map(type, times)) - {type(None)}
     if not types <= {int}:
         if _parse_all(times, broken) != "a number":
-            return _from_zero(times, broken, shift=True), None
+            return _shift_to_zero(times, broken, shift=True), None
         types = set(map(type, times))
     known = [time for time in times if time is not None]
     if not known:
@@ -65,12 +65,12 @@ def nanoseconds(
         assumed = _UNITS[unit_ns]
     if types != {int} or unit_ns not in (None, 1):
         times = [None if time is None else round(time * (unit_ns or 1)) for time in times]
-    return _from_zero(times, broken, shift=False), assumed
+    return _shift_to_zero(times, broken, shift=False), assumed
 
 
 def _parse_all(times: list[Any], broken: Callable[[int, str], BrokenHistory]) -> str:
     """Replace each time by a number, and return their kind. Dates become nanoseconds."""
-    _check_points(times, broken)
+    _check_decimal_points(times, broken)
     commas = [time for time in times if isinstance(time, str) and _DECIMAL_COMMA.fullmatch(time)]
     has_decimal_comma = not all(map(_THOUSANDS.fullmatch, commas))
     first = None
@@ -86,10 +86,12 @@ def _parse_all(times: list[Any], broken: Callable[[int, str], BrokenHistory]) ->
             kind, times[at] = _parse(time)
         except (ValueError, OverflowError):
             why = "use a number without separators, or a date such as 2026-01-31T12:00:00.5Z"
-            raise broken(at, f"the time {brief(time)} is ambiguous or no time: {why}") from None
+            raise broken(at, f"the time {quote_briefly(time)} is ambiguous or no time: {why}") from None
         first = first or kind
         if kind != first:
-            raise broken(at, f"the time {brief(time)} is {kind}, but the first is {first}: use one kind")
+            raise broken(
+                at, f"the time {quote_briefly(time)} is {kind}, but the first is {first}: use one kind"
+            )
     if first and first.startswith("a time of day"):
         _check_midnight(times, broken)
     return first or "a number"
@@ -109,7 +111,7 @@ def _check_midnight(times: Sequence[int | None], broken: Callable[[int, str], Br
             raise broken(at, f"the times of day skip over 12 hours, as they do around midnight: {why}")
 
 
-def _check_points(times: Sequence[Any], broken: Callable[[int, str], BrokenHistory]) -> None:
+def _check_decimal_points(times: Sequence[Any], broken: Callable[[int, str], BrokenHistory]) -> None:
     """Refuse times such as "900" and "1.500", whose order depends on whether the point groups thousands."""
     smallest: tuple[float, int] | None = None
     largest_whole = -1
@@ -125,7 +127,7 @@ def _check_points(times: Sequence[Any], broken: Callable[[int, str], BrokenHisto
             return  # with grouped thousands, no time would have another form
     if smallest is not None and smallest[0] <= largest_whole:
         why = "write times without thousands separators, or all with the same number of decimals"
-        time = brief(times[smallest[1]])
+        time = quote_briefly(times[smallest[1]])
         raise broken(smallest[1], f"the time {time} is ambiguous beside {largest_whole}: {why}")
 
 
@@ -154,7 +156,7 @@ def _parse(time: Any) -> tuple[str, int | Decimal]:
     return kind, seconds * 10**9 + int((match["fraction"] or "")[:9].ljust(9, "0"))
 
 
-def _from_zero(
+def _shift_to_zero(
     times: list[int | None], broken: Callable[[int, str], BrokenHistory], *, shift: bool
 ) -> list[int | None]:
     """Count from the earliest time if `shift` is set or it is negative, and check that all fit 64 bits."""

@@ -23,7 +23,7 @@ WRITERS: Mapping[str, Callable[[History, Path], None]] = {".edn": write_edn, ".j
 """The writer for each suffix of a file name."""
 
 
-def _keyword(name: Any) -> Any:
+def _to_keyword(name: Any) -> Any:
     """Return the name as a keyword, if it is a legal one."""
     return f":{name}" if isinstance(name, str) and edn.is_keyword(f":{name}") else name
 
@@ -31,14 +31,14 @@ def _keyword(name: Any) -> Any:
 def _jepsen_event(op: Op) -> dict[str, Any]:
     value = op.value
     if value and is_transaction(value):
-        value = [[_keyword(f), *rest] for f, *rest in value]
+        value = [[_to_keyword(f), *rest] for f, *rest in value]
     elif op.f == "transfer" and isinstance(value, dict):
-        value = {_keyword(name): part for name, part in value.items()}
+        value = {_to_keyword(name): part for name, part in value.items()}
     event = {
-        "type": _keyword(op.type),
-        "f": _keyword(op.f),
+        "type": _to_keyword(op.type),
+        "f": _to_keyword(op.f),
         "value": value if op.key is None else [op.key, value],
-        "process": _keyword(NEMESIS) if op.process == NEMESIS else op.process,
+        "process": _to_keyword(NEMESIS) if op.process == NEMESIS else op.process,
         "time": op.time,
         "index": op.index,
     }

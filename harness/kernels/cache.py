@@ -41,7 +41,7 @@ from splitbrain.harness.kernels import sources
 
 _Function = TypeVar("_Function", bound=Callable[..., Any])
 
-TOLD = "compiling kernels, once on this machine: a minute or so"
+COMPILING_MESSAGE = "compiling kernels, once on this machine: a minute or so"
 
 _STATES_KEPT = 8
 """The number of cache directories to keep, most recently used first. Each is for one `_STATE`."""
@@ -54,14 +54,14 @@ _STATE = hashlib.sha256(repr((*_TOOLCHAIN, sources.digest())).encode()).hexdiges
 
 
 @functools.cache
-def folder() -> Path:
+def cache_directory() -> Path:
     """Return the cache directory for the current sources and toolchain."""
     ours: Any = AppDirs(appname="splitbrain", appauthor=False)  # type: ignore[no-untyped-call]
     base = numba.config.CACHE_DIR or ours.user_cache_dir  # type: ignore[attr-defined]
     return Path(base) / "kernels" / _STATE[:32]
 
 
-def _prepare(directory: Path) -> None:
+def _prepare_directory(directory: Path) -> None:
     """Create a cache directory if it is missing, and then evict the least recently used ones. Raises
     OSError."""
     if directory.is_dir():
@@ -72,18 +72,18 @@ def _prepare(directory: Path) -> None:
         shutil.rmtree(old, ignore_errors=True)
 
 
-def keeps() -> bool:
+def is_writable() -> bool:
     """Return whether the cache directory is writable, so that compiled kernels persist."""
     try:
-        _prepare(folder())
+        _prepare_directory(cache_directory())
     except OSError:
         return False
-    return os.access(folder(), os.W_OK)
+    return os.access(cache_directory(), os.W_OK)
 
 
-def done() -> int:
+def count_compiled_kernels() -> int:
     """Return the number of cached kernels, or the number that this process compiled if that is larger."""
-    return max(sum(1 for _ in folder().glob("*.*.*")), HEARD.kernels)
+    return max(sum(1 for _ in cache_directory().glob("*.*.*")), COMPILATION.kernels)
 
 
 class _KernelCache(_Cache):
@@ -96,12 +96,12 @@ class _KernelCache(_Cache):
 
     @property
     def cache_path(self) -> str:
-        return str(folder())
+        return str(cache_directory())
 
     def load_overload(self, signature: Any, target: Any) -> Any:
         target.refresh()
         with contextlib.suppress(OSError):  # missing or read-only
-            os.utime(folder())  # mark it as used, so that `_prepare` does not evict it
+            os.utime(cache_directory())  # mark it as used, so that `_prepare_directory` does not evict it
         file = self._file(signature, target.codegen())
         if not file.exists():
             _link_from_other_cache(file)
@@ -117,7 +117,7 @@ class _KernelCache(_Cache):
         code: bytes = serialize.dumps(result._reduce())  # type: ignore[no-untyped-call]
         file = self._file(signature, result.codegen)
         try:
-            _prepare(file.parent)
+            _prepare_directory(file.parent)
             with tempfile.NamedTemporaryFile(dir=file.parent, delete=False) as temporary:
                 try:
                     temporary.write(code)
@@ -136,7 +136,7 @@ class _KernelCache(_Cache):
         sources_digest = sources.digest(self._module if alone else None)
         target = (*_TOOLCHAIN, codegen.magic_tuple())
         key = repr((self._function, str(signature), target, closed_over, sources_digest))
-        return folder() / f"{self._function}.{hashlib.sha256(key.encode()).hexdigest()[:16]}"
+        return cache_directory() / f"{self._function}.{hashlib.sha256(key.encode()).hexdigest()[:16]}"
 
     def enable(self) -> None: ...
 
@@ -149,7 +149,7 @@ def _link_from_other_cache(file: Path) -> None:
     """Hard-link a kernel from another cache directory, if one there was compiled from the same sources."""
     for other in file.parent.parent.glob(f"*/{file.name}"):
         with contextlib.suppress(OSError):  # just evicted, or another process linked it first
-            _prepare(file.parent)
+            _prepare_directory(file.parent)
             os.link(other, file)
             return
 
@@ -157,7 +157,7 @@ def _link_from_other_cache(file: Path) -> None:
 @functools.cache
 def _has_unchanged_sources(module: str) -> bool:
     """Return whether the sources were unchanged when `module` first defined a kernel."""
-    return sources.unchanged()
+    return sources.is_unchanged()
 
 
 def njit(*, cache: bool, nogil: bool) -> Callable[[_Function], _Function]:
@@ -183,7 +183,7 @@ class Compilation(event.Listener):
         """The number of kernels that this process has compiled."""
         self.tell: Callable[[str], None] = lambda line: None
         """The callback that notifies the user. It is called once, in the thread that first compiles."""
-        self._told = False
+        self._is_announced = False
         self._lock = threading.Lock()
         self._nested = 0
         """The number of compilations in progress. Compiling a kernel also compiles the kernels that it
@@ -196,7 +196,7 @@ class Compilation(event.Listener):
         with self._lock:
             return self._seconds + (time.monotonic() - self._began if self._nested else 0.0)
 
-    def waits(self) -> bool:
+    def is_compiling(self) -> bool:
         """Return whether a compilation is in progress."""
         return self._nested > 0
 
@@ -205,10 +205,10 @@ class Compilation(event.Listener):
             self._nested += 1
             if self._nested == 1:
                 self._began = time.monotonic()
-            told, self._told = self._told, True
-        if not told:
+            is_announced, self._is_announced = self._is_announced, True
+        if not is_announced:
             with contextlib.suppress(OSError, ValueError):  # the output stream may be closed
-                self.tell(TOLD)
+                self.tell(COMPILING_MESSAGE)
 
     def on_end(self, event: object = None) -> None:
         with self._lock:
@@ -217,8 +217,19 @@ class Compilation(event.Listener):
             if not self._nested:
                 self._seconds += time.monotonic() - self._began
 
+    # Earlier names.
+    waits = is_compiling
 
-HEARD = Compilation()
+
+COMPILATION = Compilation()
 """The compilation listener of this process."""
 
-event.register("numba:compile", HEARD)  # type: ignore[no-untyped-call]
+event.register("numba:compile", COMPILATION)  # type: ignore[no-untyped-call]
+
+
+# Earlier names.
+TOLD = COMPILING_MESSAGE
+HEARD = COMPILATION
+folder = cache_directory
+keeps = is_writable
+done = count_compiled_kernels

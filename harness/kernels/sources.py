@@ -22,14 +22,14 @@ SOURCES = (
 _ROOT = Path(__file__).parents[2]
 
 
-def _files() -> list[Path]:
+def _source_files() -> list[Path]:
     """Return the Python files under `SOURCES`, without the hidden lock and backup files of editors."""
     paths = (_ROOT / source for source in SOURCES)
     found = (path.rglob("*.py") if path.is_dir() else [path] for path in paths)
     return sorted(file for files in found for file in files if not file.name.startswith("."))
 
 
-def _stamp(file: Path) -> tuple[int, int, int] | None:
+def _file_stamp(file: Path) -> tuple[int, int, int] | None:
     """Return a file's modification time, size and inode, or None if it is missing."""
     try:
         status = file.stat()
@@ -38,16 +38,16 @@ def _stamp(file: Path) -> tuple[int, int, int] | None:
     return status.st_mtime_ns, status.st_size, status.st_ino
 
 
-def _stamps() -> dict[Path, tuple[int, int, int] | None]:
-    return {file: _stamp(file) for file in _files()}
+def _file_stamps() -> dict[Path, tuple[int, int, int] | None]:
+    return {file: _file_stamp(file) for file in _source_files()}
 
 
-_AT_FIRST = _stamps()
+_STAMPS_AT_IMPORT = _file_stamps()
 
 
-def unchanged() -> bool:
+def is_unchanged() -> bool:
     """Return whether no source file has changed since this module was imported."""
-    return _stamps() == _AT_FIRST
+    return _file_stamps() == _STAMPS_AT_IMPORT
 
 
 _KERNEL = re.compile(r"^ *@njit", re.MULTILINE)
@@ -61,22 +61,24 @@ def digest(module: str | None = None) -> str:
     If `module` names a source file, such as "splitbrain.checkers.linearizability.online", only that file and
     its imports count. The digest describes the loaded code as long as `unchanged()` is true.
     """
-    texts = _texts()
+    texts = _read_sources()
     path = "" if module is None else module.removeprefix("splitbrain.").replace(".", "/")
-    found = needed(texts, [name for name in (f"{path}.py", f"{path}/__init__.py") if name in texts])
+    found = transitive_imports(
+        texts, [name for name in (f"{path}.py", f"{path}/__init__.py") if name in texts]
+    )
     return hashlib.sha256(repr(sorted((name, texts[name]) for name in found)).encode()).hexdigest()
 
 
 @cache
-def _texts() -> Mapping[str, str]:
+def _read_sources() -> Mapping[str, str]:
     return {
         file.relative_to(_ROOT).as_posix(): file.read_text(errors="replace")
-        for file in _AT_FIRST
+        for file in _STAMPS_AT_IMPORT
         if file.exists()
     }
 
 
-def needed(texts: Mapping[str, str], first: Sequence[str] = ()) -> set[str]:
+def transitive_imports(texts: Mapping[str, str], first: Sequence[str] = ()) -> set[str]:
     """Return the files in `first` and their transitive imports. `first` defaults to all files with
     kernels."""
     found: set[str] = set()
@@ -90,3 +92,7 @@ def needed(texts: Mapping[str, str], first: Sequence[str] = ()) -> set[str]:
                     path = imported.replace(".", "/")
                     left += {f"{path}.py", f"{path}/__init__.py"} & texts.keys()
     return found
+
+
+# Earlier names.
+needed = transitive_imports

@@ -13,7 +13,7 @@ from splitbrain.checkers.coarse_clocks import CoarseClocks
 from splitbrain.checkers.linearizability.linearizable import Linearizable
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.history.op import TYPE_CODES
-from splitbrain.harness.history.order import by_time
+from splitbrain.harness.history.order import order_by_time
 from splitbrain.harness.verdict import Verdict
 
 Operation = tuple[int, int, int, int | None]
@@ -30,7 +30,7 @@ def joined(operations: list[Operation]) -> History:
         asked = value if f == "write" else None
         events.append({"type": "invoke", "process": process, "f": f, "value": asked, "time": began})
         events.append({"type": "ok", "process": process, "f": f, "value": value, "time": ended})
-    order = by_time(
+    order = order_by_time(
         np.array([event["time"] for event in events], np.int64),
         np.array([event["process"] for event in events], np.int64),
         np.array([TYPE_CODES[event["type"]] for event in events], np.int8),

@@ -85,7 +85,7 @@ def test_a_majority_that_was_together_while_nobody_was_served_is_unknown_with_th
 ):
     verdict = judge(CUT, HEAL)
     assert (verdict.valid, verdict.outcome) == ("unknown", "test")
-    assert "nobody was served" in verdict.summary
+    assert "No operation succeeded during the faults" in verdict.summary
     assert "n2 n3 n4 n5 were together for 5.0 s, and none of the 40 operations" in verdict.evidence[0].summary
 
 

@@ -7,8 +7,8 @@ import msgspec
 import pytest
 from hypothesis import given
 
-from splitbrain.checkers._common.values import FOUND_OUT, hashable
-from splitbrain.checkers.catalogue import checker_named, holding
+from splitbrain.checkers._common.values import INFER_INITIAL, hashable
+from splitbrain.checkers.catalogue import checker_named, validate_initial_option
 from splitbrain.checkers.linearizability.linearizable import Linearizable
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.verdict import Verdict
@@ -61,7 +61,7 @@ def test_each_key_may_begin_with_its_own(recorded: Record) -> None:
     assert Linearizable(initial={"x": 1, "y": 2}).check(history).valid == "valid"
     assert Linearizable(initial={"x": 2, "y": 2}).check(history).valid == "invalid"
     assert "there is no key z" in Linearizable(initial={"z": 2}).check(history).summary
-    unsaid = Linearizable(initial=FOUND_OUT).check(history)
+    unsaid = Linearizable(initial=INFER_INITIAL).check(history)
     assert unsaid.valid == "unknown"
     assert "x with 1, y with 2" in unsaid.summary
 
@@ -73,7 +73,7 @@ def test_what_a_failed_write_tried_was_not_there_at_first(recorded: Record) -> N
         (2, 1, "fail", "write", 3),
         (3, 0, "ok", "read", 3),
     )
-    verdict = Linearizable(initial=FOUND_OUT).check(history)
+    verdict = Linearizable(initial=INFER_INITIAL).check(history)
     assert verdict.valid == "invalid"
     assert verdict.evidence[0].kind == "read-of-a-failed-write"
 
@@ -85,7 +85,7 @@ def test_a_write_that_failed_later_says_nothing_of_what_was_read_before(recorded
         (2, 1, "invoke", "write", 3),
         (3, 1, "fail", "write", 3),
     )
-    assert "if it began with 3" in Linearizable(initial=FOUND_OUT).check(history).summary
+    assert "if it began with 3" in Linearizable(initial=INFER_INITIAL).check(history).summary
     assert [one.kind for one in Linearizable().check(history).evidence] == ["read-from-nowhere"]
 
 
@@ -99,7 +99,7 @@ def test_a_register_is_invalid_only_if_it_is_whatever_it_began_with(choices: Cho
         value = begun.value[0] if begun.f == "cas" else begun.value if ended is None else ended.value
         if not any(_tried(op, end, value) and op.index < over for op, end in history.pairs()):
             seen.add(hashable(value))
-    found = Linearizable(initial=FOUND_OUT, evidence_max=0).check(history).valid
+    found = Linearizable(initial=INFER_INITIAL, evidence_max=0).check(history).valid
     ways = {Linearizable(initial=value, evidence_max=0).check(history).valid for value in {None, *seen}}
     if "valid" in ways:
         assert found == "valid"
@@ -131,17 +131,17 @@ def done(*steps: tuple[Any, ...]) -> History:
 @pytest.mark.parametrize("model", ["sessions:monotonic-reads", "staleness", "consistent-prefix"])
 def test_a_stale_read_may_show_what_was_there_at_first(model: str) -> None:
     history = done((0, "write", 1), (1, "read", 0), (1, "read", 1))
-    found_out, told = (judged(model, history, initial) for initial in (FOUND_OUT, 0))
+    found_out, told = (judged(model, history, initial) for initial in (INFER_INITIAL, 0))
     kept = "allowed" if model == "consistent-prefix" else "valid"
     assert (found_out.valid, told.valid) == (kept, kept)
-    assert "if it began with 0, which was read before anybody wrote it" in found_out.summary
+    assert "if it began with 0, which was read before any client wrote it" in found_out.summary
     assert "if it began with" not in told.summary
 
 
 @pytest.mark.parametrize("model", ["sessions:monotonic-reads", "consistent-prefix"])
 def test_where_some_register_began_with_nothing_a_value_of_nobody_is_from_nowhere(model: str) -> None:
     history = done((0, "read", None, "y"), (0, "write", 1, "x"), (1, "read", 0, "x"), (1, "read", 1, "x"))
-    verdict = judged(model, history, FOUND_OUT)
+    verdict = judged(model, history, INFER_INITIAL)
     assert verdict.valid == "invalid"
     assert "no client wrote 0" in verdict.summary
 
@@ -149,7 +149,7 @@ def test_where_some_register_began_with_nothing_a_value_of_nobody_is_from_nowher
 @pytest.mark.parametrize("model", ["sessions:monotonic-reads", "staleness", "consistent-prefix"])
 def test_registers_that_began_with_different_values_are_not_decided(model: str) -> None:
     history = done((0, "read", 1, "x"), (0, "read", 2, "y"), (0, "read", 1, "x"), (0, "read", 2, "y"))
-    unsaid = judged(model, history, FOUND_OUT)
+    unsaid = judged(model, history, INFER_INITIAL)
     assert unsaid.valid == "unknown"
     assert "x with 1, y with 2" in unsaid.summary
     assert judged(model, history, {"x": 1, "y": 2}).valid == "valid"
@@ -157,7 +157,7 @@ def test_registers_that_began_with_different_values_are_not_decided(model: str) 
 
 def test_a_session_that_goes_back_to_the_first_value_is_caught_whatever_that_was() -> None:
     history = done((0, "write", 1), (1, "read", 1), (1, "read", 0))
-    for initial in (FOUND_OUT, 0, None):
+    for initial in (INFER_INITIAL, 0, None):
         assert judged("sessions:monotonic-reads", history, initial).valid == "invalid"
 
 
@@ -165,7 +165,7 @@ def test_the_first_value_may_have_a_version_of_its_own() -> None:
     ops = done((0, "read", 7), (0, "write", 8), (0, "read", 8)).ops
     versions = {1: 5, 3: 6, 5: 6}
     history = History([msgspec.structs.replace(op, version=versions.get(op.index)) for op in ops])
-    for initial in (FOUND_OUT, 7):
+    for initial in (INFER_INITIAL, 7):
         assert Linearizable(initial=initial).check(history).valid == "valid"
     assert Linearizable().check(history).valid == "invalid"
 
@@ -211,7 +211,7 @@ def test_what_a_set_held_at_first_and_lost_is_told() -> None:
 )
 def test_what_cannot_have_been_there_at_first_is_refused(model: str, initial: Any, why: str) -> None:
     with pytest.raises(ValueError, match=why):
-        holding(model, initial)
+        validate_initial_option(model, initial)
 
 
 def judged(model: str, history: History, initial: Any) -> Verdict:

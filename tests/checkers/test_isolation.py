@@ -110,9 +110,9 @@ def test_what_is_not_decided_did_not_hold_as_well(
     recorded: Callable[..., History], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def find(*_: Any) -> Any:
-        raise orders.TooLong("nobody saw the order of some writes")
+        raise orders.SearchLimitExceeded("no read shows the order of some writes")
 
-    monkeypatch.setattr(orders, "find", find)
+    monkeypatch.setattr(orders, "find_anomalies", find)
     history = recorded(
         (0.0, 0, "invoke", "txn", [["w", "x", 1]]),
         (0.1, 0, "ok", "txn", [["w", "x", 1]]),

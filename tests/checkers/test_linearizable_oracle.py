@@ -11,13 +11,13 @@ from hypothesis import assume, given
 from hypothesis import strategies as st
 
 from splitbrain.checkers._common import describe
-from splitbrain.checkers._common.register_columns import FailedCas, registers
+from splitbrain.checkers._common.register_columns import FailedCas, to_register_columns
 from splitbrain.checkers.linearizability import _search
 from splitbrain.checkers.linearizability._configurations import EXHAUSTED, LINEARIZABLE
 from splitbrain.checkers.linearizability._search import Problem, search
-from splitbrain.checkers.linearizability._simplify import plan_of
+from splitbrain.checkers.linearizability._simplify import build_plan
 from splitbrain.checkers.linearizability._versioned import UNDECIDED, check_versions
-from splitbrain.checkers.linearizability._zones import SOUND, check_zones, restrict
+from splitbrain.checkers.linearizability._zones import NO_VIOLATION, check_zones, drop_uncheckable_operations
 from splitbrain.checkers.linearizability.linearizable import Linearizable, register_problem
 from splitbrain.harness.history import History, Op, OpType
 from tests.support.oracle import (
@@ -129,7 +129,7 @@ def test_histories_without_a_lie_are_linearizable(
 @given(steps(40), st.booleans())
 def test_the_order_that_versions_give_agrees_with_every_order(choices: Choices, unique: bool) -> None:
     history = Simulated(unique=unique, cas=True, versions=True).history(choices)
-    columns = registers(history, "dropped")
+    columns = to_register_columns(history, "dropped")
     versions = check_versions(history, columns)
     assume(versions is not None and len(columns.row) and versions[0][0] < UNDECIDED)
     agree(history, oracle=versioned_are_linearizable)
@@ -154,8 +154,8 @@ def test_several_keys_are_judged_one_by_one(choices: Choices, unique: bool) -> N
 @given(steps(40))
 def test_zones_and_the_search_agree(choices: Choices) -> None:
     history = history_from(choices, unique=True, cas=True)
-    columns = registers(history, "dropped")
-    general, *_ = restrict(
+    columns = to_register_columns(history, "dropped")
+    general, *_ = drop_uncheckable_operations(
         columns.kind, columns.key, columns.observed, columns.written, columns.keys, columns.values
     )
     found, _, _ = check_zones(columns)
@@ -163,7 +163,7 @@ def test_zones_and_the_search_agree(choices: Choices) -> None:
         assert not general[key]
         problem = register_problem(columns, np.flatnonzero(columns.key == key), key)
         result = search(problem, deadline=time.monotonic() + 10, memory_bytes_max=1 << 30)
-        assert (result.verdict == "linearizable") == (found[key] == SOUND)
+        assert (result.verdict == "linearizable") == (found[key] == NO_VIOLATION)
 
 
 @EXHAUSTIVE
@@ -175,19 +175,19 @@ def test_a_search_by_stretches_finds_what_one_in_depth_finds(
         history = Simulated(unique=unique, cas=True).history(choices)
     else:
         history = history_from(choices, unique=unique, cas=True)
-    columns = registers(history, "observed")
+    columns = to_register_columns(history, "observed")
     problem = register_problem(columns, np.arange(len(columns.row)), 0)
     expected = by_stretches(problem, 0)
     assert by_stretches(problem, stretch) == expected
 
 
 def by_stretches(problem: Problem, stretch: int) -> str:
-    plan = plan_of(
+    plan = build_plan(
         problem.kind, problem.observed, problem.written, problem.start, problem.finish, problem.horizon, 0, 99
     )
     if not len(plan.returns):
         return "linearizable"
-    outcome = _search._Run(plan, 0, _search._Steps(plan, None), stretch).go_on(1 << 30)
+    outcome = _search._SearchState(plan, 0, _search._TransitionTable(plan, None), stretch).go_on(1 << 30)
     return {LINEARIZABLE: "linearizable", EXHAUSTED: "not linearizable"}[outcome]
 
 

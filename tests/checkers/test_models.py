@@ -186,7 +186,7 @@ class Ticket(Model):
         self.initial = int(first)
 
     def step(self, state, call):
-        return state + 1 if call.gave(state) else IMPOSSIBLE
+        return state + 1 if call.may_have_returned(state) else IMPOSSIBLE
 
 class Nothing(Model):
     functions = frozenset({"next"})

@@ -67,7 +67,7 @@ def test_an_event_that_is_delivered_after_the_bound_is_late(recorded: Recorded) 
 def test_an_event_that_nobody_looked_for_in_time_is_a_doubt(recorded: Recorded) -> None:
     verdict = judged(recorded, fire(1, "a"), looks(2, n1="a", n2="a"), fire(4, "b"))
     assert verdict.valid == "unknown"
-    assert "Of 1 deliveries nobody looked in time" in verdict.summary
+    assert "No client checked in time whether 1 deliveries" in verdict.summary
     # That it was there much later does not tell when it came.
     much_later = judged(recorded, fire(1, "a"), looks(2, n1="a", n2="a"), looks(60, **all_of("a")))
     assert much_later.valid == "unknown"

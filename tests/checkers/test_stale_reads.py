@@ -10,7 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from splitbrain.checkers.linearizability.linearizable import Linearizable
-from splitbrain.checkers.versions.chances import chances
+from splitbrain.checkers.versions.chances import find_forced_stale_reads
 from splitbrain.checkers.versions.stale_reads import StaleReads
 from splitbrain.harness.history import History
 from splitbrain.harness.verdict import Models, Verdict
@@ -111,12 +111,12 @@ def test_where_reads_may_be_stale_for_a_while_only_nobody_waits_for_one(recorded
 def test_without_a_cut_no_chance_is_asked_for(recorded: Recorded) -> None:
     history = recorded(*run()[:2], *read(3.0, "n3", 4))
     assert StaleReads(servers=NODES, nodes=NODES).check(history).valid == "valid"
-    assert not chances(history, NODES, NODES).cut
+    assert not find_forced_stale_reads(history, NODES, NODES).cut
 
 
 def test_a_read_had_to_be_stale_only_if_it_began_after_a_write_was_acknowledged(recorded: Recorded) -> None:
     def count(*events: tuple[Any, ...]) -> int:
-        return len(chances(recorded(*run(*events)), NODES, NODES).reads)
+        return len(find_forced_stale_reads(recorded(*run(*events)), NODES, NODES).reads)
 
     late, early = read(3.0, "n3", 4), read(2.05, "n3", 4)
     assert count(*NEWER, *late) == 1
@@ -130,8 +130,8 @@ def test_half_of_the_servers_is_no_majority(recorded: Recorded) -> None:
     four = (*NODES, "n4")
     cut = [[one, other] for one in four for other in four if one != other and {one, other} != {"n1", "n2"}]
     history = recorded(*run(*NEWER, *read(3.0, "n3", 4), cut={"cut": cut}))
-    assert not chances(history, four, four).cut
-    assert chances(history, NODES, four).cut, "two of three"
+    assert not find_forced_stale_reads(history, four, four).cut
+    assert find_forced_stale_reads(history, NODES, four).cut, "two of three"
 
 
 @given(choices(clients=4, most=30, what=36, how=35), st.booleans())

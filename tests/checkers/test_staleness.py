@@ -6,7 +6,7 @@ from typing import Any
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from splitbrain.checkers.versions._versions import versions
+from splitbrain.checkers.versions._versions import infer_versions
 from splitbrain.checkers.versions.staleness import Staleness, _ReadStaleness
 from splitbrain.harness.history import History
 from tests.support import campaigns
@@ -116,7 +116,7 @@ def test_the_truth_is_within_the_bounds(replicated: Callable[..., Any], seed: in
     found = replicated(seed, lag=lag)
     if not found.staleness:
         return
-    known = versions(found.history)
+    known = infer_versions(found.history)
     measured = _ReadStaleness.of(known)
     assert len(measured.read) == len(found.staleness)
     for i, read in enumerate(measured.read.tolist()):

@@ -18,6 +18,10 @@ from splitbrain._compat.moved import MOVED, MOVED_NAMES, TOP_LEVEL
 pytestmark = pytest.mark.filterwarnings(r"ignore:splitbrain\.:DeprecationWarning")
 
 UNRELATED = {
+    "checkers.elle._findings.KEPT",
+    "checkers.elle._graph.Rows",
+    "checkers.linearizability._configurations.run",
+    "checkers.versions._versions.versions",
     "harness.systems.galera.KEPT",
     "impl.features.query.execution.Found",
     "impl.features.txn.Found",

@@ -74,7 +74,7 @@ def describe_splitbrain():
 
 
 def describe_elle():
-    parser = elle._parser()
+    parser = elle._build_parser()
     yield "## elle-py"
     yield f"`{parser.usage}`"
     yield escape(parser.description)

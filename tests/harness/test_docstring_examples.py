@@ -7,8 +7,13 @@ import sys
 import textwrap
 from types import ModuleType
 
+import pytest
+
 import splitbrain
+from splitbrain.checkers.linearizability.linearizable import Linearizable
+from splitbrain.checkers.linearizability.models import Model
 from splitbrain.harness.generator.simulate import perfect
+from splitbrain.harness.history import History, Op
 from splitbrain.harness.simulation import scenario
 
 
@@ -42,3 +47,29 @@ def test_the_client_checker_and_workload_examples_work_together(monkeypatch):
         scenario.Scenario(workload="my_module:Reads", time_limit=1.0, operations=operations)
     )
     assert played.failure == "invalid: non-negative"
+
+
+def test_the_history_example_prints_its_write(capsys):
+    run_example(History, {"History": History, "Op": Op})
+    assert capsys.readouterr().out == "write ok\n"
+
+
+def test_the_op_example_is_one_read_of_7():
+    events = []
+    run_example(Op, {"Op": lambda **fields: events.append(Op(**fields))})
+    [(invocation, completion)] = History(events).pairs()
+    assert (invocation.f, completion.value) == ("read", 7)
+
+
+@pytest.mark.parametrize(("ticket", "valid"), [(1, "valid"), (2, "invalid")])
+def test_the_model_example_accepts_only_1_as_the_first_ticket(monkeypatch, ticket, valid):
+    module = ModuleType("tickets")
+    monkeypatch.setitem(sys.modules, module.__name__, module)
+    run_example(Model, vars(module))
+    history = History(
+        [
+            Op(index=0, time=0, type="invoke", process=0, f="next"),
+            Op(index=1, time=5, type="ok", process=0, f="next", value=ticket),
+        ]
+    )
+    assert Linearizable("tickets:Ticket").check(history).valid == valid

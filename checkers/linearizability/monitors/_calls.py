@@ -78,7 +78,7 @@ class Calls:
         crashed: NDArray[np.bool_] = self.finish == self.horizon
         return crashed
 
-    def are(self, f: str) -> NDArray[np.bool_]:
+    def mask_of_function(self, f: str) -> NDArray[np.bool_]:
         """Return a mask of the operations with the function `f`."""
         named = np.array([name == f for name in self.history.fs], np.bool_)
         return named[self.operations.f]
@@ -97,6 +97,9 @@ class Calls:
         """Build a violation from the operations at these positions."""
         rows = sorted({int(self.rows[at]) for at in positions})
         return Violation(kind, summary, rows, int(self.rows[stuck]))
+
+    # Earlier names.
+    are = mask_of_function
 
 
 Monitor = Callable[[Calls], Violation | None]

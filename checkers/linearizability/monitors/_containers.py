@@ -34,7 +34,7 @@ from numpy.typing import NDArray
 from splitbrain.checkers._common import describe
 from splitbrain.checkers.linearizability.models import ModelFailed, Queue
 from splitbrain.checkers.linearizability.monitors._calls import Ambiguous, Calls, Violation
-from splitbrain.checkers.linearizability.monitors._values import ids_of
+from splitbrain.checkers.linearizability.monitors._values import assign_value_ids
 from splitbrain.harness.history import FAIL
 
 Moments = NDArray[np.int64]
@@ -70,7 +70,7 @@ class Elements:
         return self.take < 0
 
     @property
-    def solid(self) -> NDArray[np.bool_]:
+    def certainly_present(self) -> NDArray[np.bool_]:
         """A mask of the elements that are certainly inside for some time."""
         return self.put_finish < self.take_start
 
@@ -92,10 +92,10 @@ class Container:
     """The crashed takes, in invocation order."""
     crashed_start: Moments
 
-    def put_of(self, element: int) -> str:
+    def describe_put(self, element: int) -> str:
         return self.calls.describe(int(self.elements.put[element]))
 
-    def take_of(self, element: int) -> str:
+    def describe_take(self, element: int) -> str:
         return self.calls.describe(int(self.elements.take[element]))
 
     def name(self, element: int) -> str:
@@ -110,24 +110,24 @@ class Container:
         """Describe the missing elements, and how many of them the crashed takes can explain."""
         names = ", ".join(self.name(element) for element in missing[:SHOWN_MAX])
         more = len(missing) - SHOWN_MAX
-        said = f"no client took {names}" + (f" and {more} more" if more > 0 else "")
+        text = f"no client took {names}" + (f" and {more} more" if more > 0 else "")
         if crashed:
-            return f"{said}, and takes of unknown outcome explain at most {len(crashed)} of them"
-        return f"{said} ({self.put_of(missing[0])})" if len(missing) == 1 else said
+            return f"{text}, and takes of unknown outcome explain at most {len(crashed)} of them"
+        return f"{text} ({self.describe_put(missing[0])})" if len(missing) == 1 else text
 
     def describe_contents(self, inside: Sequence[int], missing: Sequence[int], crashed: Sequence[int]) -> str:
         """Describe the elements that kept the container from being empty."""
-        said = []
+        text = []
         for one in inside[:3]:
-            until = "" if self.elements.take[one] < 0 else f", until {self.take_of(one)}"
-            said.append(f"{self.name(one)} was inside ({self.put_of(one)}{until})")
+            until = "" if self.elements.take[one] < 0 else f", until {self.describe_take(one)}"
+            text.append(f"{self.name(one)} was inside ({self.describe_put(one)}{until})")
         if len(inside) > 3:
-            said.append(f"{len(inside) - 3} more were inside, one after another")
+            text.append(f"{len(inside) - 3} more were inside, one after another")
         if missing:
-            said.append(self.describe_missing(missing, crashed))
-        return "; ".join(said)
+            text.append(self.describe_missing(missing, crashed))
+        return "; ".join(text)
 
-    def crashed_before(self, moment: int) -> list[int]:
+    def crashed_takes_before(self, moment: int) -> list[int]:
         """Return the positions of the crashed takes that had begun by `moment`."""
         begun = int(np.searchsorted(self.crashed_start, moment, side="right"))
         return [int(at) for at in self.crashed[:begun]]
@@ -136,29 +136,29 @@ class Container:
 def check_container(calls: Calls) -> tuple[Container, NDArray[np.bool_]] | Violation:
     """Run the checks that do not depend on the order in which a container returns its elements.
 
-    Returns the first violation, or else the container and its `empty_moments`. Raises Ambiguous.
+    Returns the first violation, or else the container and its `possibly_empty_mask`. Raises Ambiguous.
     """
-    box = container(calls)
+    box = build_container(calls)
     if isinstance(box, Violation):
         return box
-    allowed = empty_moments(box)
+    allowed = possibly_empty_mask(box)
     return check_emptiness(box, allowed) or (box, allowed)
 
 
-def container(calls: Calls) -> Container | Violation:
+def build_container(calls: Calls) -> Container | Violation:
     """Match the takes to the puts. Return a violation if that fails. Raises Ambiguous."""
     model = calls.model
     assert isinstance(model, Queue)
-    puts = np.flatnonzero(calls.are(model.puts))
-    takes = calls.are(model.takes)
+    puts = np.flatnonzero(calls.mask_of_function(model.puts))
+    takes = calls.mask_of_function(model.takes)
     crashed = np.flatnonzero(takes & calls.crashed)
-    others = np.flatnonzero(~calls.are(model.puts) & ~calls.crashed)
+    others = np.flatnonzero(~calls.mask_of_function(model.puts) & ~calls.crashed)
     arguments, results = calls.arguments(puts), calls.results(others)
     if None in arguments:
         raise ModelFailed(f"{model.puts} null: null is what an empty container gives")
     found = np.array([result is not None for result in results], np.bool_)
     taken = others[found]
-    ids = ids_of(arguments + [result for result in results if result is not None])
+    ids = assign_value_ids(arguments + [result for result in results if result is not None])
     count = int(ids.max(initial=-1)) + 1
     put_id, taken_id = ids[: len(puts)], ids[len(puts) :]
     # A peek removes nothing, but must also return an element that was put in.
@@ -186,7 +186,7 @@ def container(calls: Calls) -> Container | Violation:
         one = int(early[0])
         return calls.violation(
             "From the future",
-            f"{made.take_of(one)} before it was put in: {made.put_of(one)}.",
+            f"{made.describe_take(one)} before it was put in: {made.describe_put(one)}.",
             made.operations_of([one]),
             int(elements.take[one]),
         )
@@ -227,16 +227,16 @@ def _check_taken_elements(
         one = int(np.flatnonzero(demand > supply)[0])
         mine = [int(at) for at in taken[takes & (taken_id == one)][: supply[one] + 1]]
         times = "once" if supply[one] == 1 else f"{supply[one]} times"
-        said = " and ".join(map(calls.describe, mine))
-        summary = f"{said}, but it was put in only {times}."
+        text = " and ".join(map(calls.describe, mine))
+        summary = f"{text}, but it was put in only {times}."
         return calls.violation("Taken twice", summary, [*mine, *puts[put_id == one]], mine[-1])
     return None
 
 
-def empty_moments(box: Container) -> NDArray[np.bool_]:
+def possibly_empty_mask(box: Container) -> NDArray[np.bool_]:
     """Return, for each interval between two consecutive events, whether the container can be empty in it."""
     elements, horizon = box.elements, box.calls.horizon
-    inside = elements.only(elements.solid & ~elements.missing)
+    inside = elements.only(elements.certainly_present & ~elements.missing)
     missing = elements.only(elements.missing)
 
     def up_to(moments: Moments) -> NDArray[np.int64]:
@@ -248,7 +248,7 @@ def empty_moments(box: Container) -> NDArray[np.bool_]:
     return allowed
 
 
-def first_within(allowed: NDArray[np.bool_], start: Moments, finish: Moments) -> Moments:
+def first_allowed_moment(allowed: NDArray[np.bool_], start: Moments, finish: Moments) -> Moments:
     """Return the first allowed moment within each operation, or -1 if it has none."""
     horizon = len(allowed)
     if not len(start):
@@ -263,14 +263,14 @@ def check_emptiness(box: Container, allowed: NDArray[np.bool_]) -> Violation | N
     """Return a violation if an operation found the container empty when it cannot have been."""
     calls = box.calls
     start, finish = calls.start[box.empty], calls.finish[box.empty]
-    wrong = np.flatnonzero(first_within(allowed, start, finish) < 0)
+    wrong = np.flatnonzero(first_allowed_moment(allowed, start, finish) < 0)
     if not len(wrong):
         return None
     one = int(wrong[np.argmin((finish - start)[wrong])])
     at, begin, end = int(box.empty[one]), int(start[one]), int(finish[one])
     inside, missing, crashed = covering_elements(box, np.arange(len(box.elements)), begin, end)
-    said = box.describe_contents(inside, missing, crashed)
-    summary = f"{calls.describe(at)}, but it was never empty then: {said}."
+    text = box.describe_contents(inside, missing, crashed)
+    summary = f"{calls.describe(at)}, but it was never empty then: {text}."
     shown = [at, *box.operations_of([*inside, *missing]), *crashed]
     return calls.violation("Not empty", summary, shown, at)
 
@@ -285,20 +285,20 @@ def covering_elements(
     """
     elements = box.elements
     certain = which[~elements.missing[which]] if len(box.crashed) else which
-    chosen, gaps = cover(elements.only(certain), begin, end)
+    chosen, gaps = find_minimal_cover(elements.only(certain), begin, end)
     if not gaps:
         return certain[chosen].tolist(), [], []
-    crashed = box.crashed_before(gaps[-1])
+    crashed = box.crashed_takes_before(gaps[-1])
     missing = which[elements.missing[which]]
     missing = missing[np.argsort(elements.put_finish[missing], kind="stable")]
     return certain[chosen].tolist(), missing[: len(crashed) + 1].tolist(), crashed
 
 
-def cover(elements: Elements, begin: int, end: int) -> tuple[list[int], list[int]]:
+def find_minimal_cover(elements: Elements, begin: int, end: int) -> tuple[list[int], list[int]]:
     """Return the fewest certainly-inside elements that cover `begin` to `end`, and the moments left
     uncovered."""
     order = np.argsort(elements.put_finish, kind="stable")
-    order = order[elements.solid[order]]
+    order = order[elements.certainly_present[order]]
     put_finish, leaves = elements.put_finish[order], elements.take_start[order]
     reach = np.maximum.accumulate(leaves)
     furthest = np.maximum.accumulate(np.where(leaves == reach, np.arange(len(order)), 0))

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from splitbrain.checkers._common import describe
-from splitbrain.checkers.linearizability._picture import picture
+from splitbrain.checkers.linearizability._picture import build_diagram
 from splitbrain.checkers.linearizability.models import Model
 from splitbrain.checkers.linearizability.monitors._calls import Violation
 from splitbrain.harness.history import History
@@ -13,15 +13,15 @@ SHOWN_MAX = 100
 """The maximum number of operations shown for one violation. The last ones are kept."""
 
 
-def evidence_of(history: History, model: Model, violation: Violation, key: int | str | None) -> Evidence:
+def build_evidence(history: History, model: Model, violation: Violation, key: int | str | None) -> Evidence:
     """Build the evidence, including the diagram, for a violation on one key."""
     where = "" if key is None else f" on key {key}"
     shown = violation.rows[-SHOWN_MAX:]
-    drawn = picture(history, model, violation.rows, violation.summary)
+    drawn = build_diagram(history, model, violation.rows, violation.summary)
     return Evidence(
         kind=describe.slug(violation.kind),
         summary=f"{violation.kind}{where}: {violation.summary}",
-        operations=describe.events(history, shown),
+        operations=describe.event_indices(history, shown),
         key=key,
         details={
             "kind": violation.kind,

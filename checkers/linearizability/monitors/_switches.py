@@ -32,7 +32,7 @@ UP, DOWN, SEES_UP, SEES_DOWN = range(4)
 
 
 @njit(cache=True, nogil=True)
-def first_stuck(
+def first_unlinearizable(
     kind: NDArray[np.int8],
     owner: NDArray[np.int64],
     start: NDArray[np.int64],

@@ -15,12 +15,12 @@ Tree = NDArray[np.int64]
 
 NONE = np.iinfo(np.int64).min
 """Marks an empty leaf in a maximum tree. It is less than every value."""
-GONE = 1 << 40
+EXCLUDED = 1 << 40
 """The cover count that is added to a position to exclude it from later queries."""
 
 
 @njit(cache=True, nogil=True)
-def tree_of(values: NDArray[np.int64], absent: int, greatest: bool) -> Tree:
+def build_tree(values: NDArray[np.int64], absent: int, greatest: bool) -> Tree:
     """Build a maximum tree of the values, or a minimum tree if not `greatest`. Unused leaves hold
     `absent`."""
     leaves = 1
@@ -49,7 +49,7 @@ def set_value(tree: Tree, place: int, value: int) -> None:
 
 
 @njit(cache=True, nogil=True)
-def greatest(tree: Tree, first: int, end: int) -> int:
+def range_argmax(tree: Tree, first: int, end: int) -> int:
     """Return the position of the greatest value in [first, end), or -1 if all are NONE."""
     leaves = len(tree) // 2
     best, best_node = NONE, -1
@@ -75,7 +75,7 @@ def greatest(tree: Tree, first: int, end: int) -> int:
 
 
 @njit(cache=True, nogil=True)
-def uncover(least: Tree, added: Tree, first: int, end: int) -> None:
+def decrement_cover(least: Tree, added: Tree, first: int, end: int) -> None:
     """Decrement the cover count of every position in [first, end).
 
     Each node of `least` has the minimum of its leaves, excluding what was `added` to its ancestors.
@@ -126,7 +126,7 @@ def take_uncovered(least: Tree, added: Tree, first: int, end: int) -> int:
     place = node - leaves
     if place >= end:
         return -1
-    least[node] += GONE
+    least[node] += EXCLUDED
     node //= 2
     while node > 0:
         least[node] = min(least[2 * node], least[2 * node + 1]) + added[node]

@@ -11,7 +11,7 @@ from splitbrain.checkers._common.values import hashable
 from splitbrain.harness.kernels.cache import njit
 
 
-def ids_of(values: list[Any]) -> NDArray[np.int64]:
+def assign_value_ids(values: list[Any]) -> NDArray[np.int64]:
     """Return a dense id for each value, numbered in order of first appearance."""
     if set(map(type, values)) == {int}:
         try:

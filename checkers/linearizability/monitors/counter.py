@@ -34,7 +34,7 @@ SHOWN_MAX = 30
 
 def monitor(calls: Calls) -> Violation | None:
     """Return a violation in a counter's history, or None. Raises Ambiguous."""
-    are_adds = calls.are("add")
+    are_adds = calls.mask_of_function("add")
     adds, reads = np.flatnonzero(are_adds), np.flatnonzero(~are_adds)
     amounts, counts = calls.arguments(adds), calls.results(reads)
     numbers = {type(number) for number in (*amounts, *counts)}
@@ -51,7 +51,7 @@ def monitor(calls: Calls) -> Violation | None:
         raise Ambiguous("adds of different amounts")
     goal = np.full(len(calls), -1, np.int64)
     goal[reads] = [count // amounts[0] if count % amounts[0] == 0 else -1 for count in counts]
-    stuck, higher = first_misread(goal, are_adds, calls.start, calls.finish, calls.horizon)
+    stuck, higher = first_impossible_read(goal, are_adds, calls.start, calls.finish, calls.horizon)
     return None if stuck < 0 else _regression_violation(calls, are_adds, goal, stuck, higher)
 
 
@@ -105,7 +105,7 @@ def _regression_violation(
     summary = f"{calls.describe(stuck)}, but before that began, {calls.describe(higher)}"
     if goal[higher] <= goal[stuck]:
         summary += ", and too much was added in between"
-    alone, _ = first_misread(
+    alone, _ = first_impossible_read(
         goal[subject], are_adds[subject], calls.start[subject], calls.finish[subject], calls.horizon
     )
     reads = np.array([higher, stuck])
@@ -115,7 +115,7 @@ def _regression_violation(
 
 
 @njit(cache=True, nogil=True)
-def first_misread(
+def first_impossible_read(
     goal: NDArray[np.int64],
     are_adds: NDArray[np.bool_],
     start: NDArray[np.int64],
@@ -159,3 +159,7 @@ def first_misread(
                 done[add] = True
                 count += 1
     return -1, -1
+
+
+# Earlier names.
+first_misread = first_impossible_read

@@ -23,16 +23,16 @@ from splitbrain.checkers.linearizability.models import Lock, ModelFailed
 from splitbrain.checkers.linearizability.monitors._calls import Calls, Violation
 from splitbrain.harness.kernels.cache import njit
 
-SOUND, NOT_HELD, HELD_ALREADY = range(3)
+NO_VIOLATION, NOT_HELD, HELD_ALREADY = range(3)
 
 
 def monitor(calls: Calls) -> Violation | None:
     """Return a violation in a lock's history, or None."""
     model = calls.model
     assert isinstance(model, Lock)
-    acquires = calls.are("acquire")
+    acquires = calls.mask_of_function("acquire")
     _, process = np.unique(calls.operations.process, return_inverse=True)
-    found, at, other, hold_of, holds = held(acquires, process, calls.crashed, model.reentrant)
+    found, at, other, hold_of, holds = group_into_holds(acquires, process, calls.crashed, model.reentrant)
     if found == NOT_HELD:
         summary = f"{calls.describe(at)}, but it did not hold the lock."
         return calls.violation("Released by another", summary, [at], at)
@@ -49,10 +49,10 @@ def monitor(calls: Calls) -> Violation | None:
 
 
 def _overlap_violation(calls: Calls, one: list[int], other: list[int]) -> Violation:
-    said = f"{calls.describe(other[0])}, but the lock was held: {calls.describe(one[0])}"
-    said += ", and never released" if one[1] < 0 else f", until {calls.describe(one[1])}"
+    text = f"{calls.describe(other[0])}, but the lock was held: {calls.describe(one[0])}"
+    text += ", and never released" if one[1] < 0 else f", until {calls.describe(one[1])}"
     shown = [at for at in (*one, *other) if at >= 0]
-    return calls.violation("Two holders at once", f"{said}.", shown, other[0])
+    return calls.violation("Two holders at once", f"{text}.", shown, other[0])
 
 
 def _check_fencing_tokens(
@@ -85,7 +85,7 @@ def _check_fencing_tokens(
 
 
 @njit(cache=True, nogil=True)
-def held(
+def group_into_holds(
     acquires: NDArray[np.bool_],
     process: NDArray[np.int64],
     crashed: NDArray[np.bool_],
@@ -119,4 +119,8 @@ def held(
                 holds[current[who], 1] = at
         elif not acquires[at] and not crashed[at]:
             return NOT_HELD, at, -1, hold_of, holds
-    return SOUND, -1, -1, hold_of, holds[:found]
+    return NO_VIOLATION, -1, -1, hold_of, holds[:found]
+
+
+# Earlier names.
+held = group_into_holds

@@ -27,7 +27,7 @@ from numpy.typing import NDArray
 
 from splitbrain.checkers.linearizability.models import ModelFailed
 from splitbrain.checkers.linearizability.monitors._calls import Ambiguous, Calls, Violation
-from splitbrain.checkers.linearizability.monitors._values import ids_of
+from splitbrain.checkers.linearizability.monitors._values import assign_value_ids
 
 Moments = NDArray[np.int64]
 Positions = NDArray[np.int64]
@@ -60,17 +60,20 @@ class _Records:
 
 def _assign_offsets(calls: Calls) -> _Records | Violation:
     """Assign an append to every offset. Return a violation if that fails. Raises Ambiguous."""
-    appends = calls.are("append")
-    told = np.flatnonzero(appends & ~calls.crashed)
-    reads, tails = np.flatnonzero(calls.are("read")), np.flatnonzero(calls.are("tail"))
-    offsets = _offsets(calls.results(told), "append gives", optional=True)
-    places = _offsets(calls.arguments(reads), "read takes")
-    lengths = _offsets(calls.results(tails), "tail gives")
+    appends = calls.mask_of_function("append")
+    text = np.flatnonzero(appends & ~calls.crashed)
+    reads, tails = (
+        np.flatnonzero(calls.mask_of_function("read")),
+        np.flatnonzero(calls.mask_of_function("tail")),
+    )
+    offsets = _offsets_to_array(calls.results(text), "append gives", optional=True)
+    places = _offsets_to_array(calls.arguments(reads), "read takes")
+    lengths = _offsets_to_array(calls.results(tails), "tail gives")
     records = calls.results(reads)
     found = np.array([record is not None for record in records], np.bool_)
 
     seen, behind = np.append(reads[found], tails), np.append(places[found], lengths - 1)
-    known, at = np.append(told, seen), np.append(offsets, behind)
+    known, at = np.append(text, seen), np.append(offsets, behind)
     length = 1 + int(at.max(initial=-1))
     if length > appends.sum():
         one = int(known[np.argmax(at)])
@@ -78,15 +81,15 @@ def _assign_offsets(calls: Calls) -> _Records | Violation:
         return calls.violation("From nowhere", summary, [one], one)
     append = np.full(length, -1, np.int64)
     given = np.flatnonzero(offsets >= 0)
-    append[offsets[given]] = told[given]
-    twice = given[append[offsets[given]] != told[given]]
+    append[offsets[given]] = text[given]
+    twice = given[append[offsets[given]] != text[given]]
     if len(twice):
-        one, other = int(told[twice[0]]), int(append[offsets[twice[0]]])
+        one, other = int(text[twice[0]]), int(append[offsets[twice[0]]])
         summary = f"{calls.describe(one)}, and {calls.describe(other)}: two records at one offset."
         return calls.violation("Offset given twice", summary, [one, other], other)
     if (offsets < 0).any():
         raise Ambiguous("appends that tell no offset")
-    wrong = _place_crashed(calls, append, reads[found], places[found], np.flatnonzero(appends))
+    wrong = _assign_crashed_appends(calls, append, reads[found], places[found], np.flatnonzero(appends))
     if wrong is not None:
         return wrong
     spare = np.setdiff1d(np.flatnonzero(appends & calls.crashed), append)
@@ -103,7 +106,7 @@ def _assign_offsets(calls: Calls) -> _Records | Violation:
     )
 
 
-def _offsets(values: list[Any], what: str, optional: bool = False) -> NDArray[np.int64]:
+def _offsets_to_array(values: list[Any], what: str, optional: bool = False) -> NDArray[np.int64]:
     """Convert offsets to an array, with -1 for None if `optional`. Raises ModelFailed for other values."""
     for value in values:
         if not (type(value) is int and 0 <= value < 1 << 62) and not (optional and value is None):
@@ -111,14 +114,14 @@ def _offsets(values: list[Any], what: str, optional: bool = False) -> NDArray[np
     return np.array([-1 if value is None else value for value in values], np.int64)
 
 
-def _place_crashed(
+def _assign_crashed_appends(
     calls: Calls, append: Positions, reads: Positions, places: NDArray[np.int64], appends: Positions
 ) -> Violation | None:
     """Assign crashed appends to the offsets at which their records were read.
 
     Return a violation if a read shows a record that cannot be at its offset. Raises Ambiguous.
     """
-    codes = ids_of(calls.arguments(appends) + calls.results(reads))
+    codes = assign_value_ids(calls.arguments(appends) + calls.results(reads))
     code_of = np.full(len(calls), -1, np.int64)
     code_of[appends], code_of[reads] = codes[: len(appends)], codes[len(appends) :]
     candidates: dict[int, list[int]] = {}

@@ -36,7 +36,7 @@ from splitbrain.checkers.linearizability.monitors._containers import (
     Moments,
     check_container,
     covering_elements,
-    first_within,
+    first_allowed_moment,
 )
 from splitbrain.harness.kernels.cache import njit
 
@@ -49,7 +49,7 @@ def monitor(calls: Calls) -> Violation | None:
     box, allowed = checked
     elements = box.elements
     order = _sort_order(box.values)
-    moment = _moments(box, elements, order)
+    moment = _take_times(box, elements, order)
     late = np.flatnonzero(moment < 0)
     if len(late):
         return _order_violation(box, order, int(late[0]))
@@ -71,9 +71,9 @@ def _sort_order(values: list[Any]) -> NDArray[np.int64]:
     return np.array(sorted(range(len(values)), key=values.__getitem__), np.int64)
 
 
-def _moments(box: Container, elements: Elements, order: NDArray[np.int64]) -> Moments:
+def _take_times(box: Container, elements: Elements, order: NDArray[np.int64]) -> Moments:
     earliest = np.maximum(elements.put_start, elements.take_start)
-    return first_moments(
+    return earliest_take_times(
         order, elements.put_finish, elements.take_start, earliest, elements.take_finish,
         box.crashed_start, box.calls.horizon,
     )  # fmt: skip
@@ -84,8 +84,8 @@ def _order_violation(box: Container, order: NDArray[np.int64], element: int) -> 
     lesser = order[: int(np.flatnonzero(order == element)[0])]
     begin = int(max(elements.put_start[element], elements.take_start[element]))
     inside, missing, crashed = covering_elements(box, lesser, begin, int(elements.take_finish[element]))
-    said = box.describe_contents(inside, missing, crashed)
-    summary = f"{box.take_of(element)}, but a smaller element was inside all that time: {said}."
+    text = box.describe_contents(inside, missing, crashed)
+    summary = f"{box.describe_take(element)}, but a smaller element was inside all that time: {text}."
     shown = [*box.operations_of([*inside, *missing, element]), *crashed]
     kind = "Lost element" if missing else "Out of order"
     return box.calls.violation(kind, summary, shown, int(elements.take[element]))
@@ -96,8 +96,10 @@ def _assign_crashed_takes(
 ) -> None:
     """Assign a crashed take to each missing element. Raises Ambiguous if the result is not linearizable."""
     elements, calls = box.elements, box.calls
-    found_empty = first_within(allowed, calls.start[box.empty], calls.finish[box.empty])
-    deadline = deadlines(order, elements.put_finish, elements.missing, moment, found_empty, calls.horizon)
+    found_empty = first_allowed_moment(allowed, calls.start[box.empty], calls.finish[box.empty])
+    deadline = removal_deadlines(
+        order, elements.put_finish, elements.missing, moment, found_empty, calls.horizon
+    )
     urgent = np.flatnonzero(deadline < calls.horizon)
     urgent = urgent[np.argsort(deadline[urgent], kind="stable")]
     doubt = "the missing elements may have left in several ways"
@@ -106,12 +108,12 @@ def _assign_crashed_takes(
     left = elements.take_start.copy()
     left[urgent] = box.crashed_start[: len(urgent)]
     explained = replace(elements, take_start=left)
-    if (_moments(replace(box, crashed_start=box.crashed_start[:0]), explained, order) < 0).any():
+    if (_take_times(replace(box, crashed_start=box.crashed_start[:0]), explained, order) < 0).any():
         raise Ambiguous(doubt)
 
 
 @njit(cache=True, nogil=True)
-def first_moments(
+def earliest_take_times(
     order: NDArray[np.int64],
     put_finish: Moments,
     take_start: Moments,
@@ -170,7 +172,7 @@ def _find_root(following: Moments, at: int) -> int:
 
 
 @njit(cache=True, nogil=True)
-def deadlines(
+def removal_deadlines(
     order: NDArray[np.int64],
     put_finish: Moments,
     missing: NDArray[np.bool_],
@@ -202,3 +204,8 @@ def deadlines(
             if events[at] == 0 and at < horizon:
                 following[at] = at + 1
     return found
+
+
+# Earlier names.
+first_moments = earliest_take_times
+deadlines = removal_deadlines

@@ -34,26 +34,26 @@ from splitbrain.checkers.linearizability.monitors._calls import Calls, Violation
 from splitbrain.checkers.linearizability.monitors._containers import (
     Container,
     Moments,
+    build_container,
     check_emptiness,
-    container,
-    empty_moments,
+    possibly_empty_mask,
 )
 from splitbrain.harness.kernels.cache import njit
 
 
 def monitor(calls: Calls) -> Violation | None:
     """Return a violation in a queue's history, or None. Raises Ambiguous."""
-    box = container(calls)
+    box = build_container(calls)
     if isinstance(box, Violation):
         return box
     wrong = None if isinstance(calls.model, UnorderedQueue) else _check_fifo_order(box)
-    return wrong or check_emptiness(box, empty_moments(box))
+    return wrong or check_emptiness(box, possibly_empty_mask(box))
 
 
 def _check_fifo_order(box: Container) -> Violation | None:
     elements = box.elements
     takers = np.searchsorted(box.crashed_start, elements.take_finish)
-    first, second = overtaken(
+    first, second = find_overtaken_element(
         elements.put_start, elements.put_finish, elements.take_start, elements.take_finish,
         elements.missing, takers, box.calls.horizon,
     )  # fmt: skip
@@ -61,24 +61,26 @@ def _check_fifo_order(box: Container) -> Violation | None:
         return None
     if first >= 0:
         summary = (
-            f"{box.take_of(second)} before {box.take_of(first)}, but {box.name(first)} was enqueued first: "
-            f"{box.put_of(first)}, and afterwards {box.put_of(second)}."
+            f"{box.describe_take(second)} before {box.describe_take(first)}, "
+            f"but {box.name(first)} was enqueued first: "
+            f"{box.describe_put(first)}, and afterwards {box.describe_put(second)}."
         )
         shown = box.operations_of([first, second])
         return box.calls.violation("Out of order", summary, shown, int(elements.take[second]))
     earlier = np.flatnonzero(elements.missing & (elements.put_finish < elements.put_start[second]))
     earlier = earlier[np.argsort(elements.put_finish[earlier])][: takers[second] + 1].tolist()
-    crashed = box.crashed_before(int(elements.take_finish[second]))
+    crashed = box.crashed_takes_before(int(elements.take_finish[second]))
     summary = (
-        f"{box.take_of(second)}, but {box.describe_missing(earlier, crashed)}. Each was enqueued before "
-        f"{box.name(second)}: {box.put_of(second)}."
+        f"{box.describe_take(second)}, but {box.describe_missing(earlier, crashed)}. "
+        "Each was enqueued before "
+        f"{box.name(second)}: {box.describe_put(second)}."
     )
     shown = [*box.operations_of([*earlier, second]), *crashed]
     return box.calls.violation("Lost element", summary, shown, int(elements.take[second]))
 
 
 @njit(cache=True, nogil=True)
-def overtaken(
+def find_overtaken_element(
     put_start: Moments,
     put_finish: Moments,
     take_start: Moments,
@@ -112,3 +114,7 @@ def overtaken(
         if latest >= 0 and take_start[latest] > take_finish[element]:
             return latest, element
     return -1, -1
+
+
+# Earlier names.
+overtaken = find_overtaken_element

@@ -13,16 +13,16 @@ from numpy.typing import NDArray
 
 from splitbrain.checkers.linearizability.models import Semaphore
 from splitbrain.checkers.linearizability.monitors._calls import Calls, Violation
-from splitbrain.checkers.linearizability.monitors._switches import DOWN, UP, first_stuck
+from splitbrain.checkers.linearizability.monitors._switches import DOWN, UP, first_unlinearizable
 
 
 def monitor(calls: Calls) -> Violation | None:
     """Return a violation in a semaphore's history, or None."""
     model = calls.model
     assert isinstance(model, Semaphore)
-    kind = np.where(calls.are("acquire"), UP, DOWN).astype(np.int8)
-    nobody = np.zeros(len(calls), np.int64)
-    stuck = first_stuck(kind, nobody, calls.start, calls.finish, 1, model.permits, calls.horizon)
+    kind = np.where(calls.mask_of_function("acquire"), UP, DOWN).astype(np.int8)
+    owners = np.zeros(len(calls), np.int64)
+    stuck = first_unlinearizable(kind, owners, calls.start, calls.finish, 1, model.permits, calls.horizon)
     if stuck < 0:
         return None
     rising = bool(kind[stuck] == UP)

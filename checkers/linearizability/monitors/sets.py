@@ -38,8 +38,14 @@ from numpy.typing import NDArray
 from splitbrain.checkers._common import describe
 from splitbrain.checkers.linearizability.models import ModelFailed
 from splitbrain.checkers.linearizability.monitors._calls import Ambiguous, Calls, Violation
-from splitbrain.checkers.linearizability.monitors._switches import DOWN, SEES_DOWN, SEES_UP, UP, first_stuck
-from splitbrain.checkers.linearizability.monitors._values import ids_of
+from splitbrain.checkers.linearizability.monitors._switches import (
+    DOWN,
+    SEES_DOWN,
+    SEES_UP,
+    UP,
+    first_unlinearizable,
+)
+from splitbrain.checkers.linearizability.monitors._values import assign_value_ids
 from splitbrain.harness.kernels.cache import njit
 
 Moments = NDArray[np.int64]
@@ -53,11 +59,11 @@ KINDS = ("Added twice", "Removed twice", "Seen, but not there", "Not seen, but t
 
 def monitor(calls: Calls) -> Violation | None:
     """Return a violation in a set's history, or None. Raises Ambiguous."""
-    reads = np.flatnonzero(calls.are("read"))
+    reads = np.flatnonzero(calls.mask_of_function("read"))
     if not len(reads):
         return _check_by_element(calls)
-    adds = np.flatnonzero(calls.are("add"))
-    if len(reads) + len(adds) < len(calls) or any(type(told) is bool for told in calls.results(adds)):
+    adds = np.flatnonzero(calls.mask_of_function("add"))
+    if len(reads) + len(adds) < len(calls) or any(type(returned) is bool for returned in calls.results(adds)):
         raise Ambiguous("reads of the whole set, and more than adds")
     return _check_by_reads(calls, adds, reads)
 
@@ -66,7 +72,7 @@ def monitor(calls: Calls) -> Violation | None:
 
 
 @dataclass(frozen=True, slots=True)
-class _Presence:
+class _ElementOperations:
     """Operations on single elements, as columns of equal length."""
 
     kind: NDArray[np.int8]
@@ -77,8 +83,8 @@ class _Presence:
     start: Moments
     finish: Moments
 
-    def only(self, which: NDArray[Any]) -> _Presence:
-        return _Presence(*(getattr(self, name)[which] for name in _Presence.__slots__))
+    def only(self, which: NDArray[Any]) -> _ElementOperations:
+        return _ElementOperations(*(getattr(self, name)[which] for name in _ElementOperations.__slots__))
 
     def find_stuck(self, horizon: int) -> tuple[int, NDArray[np.bool_]]:
         """Return an operation that cannot be linearized (or -1), and a mask of the elements left to the
@@ -90,17 +96,17 @@ class _Presence:
 
         by_hand = count(self.blind) > 0
         ups, downs = count(self.kind == UP), count(self.kind == DOWN)
-        told = count((self.kind == UP) & ~self.blind & (self.finish < horizon))
-        alike = (told == 0) & (downs == 0)
+        text = count((self.kind == UP) & ~self.blind & (self.finish < horizon))
+        alike = (text == 0) & (downs == 0)
         unclear = by_hand & ~alike & ((ups > 1) | (downs > 1))
         switches = np.flatnonzero(~by_hand[self.element])
         mine = self.only(switches)
-        stuck = first_stuck(mine.kind, mine.element, mine.start, mine.finish, elements, 1, horizon)
+        stuck = first_unlinearizable(mine.kind, mine.element, mine.start, mine.finish, elements, 1, horizon)
         if stuck >= 0:
             return int(switches[stuck]), unclear
         others = np.flatnonzero((by_hand & ~unclear)[self.element])
         mine = self.only(others)
-        stuck = first_misplaced(
+        stuck = first_unlinearizable_operation(
             mine.kind, mine.blind, mine.element, mine.start, mine.finish, elements, horizon
         )
         return int(others[stuck]) if stuck >= 0 else -1, unclear
@@ -108,16 +114,16 @@ class _Presence:
 
 def _check_by_element(calls: Calls) -> Violation | None:
     everything = np.arange(len(calls))
-    element = ids_of(calls.arguments(everything))
-    adds, contains = calls.are("add"), calls.are("contains")
-    told = np.array([-1 if type(one) is not bool else int(one) for one in calls.results(everything)])
-    told[calls.crashed] = -1
-    if (told[contains] < 0).any():
+    element = assign_value_ids(calls.arguments(everything))
+    adds, contains = calls.mask_of_function("add"), calls.mask_of_function("contains")
+    text = np.array([-1 if type(one) is not bool else int(one) for one in calls.results(everything)])
+    text[calls.crashed] = -1
+    if (text[contains] < 0).any():
         raise ModelFailed("contains gives true or false, and nothing else")
-    inside = np.where(contains, told == 1, adds == (told == 0))  # an add that changed nothing saw the element
-    watches = contains | (told == 0)
+    inside = np.where(contains, text == 1, adds == (text == 0))  # an add that changed nothing saw the element
+    watches = contains | (text == 0)
     kind = np.where(watches, np.where(inside, SEES_UP, SEES_DOWN), np.where(adds, UP, DOWN)).astype(np.int8)
-    presence = _Presence(kind, (told < 0) & ~calls.crashed, element, calls.start, calls.finish)
+    presence = _ElementOperations(kind, (text < 0) & ~calls.crashed, element, calls.start, calls.finish)
     stuck, unclear = presence.find_stuck(calls.horizon)
     if stuck >= 0:
         return _element_violation(calls, presence, stuck)
@@ -129,7 +135,7 @@ def _check_by_element(calls: Calls) -> Violation | None:
     return None
 
 
-def _element_violation(calls: Calls, presence: _Presence, stuck: int) -> Violation:
+def _element_violation(calls: Calls, presence: _ElementOperations, stuck: int) -> Violation:
     """Build the violation from the operations on the stuck operation's element, without unneeded
     observers."""
     mine = np.flatnonzero(presence.element == presence.element[stuck])
@@ -150,7 +156,7 @@ def _element_violation(calls: Calls, presence: _Presence, stuck: int) -> Violati
 
 
 @njit(cache=True, nogil=True)
-def first_misplaced(
+def first_unlinearizable_operation(
     kind: NDArray[np.int8],
     blind: NDArray[np.bool_],
     element: NDArray[np.int64],
@@ -215,7 +221,7 @@ def first_misplaced(
 def _check_by_reads(calls: Calls, adds: Positions, reads: Positions) -> Violation | None:
     views: list[list[Any]] = [list(view or ()) for view in calls.results(reads)]
     sizes = np.array([len(view) for view in views], np.int64)
-    ids = ids_of(calls.arguments(adds) + [element for view in views for element in view])
+    ids = assign_value_ids(calls.arguments(adds) + [element for view in views for element in view])
     added, shown = ids[: len(adds)], ids[len(adds) :]
     reader = np.repeat(np.arange(len(reads)), sizes)
     elements = int(ids.max(initial=-1)) + 1
@@ -264,17 +270,17 @@ def _order_violation(calls: Calls, one: int, cause: int, read: int) -> Violation
 
     If both are adds, `read` is the read that proves their order.
     """
-    said = f"{calls.describe(one)}, and afterwards {calls.describe(cause)}"
-    first_is_add, cause_is_add = calls.are("add")[[one, cause]].tolist()
+    text = f"{calls.describe(one)}, and afterwards {calls.describe(cause)}"
+    first_is_add, cause_is_add = calls.mask_of_function("add")[[one, cause]].tolist()
     if first_is_add and cause_is_add:
-        said += f", but {calls.describe(read)}, which has the later element but not the earlier"
-        return calls.violation("Lost element", f"{said}.", [one, cause, read], read)
+        text += f", but {calls.describe(read)}, which has the later element but not the earlier"
+        return calls.violation("Lost element", f"{text}.", [one, cause, read], read)
     if first_is_add:
-        return calls.violation("Lost element", f"{said}, without that element.", [one, cause], cause)
+        return calls.violation("Lost element", f"{text}, without that element.", [one, cause], cause)
     if cause_is_add:
-        return calls.violation("From the future", f"{said}.", [one, cause], one)
+        return calls.violation("From the future", f"{text}.", [one, cause], one)
     return calls.violation(
-        "Lost element", f"{said}, which lacks an element of the earlier read.", [one, cause], cause
+        "Lost element", f"{text}, which lacks an element of the earlier read.", [one, cause], cause
     )
 
 
@@ -319,3 +325,7 @@ def _disagreement_violation(
     one, other = int(reads[smaller]), int(reads[larger])
     summary = f"{calls.describe(one)}, and {calls.describe(other)}: each has an element that the other lacks."
     return calls.violation("Reads disagree", summary, [one, other], other)
+
+
+# Earlier names.
+first_misplaced = first_unlinearizable_operation

@@ -40,23 +40,23 @@ from splitbrain.checkers.linearizability.monitors._containers import (
     Container,
     Elements,
     Moments,
+    build_container,
     check_container,
     check_emptiness,
-    container,
-    cover,
-    empty_moments,
-    first_within,
+    find_minimal_cover,
+    first_allowed_moment,
+    possibly_empty_mask,
     shrink_elements,
 )
 from splitbrain.checkers.linearizability.monitors._trees import (
-    GONE,
+    EXCLUDED,
     NONE,
     Tree,
-    greatest,
+    build_tree,
+    decrement_cover,
+    range_argmax,
     set_value,
     take_uncovered,
-    tree_of,
-    uncover,
 )
 from splitbrain.harness.kernels.cache import njit
 
@@ -67,7 +67,7 @@ def monitor(calls: Calls) -> Violation | None:
     if isinstance(checked, Violation):
         return checked
     box, allowed = checked
-    nest = _Nest.of_certain(box)
+    nest = _BottomRemoval.from_certain_elements(box)
     if nest.stuck >= 0:
         return _no_bottom_violation(box, nest)
     if not len(nest.late):
@@ -78,17 +78,17 @@ def monitor(calls: Calls) -> Violation | None:
 def _is_invalid(calls: Calls) -> bool:
     """Return whether the history is certainly not linearizable, without building an explanation."""
     try:
-        box = container(calls)
+        box = build_container(calls)
     except Ambiguous:
         return False
-    if isinstance(box, Violation) or check_emptiness(box, empty_moments(box)) is not None:
+    if isinstance(box, Violation) or check_emptiness(box, possibly_empty_mask(box)) is not None:
         return True
-    nest = _Nest.of_certain(box)
+    nest = _BottomRemoval.from_certain_elements(box)
     return nest.stuck >= 0 or len(_unexplained_missing(box, nest)) > 0
 
 
 @dataclass(frozen=True, slots=True)
-class _Nest:
+class _BottomRemoval:
     """The result of repeatedly removing the bottom elements of a stack's stretches, one per turn."""
 
     elements: Elements
@@ -110,51 +110,53 @@ class _Nest:
     """For each missing element, the turn whose stretch sets its deadline, or -1."""
 
     @classmethod
-    def of_certain(cls, box: Container) -> _Nest:
+    def from_certain_elements(cls, box: Container) -> _BottomRemoval:
         """Run the removal on the solid elements. Missing elements are excluded if any pop crashed."""
         elements = box.elements
-        return cls.of(elements, elements.solid & ~(elements.missing & (len(box.crashed) > 0)))
+        return cls.of(elements, elements.certainly_present & ~(elements.missing & (len(box.crashed) > 0)))
 
     @classmethod
-    def of(cls, elements: Elements, certain: NDArray[np.bool_]) -> _Nest:
+    def of(cls, elements: Elements, certain: NDArray[np.bool_]) -> _BottomRemoval:
         which = np.flatnonzero(certain)
         which = which[np.argsort(elements.put_finish[which], kind="stable")]
         late = np.flatnonzero(elements.missing & ~certain)
         late = late[np.argsort(elements.put_finish[late], kind="stable")]
         mine = elements.only(which)
-        removed, first, last, stuck, deadline, reason = unnest(
+        removed, first, last, stuck, deadline, reason = remove_bottom_elements(
             mine.put_start, mine.put_finish, mine.take_start, mine.take_finish,
             np.argsort(np.concatenate([mine.put_finish, mine.take_start]), kind="stable"),
             elements.put_start[late], elements.put_finish[late], NEVER,
         )  # fmt: skip
         return cls(elements, which, removed, first, last, int(stuck), late, deadline, reason)
 
-    def stretch(self, turn: int) -> list[int]:
+    def covering_elements_of_turn(self, turn: int) -> list[int]:
         """Return the fewest elements that remained in this turn and cover its stretch."""
         there = self.which[(self.removed < 0) | (self.removed >= turn)]
-        chosen, _ = cover(self.elements.only(there), int(self.first[turn]), int(self.last[turn]))
+        chosen, _ = find_minimal_cover(self.elements.only(there), int(self.first[turn]), int(self.last[turn]))
         return [int(one) for one in there[chosen]]
 
 
-def _no_bottom_violation(box: Container, nest: _Nest) -> Violation:
+def _no_bottom_violation(box: Container, nest: _BottomRemoval) -> Violation:
     """Build the violation for a stretch that has no possible bottom element."""
     elements = box.elements
-    chosen = shrink_elements(box, nest.stretch(nest.stuck), [], _is_invalid)
+    chosen = shrink_elements(box, nest.covering_elements_of_turn(nest.stuck), [], _is_invalid)
     stuck = int(elements.take[chosen[0]])
     if len(chosen) == 2 and stuck >= 0:
         lower, upper = chosen
         summary = (
-            f"{box.take_of(lower)}, but {box.name(upper)} was above it: {box.put_of(lower)}, then "
-            f"{box.put_of(upper)}, and " + _describe_pop(box, upper) + "."
+            f"{box.describe_take(lower)}, but {box.name(upper)} was above it: "
+            f"{box.describe_put(lower)}, then "
+            f"{box.describe_put(upper)}, and " + _describe_pop(box, upper) + "."
         )
     else:
         names = ", ".join(box.name(one) for one in chosen[:SHOWN_MAX])
         names += f" and {len(chosen) - SHOWN_MAX} more" if len(chosen) > SHOWN_MAX else ""
         first = min(chosen, key=lambda one: int(elements.put_finish[one]))
         last = max(chosen, key=lambda one: int(elements.take_start[one]))
-        until = box.take_of(last) if elements.take[last] >= 0 else "the end"
+        until = box.describe_take(last) if elements.take[last] >= 0 else "the end"
         summary = (
-            f"One after another, {names} were on the stack without a break from {box.put_of(first)} until "
+            f"One after another, {names} were on the stack without "
+            f"a break from {box.describe_put(first)} until "
             f"{until}; so one of them lay at the bottom, but none can have been pushed first and popped last."
         )
     shown = box.operations_of(chosen)
@@ -164,10 +166,10 @@ def _no_bottom_violation(box: Container, nest: _Nest) -> Violation:
 def _describe_pop(box: Container, element: int) -> str:
     if box.elements.take[element] < 0:
         return "no client popped it"
-    return f"it was popped only later: {box.take_of(element)}"
+    return f"it was popped only later: {box.describe_take(element)}"
 
 
-def _unexplained_missing(box: Container, nest: _Nest) -> NDArray[np.int64]:
+def _unexplained_missing(box: Container, nest: _BottomRemoval) -> NDArray[np.int64]:
     """Return missing elements, earliest deadline first, that outnumber the crashed pops begun in time.
 
     The result is empty if there are enough crashed pops.
@@ -178,30 +180,33 @@ def _unexplained_missing(box: Container, nest: _Nest) -> NDArray[np.int64]:
     return urgent[: short[0] + 1] if len(short) else urgent[:0]
 
 
-def _check_missing_elements(box: Container, nest: _Nest) -> Violation | None:
+def _check_missing_elements(box: Container, nest: _BottomRemoval) -> Violation | None:
     """Return a violation if more missing elements must have left than crashed pops can have taken."""
     elements = box.elements
     urgent = _unexplained_missing(box, nest)
     if not len(urgent):
         return None
     turns = sorted({int(turn) for turn in nest.reason[urgent]})
-    around = [one for turn in turns for one in nest.stretch(turn)]
-    crashed = box.crashed_before(int(nest.deadline[urgent[-1]]) - 1)
+    around = [one for turn in turns for one in nest.covering_elements_of_turn(turn)]
+    crashed = box.crashed_takes_before(int(nest.deadline[urgent[-1]]) - 1)
     missing = nest.late[urgent].tolist()
     chosen = shrink_elements(box, [*around, *missing], crashed, _is_invalid)
     around, missing = [one for one in around if one in chosen], [one for one in missing if one in chosen]
     last = max(around, key=lambda one: int(elements.take_finish[one]))
     summary = (
-        f"{box.take_of(last)}, but {box.describe_missing(missing, crashed)}. Each was above it on the stack."
+        f"{box.describe_take(last)}, but {box.describe_missing(missing, crashed)}. "
+        "Each was above it on the stack."
     )
     shown = [*box.operations_of([*around, *missing]), *crashed]
     return box.calls.violation("Lost element", summary, shown, int(elements.take[last]))
 
 
-def _assign_crashed_pops(box: Container, nest: _Nest, allowed: NDArray[np.bool_]) -> Violation | None:
+def _assign_crashed_pops(
+    box: Container, nest: _BottomRemoval, allowed: NDArray[np.bool_]
+) -> Violation | None:
     """Assign a crashed pop to each missing element. Raises Ambiguous if the result is not linearizable."""
     elements, calls = box.elements, box.calls
-    chosen = first_within(allowed, calls.start[box.empty], calls.finish[box.empty])
+    chosen = first_allowed_moment(allowed, calls.start[box.empty], calls.finish[box.empty])
     chosen = np.append(np.unique(chosen) + 1, NEVER)  # a pop at or before that moment began before this
     pushed = elements.put_finish[nest.late]
     deadline = np.minimum(nest.deadline, chosen[np.searchsorted(chosen, pushed, side="right")])
@@ -213,13 +218,13 @@ def _assign_crashed_pops(box: Container, nest: _Nest, allowed: NDArray[np.bool_]
     left = elements.take_start.copy()
     left[nest.late[urgent[: len(given)]]] = given
     explained = replace(elements, take_start=left)
-    if _Nest.of(explained, explained.solid).stuck >= 0:
+    if _BottomRemoval.of(explained, explained.certainly_present).stuck >= 0:
         raise Ambiguous(doubt)
     return None
 
 
 @njit(cache=True, nogil=True)
-def unnest(
+def remove_bottom_elements(
     put_start: Moments,
     put_finish: Moments,
     take_start: Moments,
@@ -231,7 +236,7 @@ def unnest(
 ) -> tuple[NDArray[np.int64], Moments, Moments, int, Moments, NDArray[np.int64]]:
     """Remove bottom elements until none is left or a stretch has no bottom.
 
-    Return the fields `removed`, `first`, `last`, `stuck`, `deadline` and `reason` of `_Nest`.
+    Return the fields `removed`, `first`, `last`, `stuck`, `deadline` and `reason` of `_BottomRemoval`.
 
     The elements and the missing ("late") elements are sorted by the finish of their pushes. `order` sorts the
     endpoints of the certainly-inside intervals: all push finishes, followed by all pop starts. Between two
@@ -255,11 +260,11 @@ def unnest(
         puts_before[at + 1] = puts_before[at] + is_put
         if at < len(inside):
             inside[at] = 2 * puts_before[at + 1] - (at + 1)
-    least = tree_of(inside, GONE, False)
+    least = build_tree(inside, EXCLUDED, False)
     added = np.zeros_like(least)
-    waiting = tree_of(-put_start, NONE, True)  # elements whose put began too late for a bottom
-    ready = tree_of(np.full(count, NONE), NONE, True)  # the others
-    unsettled = tree_of(-late_start, NONE, True)
+    waiting = build_tree(-put_start, NONE, True)  # elements whose put began too late for a bottom
+    ready = build_tree(np.full(count, NONE), NONE, True)  # the others
+    unsettled = build_tree(-late_start, NONE, True)
     _set_deadlines(unsettled, late_start, late_finish, -1, moment[0], deadline, reason, never, -1)
     _set_deadlines(unsettled, late_start, late_finish, moment[-1], never, deadline, reason, never, -1)
 
@@ -303,18 +308,18 @@ def unnest(
         first[turn], last[turn] = moment[begin], moment[end]
         low, high = puts_before[begin], puts_before[end]
         while True:
-            element = greatest(waiting, low, high)
+            element = range_argmax(waiting, low, high)
             if element < 0 or put_start[element] > moment[begin]:
                 break
             set_value(waiting, element, NONE)
             set_value(ready, element, take_finish[element])
-        bottom = greatest(ready, low, high)
+        bottom = range_argmax(ready, low, high)
         if bottom < 0 or take_finish[bottom] < moment[end]:
             return removed, first, last, turn, deadline, reason
         removed[bottom] = turn
         set_value(ready, bottom, NONE)
         search_first, search_end = rank[bottom], rank[count + bottom]
-        uncover(least, added, search_first, search_end)
+        decrement_cover(least, added, search_first, search_end)
         if take_finish[bottom] < limit:
             stretches[split, 2], stretches[split, 3] = take_finish[bottom], turn
         turn += 1
@@ -336,8 +341,12 @@ def _set_deadlines(
     stretch."""
     first: int = np.searchsorted(late_finish, after, side="right")  # type: ignore[assignment]
     while True:
-        element = greatest(unsettled, first, len(late_start))
+        element = range_argmax(unsettled, first, len(late_start))
         if element < 0 or late_start[element] >= before:
             return
         set_value(unsettled, element, NONE)
         deadline[element], reason[element] = limit, cause
+
+
+# Earlier names.
+unnest = remove_bottom_elements

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from splitbrain.checkers._common.values import FOUND_OUT
+from splitbrain.checkers._common.values import INFER_INITIAL
 from splitbrain.checkers.elle.analysis import Analysis, Options, analyse
 from splitbrain.checkers.elle.transactions import Workload, from_history
 from splitbrain.harness.history import BrokenHistory
@@ -23,7 +23,7 @@ def test_a_list_may_hold_something_at_first() -> None:
     texts = ("rx78 ax1", "rx781 ry7", "ay2 ry72")
     assert begun("list-append", {"x": [7, 8], "y": [7]}, *texts).valid == "valid"
     assert begun("list-append", None, *texts).valid == "invalid"
-    assert begun("list-append", FOUND_OUT, *texts).valid == "invalid"
+    assert begun("list-append", INFER_INITIAL, *texts).valid == "invalid"
     stale = begun("list-append", [7, 8], "ax1", "rx78")
     [case] = stale.cases["G-single-item-realtime"]
     assert "read x = [7 8], without" in case.summary
@@ -52,5 +52,5 @@ def test_what_was_there_at_first_must_not_be_written(workload: Workload, initial
 def test_a_stale_read_of_what_was_there_at_first_breaks_only_what_forbids_stale_reads() -> None:
     """Nobody wrote 9: it was there, though it was read late."""
     for model, valid in (("serializable", "valid"), ("strict-serializable", "invalid")):
-        assert begun("rw-register", FOUND_OUT, "wx1", "rx9", model=model).valid == valid
-    assert begun("rw-register", FOUND_OUT, "rx_", "wx1", "rx9", model="serializable").valid == "invalid"
+        assert begun("rw-register", INFER_INITIAL, "wx1", "rx9", model=model).valid == valid
+    assert begun("rw-register", INFER_INITIAL, "rx_", "wx1", "rx9", model="serializable").valid == "invalid"

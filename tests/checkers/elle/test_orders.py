@@ -14,7 +14,7 @@ from splitbrain.checkers.elle import orders, witness
 from splitbrain.checkers.elle._graph import RW, WR, WW
 from splitbrain.checkers.elle.analysis import Options, analyse
 from splitbrain.checkers.elle.graph import Graph
-from splitbrain.checkers.elle.orders import Supposition, Write, refute
+from splitbrain.checkers.elle.orders import AssumedOrder, Write, refute_all_orders
 from splitbrain.checkers.elle.transactions import from_history
 from tests.support.elle.small_histories import history_of
 
@@ -95,9 +95,9 @@ def graph_of(case: Case) -> Graph:
 @settings(deadline=None)  # kernels are loaded
 @given(case=cases())
 def test_what_is_refuted_is_wrong_in_every_order_and_nothing_else_is(family: str, case: Case) -> None:
-    wrong = refute(graph_of(case), family, 0, case.keys)
+    wrong = refute_all_orders(graph_of(case), family, 0, case.keys)
     explained = any(
-        not is_cyclic([*case.edges, *(edge for pair in order for edge in Supposition(*pair).edges)], family)
+        not is_cyclic([*case.edges, *(edge for pair in order for edge in AssumedOrder(*pair).edges)], family)
         for order in every_order(case.keys)
     )
     assert bool(wrong) != explained
@@ -107,7 +107,7 @@ def test_what_is_refuted_is_wrong_in_every_order_and_nothing_else_is(family: str
 @settings(deadline=None)  # kernels are loaded
 @given(case=cases())
 def test_a_proof_has_a_cycle_for_every_order(family: str, case: Case) -> None:
-    wrong = refute(graph_of(case), family, 0, case.keys)
+    wrong = refute_all_orders(graph_of(case), family, 0, case.keys)
     supposed = [{(s.first.micro, s.second.micro) for s in one.supposed.values()} for one in wrong]
     for chosen in product(*(permutations(writes) for writes in case.keys)) if wrong else ():
         place = {write.micro: at for writes in chosen for at, write in enumerate(writes)}
@@ -118,7 +118,7 @@ def test_a_proof_has_a_cycle_for_every_order(family: str, case: Case) -> None:
         for step, to in zip(steps, (*steps[1:], steps[0]), strict=True):
             edge = step.transaction, to.transaction, step.kind
             made.append(edge)
-            if edge in one.supposed and step.premise == orders.SUPPOSED:
+            if edge in one.supposed and step.premise == orders.ASSUMED:
                 assert edge in one.supposed[edge].edges
             else:
                 assert edge in case.edges
@@ -145,7 +145,7 @@ def test_each_case_says_what_it_supposes() -> None:
         told, "12", ("T3's 5 came before T4's 6 in y", "T4's 6 came before T3's 5 in y"), strict=True
     ):
         assert summary.startswith(f"G-nonadjacent-item: {either} Case {number} of 2, if {order}. T1: ")
-        assert f": supposing that {order}, which nobody saw;" in summary
+        assert f": supposing that {order}, which no read shows;" in summary
 
 
 def test_of_a_long_history_some_transactions_prove_that_no_order_explains_it(
@@ -154,7 +154,7 @@ def test_of_a_long_history_some_transactions_prove_that_no_order_explains_it(
     done: list[list[Any]] = [*([["w", "z", value]] for value in range(9)), *BLIND]
     history = from_history(history_of(*((type_, 0, one) for one in done for type_ in ("invoke", "ok"))))
     monkeypatch.setattr(orders, "TRANSACTIONS_MAX", 8)
-    monkeypatch.setattr(witness, "NEAR", 1)
+    monkeypatch.setattr(witness, "NEIGHBOURHOOD_RADIUS", 1)
     analysis = analyse(history, "rw-register", Options(("snapshot-isolation",)))
     assert analysis.broken == ["G-nonadjacent-item"]
 
@@ -172,6 +172,7 @@ def test_that_not_all_orders_were_tried_is_told(monkeypatch: pytest.MonkeyPatch)
             analysis = analyse(history, "rw-register", snapshots)
         assert analysis.valid == "unknown"
         assert analysis.verdict().summary == (
-            f"Not decided whether snapshot-isolation holds for 4 transactions: nobody saw the order of some "
+            "Not decided whether snapshot-isolation holds for 4 transactions: "
+            "no read shows the order of some "
             f"writes, and {why}."
         )

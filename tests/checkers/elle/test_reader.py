@@ -10,7 +10,12 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from splitbrain.checkers.elle import reader
-from splitbrain.checkers.elle.transactions import NotTransactions, Transactions, from_history, of_workload
+from splitbrain.checkers.elle.transactions import (
+    NotTransactions,
+    Transactions,
+    from_history,
+    validate_workload,
+)
 from splitbrain.harness.history import BrokenHistory, History, Op, OpType, edn, formats
 
 Event = dict[str, Any]
@@ -325,7 +330,7 @@ def test_another_workload_is_said_to_be_one(tmp_path: Path) -> None:
     file = tmp_path / "history.jsonl"
     file.write_text(LINE % (0, 0, "invoke", 0, 1) + LINE % (1, 1, "ok", 0, 1))
     with pytest.raises(NotTransactions, match="that is list-append, not rw-register"):
-        of_workload(reader.read(file), "rw-register")
+        validate_workload(reader.read(file), "rw-register")
     file.write_text('{"index":0,"time":0,"type":"invoke","process":0,"f":"read"}\n')
     with pytest.raises(NotTransactions, match="no transaction"):
         reader.read(file)
@@ -335,4 +340,4 @@ def test_nothing_cannot_be_written(tmp_path: Path) -> None:
     file = tmp_path / "history.jsonl"
     file.write_text('{"index":0,"time":0,"type":"invoke","process":0,"f":"txn","value":[["w","x",null]]}\n')
     with pytest.raises(BrokenHistory, match="key x is written nothing"):
-        of_workload(reader.read(file), "rw-register")
+        validate_workload(reader.read(file), "rw-register")

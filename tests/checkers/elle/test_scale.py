@@ -104,7 +104,7 @@ def random_graph(nodes: int, edges: int, seed: int) -> Graph:
 @pytest.mark.parametrize("seed", range(20))
 def test_the_kinds_of_cycles_in_a_random_graph_are_those_that_walking_it_finds(seed: int) -> None:
     graph = random_graph(9, 7 + seed, seed)
-    found = {cycle.type.split("-item")[0] for cycle in cycles.find(graph, 0, 1000, 1, {}).cycles}
+    found = {cycle.type.split("-item")[0] for cycle in cycles.find_cycles(graph, 0, 1000, 1, {}).cycles}
     walked = kinds_by_walking(graph)
     # A kind is shown unless a worse one of its component implies it.
     assert found <= walked
@@ -145,7 +145,7 @@ def kind_of(kinds: list[int]) -> str:
 
 def test_a_search_that_is_cut_short_says_that_there_is_a_cycle_and_shows_none() -> None:
     graph = random_graph(60_000, 240_000, 1)
-    cut = cycles.find(graph, 0, 0, 1, {})
+    cut = cycles.find_cycles(graph, 0, 0, 1, {})
     assert not cut.cycles
     assert set(cut.proven) == {
         "PL-1-cycle-exists",
@@ -159,7 +159,7 @@ def test_a_search_that_is_cut_short_says_that_there_is_a_cycle_and_shows_none() 
 def test_a_huge_component_is_searched_in_bounded_time() -> None:
     graph = random_graph(60_000, 240_000, 1)
     began = time.process_time()
-    found = cycles.find(graph, 0, 100, 1, {})
+    found = cycles.find_cycles(graph, 0, 100, 1, {})
     assert {cycle.type for cycle in found.cycles} >= {"G0", "G-single-item"}
     assert time.process_time() - began < 5.0
 
@@ -213,7 +213,8 @@ def test_if_inference_is_cut_short_what_was_not_found_is_not_ruled_out(
     analysis = analyse(stale, REGISTERS, Options(("serializable",)))
     assert analysis.valid == "unknown"
     assert (
-        "nobody saw the order of some writes, and not all orders of more than 3" in analysis.verdict().summary
+        "no read shows the order of some writes, and not all orders of more than 3"
+        in analysis.verdict().summary
     )
     # What reads name is known all the same.
     assert analyse(stale, REGISTERS, Options(("read-committed",))).valid == "valid"

@@ -21,9 +21,9 @@ from hypothesis import strategies as st
 
 from splitbrain.checkers.elle import consistency, rules
 from splitbrain.checkers.elle.analysis import Options, analyse
-from splitbrain.checkers.elle.guarantees import GUARANTEES, OF_PRAM, stronger
+from splitbrain.checkers.elle.guarantees import GUARANTEES, OF_PRAM, implying_model
 from splitbrain.checkers.elle.transactions import Workload, from_history
-from splitbrain.checkers.elle.visibility import SIGHTS
+from splitbrain.checkers.elle.visibility import VISIBILITY_RULES
 from splitbrain.harness.history import History
 from tests.checkers.elle.conftest import Analyse, Row
 from tests.support import campaigns
@@ -63,7 +63,7 @@ def test_guarantees_promised_together_are_broken_if_and_only_if_nothing_keeps_al
         if analysis.nothing:
             return
         expected = "valid" if guaranteed(history, *promised) else "invalid"
-        model = stronger(promised)
+        model = implying_model(promised)
         if expected == "valid" and model and not is_explained(single_operations(history), model):
             expected = "invalid" if OF_PRAM.issubset(promised) else "unknown"
         events = [(op.process, op.type, op.value) for op in history.ops]
@@ -196,7 +196,9 @@ def test_the_newest_and_the_oldest_of_what_a_client_appended_count_not_the_last_
         ("writes-follow-reads", sessions("rx21; ax3; ax2", "ax1")),
     ):
         stronger = {
-            name for name in consistency.MODELS if guarantee in consistency.weaker(consistency.model(name))
+            name
+            for name in consistency.MODELS
+            if guarantee in consistency.implied_models(consistency.canonical_model_name(name))
         }
         assert {"causal", "strong-session-serializable", guarantee} <= stronger
         for name in sorted(stronger):
@@ -235,7 +237,7 @@ def test_many_appends_that_nobody_read_are_judged_under_every_model(analysed: An
 @pytest.mark.parametrize("workload", ["list-append", "rw-register"])
 def test_longer_histories_agree_where_the_definition_needs_no_search(workload: Workload) -> None:
     for seed in range(2000 if campaigns.IS_NIGHTLY else 40):
-        agree(executed(Random(seed), workload, transactions=12), workload, (*SIGHTS, *GUARANTEES))
+        agree(executed(Random(seed), workload, transactions=12), workload, (*VISIBILITY_RULES, *GUARANTEES))
 
 
 def test_who_does_not_read_what_it_appended_breaks_read_your_writes_and_all_that_is_stronger(
@@ -243,12 +245,12 @@ def test_who_does_not_read_what_it_appended_breaks_read_your_writes_and_all_that
 ) -> None:
     rows = sessions("ax1; rx")
     for name in (*consistency.MODELS, *consistency.SYNONYMS):
-        promises = "read-your-writes" in consistency.weaker(consistency.model(name))
+        promises = "read-your-writes" in consistency.implied_models(consistency.canonical_model_name(name))
         assert (analysed("list-append", rows, name).valid == "invalid") == promises, name
     assert {"PRAM", "causal", "session-serializable", "sequential", "linearizable"} <= {
         name
         for name in (*consistency.MODELS, *consistency.SYNONYMS)
-        if "read-your-writes" in consistency.weaker(consistency.model(name))
+        if "read-your-writes" in consistency.implied_models(consistency.canonical_model_name(name))
     }
 
 
@@ -317,4 +319,4 @@ def test_the_reason_names_what_each_saw(analysed: Analyse) -> None:
 
 def test_every_model_has_a_rule_and_the_documentation_says_which() -> None:
     assert set(rules.RULES) == set(consistency.MODELS)
-    assert rules.page() in (Path(__file__).parents[3] / "docs/reference/transactions.md").read_text()
+    assert rules.format_tables() in (Path(__file__).parents[3] / "docs/reference/transactions.md").read_text()

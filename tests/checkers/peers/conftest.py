@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from splitbrain.checkers._common.register_columns import FailedCas
-from splitbrain.checkers._common.values import FOUND_OUT
+from splitbrain.checkers._common.values import INFER_INITIAL
 from splitbrain.checkers.catalogue import checker_named
 from splitbrain.checkers.linearizability.linearizable import Linearizable
 from splitbrain.harness.history.formats import read
@@ -25,7 +25,7 @@ def judged(tmp_path: Path) -> Judged:
     function and, in EDN, the value: "0 invoke write 1; 0 ok write 1"."""
 
     def judge(
-        model: str, events: str, initial: Any = FOUND_OUT, failed_cas: FailedCas = "dropped"
+        model: str, events: str, initial: Any = INFER_INITIAL, failed_cas: FailedCas = "dropped"
     ) -> Verdict:
         lines = []
         for event in filter(None, map(str.strip, events.split(";"))):

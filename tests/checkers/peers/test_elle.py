@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 import pytest
 
-from splitbrain.checkers._common.values import FOUND_OUT
+from splitbrain.checkers._common.values import INFER_INITIAL
 from splitbrain.checkers.elle import consistency
 from splitbrain.checkers.elle.analysis import Options, analyse
 from splitbrain.checkers.elle.transactions import Workload, from_history
@@ -202,7 +202,7 @@ def test_histories_get_elles_verdicts_and_anomalies(workload: Workload, case: Ca
     transactions = from_history(recorded(case.rows, lists=workload == "list-append"))
     for asked, told in case.asked.items():
         models, anomalies = ((), (asked,)) if asked in consistency.ANOMALIES else ((asked,), ())
-        analysis = analyse(transactions, workload, Options(models, anomalies, initial=FOUND_OUT))
+        analysis = analyse(transactions, workload, Options(models, anomalies, initial=INFER_INITIAL))
         valid = {"-": "valid", "?": "unknown"}.get(told, "invalid")
         assert analysis.valid == valid, (asked, analysis.verdict().summary)
         assert valid != "invalid" or set(told.split()) <= set(analysis.broken), asked
@@ -226,6 +226,6 @@ def test_histories_get_elles_verdicts_and_anomalies(workload: Workload, case: Ca
     ],
 )
 def test_anomalies_rule_out_the_models_that_elle_says(anomalies: str, weakest: str, also: str) -> None:
-    ruled_out, stronger = consistency.boundary(anomalies.split())
+    ruled_out, stronger = consistency.ruled_out_models(anomalies.split())
     assert ruled_out == sorted(weakest.split())
     assert set(also.split()) <= set(stronger)

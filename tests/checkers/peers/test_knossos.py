@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from splitbrain.checkers._common.values import FOUND_OUT
+from splitbrain.checkers._common.values import INFER_INITIAL
 from splitbrain.checkers.linearizability.linearizable import Linearizable
 from splitbrain.harness.history import BrokenHistory
 from splitbrain.harness.history.formats import read
@@ -83,6 +83,6 @@ def test_recorded_histories_get_the_verdict_of_their_folder(folder: str, expecte
     files = sorted((RECORDED / folder).glob("*.edn"))
     assert files
     for file in files:
-        verdict = Linearizable(folder.partition("/")[0], initial=FOUND_OUT).check(read(file))
+        verdict = Linearizable(folder.partition("/")[0], initial=INFER_INITIAL).check(read(file))
         nothing = verdict.summary.startswith("There is nothing to judge")
         assert verdict.valid == ("unknown" if nothing else expected), (file, verdict.summary)

@@ -9,7 +9,7 @@ import pytest
 
 from splitbrain.checkers.elle.cli import main as elle_py
 from splitbrain.harness import cli
-from splitbrain.harness.kernels.cache import TOLD
+from splitbrain.harness.kernels.cache import COMPILING_MESSAGE
 
 SPLITBRAIN, ELLE = "splitbrain check --model=", "elle-py -m "
 
@@ -256,4 +256,4 @@ def test_a_history_is_judged_by_what_its_makers_meant(
         cli.main(["check", *f"--model={command.removeprefix(SPLITBRAIN)}".split(), str(file)])
     said = capsys.readouterr()
     lines = (said.out + said.err).splitlines(keepends=True)
-    assert told.format(file) in "".join(line for line in lines if TOLD not in line)
+    assert told.format(file) in "".join(line for line in lines if COMPILING_MESSAGE not in line)

@@ -111,9 +111,9 @@ VALUES = st.recursive(
 def test_the_timeline_reads_values_of_any_form(operations):
     foreign = history([event for f, value in operations for event in fault(f, value)])
     starts = sum(f.startswith("start-") for f, _ in operations)
-    found = timeline.faults(foreign)
+    found = timeline.injected_faults(foreign)
     assert len(found) == starts
-    assert sum(timeline.hits(one.value) for one in found) <= starts
+    assert sum(timeline.has_effect(one.value) for one in found) <= starts
     assert timeline.conditions(foreign)[0].whole
     assert timeline.Restarts(foreign).life("n1", -1) == 0
 

@@ -4,7 +4,15 @@ from typing import Any
 
 import pytest
 
-from splitbrain.harness.faults.timeline import Condition, Fault, conditions, faults, hits, last_heal_ns, meant
+from splitbrain.harness.faults.timeline import (
+    Condition,
+    Fault,
+    conditions,
+    describe_target,
+    has_effect,
+    injected_faults,
+    last_heal_ns,
+)
 from splitbrain.harness.history import NEMESIS, History, Op
 
 NODES = ("n1", "n2", "n3")
@@ -142,7 +150,7 @@ def test_after_a_disk_was_broken_nothing_is_known_but_a_slow_one_changes_nothing
     ],
 )
 def test_a_fault_that_hit_nobody_is_known_by_its_completion(value: Any, hit: bool) -> None:
-    assert hits(value) == hit
+    assert has_effect(value) == hit
 
 
 def test_a_fault_lasts_until_the_stop_of_its_kind_or_the_next_one_in_its_place_or_the_end() -> None:
@@ -151,7 +159,7 @@ def test_a_fault_lasts_until_the_stop_of_its_kind_or_the_next_one_in_its_place_o
         "cut": [],
         "leaders": [[0.000000015, "n1"], [0.000000025, None], [0.000000033, "n2"], [0.000000035, "n2"]],
     }
-    assert faults(
+    assert injected_faults(
         history(
             (10, "start-partition", "one"),
             (12, "start-partition", cut),
@@ -174,7 +182,7 @@ def test_a_fault_lasts_until_the_stop_of_its_kind_or_the_next_one_in_its_place_o
 def test_a_fault_that_takes_a_while_begins_when_it_has_found_whom_it_hits() -> None:
     restart = {"change": "restart", "nodes": ["n1", "n2"], "waited": 0.5}
     second = 10**9
-    (fault,) = faults(
+    (fault,) = injected_faults(
         history(
             (1 * second, "start-membership", ["all", "restart"]),
             (6 * second, "start-membership", restart),
@@ -197,7 +205,7 @@ def test_a_fault_ends_with_whatever_undoes_it() -> None:
         (40, "stop-kill", None),
         (41, "stop-kill", {"nodes": []}),
     )
-    assert [(one.kind, one.begin_ns, one.end_ns) for one in faults(both)] == [
+    assert [(one.kind, one.begin_ns, one.end_ns) for one in injected_faults(both)] == [
         ("pause", 11, 20),
         ("kill", 21, 30),
     ]
@@ -206,7 +214,7 @@ def test_a_fault_ends_with_whatever_undoes_it() -> None:
 
 def test_who_fell_into_traps_is_told_when_they_are_taken_away() -> None:
     traps = {"nodes": ["n1", "n2"], "step": "written", "record": "snapshot"}
-    (fault,) = faults(
+    (fault,) = injected_faults(
         history(
             (10, "start-crash-point", ["all", "written", "snapshot"]),
             (11, "start-crash-point", traps),
@@ -229,4 +237,4 @@ def test_who_fell_into_traps_is_told_when_they_are_taken_away() -> None:
 def test_a_fault_is_called_by_whom_it_was_to_hit_and_what_was_to_happen_there(
     value: Any, said: str | None
 ) -> None:
-    assert meant(value) == said
+    assert describe_target(value) == said

@@ -71,7 +71,7 @@ def test_what_edn_takes_for_equal_is_one_value(one: str, other: str) -> None:
     [("0", 0), ("nil", None), ("null", None), (":x", ":x"), ('{"x": 0}', {"x": 0}), ("{x 0}", {"x": 0})],
 )
 def test_a_value_on_the_command_line_is_edn_or_json(text: str, value: Any) -> None:
-    assert edn.value(text) == value
+    assert edn.parse_value(text) == value
 
 
 def test_forms_know_their_line() -> None:
@@ -164,4 +164,4 @@ def test_enclosing_vectors_may_follow_each_other_and_be_discarded():
 @pytest.mark.parametrize("text", ["[" * 300 + "]" * 300, "[" * 100_000, "9" * 5000, "0x" + "f" * 5000])
 def test_a_typed_value_that_is_too_large_is_an_error(text):
     with pytest.raises(edn.TooLarge):
-        edn.value(text)
+        edn.parse_value(text)

@@ -9,7 +9,7 @@ from random import Random
 
 import pytest
 
-from splitbrain.checkers._common.values import FOUND_OUT
+from splitbrain.checkers._common.values import INFER_INITIAL
 from splitbrain.checkers.linearizability.linearizable import Linearizable
 from splitbrain.harness.history import History, Op, edn
 from splitbrain.harness.history.formats import read
@@ -160,7 +160,7 @@ def forms(history, random):
 
 
 def verdict(history):
-    return Linearizable("cas-register", initial=FOUND_OUT).check(history).valid
+    return Linearizable("cas-register", initial=INFER_INITIAL).check(history).valid
 
 
 def completed(history):

@@ -14,7 +14,7 @@ from splitbrain.checkers.elle.cli import main as elle_py
 from splitbrain.harness import cli, limits
 from splitbrain.harness.history import stored
 from splitbrain.harness.history.formats import read
-from splitbrain.harness.kernels.cache import TOLD
+from splitbrain.harness.kernels.cache import COMPILING_MESSAGE
 from splitbrain.harness.report import embedded_run
 from splitbrain.harness.terminal import printable
 
@@ -39,7 +39,7 @@ def refusals(capsys, path, *options):
     for model in ("cas-register", "list-append"):
         assert elle_py(["-m", model, *options, str(path)]) == 255
     out, err = capsys.readouterr()
-    lines = [line for line in err.splitlines() if TOLD not in line]
+    lines = [line for line in err.splitlines() if COMPILING_MESSAGE not in line]
     assert (out, len(lines)) == ("", 4)
     assert max(map(len, lines)) < 2 * len(str(path)) + 150
     return lines
@@ -96,7 +96,7 @@ def test_an_option_changes_the_line_limit(capsys, tmp_path):
 @pytest.mark.parametrize("before", [0, 7, 250])
 def test_the_line_limit_is_exact(tmp_path, pack, before):
     path = tmp_path / "history"
-    with limits.adjusted(["line=100"]):
+    with limits.override_limits(["line=100"]):
         path.write_bytes(pack(b"\n" * before + b"#" * 100 + b"\n" + EVENT.encode()))
         assert len(read(path)) == 1
         path.write_bytes(pack(b"\n" * before + b"#" * 101 + b"\n" + EVENT.encode()))
@@ -107,7 +107,7 @@ def test_the_line_limit_is_exact(tmp_path, pack, before):
 def test_events_that_share_a_line_count_separately(tmp_path):
     path = tmp_path / "history"
     path.write_text(json.dumps([{"process": number, "type": "invoke"} for number in range(100)]))
-    with limits.adjusted(["line=100"]):
+    with limits.override_limits(["line=100"]):
         assert len(read(path)) == 100
 
 
@@ -116,7 +116,7 @@ def test_a_decompression_bomb_is_refused_but_a_large_history_is_not(capsys, tmp_
     path.write_bytes(gzip.compress(EVENT.encode() + b"\n" * (3 << 20)))
     assert all("--limit=unpacked=" in line for line in refusals(capsys, path, "--limit=unpacked=2M"))
     path.write_bytes(gzip.compress("".join(EVENT.replace("0", str(n)) for n in range(1000)).encode()))
-    with limits.adjusted(["unpacked=1K"]):
+    with limits.override_limits(["unpacked=1K"]):
         assert len(read(path)) == 1000
 
 

@@ -14,7 +14,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from splitbrain.harness.history import BrokenHistory, History, Op, encode, sidecar, stored
-from splitbrain.harness.history.columns import columns_of, values_of
+from splitbrain.harness.history.columns import build_columns, build_value_columns
 from splitbrain.harness.history.op import NotAnEvent, decode
 from splitbrain.harness.history.stored import Events
 
@@ -52,7 +52,7 @@ def scanned(lines: bytes) -> Events:
 
 def agree(events: Events, ops: list[Op]) -> None:
     """The columns say what the rows say."""
-    got, expected = events.columns, columns_of(ops)
+    got, expected = events.columns, build_columns(ops)
     assert events.values is not None and events.index is not None
     for column in ("time", "type", "process", "version"):
         assert np.array_equal(getattr(got, column), getattr(expected, column)), column
@@ -61,7 +61,7 @@ def agree(events: Events, ops: list[Op]) -> None:
         for columns in (got, expected):
             decoded = [getattr(columns, table)[code] for code in getattr(columns, codes)]
             assert decoded == [getattr(op, codes) for op in ops]
-    plain = values_of([op.value for op in ops])
+    plain = build_value_columns([op.value for op in ops])
     for i, kind in enumerate(events.values.kind.tolist()):
         if kind != 2:  # what it takes for an integer or a pair is one
             assert kind == plain.kind[i]
@@ -154,7 +154,7 @@ def test_a_history_read_twice_is_the_same_history(
     ops = [decode(encode(op)) for op in events(10, value)]
     path = written(tmp_path_factory.mktemp("run"), ops)
     first = History.read(path, keep=True)
-    assert sidecar.path_of(path).exists()
+    assert sidecar.cache_path(path).exists()
     again = History.read(path, keep=True)
     same(again, first)
     same(again, History(ops))
@@ -178,7 +178,7 @@ def test_a_large_history_is_read_by_the_kernel_and_the_same(
 ) -> None:
     path = written(tmp_path, [*events(200), Op(200, 10**6, "invoke", 7, 'odd "f"', None, {"a": [1.5, "é"]})])
     first = History.read(path, keep=True)
-    sidecar.path_of(path).unlink()
+    sidecar.cache_path(path).unlink()
     monkeypatch.setattr(stored, "_SCAN_BYTES", 0)
     same(History.read(path, keep=True), first)
     same(History.read(path, keep=True), first)
@@ -194,7 +194,7 @@ def test_an_event_that_contradicts_others_is_named_by_line_in_a_large_history_to
             BrokenHistory, match=r"history\.jsonl:7: a completion without .* process 3, ok read"
         ):
             History.read(path, keep=True)
-    assert not sidecar.path_of(path).exists()
+    assert not sidecar.cache_path(path).exists()
 
 
 def test_a_history_that_changed_is_read_again(tmp_path: Path) -> None:
@@ -224,7 +224,7 @@ def test_a_history_that_changed_is_read_again(tmp_path: Path) -> None:
 def test_a_torn_or_foreign_copy_is_ignored_with_a_word(tmp_path: Path, damage: Any, why: str) -> None:
     path = written(tmp_path, events(10))
     History.read(path, keep=True)
-    copy = sidecar.path_of(path)
+    copy = sidecar.cache_path(path)
     whole = copy.read_bytes()
     copy.write_bytes(damage(whole))
     history = History.read(path, keep=True)
@@ -250,13 +250,13 @@ def test_a_folder_that_cannot_be_written_is_no_error(tmp_path: Path, monkeypatch
     path = written(tmp_path, events(4))
     monkeypatch.setattr(Path, "write_bytes", refuse)
     assert History.read(path, keep=True).warnings == []
-    assert not sidecar.path_of(path).exists()
+    assert not sidecar.cache_path(path).exists()
 
 
 def test_a_reader_leaves_no_copy_unless_told_to(tmp_path: Path) -> None:
     path = written(tmp_path, events(4))
     History.read(path)
-    assert not sidecar.path_of(path).exists()
+    assert not sidecar.cache_path(path).exists()
 
 
 def test_rows_of_a_file_that_was_changed_meanwhile_are_refused(tmp_path: Path) -> None:

@@ -15,7 +15,7 @@ import numba
 import pytest
 from numba.core import event
 
-from splitbrain.harness.kernels.cache import _STATES_KEPT, TOLD, Compilation
+from splitbrain.harness.kernels.cache import _STATES_KEPT, COMPILING_MESSAGE, Compilation
 from splitbrain.harness.kernels.sources import SOURCES
 
 pytestmark = pytest.mark.xdist_group("compilation")  # a process that has loaded Numba is dear
@@ -45,26 +45,26 @@ def test_compilation_is_told_once_and_timed() -> None:
     outer = outer_of(inner)
     with event.install_listener("numba:compile", heard):
         assert outer(20) == 41  # type: ignore[operator]
-        assert told == [TOLD]
+        assert told == [COMPILING_MESSAGE]
         compiled = heard.seconds()
         assert compiled > 0
         assert outer(21) == 43  # type: ignore[operator]
         assert heard.seconds() == compiled, "it is compiled already"
         assert outer(20.5) == 42.0  # type: ignore[operator]
-    assert told == [TOLD]
+    assert told == [COMPILING_MESSAGE]
     assert heard.seconds() > compiled
 
 
 KERNEL = """
 import sys
-from splitbrain.harness.kernels.cache import HEARD, folder, njit
+from splitbrain.harness.kernels.cache import COMPILATION, cache_directory, njit
 
 @njit(cache=True, nogil=True)
 def double(x: int) -> int:
     return x + x
 
 assert double(21) == 42
-print(HEARD.seconds() > 0, folder())
+print(COMPILATION.seconds() > 0, cache_directory())
 """
 
 
@@ -183,9 +183,9 @@ def test_an_edited_file_costs_the_kernels_that_depend_on_it_and_no_others(
             "    return x + ADDED\n"
         )
     code = """
-from splitbrain.harness.kernels.cache import HEARD
+from splitbrain.harness.kernels.cache import COMPILATION
 from splitbrain.checkers import one, other
-print(other.more(1), HEARD.kernels, one.more(1), HEARD.kernels)
+print(other.more(1), COMPILATION.kernels, one.more(1), COMPILATION.kernels)
 """
     (clone / "checkers" / "constant.py").write_text("ADDED = 1\n")
     assert said(code, tmp_path / "cache", clone) == ["2", "1", "2", "2"]
@@ -216,7 +216,7 @@ def test_a_source_that_is_edited_while_a_process_runs_is_compiled_anew_by_the_ne
 
 def test_kernels_that_close_over_different_values_are_different(tmp_path: Path, said: Said) -> None:
     code = """
-from splitbrain.harness.kernels.cache import HEARD, njit
+from splitbrain.harness.kernels.cache import COMPILATION, njit
 
 def adding(n: int) -> object:
     @njit(cache=True, nogil=True)
@@ -225,7 +225,7 @@ def adding(n: int) -> object:
 
     return kernel
 
-print(adding(1)(1), adding(1000)(1), HEARD.seconds() > 0)
+print(adding(1)(1), adding(1000)(1), COMPILATION.seconds() > 0)
 """
     assert said(code, tmp_path / "cache") == ["2", "1001", "True"]
     assert said(code, tmp_path / "cache") == ["2", "1001", "False"]
@@ -241,8 +241,8 @@ def test_kernels_that_are_used_are_kept_however_many_others_are_compiled(
         folder.mkdir(exist_ok=True)
         os.utime(folder, (time.time() - 1000 * age,) * 2)
     assert not compiled(tmp_path)[0]
-    code = "from pathlib import Path; from splitbrain.harness.kernels.cache import _prepare; "
-    said(code + f"_prepare(Path({str(used.with_name('new'))!r}))", tmp_path)
+    code = "from pathlib import Path; from splitbrain.harness.kernels.cache import _prepare_directory; "
+    said(code + f"_prepare_directory(Path({str(used.with_name('new'))!r}))", tmp_path)
     assert {folder.name for folder in used.parent.iterdir()} == {
         "new",
         used.name,
@@ -255,9 +255,11 @@ def test_a_folder_that_cannot_be_written_is_no_trouble(
 ) -> None:
     (tmp_path / "file").touch()
     assert (
-        said(KERNEL + "from splitbrain.harness.kernels.cache import done; print(done())", tmp_path / "file")[
-            -1
-        ]
+        said(
+            KERNEL
+            + "from splitbrain.harness.kernels.cache import count_compiled_kernels as count; print(count())",
+            tmp_path / "file",
+        )[-1]
         == "1"
     )
     assert compiled(tmp_path / "file")[0]

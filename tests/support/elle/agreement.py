@@ -7,13 +7,13 @@ from collections.abc import Iterator, Sequence
 from splitbrain.checkers.elle.analysis import Analysis, Options, analyse
 from splitbrain.checkers.elle.guarantees import GUARANTEES
 from splitbrain.checkers.elle.transactions import Workload, from_history
-from splitbrain.checkers.elle.visibility import SIGHTS
+from splitbrain.checkers.elle.visibility import VISIBILITY_RULES
 from splitbrain.harness.history import History
 from splitbrain.harness.verdict import Validity
 from tests.support.elle.axioms import guaranteed, keeps
 from tests.support.elle.brute_force import read_committed
 
-MODELS = ("read-committed", *SIGHTS, "prefix", *GUARANTEES)
+MODELS = ("read-committed", *VISIBILITY_RULES, "prefix", *GUARANTEES)
 
 
 def holds(history: History, model: str) -> bool:
@@ -33,7 +33,7 @@ def compared(
         analysis = analyse(transactions, workload, Options((model,), anomalies))
         if analysis.nothing:
             return
-        if model in GUARANTEES and any("nobody can say" in doubt for doubt in analysis.doubts):
+        if model in GUARANTEES and any("versions is undefined" in doubt for doubt in analysis.doubts):
             assert workload == "list-append"  # reads disagree about what is newer
             continue
         yield model, analysis, "valid" if holds(history, model) else "invalid"
