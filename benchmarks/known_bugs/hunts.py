@@ -87,19 +87,23 @@ class Hunt:
 
     def _take_failures(self, waiting: dict[Row, Result]) -> Iterator[tuple[Row, Failure]]:
         """Yield the failures of the rows in `waiting`, and remove those rows."""
-        record = self._read_record()
-        own = {option.partition("=")[0] for option in self._release.options}
-        for entry in sorted(record.entries if record else (), key=lambda entry: entry.judged_seconds):
-            run = next(iter(entry.trial_runs), None)
-            if run is None or run.folder is None or run.outcome not in store.FAILED:
-                continue
-            directory = str(self._directory / run.folder)
+        for seconds, directory, options in sorted(self._list_failed_runs()):
             if directory not in self._results:
                 self._results[directory] = store.read_results(Path(directory))
-            options = [one for one in entry.command[2:] if one.partition("=")[0] not in own]
             for row, result in list(waiting.items()):
                 evidence = row.find_symptom(self._results[directory]) if row.has_trigger(options) else None
-                if evidence is not None and all(one.run != directory for one in result.rejected):
+                if evidence is not None and all(one.options != options for one in result.rejected):
                     del waiting[row]
-                    seconds = entry.judged_seconds
                     yield row, Failure(seconds=seconds, options=options, evidence=evidence, run=directory)
+
+    def _list_failed_runs(self) -> Iterator[tuple[float, str, list[str]]]:
+        """Yield the time of the verdict, the directory and the options of each failed trial or rerun."""
+        record = self._read_record()
+        own = {option.partition("=")[0] for option in self._release.options}
+        for entry in record.entries if record else ():
+            options = [one for one in entry.command[2:] if one.partition("=")[0] not in own]
+            seconds = entry.judged_seconds
+            for position, run in enumerate(entry.trial_runs):
+                seconds += (run.seconds or 0.0) if position else 0.0  # a rerun follows the last run at once
+                if run.folder is not None and run.outcome in store.FAILED:
+                    yield seconds, str(self._directory / run.folder), options

@@ -66,7 +66,7 @@ async def compare(
         if not awaited or waited >= seconds:
             return {
                 "nodes": [node for node in nodes if node in copies],
-                "keys": sum(max(map(len, home.values()), default=0) for home in known),
+                "keys": sum(len(set[str]().union(*home.values())) for home in known),
                 "waited": round(waited, 3),
                 **({"datacenters": len(homes)} if len(homes) > 1 else {}),
                 **({"silent": silent} if silent else {}),
