@@ -11,9 +11,11 @@ Verifies
     renewal is acknowledged within the TTL from the start of the one before. It expired early if its keys are
     gone within half of the TTL after the start of such a renewal: renewals need not pass through consensus,
     so the other half is an allowance for a leader that is being deposed. With `grace`, the keys are gone that
-    long after the TTL, counted from the last renewal or the last heal.
+    long after the TTL, counted from the last renewal or the last heal. The verdict is unknown if the history
+    ends within the grace, with a key that is 20 s past its TTL.
 Does not verify
     that a renewal is refused only if the lease has ended; when a lease expires whose renewals have lapsed.
+    An early or overdue expiry is `allowed` once a clock fault has begun.
 Crashed operations
     A crashed grant may have created some keys, which must only expire. A crashed renewal may extend the
     lease, and a crashed revocation may end it, at any later time.
@@ -25,6 +27,7 @@ Complexity
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple
@@ -32,12 +35,17 @@ from typing import NamedTuple
 import msgspec
 
 from splitbrain.checkers._common.calls import Anomaly, Call, first_anomaly_of_each_kind, locate_errors
+from splitbrain.harness.faults.kinds import CLOCK
 from splitbrain.harness.faults.timeline import last_heal_ns
 from splitbrain.harness.history import History
 from splitbrain.harness.verdict import Verdict
 
 _EARLY = "early expiry"
 _OVERDUE = "overdue expiry"
+
+_DOUBTFUL_NS = 20 * 10**9
+"""A key that is so far past its TTL in the last read may never expire. The workload's final reads go on a
+little longer, but not for every system's grace."""
 
 
 class _Grant(msgspec.Struct):
@@ -68,8 +76,6 @@ class Leases:
 
     grace: float | None = None
     """The seconds after its TTL within which a lease must expire; None for no bound."""
-    has_steady_clocks: bool = True
-    """Whether the nodes' clocks ran true. If not, an early or overdue expiry is `allowed`."""
 
     @property
     def name(self) -> str:
@@ -83,11 +89,16 @@ class Leases:
         healed = last_heal_ns(history)
         granted = [lease for lease in leases if lease.grant.ended is not None]
         anomalies = [one for lease in granted for one in _check_keys(lease, reads)]
+        lingering: list[Anomaly] = []
         if self.grace is not None and healed is not None:
             grace_ns = int(self.grace * 1e9)
             anomalies += (one for lease in leases for one in _check_expiry(lease, reads, healed, grace_ns))
+            lingering += (
+                one for lease in leases for one in _check_expiry(lease, reads[-1:], healed, _DOUBTFUL_NS)
+            )
         anomalies.sort(key=lambda one: one.last_index)
-        violations = [a for a in anomalies if self.has_steady_clocks or a.kind not in (_EARLY, _OVERDUE)]
+        skewed = next((begun.index for begun, _ in history.nemesis if begun.f == CLOCK.start), math.inf)
+        violations = [a for a in anomalies if a.kind not in (_EARLY, _OVERDUE) or a.last_index < skewed]
         evidence = first_anomaly_of_each_kind(violations or anomalies)
         renewals = sum(call.ended is not None for lease in leases for call in lease.renewals)
         details = {"leases": len(granted), "renewals": renewals, "reads": len(reads)}
@@ -102,6 +113,9 @@ class Leases:
             )
         if not granted or not any(read.keys for read in reads):
             summary = "There is nothing to check: no read showed the key of a lease."
+            return Verdict(checker=self.name, valid="unknown", summary=summary, details=details)
+        if lingering:
+            summary = f"The history ends within the grace of {self.grace:g} s, but {lingering[0].text}."
             return Verdict(checker=self.name, valid="unknown", summary=summary, details=details)
         summary = f"{len(reads)} reads agree with {len(granted)} leases and their {renewals} renewals."
         return Verdict(checker=self.name, valid="valid", summary=summary, details=details)

@@ -23,7 +23,8 @@ Does not verify
     no scan is complete.
 Crashed operations
     A message without an acknowledgement may be stored or not. If reads consume messages, a crashed read may
-    have taken any, and missing messages make the verdict unknown.
+    have taken any, and missing messages make the verdict unknown. The order is not checked then, because the
+    system may deliver that read's messages again after later ones.
 Algorithm and source
     Set differences, as in Jepsen's analysis of NATS (https://jepsen.io/analyses/nats-2.12.1), and one sweep
     over each scan for the order.
@@ -194,7 +195,8 @@ class _Stream:
         yield from self._find_offset_conflicts()
         for scan in self.scans:
             yield from self._find_extra(scan)
-            yield from self._find_reordering(scan)
+            if not self.is_in_doubt:
+                yield from self._find_reordering(scan)
 
     def _find_vanishing(self) -> Iterator[_Anomaly]:
         if not self.absences or not self.acknowledged:

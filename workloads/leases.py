@@ -16,7 +16,6 @@ from msgspec.structs import replace
 
 from splitbrain.checkers.leases import Leases as LeasesChecker
 from splitbrain.harness import generator as gen
-from splitbrain.harness.faults.kinds import CLOCK
 from splitbrain.harness.generator import PENDING, Context, Generator, Operation, Source, Step
 from splitbrain.harness.history import Op
 from splitbrain.harness.systems import Options, System, clients
@@ -64,8 +63,7 @@ class Leases(Workload):
         return LeasesClient(await test.kv(cluster, node, *methods))
 
     def checkers(self, test: Test) -> Sequence[Checker]:
-        grace = test.system.recovery_bound(test.options)
-        return LeasesChecker(grace, CLOCK.name not in test.nemesis.kinds), *common_checkers(test)
+        return LeasesChecker(grace=test.system.recovery_bound(test.options)), *common_checkers(test)
 
 
 class LeasesClient:

@@ -63,11 +63,10 @@ class Patroni(postgres.Postgres):
     search_space = patroni_settings.SEARCH_SPACE
 
     def promises(self, options: Options) -> Mapping[str, Promise]:
-        command = [f"--{name}={value}" for name, value in patroni_settings.parameters(options).items()]
         unless = []
-        if postgres_settings.is_off(command, "synchronous_commit"):
+        if _is_off(options, "synchronous_commit"):
             unless.append(Exemption("crash", postgres.ASYNCHRONOUS))
-        if any(postgres_settings.is_off(command, name) for name in ("fsync", "full_page_writes")):
+        if _is_off(options, "fsync") or _is_off(options, "full_page_writes"):
             unless.append(Exemption("power cut", postgres.NON_DURABLE, recovers=False))
         if len(servers(options)) == 1:  # there is no failover
             return dict.fromkeys(("set", "register"), replace(postgres.FRESH, unless=tuple(unless)))
@@ -189,6 +188,14 @@ class Patroni(postgres.Postgres):
 
     def recovery_bound(self, options: Options) -> float:
         return max(TTL, patroni_settings.ttl(options)) + 30.0  # a failover, and a rewind of the old primary
+
+
+def _is_off(options: Options, parameter: str) -> bool:
+    """Return whether the settings turn a parameter of PostgreSQL off for any role."""
+    values = [
+        patroni_settings.parameters(options, one).get(parameter, "on") for one in patroni_settings.ROLES
+    ]
+    return any(postgres_settings.is_off([f"--{parameter}={value}"], parameter) for value in values)
 
 
 def _program(options: Options) -> Sequence[str]:

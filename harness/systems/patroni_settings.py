@@ -28,6 +28,8 @@ PERIOD = 1
 RETRY = 7
 """Patroni's `retry_timeout`, in seconds: a third of the ttl, as by default."""
 
+ROLES = ("primary", "replica")
+
 _PARAMETER = "postgresql.parameters."
 CHOICES = {
     "etcd": ("colocated", "dedicated"),
@@ -88,15 +90,20 @@ def ttl(options: Options) -> int:
 
 def is_synchronous(options: Options) -> bool:
     """Return whether a commit waits until a standby has it on disk."""
-    commit = parameters(options).get("synchronous_commit", "on").lower()
+    commit = parameters(options, "primary").get("synchronous_commit", "on").lower()
     return _choice(options, "synchronous_mode") != "false" and commit in ("on", "true", "remote_apply")
 
 
-def parameters(options: Options) -> dict[str, str]:
-    """Return the settings that are parameters of PostgreSQL, without their prefix."""
-    given = (options.extra or {}).items()
+def parameters(options: Options, role: str = "") -> dict[str, str]:
+    """Return the settings that are parameters of PostgreSQL, without their prefix.
+
+    With one of `ROLES`, that role's own parameters override the common ones.
+    """
     return {
-        name.removeprefix(_PARAMETER).lower(): text for name, text in given if name.startswith(_PARAMETER)
+        name.removeprefix(prefix).lower(): text
+        for prefix in (_PARAMETER, f"postgresql.parameters_{role}.")
+        for name, text in (options.extra or {}).items()
+        if name.startswith(prefix)
     }
 
 
@@ -153,8 +160,9 @@ def find_mistake(options: Options, program: Sequence[str]) -> str | None:
 
 def _find_unknown(name: str) -> str | None:
     first, second, third, *_ = [*name.split("."), "", ""]
-    if first == "postgresql" and (second not in _OF_POSTGRESQL or (second == "parameters" and not third)):
-        known = ", ".join(one + ".NAME" * (one == "parameters") for one in _OF_POSTGRESQL)
+    lacks_name = second.startswith("parameters") and not third
+    if first == "postgresql" and (second not in _OF_POSTGRESQL or lacks_name):
+        known = ", ".join(one + ".NAME" * one.startswith("parameters") for one in _OF_POSTGRESQL)
         return f"patroni has no setting {name!r}; under postgresql there are {known}"
     if name not in (*CHOICES, *postgres_settings.OWN, *_DYNAMIC) and first not in ("postgresql", "slots"):
         known = ", ".join(["etcd", *postgres_settings.OWN, *_DYNAMIC])

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import re
 from collections.abc import Iterator
 from random import Random
@@ -43,12 +44,13 @@ def is_harmless(system: System, name: str, value: str) -> bool:
 
 
 def _flatten(name: str, value: str) -> Iterator[tuple[str, str]]:
-    """Yield the setting, or each member if its value is a flat JSON object."""
+    """Yield the setting, or each member if its value is a flat JSON object without a repeated key."""
     try:
         members = msgspec.json.decode(value, type=dict[str, str | int | float | bool])
     except (msgspec.MsgspecError, UnicodeError):
         members = {}
-    if not members:
+    # Decoding hides all but the last value of a repeated key, but the system gets the whole text.
+    if not members or len(members) < len(json.loads(value, object_pairs_hook=list)):
         yield name, value
     for key, member in members.items():
         yield f"{name}.{key}", member if isinstance(member, str) else msgspec.json.encode(member).decode()

@@ -23,14 +23,19 @@ def read(at, keys, takes=0.01):
     return at, takes, "read", None, "ok", list(keys)
 
 
-def check(operations, **options):
+def clock_fault(at):
+    return at, 0.01, "start-clock", None, "info", {"clocks": {"n1": 5.0}}
+
+
+def check(operations, grace=10):
     events = []
     for process, (at, takes, f, argument, outcome, result) in enumerate(operations):
-        key = None if f == "read" else 0
-        events += [(at, "invoke", process, f, key, argument), (at + takes, outcome, process, f, key, result)]
+        key = None if f in ("read", "start-clock") else 0
+        who, begin = ("nemesis", "info") if f == "start-clock" else (process, "invoke")
+        events += [(at, begin, who, f, key, argument), (at + takes, outcome, who, f, key, result)]
     events.sort(key=lambda event: event[0])
     ops = [Op(index, int(at * 1e9), *rest) for index, (at, *rest) in enumerate(events)]
-    return Leases(grace=10, **options).check(History(ops))
+    return Leases(grace).check(History(ops))
 
 
 ALIVE = [grant(), read(0.2, "ab"), renew(1.5), renew(3)]
@@ -74,8 +79,17 @@ def test_what_a_store_may_do_is_valid(operations):
 
 
 def test_clock_faults_excuse_only_the_time_of_an_expiry():
-    assert check([*ALIVE, read(3.5, "")], has_steady_clocks=False).valid == "allowed"
-    assert check([*ALIVE, read(3.5, "a")], has_steady_clocks=False).valid == "invalid"
+    assert check([*ALIVE, clock_fault(1), read(3.5, "")]).valid == "allowed"
+    assert check([*ALIVE, clock_fault(1), read(3.5, "a")]).valid == "invalid"
+
+
+def test_a_clock_fault_does_not_excuse_an_earlier_expiry():
+    assert check([*ALIVE, read(3.5, ""), clock_fault(4)]).valid == "invalid"
+
+
+def test_a_lease_that_outlasts_the_history_does_not_pass_under_a_long_grace():
+    assert check([*ALIVE, read(28, "ab")], grace=40).valid == "unknown"
+    assert check([*ALIVE, read(28, "ab"), read(29, "")], grace=40).valid == "valid"
 
 
 @pytest.mark.parametrize(

@@ -89,6 +89,8 @@ def test_at_least_once_allows_a_duplicate():
         ("valid", [read(1, A, last=False), CRASHED_READ, read(2, B)]),
         ("unknown", [CRASHED_READ, read(2, B)]),
         ("invalid", [read(2, B)]),
+        ("valid", [CRASHED_READ, read(2, B, A)]),
+        ("invalid", [read(2, B, A)]),
     ],
 )
 def test_consuming_reads_add_up(valid, reads):

@@ -267,6 +267,7 @@ def test_a_repository_in_the_current_directory_runs_no_command(ran):
         {"system": "splitbrain.harness.systems.redis:Redis", "extra": {"appendfsync": "$(touch RAN)"}},
         {"system": "postgres", "extra": {"archive_command": "true"}},
         {"system": "etcd", "extra": {"log-outputs": "../../mine"}},
+        {"system": "etcd", "extra": {"log-outputs": '{"a": ",../../mine,", "a": 1}'}},
         {"faults": [Fault(0, "start-maintenance", ["all", "; touch RAN"])]},
     ],
     ids=str,

@@ -31,6 +31,7 @@ def test_a_failover_keeps_all_that_was_acknowledged_only_in_synchronous_mode() -
         ({"tll": "30"}, "patroni has no setting 'tll'; there are etcd,"),
         ({"ttl.x": "30"}, "patroni has no setting 'ttl.x'"),
         ({"ttl": "soon"}, "expected a whole number of seconds"),
+        ({"postgresql.parameters_primary": '{"fsync": "off"}'}, "parameters_primary.NAME"),
         ({"postgresql": "{}"}, "under postgresql there are use_pg_rewind"),
         ({"postgresql.use_slot": "true"}, "under postgresql there are use_pg_rewind"),
     ],
@@ -61,9 +62,10 @@ def test_a_setting_is_a_path_in_the_dynamic_configuration():
     assert made["synchronous_mode"] is made["synchronous_mode_strict"] is True
 
 
-def test_parameters_that_weaken_durability_weaken_the_promise():
+@pytest.mark.parametrize("section", ["parameters", "parameters_primary"])
+def test_parameters_that_weaken_durability_weaken_the_promise(section):
     def promise(parameter):
-        settings = {"synchronous_mode": "true", f"postgresql.parameters.{parameter}": "off"}
+        settings = {"synchronous_mode": "true", f"postgresql.{section}.{parameter}": "off"}
         return Patroni().promises(options_of(3, **settings))["set"]
 
     assert not promise("synchronous_commit").given
