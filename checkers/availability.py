@@ -123,9 +123,11 @@ class Availability:
 
 
 def _nodes_with_clients(pairs: Iterable[_Pair], heal: int, bound: int) -> tuple[str, ...]:
-    """Return the nodes that clients talked to, without those that got a client only for the final reads.
+    """Return the nodes whose recovery can be checked: those to which clients sent operations.
 
-    Such a node may serve its very first operation after the bound, which says nothing about its recovery.
+    A node is left out if its very first operation began after `heal` and succeeded after `bound`. It had no
+    client until the final reads, so that late success says nothing about its recovery. If no node would
+    remain, none is left out.
     """
     first: dict[str, _Pair] = {}
     for pair in pairs:
@@ -140,7 +142,10 @@ def _nodes_with_clients(pairs: Iterable[_Pair], heal: int, bound: int) -> tuple[
 
 
 def _count_successes(history: History, pairs: Iterable[_Pair]) -> dict[str, Any]:
-    """Count the successful and all operations, per node and by whether a fault was active when they began."""
+    """Count how many operations succeeded, and how many there were.
+
+    The counts are given per node, and separately for operations that began with and without an active fault.
+    """
     broken = [condition for condition in conditions(history) if not condition.whole]
     begins = [condition.begin_ns for condition in broken]
     counts: dict[str, list[int]] = {}

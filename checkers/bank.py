@@ -133,8 +133,11 @@ class Bank:
     def _find_error(
         self, balances: dict[Any, Any], accounts: set[Any], total: Number, additions: int
     ) -> tuple[str, str] | None:
-        """Return the kind and description of a read's error, or None. `additions` bounds the rounding
-        error."""
+        """Check the balances of one read. Return None if they are right, or else a title, such as "Wrong
+        total", and a description.
+
+        `additions` is the number of floating-point additions whose rounding may have changed the total.
+        """
         if strangers := [account for account in balances if account not in accounts]:
             return "Unknown account", f"read {strangers[0]!r}, which the first read did not have"
         numbers = _filter_numbers(balances.values())
@@ -154,7 +157,10 @@ class Bank:
 
 
 def _count_unseen_transfers(history: History, reads: Sequence[tuple[int, Any]]) -> int:
-    """Count the transfers that succeeded before the last read began. Return 0 if any two reads differ."""
+    """Return how many transfers succeeded although the balances never changed from one read to the next.
+
+    Only transfers that completed before the last read began count. Return 0 if any two reads differ.
+    """
     if any(balances != reads[0][1] for _, balances in reads):
         return 0
     operations, rows = history.operations, [row for row, _ in reads]

@@ -60,10 +60,11 @@ NAMES = (
 
 
 def checker_named(name: str, elle_command: str | None = None, initial: Any = None) -> Checker | None:
-    """None if there is no such checker. `elle_command`: what judges transactions, instead of elle-py.
-    `initial`: what objects held at first, as `validate_initial_option` has it, or FOUND_OUT.
+    """Return the checker for a name such as "bank" or "bank:100", or None if there is no such checker.
 
-    Raises ValueError if the checker cannot make sense of its argument.
+    `elle_command` is a program that checks transactions instead of elle-py. `initial` has the objects'
+    initial values, in the form that `validate_initial_option` accepts, or is INFER_INITIAL. Raises ValueError
+    if the argument after the colon is invalid.
     """
     kind, _, argument = name.partition(":")
     match kind:
@@ -188,7 +189,8 @@ def checker_named(name: str, elle_command: str | None = None, initial: Any = Non
 
 
 def _has_option(argument: str, word: str = "") -> bool:
-    """Whether the argument is this word; there may be none at all, but no other one."""
+    """Return True if `argument` is `word`, and False if it is empty. Raises ValueError for any other
+    argument."""
     if argument not in ("", word):
         known = f"may only be {word!r}" if word else "must be nothing"
         raise ValueError(f"what follows the colon {known}, not {argument!r}")
@@ -196,7 +198,10 @@ def _has_option(argument: str, word: str = "") -> bool:
 
 
 def _parse_numbers(argument: str, names: str) -> list[float]:
-    """The numbers of an argument, as many as there are names; those in brackets may be left out."""
+    """Parse comma-separated numbers, such as "1,10". Raises ValueError if they do not match `names`.
+
+    `names` is a usage text. For example, "DETECT,CONVERGE[,REMEMBER]" accepts two or three numbers.
+    """
     try:
         numbers = [float(number) for number in argument.split(",")]
     except ValueError:

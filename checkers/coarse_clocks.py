@@ -46,10 +46,11 @@ _Result = TypeVar("_Result", bound=HasValidity)
 def confirm_in_any_order(
     judge: Callable[[History], _Result], history: History, found: _Result
 ) -> tuple[_Result | None, Order | None]:
-    """Confirm the result `found` against the other possible orders of simultaneous events.
+    """Check that the violation in `found` does not depend on the order of events with equal timestamps.
 
-    Return the final result and the order that produced it, or None for the history's own order. Return (None,
-    None) if the result depends on the unknown order.
+    `judge` checks the history again with those events reordered. Return the result to report, and the order
+    of events that produced it. The order is None if it is the history's own. Return (None, None) if the
+    violation can be neither confirmed nor dismissed.
     """
     if found.valid in ("valid", "unknown") or not history.by_time:
         return found, None

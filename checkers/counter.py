@@ -153,10 +153,11 @@ class Counter:
 
 @dataclass(frozen=True, slots=True)
 class StaleCounter:
-    """The checker for a counter whose replicas lag. Stale reads are `allowed`, and are shown as evidence.
+    """Checker of a counter whose replicas may lag. Stale reads give the verdict `allowed`, and are shown as
+    evidence.
 
-    `converges`: seconds after the last addition from which on every read must be exact. With None the lag has
-    no bound, so a counter that is still behind at the end is `unknown`.
+    Reads must be exact from `converges` seconds after the last addition. If `converges` is None, replicas may
+    lag for any time, so a counter that is still behind at the end gives `unknown`.
     """
 
     converges: float | None = None
@@ -200,10 +201,15 @@ def _read_bounds(
     read_begun: NDArray[np.int64],
     read_over: NDArray[np.int64],
 ) -> tuple[NDArray[Any], NDArray[Any]]:
-    """Return the lower and upper bound of each read. `over` is -1 for an indeterminate addition."""
+    """Return the least and the greatest value that each read of the counter may return.
+
+    Addition i adds amount[i], and lasts from event begun[i] to event over[i]. `over` is -1 if its outcome is
+    unknown.
+    """
 
     def before(at: NDArray[np.int64], chosen: NDArray[np.bool_], events: NDArray[np.int64]) -> NDArray[Any]:
-        """Return, for each of `events`, the sum of the chosen amounts whose event in `at` precedes it."""
+        """Return, for each event in `events`, the sum of the `chosen` additions before it. Addition i counts
+        from event at[i]."""
         rows = np.flatnonzero(chosen)
         rows = rows[np.argsort(at[rows])]
         gained = np.zeros(len(rows) + 1, amount.dtype if len(amount) else np.int64)

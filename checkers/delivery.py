@@ -53,8 +53,11 @@ _Ints = NDArray[np.int64]
 
 @dataclass(frozen=True, slots=True)
 class Delivery:
-    """The checker of a queue. `guarantee` is the promise for each element, and `order` that for their
-    order."""
+    """Checker that a queue loses, duplicates and reorders elements only as far as it is allowed to.
+
+    `guarantee` says how often each element is delivered, such as "at-least-once". `order` says which elements
+    must be delivered in the order of their enqueues.
+    """
 
     guarantee: Guarantee = "exactly-once"
     order: Order = "none"
@@ -140,7 +143,10 @@ _COUNTS = (
 
 
 class _Queue:
-    """The operations on one queue, indexed by element. A row is a position in `History.operations`."""
+    """The enqueues and deliveries of one queue, with counts and times for each element.
+
+    An operation is identified by its row in `History.operations`.
+    """
 
     def __init__(self, history: History, rows: _Ints, order: Order) -> None:
         from splitbrain.checkers.linearizability.monitors._values import (
@@ -192,7 +198,7 @@ class _Queue:
 
     @cached_property
     def acknowledgements(self) -> _Ints:
-        """Return how often each element was acknowledged."""
+        """For each element, the number of its enqueues that succeeded."""
         return np.bincount(self.put[self.acknowledged], minlength=self.elements)
 
     @cached_property
@@ -206,7 +212,8 @@ class _Queue:
 
     @cached_property
     def requested_at(self) -> _Ints:
-        """Return the event at which the first operation that delivered each element began."""
+        """For each element, the earliest invocation of a dequeue or drain that returned it, as an event
+        index."""
         return self._earliest_per_element(self.taken, self.history.operations.invoke[self.take_row])
 
     @cached_property
@@ -220,13 +227,17 @@ class _Queue:
 
     @cached_property
     def missing(self) -> _Ints:
-        """Return each element's number of acknowledgements without a delivery."""
+        """For each element, its successful enqueues minus its deliveries, but at least 0.
+
+        A dequeue of unknown outcome counts as a delivery if its client received the element.
+        """
         missing: _Ints = np.maximum(self.acknowledgements - self.deliveries - self.received, 0)
         return missing
 
     @cached_property
     def is_followed_by_empty_dequeue(self) -> NDArray[np.bool_]:
-        """Return for each element whether the queue was found empty after its acknowledgement."""
+        """For each element, whether a client found the queue empty after the element's enqueue had
+        succeeded."""
         operations = self.history.operations
         known_at = np.full(self.elements, -1, np.int64)
         np.maximum.at(
@@ -247,8 +258,11 @@ class _Queue:
 
     @cached_property
     def overtaken(self) -> _Ints:
-        """Return the elements that were delivered after one enqueued later. Ignores those enqueued several
-        times."""
+        """The elements that were delivered out of order: an element that was enqueued later was delivered
+        first.
+
+        Elements that were enqueued more than once are ignored.
+        """
         operations = self.history.operations
         selected = np.flatnonzero(((self.attempts == 1) & (self.deliveries > 0))[self.put])
         rows, element = self.put_row[selected], self.put[selected]
@@ -267,7 +281,12 @@ class _Queue:
 
     @cached_property
     def lost(self) -> int:
-        """Return how many elements were missing from an empty queue, less one for each crashed dequeue."""
+        """The number of elements that are certainly lost.
+
+        An element counts if it was enqueued and never delivered, although the queue was later found empty.
+        Each dequeue of unknown outcome may have taken one, and is subtracted. A drain of unknown outcome may
+        have taken all.
+        """
         return (
             0
             if self.has_crashed_drain

@@ -150,7 +150,10 @@ class Faults:
         )
 
     def _expected_successors(self, fault: Fault) -> frozenset[str]:
-        """Return the servers that should take over during a fault aimed at the leader; else none."""
+        """Return the servers that can elect a new leader while this fault isolates the old one.
+
+        The set is empty if the fault is not aimed at the leader, or leaves no majority connected.
+        """
         value = fault.value if isinstance(fault.value, dict) else {}
         if not fault.effects.isolates or value.get("target") not in LEADER_TARGETS or "note" in value:
             return frozenset()
@@ -207,7 +210,10 @@ class Faults:
         }
 
     def _partition_sides(self, fault: Fault, down: frozenset[str]) -> Iterator[tuple[str, Sequence[str]]]:
-        """Yield the name and nodes of each side of the fault. A node that is down belongs to no majority."""
+        """Yield a name and the nodes for each group into which the fault divides the cluster.
+
+        Nodes that are dead or paused do not count towards a majority.
+        """
         value = fault.value if isinstance(fault.value, dict) else {}
         if (cut := links_in(value, "cut")) is not None:
             groups = list(Condition(0, 0, cut=cut, dead=down).components(self.nodes))
@@ -233,7 +239,10 @@ class Faults:
             yield "spared", spared
 
     def _datacenters_of(self, groups: Sequence[frozenset[str]]) -> list[tuple[str, Sequence[str]]]:
-        """Name each group by its datacenters. Return an empty list if a group splits a datacenter."""
+        """Return each group of nodes with a label that names its datacenters.
+
+        Return an empty list if some datacenter's nodes are not all in one group.
+        """
         found: list[tuple[str, Sequence[str]]] = []
         for group in groups:
             whole = [name for name, nodes in self.datacenters.items() if group.issuperset(nodes)]
@@ -251,8 +260,11 @@ class Faults:
     def _unserved_majority_evidence(
         self, history: History, clients: _OperationIndex, effective: Sequence[Fault]
     ) -> Evidence | None:
-        """Return evidence of a period in which a majority was connected and its clients sent requests, or
-        None."""
+        """Find a period during a fault in which clients sent requests to a fully connected majority of the
+        servers.
+
+        Call this only if no operation succeeded during the faults. Return the period as evidence, or None.
+        """
         others = [fault for fault in effective if not fault.effects.isolates]
         for condition in conditions(history):
             seconds = (condition.end_ns - condition.begin_ns) / 1e9
@@ -294,7 +306,10 @@ def _explain_no_effect(done: Sequence[Fault]) -> str:
 
 
 def _missed_trigger(history: History, done: Sequence[Fault]) -> str | None:
-    """Return the moment that faults waited for (`nemesis.moments`), if it came for none of them."""
+    """Return the name of a trigger that the faults waited for in vain (see `nemesis.moments`).
+
+    Return None if no fault waited for a trigger, or if the trigger fired for any of them.
+    """
     values = [fault.value for fault in done if isinstance(fault.value, dict) and "moment" in fault.value]
     if not all(value.get("missed") for value in values):
         return None
@@ -305,7 +320,8 @@ def _missed_trigger(history: History, done: Sequence[Fault]) -> str | None:
 
 
 def _describe_missed_moments(effective: Sequence[Fault]) -> str | None:
-    """Return a note on how many faults were injected without the moment that they waited for, or None."""
+    """Return a sentence that says how many faults were injected although their trigger never fired, or None
+    if none was."""
     values = [fault.value for fault in effective if isinstance(fault.value, dict) and "moment" in fault.value]
     missed = [value for value in values if value.get("missed")]
     if not missed:

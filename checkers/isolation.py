@@ -35,8 +35,10 @@ IN_PROCESS_MAX = 5_000
 
 @dataclass(frozen=True, slots=True)
 class Isolation:
-    """Checker of the isolation levels that `judge` is configured with, which also reports on stronger
-    ones."""
+    """A wrapper of the transaction checker `judge` that also reports which stronger isolation levels held.
+
+    Only the levels that `judge` is configured with can make the verdict `invalid`.
+    """
 
     judge: Transactions | TransactionsHere
 
@@ -87,9 +89,10 @@ def _ruled_out_models(verdict: Verdict) -> set[str]:
 def _check_stronger_models(
     judge: TransactionsHere, models: set[str], broken: set[str], history: History
 ) -> tuple[list[str], set[str]]:
-    """Check `models`, and return the strongest that held and all that are violated.
+    """Check the history against each consistency model in `models`.
 
-    `broken` has the models that are already known to be violated.
+    Return the strongest models that held, and all that were violated. `broken` has the models that are
+    already known to be violated.
     """
     held: list[str] = []
     for name in sorted(models, key=lambda name: (-len(consistency.implied_models(name)), name)):

@@ -51,8 +51,10 @@ _Ints = NDArray[np.int64]
 
 @dataclass(frozen=True, slots=True)
 class Locks:
-    """Checker that a lock has at most `places` holders at a time or, with `fencing`, that its tokens
-    increase."""
+    """Checker of distributed locks: at most `places` processes may hold a lock at a time.
+
+    With `fencing`, the fencing tokens must increase, and holders may overlap unless `lease_seconds` is set.
+    """
 
     fencing: bool = False
     lease_seconds: float | None = None
@@ -135,7 +137,10 @@ def _first_success_after_heal_ns(history: History) -> int | None:
 
 
 class _Lock:
-    """The holds and tokens of one lock. A row is a position in `History.operations`."""
+    """The periods during which processes held one lock, and the fencing tokens that they were given.
+
+    An operation is identified by its row in `History.operations`.
+    """
 
     def __init__(self, history: History, rows: _Ints, lease_seconds: float | None, reclaimed: bool) -> None:
         self.history = history
@@ -187,10 +192,10 @@ class _Lock:
         self.observed: list[Any] = [one for one in shown if one is not None]
 
     def find_overlapping_holds(self, places: int) -> tuple[list[tuple[list[int], int]], float]:
-        """Find the holds that began while `places` other holds lasted.
+        """Find each time that a process acquired the lock while `places` others held it.
 
-        Return each as a pair (other holds, hold), and the total seconds during which there were too many
-        holders.
+        Return a list of pairs (the existing holds, the new hold), where a hold is an index into `acquire`.
+        Also return the total seconds during which there were too many holders.
         """
         time = self.history.time
         found: list[tuple[list[int], int]] = []
@@ -227,8 +232,11 @@ class _Lock:
         return self._evidence("two holders at once", text, [row for row in rows if row >= 0])
 
     def token_evidence(self) -> list[Evidence]:
-        """Return evidence of tokens that were issued twice, decreased, or were accepted after a greater
-        one."""
+        """Return evidence of wrong fencing tokens.
+
+        A token is wrong if two processes were given it, or if it was issued, accepted or observed after a
+        greater one.
+        """
         operations = self.history.operations
         found = []
         holders: dict[Any, int] = {}
@@ -263,7 +271,8 @@ class _Lock:
         return [self._evidence("lock is not free", text, [row])]
 
     def _observed_evidence(self) -> list[Evidence]:
-        """Return evidence of an `observe` that returned an earlier holder after a later one was known."""
+        """Return evidence of an `observe` operation that returned an old fencing token after a newer one had
+        been seen."""
         operations = self.history.operations
         rows = np.concatenate((self.token_row, self.observe_row))
         tokens = [*self.tokens, *self.observed]

@@ -34,7 +34,10 @@ EVIDENCE_MAX = 5
 
 @dataclass(frozen=True, slots=True)
 class LongFork:
-    """Checker for long forks. Every read must have `group_size` keys, or any number if that is 0."""
+    """Checker that no two reads see two writes in opposite orders, which is called a long fork.
+
+    Every read must have `group_size` keys, or any number if that is 0.
+    """
 
     group_size: int = 0
 
@@ -108,10 +111,10 @@ def _is_transaction(value: Any) -> bool:
 
 
 def _find_forks(history: History, reads: list[_Read]) -> list[Evidence]:
-    """Return the long forks among the reads of one group.
+    """Return evidence of pairs of reads in which each saw a write that the other missed.
 
-    With the reads sorted by the number of writes that they saw, some adjacent pair disagrees if any pair
-    does.
+    All `reads` must be of the same keys. They are sorted by how many writes they saw, and only neighbours are
+    compared: if any two reads conflict, two neighbours do.
     """
     order = sorted(reads, key=lambda read: sum(value is not None for value in read[1].values()))
     found = []

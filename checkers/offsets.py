@@ -33,7 +33,10 @@ from splitbrain.harness.verdict import Evidence, Validity, Verdict
 
 
 class Offsets:
-    """The checker. Its evidence is the first anomaly of each kind."""
+    """Checker of append-only logs whose messages have offsets, such as Kafka's partitions.
+
+    It finds lost, duplicated, skipped and reordered messages, and shows the first example of each anomaly.
+    """
 
     name = "offsets"
 
@@ -112,7 +115,7 @@ def _conflict_anomaly(kind: str, one: _Record, other: _Record) -> _Anomaly:
 
 
 class _Log:
-    """The operations on one key."""
+    """The sends and polls of one log, with methods that find its anomalies."""
 
     def __init__(self, pairs: list[tuple[Op, Op | None]]) -> None:
         done = [

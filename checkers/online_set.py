@@ -41,7 +41,10 @@ class _Set:
 
 
 class SetFollower:
-    """An `online.Follower` for grow-only sets. `linearizable` is as in `checkers.set_full.SetFull`."""
+    """Checks grow-only sets while the test runs, one event at a time. Implements `online.Follower`.
+
+    With `linearizable`, a read must contain every element that was acknowledged or read before it began.
+    """
 
     name = "set-full"
 

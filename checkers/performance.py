@@ -28,9 +28,9 @@ from splitbrain.harness.verdict import Verdict
 
 @dataclass(frozen=True, slots=True)
 class Performance:
-    """Checker that measures latency and throughput, in windows of `window` seconds.
+    """Checker that measures latency and throughput over time, in windows of `window` seconds.
 
-    The windows are made longer if there would be more than `windows_max`.
+    A long run gets longer windows, so that there are at most `windows_max` of them.
     """
 
     window: float = 1.0

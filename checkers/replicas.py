@@ -30,7 +30,10 @@ _EVIDENCE_MAX = 5
 
 @dataclass(frozen=True, slots=True)
 class Replicas:
-    """The checker of the recorded comparison."""
+    """Checker that all nodes hold the same data at the end of a run.
+
+    The run compares the nodes' data itself. This checker reads the result from the history.
+    """
 
     @property
     def name(self) -> str:

@@ -36,7 +36,10 @@ EVIDENCE_MAX = 5
 
 @dataclass(frozen=True, slots=True)
 class Set:
-    """Checker of a set's final read. `initial` has the initial elements of all sets, or maps keys to them."""
+    """Checker that the final read of a set has every acknowledged element, and none that was never added.
+
+    `initial` has the initial elements of all sets, or maps each key to its own.
+    """
 
     initial: Any = None
 
@@ -114,7 +117,10 @@ class Set:
 
 @dataclass(frozen=True, slots=True)
 class _LastRead:
-    """The analysis of one set's last read. Elements are JSON text, and operations are rows."""
+    """The result of comparing one set's last read with its adds.
+
+    Elements are stored as JSON text, and operations as their rows in `History.operations`.
+    """
 
     row: int
     added_by: dict[str, int]

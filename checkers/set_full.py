@@ -45,7 +45,11 @@ EVIDENCE_MAX = 5
 
 @dataclass(frozen=True, slots=True)
 class SetFull:
-    """Checker of a grow-only set. With `linearizable`, a read must have all elements known when it began."""
+    """Checker of a grow-only set, which compares every read with the adds to find lost and unexpected
+    elements.
+
+    With `linearizable`, a read must also contain every element that was acknowledged or read before it began.
+    """
 
     linearizable: bool = False
     initial: Any = None

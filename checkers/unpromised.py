@@ -32,7 +32,10 @@ _UNWRITTEN_VALUE_KINDS = frozenset({"unexpected", "phantom", "garbage-read"})
 
 
 class Exemption(Protocol):
-    """The fields of `harness.systems.Exemption`."""
+    """A fault after which a system's guarantee does not apply, such as a power cut on `count` nodes at once.
+
+    This protocol mirrors `harness.systems.Exemption`.
+    """
 
     @property
     def after(self) -> str: ...
@@ -45,7 +48,10 @@ class Exemption(Protocol):
 
 
 class Promise(Protocol):
-    """The fields of `harness.systems.Promise` that limit a verdict."""
+    """Whether, and under which conditions, a system's documentation guarantees a property.
+
+    This protocol has the fields of `harness.systems.Promise` that the checkers need.
+    """
 
     @property
     def given(self) -> bool: ...
@@ -56,7 +62,11 @@ class Promise(Protocol):
 
 
 def limit_to_promise(checker: Checker, promise: Promise | None, nodes: Sequence[str]) -> Checker:
-    """Return a checker that reports `invalid` only for what `promise` covers in a cluster of `nodes`."""
+    """Wrap `checker` so that a violation is `allowed` instead of `invalid` if the system does not promise
+    otherwise.
+
+    `nodes` are the nodes of the cluster.
+    """
     if promise is None:
         return checker
     if not promise.given:
@@ -68,7 +78,8 @@ def limit_to_promise(checker: Checker, promise: Promise | None, nodes: Sequence[
 
 @dataclass(frozen=True, slots=True)
 class Unpromised:
-    """A checker of a property that users rely on, but that the system does not promise."""
+    """A wrapper for a checker of a property that the system does not promise. It reports violations as
+    `allowed`."""
 
     judge: Checker
 
@@ -83,7 +94,11 @@ class Unpromised:
 
 @dataclass(frozen=True, slots=True)
 class Exempted:
-    """A checker of a promise that holds only until one of `exemptions` applies."""
+    """A wrapper that reports a checker's violations as `allowed` if they follow a fault that voids the
+    guarantee.
+
+    `exemptions` describes those faults, such as a power cut on all nodes.
+    """
 
     judge: Checker
     exemptions: Sequence[Exemption]
@@ -124,7 +139,11 @@ class Exempted:
         return _mark_allowed(found, f"The promise does not cover what follows the fault {when}.")
 
     def _first_exempting_fault(self, history: History, exemptions: Sequence[Exemption]) -> Fault | None:
-        """Return the first fault that meets an exemption, alone or with the faults that still last."""
+        """Return the first fault that voids the system's guarantee, or None.
+
+        A fault does so if it brings the number of crashed nodes up to the `count` of an exemption. Nodes that
+        are still down from earlier faults count too.
+        """
         done = sorted([*election_kills(history), *injected_faults(history)], key=lambda fault: fault.begin_ns)
         for number, fault in enumerate(done):
             lasting = [one for one in done[:number] if one.end_ns > fault.begin_ns]
@@ -143,7 +162,11 @@ class Exempted:
         return None
 
     def _groups_taken_down(self, fault: Fault, exemption: Exemption) -> Iterator[set[str]]:
-        """Yield each group of the exemption's nodes that the fault may have taken down at the same time."""
+        """Yield the sets of nodes that the fault may have crashed at the same time.
+
+        A kill yields one set, and a rolling restart one set per node. Only the nodes and the type of crash
+        that `exemption` names count.
+        """
         kind = kind_of(fault.kind, fault.value)
         is_known = fault.kind in KINDS
         crashes = kind.kills or not is_known or (kind.restarts != "never" and has_effect(fault.value))
@@ -201,7 +224,11 @@ def _reads_of_unwritten_values(history: History) -> Iterator[Evidence]:
 
 
 def _hide_unacknowledged(history: History) -> History:
-    """Return the history with reads that show no write of unknown outcome. Events keep their indices."""
+    """Return a copy of the history in which no read shows a write whose outcome is unknown.
+
+    Such elements are removed from reads of sets, and such reads of registers are marked as failed. Events
+    keep their indices.
+    """
     begun: dict[tuple[Any, Any], int] = {}
     for invoke, completion in history.pairs():
         if invoke.f in ("add", "write", "cas") and (completion is None or completion.type == "info"):

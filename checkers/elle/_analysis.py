@@ -138,7 +138,11 @@ class Analysis:
 def analyse_with(
     decider: type[DirectDecisions], transactions: Transactions, workload: Workload, options: Options
 ) -> Analysis:
-    """Find single anomalies and cycles, and then let `decider` decide the models that these leave open."""
+    """Check the transactions against the consistency models in `options`.
+
+    First look for cycles, and for anomalies that need no cycle, such as aborted reads. If none of these is
+    forbidden, `decider` checks each model with that model's own method.
+    """
     from splitbrain.checkers.elle import cases
     from splitbrain.checkers.elle._findings import NAMES
 
@@ -195,7 +199,11 @@ def analyse_with(
 
 
 def _should_infer(options: Options, count: int) -> bool:
-    """Return whether to infer the order of register writes. It is always inferred for a short history."""
+    """Return whether to infer the order of register writes in a history of `count` transactions.
+
+    A short history always gets the inference. A long one gets it only if the requested models or anomalies
+    need it.
+    """
     from splitbrain.checkers.elle import cycles, orders
 
     methods = {rules.RULES[consistency.canonical_model_name(name)].method for name in options.models}

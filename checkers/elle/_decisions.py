@@ -15,7 +15,8 @@ if TYPE_CHECKING:
 
 
 class Decision(NamedTuple):
-    """The result of checking one model. The model holds if there are no anomalies and no doubt."""
+    """The result of checking one consistency model. The model holds if `anomalies` and `doubt` are both
+    empty."""
 
     anomalies: dict[str, list[Case]]
     doubt: str
@@ -27,7 +28,10 @@ HOLDS = Decision({}, "")
 
 @dataclass
 class DirectDecisions:
-    """Decides the models that can be checked on the history itself, and caches the results."""
+    """Checks consistency models against one history, and caches the result for each model.
+
+    It cannot check prefix consistency, which needs a transformed history. `decision.Decisions` adds that.
+    """
 
     history: History
     excluded: Collection[str]

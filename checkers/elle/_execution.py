@@ -50,7 +50,10 @@ def _initial_store(
 
 @njit(cache=True, nogil=True)
 def _overwritten_too_early(store: Store, node: int) -> int:
-    """Return a key that the transaction writes and whose current value others have yet to read, or -1."""
+    """Return a key that transaction `node` must not overwrite yet, or -1 if there is none.
+
+    A key must not be overwritten while other transactions still have to read its current value.
+    """
     reads = store.reads
     for at in range(store.begin[node], store.begin[node + 1]):
         key = store.keys[at]
@@ -73,13 +76,13 @@ def greedy_serial_order(
     number_of_keys: int,
     rank: NDArray[np.int64],
 ) -> NDArray[np.int64]:
-    """Return each node's position in a greedy serial order.
+    """Simulate running the transactions one at a time, and return each node's position in that run.
 
-    A node follows its predecessors, and a write follows all reads of the value that it overwrites. Among the
-    eligible nodes, the one with the lowest rank goes next. Ranks are 0, 1, ....
+    A node is ready once its predecessors in the graph have run, and so have all readers of the values that it
+    overwrites. The ready node with the lowest `rank` runs next. Ranks are 0, 1, and so on.
 
-    Anti-dependencies within a cycle are ignored. If every remaining node is blocked, one with a low rank is
-    forced. `Store` describes `begin` and `keys`.
+    Anti-dependencies (rw edges) within a cycle are ignored. If no node is ready, one with a low rank runs
+    anyway. Transaction t writes the keys keys[begin[t]:begin[t + 1]].
     """
     first, to, how = rows
     nodes, transactions = len(first) - 1, len(begin) - 1
@@ -139,7 +142,11 @@ def _execute(
     rank: NDArray[np.int64],
     ready: list[np.int64],
 ) -> None:
-    """Apply a transaction to the store, and unblock the writers that waited for a key's last readers."""
+    """Apply the reads and writes of transaction `node` to the simulated database.
+
+    Transactions that were waiting to overwrite a key are put back into `ready` once that key has at most one
+    reader left.
+    """
     reads = store.reads
     for i in range(store.reads_of[node], store.reads_of[node + 1]):
         key = reads.key[i]

@@ -34,8 +34,11 @@ this model forbids (G1c, G-single or G2)."""
 def group_edges_by_source(
     nodes: int, source: NDArray[np.int32], target: NDArray[np.int32], edge: NDArray[np.int8]
 ) -> tuple[NDArray[np.int64], NDArray[np.int32], NDArray[np.int8]]:
-    """Group the edges by source. Node v's targets are to[first[v]:first[v + 1]], and `how` has their edge
-    bytes."""
+    """Convert a list of edges to compressed sparse row form, and return the arrays (first, to, how).
+
+    The edges that leave node v are at the positions first[v]:first[v + 1]. `to` has each edge's target, and
+    `how` has its byte from `edge`.
+    """
     first = np.zeros(nodes + 1, np.int64)
     for i in range(len(source)):
         first[source[i] + 1] += 1
@@ -56,9 +59,10 @@ def group_edges_by_source(
 def strongly_connected_components(
     first: NDArray[np.int64], to: NDArray[np.int32], how: NDArray[np.int8], allowed: NDArray[np.bool_]
 ) -> tuple[NDArray[np.int32], int]:
-    """Return each node's strongly connected component, and their number. Only `allowed` edge bytes count.
+    """Return the number of each node's strongly connected component, and the count of components.
 
-    The components are numbered in reverse topological order.
+    Edge i is followed only if allowed[how[i]] is true. The components are numbered in reverse topological
+    order.
     """
     nodes = len(first) - 1
     component = np.full(nodes, -1, np.int32)
@@ -181,9 +185,11 @@ def add_process_edges(
 def build_snapshot_isolation_graph(
     source: NDArray[np.int32], target: NDArray[np.int32], edge: NDArray[np.int8]
 ) -> tuple[NDArray[np.int32], NDArray[np.int32], NDArray[np.int8]]:
-    """Return a graph whose walks are those without two consecutive anti-dependencies.
+    """Return a graph that has only the cycles that snapshot isolation forbids: those without two rw edges in
+    a row.
 
-    Node v becomes 2v, or 2v + 1 when it is entered by an anti-dependency.
+    Each node v becomes two nodes. An rw edge (anti-dependency) enters node 2v + 1, which no rw edge leaves.
+    All other edges enter node 2v.
     """
     again_source = np.empty(2 * len(source), np.int32)
     again_target = np.empty(2 * len(source), np.int32)
@@ -246,10 +252,11 @@ def shortest_path(
     allowed: NDArray[np.bool_],
     limit: int,
 ) -> tuple[int, int]:
-    """Find a shortest path from `start` to `goal`, over `allowed` edges inside the goal's component.
+    """Find a shortest path from `start` to `goal`. Return its length and the number of edges examined.
 
-    Return its length without links, or -1 if none is shorter than `limit`, and the number of edges examined.
-    `rows.by` then leads back along the path.
+    The path uses only `allowed` edges, and stays in the strongly connected component of `goal`. Edges that
+    leave an auxiliary node do not count towards the length. The length is -1 if no path is shorter than
+    `limit`. Call `path_edges` to get the path itself.
     """
     first, to, how, cost, reached, by = rows.first, rows.to, rows.how, rows.cost, rows.reached, rows.by
     now, later = rows.now, rows.later
@@ -315,11 +322,11 @@ def shortest_cycle(
     enough: int,
     steps: int,
 ) -> tuple[NDArray[np.int64], int]:
-    """Find a shortest cycle that starts with a candidate edge and continues over `allowed` edges.
+    """Find a shortest cycle that starts with an edge in `candidates` and continues over `allowed` edges.
 
-    Return its edges and the remaining budget of `steps`. No edges means that there is no such cycle or, if
-    the budget is spent, that the search gave up. The search stops at a cycle of at most `enough`
-    transactions.
+    `steps` limits how many edges are examined. Return the cycle's edges and the number of steps left. The
+    array of edges is empty if there is no cycle, or if the steps ran out. The search stops early when it
+    finds a cycle of at most `enough` transactions.
     """
     best = len(rows.first) + 1
     found = np.empty(0, np.int64)

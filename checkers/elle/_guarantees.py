@@ -42,8 +42,11 @@ class ObservedVersions(NamedTuple):
 
 
 class VersionConstraints(NamedTuple):
-    """Edges from an older to a newer version, each with the two micro-operations of a client that require
-    it."""
+    """Constraints of the form "version `source` is older than version `target`", one per row.
+
+    Each follows from a session guarantee (`why`) and from two micro-operations of one client (`before` and
+    `after`).
+    """
 
     source: NDArray[np.int64]
     target: NDArray[np.int64]
@@ -118,9 +121,11 @@ def find_missing_own_appends(
     high: NDArray[np.int64],
     elements: NDArray[np.int64],
 ) -> tuple[NDArray[np.int64], NDArray[np.int64]]:
-    """Return, for each read of a list, an earlier append of its client that it lacks, or -1.
+    """Find the list reads that lack an element which the same client appended or read earlier.
 
-    Also return the client's previous read if this read lacks one of its elements, or -1.
+    Return two arrays, indexed by micro-operation. The first has the earlier append whose element the read
+    lacks. The second has the client's previous read, if this read lacks one of its elements. Other entries
+    are -1.
     """
     places, micros = place.max() + 1, len(place)
     missed_append, missed_read = np.full(micros, -1, np.int64), np.full(micros, -1, np.int64)

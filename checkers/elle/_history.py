@@ -24,8 +24,10 @@ class Write(NamedTuple):
 
 
 class History(Protocol):
-    """The interface of an analysed workload, which `lists.ListAppend` and `registers.RwRegister`
-    implement."""
+    """A history of transactions together with the dependencies that were found between them.
+
+    `lists.ListAppend` and `registers.RwRegister` implement this protocol.
+    """
 
     @property
     def transactions(self) -> Transactions: ...
@@ -42,7 +44,8 @@ class History(Protocol):
 
     @property
     def disordered(self) -> str:
-        """The anomaly that leaves the order of a key's versions undefined, or ""."""
+        """The name of an anomaly that makes it impossible to order a key's versions, or "" if there is
+        none."""
 
     inferred_effort: ClassVar[int]
     """How many direct dependencies an inferred one counts as, when the simplest cycle is chosen."""
@@ -55,17 +58,21 @@ class History(Protocol):
 
     @property
     def unfinished(self) -> bool:
-        """Whether the inference stopped before it reached a fixed point."""
+        """Whether the inference of dependencies hit its work limit, so that some edges may be missing."""
 
     def suspect(self, level: int) -> tuple[History, int] | None:
-        """Return the part to search for cycles and the lowest level to search, or None if there is no
-        cycle."""
+        """Return the part of the history that may have cycles, or None if the graph at `level` has none.
+
+        Also return the lowest level at which to search that part. Level 0 has only data dependencies, level 1
+        adds process order, and level 2 real-time order.
+        """
 
     def part(self, which: NDArray[np.bool_]) -> History:
         """Return the analysis of only the selected transactions."""
 
     def guide(self, level: int) -> graph.Graph:
-        """Return the graph that guides the first guess at an order of all writes."""
+        """Return the dependency graph from which `witness.guess_serial_order` guesses an order of the
+        transactions."""
 
     def graph(self, level: int) -> graph.Graph: ...
 

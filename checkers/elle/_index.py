@@ -19,10 +19,11 @@ def _hash_slot(key: int, value: int, mask: int) -> int:
 def build_table(
     key: NDArray[np.int64], value: NDArray[np.int64], happened: NDArray[np.int64], failed: NDArray[np.int64]
 ) -> tuple[NDArray[np.int32], int, int]:
-    """Build the table. Also return the first two writes of one value that may both have happened, or -1 and
-    -1.
+    """Build the hash table that maps (key, value) to the micro-operation that wrote it.
 
-    A failed write may be retried, so it is entered only if no other write has its value.
+    Return the table, and the first two writes in `happened` that have the same key and value. Both are -1 if
+    there is no such duplicate. A `failed` write may have been retried, so it is entered only if no other
+    write has its value.
     """
     capacity = 16
     while capacity < 2 * (len(happened) + len(failed)):

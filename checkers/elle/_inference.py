@@ -56,9 +56,10 @@ class Chains(NamedTuple):
 
 @njit(cache=True, nogil=True)
 def real_time_chains(events: int, invoke: NDArray[np.int64], over: NDArray[np.int64]) -> Chains:
-    """Partition the transactions into as few real-time chains as possible.
+    """Partition the transactions into as few chains as possible. In a chain, each ends before the next
+    begins.
 
-    `over` has the event after which each transaction precedes all that begin later, or -1.
+    Transaction t begins at event invoke[t] and ends at event over[t]. `over` is -1 if its end is unknown.
     """
     begins = np.full(events, -1, np.int32)
     following = np.full(len(invoke), -1, np.int32)  # a linked list of the transactions that end at one event
@@ -115,8 +116,11 @@ def path_chains(
     lonely: NDArray[np.bool_],
     transactions: int,
 ) -> Chains:
-    """Partition transactions into chains along edges. Each greedily joins the chain of its first
-    predecessor."""
+    """Partition the transactions into chains, each of which is a path of `allowed` edges in the graph.
+
+    The choice is greedy: each transaction passes its chain on to its first successor that has none.
+    Transactions for which `lonely` is false get no chain.
+    """
     order = np.argsort(-component)
     chain = np.full(transactions, -1, np.int32)
     position = np.zeros(transactions, np.int32)
@@ -153,7 +157,11 @@ class OrderedGraph(NamedTuple):
 
 @njit(cache=True, nogil=True)
 def fill_successor_clocks(walk: OrderedGraph, chains: Chains, block: int, clock: NDArray[np.int32]) -> None:
-    """Set clock[v, c] to the first position in chain `block + c` that v is or precedes, or to NEVER."""
+    """Compute, for each node and chain, the earliest transaction of the chain that the node can reach.
+
+    clock[v, c] is set to that transaction's position in chain `block + c`, or to NEVER if there is none. A
+    node reaches itself.
+    """
     first, to, component, order = walk.first, walk.to, walk.component, walk.order
     width = clock.shape[1]
     clock[:] = NEVER
@@ -181,7 +189,11 @@ def fill_successor_clocks(walk: OrderedGraph, chains: Chains, block: int, clock:
 
 @njit(cache=True, nogil=True)
 def fill_predecessor_clocks(walk: OrderedGraph, chains: Chains, block: int, clock: NDArray[np.int32]) -> None:
-    """Set clock[v, c] to the last position in chain `block + c` that is or precedes v, or to -1."""
+    """Compute, for each node and chain, the latest transaction of the chain that can reach the node.
+
+    clock[v, c] is set to that transaction's position in chain `block + c`, or to -1 if there is none. A node
+    reaches itself.
+    """
     first, to, component, order = walk.first, walk.to, walk.component, walk.order
     width = clock.shape[1]
     clock[:] = -1
@@ -233,7 +245,10 @@ class Writers(NamedTuple):
 def group_writers(
     of: NDArray[np.int32], key: NDArray[np.int64], keys: int, transactions: int, chains: Chains
 ) -> Writers:
-    """Group the writers by key and chain, omitting those in no chain. Transaction of[i] wrote key[i]."""
+    """Group the writing transactions by key and by chain. Transactions that are in no chain are left out.
+
+    The input has one row per write: transaction of[i] wrote key[i].
+    """
     kept = chains.chain[of] >= 0
     of, key = of[kept], key[kept]
     number = max(chains.number, 1)
@@ -254,7 +269,10 @@ def group_writers(
 
 
 class PremiseReads(NamedTuple):
-    """The reads from which the inference starts, one row per read."""
+    """A table of reads, with the key, the reading transaction and the writing transaction of each.
+
+    The order of writes is inferred from these reads.
+    """
 
     micro: NDArray[np.int64]
     key: NDArray[np.int64]
@@ -293,12 +311,14 @@ def infer_rw_edges(
     clock: NDArray[np.int32], sums: NDArray[np.int64], kind: int, premise: int,
     inferred: InferredEdges, used: int,
 ) -> int:  # fmt: skip
-    """Add an edge from each reader to the writers that follow the write that it read. Return the new edge
-    count.
+    """Apply the rule: if R read W's value of a key, and W precedes another writer W2, then R precedes W2.
 
-    `kind` is RW, or WW for readers that write a key in common with the later writer. `clock` comes from
-    `fill_successor_clocks`. `sums` has its row sums from the previous round, or NO_SUM, so that unchanged
-    rows are skipped. Edges that are already implied are not added.
+    Append the edges from R to W2 to `inferred`, which has `used` edges, and return its new count. Edges that
+    the graph already implies are left out. The edges get the type `kind`. If that is WW instead of RW, an
+    edge is added only if R and W2 write a common key.
+
+    `clock` comes from `fill_successor_clocks`. `sums` has its row sums from the previous round, or NO_SUM, so
+    that unchanged rows are skipped.
     """
     now = row_sums(clock)
     for i in range(len(reads.key)):
@@ -345,10 +365,11 @@ def infer_ww_edges(
     clock: NDArray[np.int32], sums: NDArray[np.int64], kind: int, premise: int,
     inferred: InferredEdges, used: int,
 ) -> int:  # fmt: skip
-    """Add an edge to each write that was read from the other writers that precede its reader.
+    """Apply the rule: if R read W's value of a key, and another writer W2 precedes R, then W2 precedes W.
 
-    Return the new edge count. `clock` comes from `fill_predecessor_clocks`, and `sums` is as in
-    `infer_rw_edges`. Edges that are already implied are not added.
+    Append the edges from W2 to W to `inferred`, which has `used` edges, and return its new count. Edges that
+    the graph already implies are left out. `clock` comes from `fill_predecessor_clocks`, and `sums` is as in
+    `infer_rw_edges`.
     """
     now = row_sums(clock)
     for i in range(len(reads.key)):

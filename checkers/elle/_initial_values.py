@@ -4,7 +4,7 @@ Rules
 -----
 1. In the harness's own runs, every key starts empty. For other histories the user may specify one initial
    value, or a map by key.
-2. With FOUND_OUT, a register's initial value is inferred. It is a value that was read before any write
+2. With INFER_INITIAL, a register's initial value is inferred. It is a value that was read before any write
    completed, and that no transaction wrote or had tried to write by then. There is none if some read found
    the register empty. If the history has all writes (`complete`), a later, stale read counts too. Any other
    value without a write is a garbage-read. Lists start empty.
@@ -43,9 +43,10 @@ from splitbrain.harness.history import FAIL, OK
 def apply_initial_values(
     transactions: Transactions, workload: Workload, initial: Any, *, complete: bool = True
 ) -> Transactions:
-    """Return the transactions with the initial values removed from their reads (rule 4).
+    """Rewrite the reads as if every key had started empty (rule 4), and return the new transactions.
 
-    Raises BrokenHistory if an initial value is written, and NotTransactions if `initial` has an unknown key.
+    For example, if list x starts as [1], a read of [1, 2] becomes a read of [2]. Raises BrokenHistory if a
+    transaction writes an initial value, and NotTransactions if `initial` has an unknown key.
     """
     if workload == "list-append":
         return (
@@ -132,7 +133,8 @@ def _initial_values_by_key(transactions: Transactions, initial: Any) -> Sequence
 
 
 class _ValueEncoder:
-    """Encodes values as the columns do, and assigns new codes to values that the history lacks."""
+    """Converts values to the integer codes that `Transactions` uses. A value that has no code yet gets a new
+    one."""
 
     def __init__(self, transactions: Transactions) -> None:
         self.names = list(transactions.atoms)

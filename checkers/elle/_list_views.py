@@ -21,8 +21,12 @@ def find_observed_writers(
     seen: NDArray[np.int64],
     did: NDArray[np.bool_],
 ) -> tuple[NDArray[np.int64], NDArray[np.int32], NDArray[np.int64]]:
-    """Return the reads of other transactions' appends, the last appender that each saw (or -1), and their
-    lengths."""
+    """Find the transaction that each list read depends on: the one that appended the last element it saw.
+
+    Return three parallel arrays: the reads, that transaction (-1 for an empty list), and the number of
+    elements seen. A read is left out if that transaction is the reader itself, or if none of the appends that
+    it saw took effect.
+    """
     reads = np.empty(len(lists.key), np.int64)
     writers = np.empty(len(lists.key), np.int32)
     length = np.empty(len(lists.key), np.int64)

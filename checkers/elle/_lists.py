@@ -102,10 +102,13 @@ class VersionOrders(NamedTuple):
 
 @njit(cache=True, nogil=True)
 def view_lengths(lists: ListColumns) -> NDArray[np.int64]:
-    """Return the length of each read's view: the list without the transaction's own appends at its end.
+    """Return the length of each list that was read, not counting the reader's own appends at its end.
 
-    The length is -1 unless the micro-operation is a read of an `ok` transaction and adds something to its
-    previous read of the key.
+    For example, the length is 2 if a transaction appends 3 and then reads [1, 2, 3]. The elements [1, 2] are
+    called the read's view.
+
+    The result is indexed by micro-operation. It is -1 for appends, for reads of transactions that are not
+    `ok`, and for a repeated read that agrees with the transaction's previous read of the key.
     """
     view = np.full(len(lists.key), -1, np.int64)
     for i in range(len(lists.key)):
@@ -215,7 +218,11 @@ def _common_prefix_length(lists: ListColumns, one: int, other: int, most: int) -
 
 @njit(cache=True, nogil=True)
 def read_prefixes(lists: ListColumns, orders: VersionOrders, view: NDArray[np.int64]) -> NDArray[np.int64]:
-    """Return each view's length if it is a prefix of its key's order, -1 if it is not, and -2 for no view."""
+    """Check that each list that was read is a prefix of the longest list that was read of its key.
+
+    Only the first view[i] elements of read i are compared. The result for that read is view[i] if they are a
+    prefix, and -1 if not. It is -2 where view[i] is negative.
+    """
     seen = np.full(len(lists.key), -2, np.int64)
     for i in range(len(lists.key)):
         if view[i] > 0:
@@ -304,7 +311,10 @@ def _check_future_reads(
 def _check_own_appends(
     lists: ListColumns, orders: VersionOrders, seen: NDArray[np.int64], findings: Findings, i: int
 ) -> None:
-    """Record a duplicate if one of the transaction's own appends also occurs in the view of read `i`."""
+    """Record a duplicate if read `i` shows one of its transaction's own appends twice.
+
+    That is, the element is at the end of the list, as expected, and also among the elements before it.
+    """
     j = lists.previous[i]
     while j >= 0:
         if not lists.reads[j] and 0 <= orders.position[j] < seen[i]:
@@ -317,7 +327,8 @@ def _check_own_appends(
 
 @njit(cache=True, nogil=True)
 def _check_elements(lists: ListColumns, findings: Findings, i: int, last_seen_by: NDArray[np.int64]) -> None:
-    """Check each element of a read that is not a prefix of its key's order."""
+    """Record the anomalies in the elements of read `i`, which is not a prefix of the longest read of its
+    key."""
     append = -1
     k = lists.key[i]
     for at in range(lists.low[i], lists.high[i]):
@@ -457,10 +468,10 @@ TAIL_MAX = 4
 
 @njit(cache=True, nogil=True)
 def max_edges(lists: ListColumns) -> int:
-    """Return an upper bound on the number of edges.
+    """Return an upper bound on the number of edges that `add_dependency_edges` writes.
 
-    An append causes two, and four more if its tail has hubs. A read causes one, and up to two per member of a
-    short tail.
+    An append causes two edges, and four more if it is never read and its key uses auxiliary nodes. A read
+    causes one, and up to two for each of at most TAIL_MAX transactions whose appends are never read.
     """
     return (2 + 2 * TAIL_MAX) * len(lists.key)
 
@@ -476,8 +487,11 @@ def _add_tail_order_edges(
     used: int,
     transactions: int,
 ) -> int:
-    """Add a ww edge for each rw edge between two transactions that share a tail. The opposite order is a
-    G-single."""
+    """Order the appends that no read saw, where an rw edge decides their order. Return the new edge count.
+
+    Suppose that A and B both appended to one key unobserved, and that there is an rw edge from A to B. Then
+    add a ww edge from A to B, because the opposite order would be a G-single anomaly.
+    """
     in_tail = np.zeros(transactions, np.bool_)
     in_tail[tails] = True
     for e in range(used):
@@ -503,8 +517,11 @@ def _has_common_tail(lists: ListColumns, orders: VersionOrders, one: int, other:
 
 @njit(cache=True, nogil=True)
 def _edge_premise(lists: ListColumns, t: int) -> int:
-    """Return the premise of an edge to `t`. Reading an indeterminate append proves a commit only without
-    dirty reads."""
+    """Return the isolation level that must be assumed for an edge to transaction `t` to hold.
+
+    That is NONE if `t` is `ok`. Otherwise it is READ_COMMITTED: a read of its append proves that it committed
+    only if there are no dirty reads.
+    """
     return NONE if lists.ok[t] else READ_COMMITTED
 
 
@@ -512,9 +529,11 @@ def _edge_premise(lists: ListColumns, t: int) -> int:
 def _find_unordered_appends(
     lists: ListColumns, orders: VersionOrders, did: NDArray[np.bool_]
 ) -> tuple[NDArray[np.int32], NDArray[np.int64]]:
-    """Return each key's tail: the transactions that happened and whose appends are not in its order.
+    """Return, for each key, the transactions that took effect but whose appends are not in the key's longest
+    read.
 
-    The tail of key k is tails[first[k]:first[k + 1]].
+    The result is (tails, first). The transactions of key k, called its tail, are tails[first[k]:first[k +
+    1]].
     """
     keys = len(orders.longest)
     first = np.zeros(keys + 1, np.int64)
@@ -540,11 +559,14 @@ def _find_unordered_appends(
 
 @njit(cache=True, nogil=True)
 def _allocate_auxiliary_nodes(tail_first: NDArray[np.int64], nodes: int) -> tuple[NDArray[np.int64], int]:
-    """Allocate 2m auxiliary nodes for each long tail of m transactions. Return each key's first, and the node
-    count.
+    """Allocate extra graph nodes, so that a reader needs few edges to precede many appends that were never
+    read.
 
-    Node hub + i leads to the tail's members i, i + 1, ..., and node hub + m + i to i, i - 1, .... So a reader
-    within the tail can reach every member except itself.
+    A key gets 2m nodes if m transactions made such appends, and m exceeds TAIL_MAX. Return each key's first
+    extra node (its hub, or -1), and the new number of nodes.
+
+    Node hub + i leads to those transactions from the i-th on, and node hub + m + i to those up to the i-th.
+    So a reader that is itself one of them can reach all the others.
     """
     hubs = np.full(len(tail_first) - 1, -1, np.int64)
     for k in range(len(hubs)):
@@ -586,7 +608,11 @@ def last_observed_append(
     did: NDArray[np.bool_],
     i: int,
 ) -> int:
-    """Return the last append in the view of read `i` whose transaction happened, or -1."""
+    """Return the append of the last element that read `i` saw, or -1 if there is none.
+
+    The reader's own appends at the end of the list are skipped, and so are appends of transactions that did
+    not take effect.
+    """
     k = lists.key[i]
     for at in range(view[i] - 1, -1, -1):
         if seen[i] >= 0:

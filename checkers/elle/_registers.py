@@ -50,7 +50,11 @@ class RegisterColumns(NamedTuple):
 
 @njit(cache=True, nogil=True)
 def find_read_sources(registers: RegisterColumns, nil: int) -> NDArray[np.int64]:
-    """Return the write that each read of an `ok` transaction saw, or NOTHING, NOWHERE or NOT_READ."""
+    """Return, for each read, the micro-operation that wrote the value it returned.
+
+    The entry is NOTHING for a read of nil, and NOWHERE if no transaction wrote the value. It is NOT_READ for
+    writes, and for reads of transactions that are not `ok`.
+    """
     saw = np.full(len(registers.key), NOT_READ, np.int64)
     for i in range(len(registers.key)):
         if registers.reads[i] and registers.ok[registers.of[i]]:
@@ -114,7 +118,10 @@ def find_direct_anomalies(
 
 @njit(cache=True, nogil=True)
 def _check_versions(older: NDArray[np.int64], findings: Findings) -> None:
-    """Record cyclic-versions if writes that each overwrote a version they had read form a cycle."""
+    """Record a cyclic-versions anomaly for each cycle in `older`.
+
+    older[w] is the write whose value the transaction of write w read before it overwrote that value.
+    """
     visited = np.full(len(older), -1, np.int64)
     for start in range(len(older)):
         at = start
@@ -141,9 +148,10 @@ def add_wr_edges(
     target: NDArray[np.int32],
     edge: NDArray[np.int8],
 ) -> tuple[int, NDArray[np.int64]]:
-    """Write the wr edges into the arrays. Return their number, and the reads from which the inference starts.
+    """Write an edge from each writer to each of its readers (wr) into `source`, `target` and `edge`.
 
-    Those are the reads of the initial state or of another transaction's write.
+    Return the number of edges, and the reads that saw the initial state or another transaction's write. The
+    order of writes is later inferred from those reads.
     """
     used = 0
     external = np.empty(len(saw), np.int64)

@@ -288,9 +288,10 @@ def _is_delimiter(byte: int) -> bool:
 
 @njit(cache=True, nogil=True)
 def _parse(tape: ScanState, data: NDArray[np.uint8], tokens: int, base: int, strict: bool) -> tuple[int, int]:
-    """Parse the tokens into events on the tape. An event is stored completely or not at all.
+    """Parse the tokens into events, and append these to `tape`. An event is stored completely or not at all.
 
-    Return DONE, or another status and the offset of the event that caused it.
+    Return the status DONE on success. Otherwise return another status, and the byte offset of the event that
+    caused it.
     """
     token, number, used = tape.token, tape.number, tape.used
     kinds, keys, values, lows, highs = tape.kind, tape.key, tape.value, tape.low, tape.high
@@ -464,7 +465,10 @@ def _record_field_name(tape: ScanState, data: NDArray[np.uint8], token: int) -> 
 
 @njit(cache=True, nogil=True)
 def _type_code(name: int) -> int:
-    """Return the code of a packed type name: 0 for invoke, 1 for ok, 2 for fail, 3 for info, or else -1."""
+    """Return 0 for "invoke", 1 for "ok", 2 for "fail", 3 for "info", or else -1.
+
+    `name` is an integer into which the bytes of the word are packed.
+    """
     if name == _INVOKE:
         return 0
     if name == _OK:
@@ -476,7 +480,10 @@ def _type_code(name: int) -> int:
 
 @njit(cache=True, nogil=True)
 def _function_code(name: int) -> int:
-    """Return READ, WRITE or APPEND for a packed function name, or else -1."""
+    """Return READ, WRITE or APPEND for the name of a micro-operation, or else -1.
+
+    `name` is an integer into which the bytes of the word are packed.
+    """
     if name == _R:
         return READ
     if name == _W:
@@ -486,7 +493,10 @@ def _function_code(name: int) -> int:
 
 @njit(cache=True, nogil=True)
 def _intern_atom(tape: ScanState, data: NDArray[np.uint8], token: int) -> int:
-    """Intern a token's name, and return ATOM + its index, or -1 if the atom table is full."""
+    """Return the code of a string or keyword token, and add it to the table of strings (atoms) if it is new.
+
+    The code is ATOM plus its index in the table. Return -1 if the table is full.
+    """
     begin, end = tape.start[token], tape.stop[token]
     if begin > 0 and data[begin - 1] == 58:  # keep the colon: a keyword differs from the string
         begin -= 1
@@ -525,10 +535,10 @@ def _intern_atom(tape: ScanState, data: NDArray[np.uint8], token: int) -> int:
 def pair_events(
     type_: NDArray[np.int8], process: NDArray[np.int64], f: NDArray[np.int64], processes: int
 ) -> tuple[int, NDArray[np.int64]]:
-    """Pair invocations with completions. Return the first malformed event (or -1), and each completion (or
-    -1).
+    """Match each invocation with its completion.
 
-    `process` has dense codes, with -1 for events that are not a client's.
+    Return the index of the first malformed event, or -1, and an array of the completions, with -1 where there
+    is none. `process` numbers the clients from 0, and is -1 for events that are not a client's.
     """
     open_at = np.full(processes, -1, np.int64)
     dead = np.zeros(processes, np.bool_)
@@ -556,7 +566,10 @@ def pair_events(
 def completions_match(
     tape: ScanState, invoke: NDArray[np.int64], complete: NDArray[np.int64], outcome: NDArray[np.int8]
 ) -> bool:
-    """Return whether each `ok` completion matches its invocation, except in read results and nil writes."""
+    """Return whether each `ok` transaction completed with the micro-operations that it was invoked with.
+
+    A value may differ for a read, and for a write that was invoked with nil.
+    """
     for i in range(len(invoke)):
         began, ended = invoke[i], complete[i]
         if outcome[i] != 1 or tape.counts[began] == NO_TRANSACTION:

@@ -63,10 +63,11 @@ def _add(older: CommitEdges, source: int, target: int, read: int) -> CommitEdges
 
 @njit(cache=True, nogil=True)
 def reads_from_edges(reads: PremiseReads, writers: Writers, at_once: bool) -> CommitEdges:
-    """Return the edges for readers that see the transactions which they read from.
+    """Return the commit order that follows if a reader sees all writes of each transaction that it reads
+    from.
 
-    With `at_once`, a reader sees them from its start. Otherwise it sees each from the first read of it
-    onwards.
+    For example, if R read x from W and y from V, and V also wrote x, then V committed before W. With
+    `at_once`, this holds for all of R's reads. Otherwise it holds only if R read x after y.
     """
     older = empty_edges(len(reads.key) + 16)
     later = np.full(len(writers.segments) - 1, -1, np.int64)  # by key, the next read of the transaction
@@ -118,8 +119,11 @@ def _add_writer_edges(
     later: NDArray[np.int64],
     keys: NDArray[np.int64],
 ) -> CommitEdges:
-    """Add the edges that follow from read `i` for the reader's other reads of keys that the same writer
-    wrote."""
+    """Add commit-order edges from the transaction W whose value read `i` returned.
+
+    The reader may have read other keys that W also wrote. If such a read returned the value of another
+    transaction, then W committed before that transaction.
+    """
     writer = reads.writer[i]
     written = writers.keys[writers.begin[writer] : writers.begin[writer + 1]]
     if len(written) <= len(keys):
@@ -136,7 +140,8 @@ def _add_writer_edges(
 
 @njit(cache=True, nogil=True)
 def session_edges(reads: PremiseReads, writers: Writers, chains: Chains) -> CommitEdges:
-    """Return the edges for readers that see their own client's earlier transactions."""
+    """Return the commit order that follows if each transaction sees all earlier transactions of its
+    client."""
     older = empty_edges(len(reads.key) + 16)
     for i in range(len(reads.key)):
         reader, k = reads.reader[i], reads.key[i]
@@ -150,10 +155,11 @@ def session_edges(reads: PremiseReads, writers: Writers, chains: Chains) -> Comm
 
 @njit(cache=True, nogil=True)
 def fill_session_clocks(reads: PremiseReads, chains: Chains, block: int, clock: NDArray[np.int32]) -> None:
-    """Set clock[t, c] to the last position in chain `block + c` that t or its client read from before, or to
-    -1.
+    """Compute, for each transaction t and each client, the client's latest transaction that t has learned of.
 
-    The chains are clients, and the transactions are in invocation order.
+    t learns of the transactions that it reads from, and of those that its own client read from earlier.
+    clock[t, c] is set to the position of the latest one in chain `block + c`, or to -1. Each chain is one
+    client. The transactions must be in invocation order.
     """
     width = clock.shape[1]
     known = np.full((chains.number, width), -1, np.int32)
@@ -180,7 +186,11 @@ def add_clock_edges(
     block: int,
     clock: NDArray[np.int32],
 ) -> CommitEdges:
-    """Add the edges for readers that see each chain up to the position in their clock."""
+    """Add the commit-order edges that follow from the vector clocks of the readers.
+
+    Reader r sees chain `block + c` up to position clock[r, c]. Any writer of a key that r sees committed
+    before the writer whose value r read.
+    """
     for i in range(len(reads.key)):
         reader, k = reads.reader[i], reads.key[i]
         begin, end = writers.segments[k], writers.segments[k + 1]
@@ -199,8 +209,11 @@ def add_clock_edges(
 def _add_last_writer_edge(
     older: CommitEdges, reads: PremiseReads, writers: Writers, i: int, s: int, until: int
 ) -> CommitEdges:
-    """Add the edge to the writer of read `i` from the last writer of its key in group `s`, up to position
-    `until`."""
+    """Add a commit-order edge from the last writer that read `i` could see to the writer whose value it
+    returned.
+
+    Only the writers in group `s` of `writers` are considered, up to position `until` in their chain.
+    """
     low, high = writers.first[s], writers.first[s + 1]
     at = low + np.searchsorted(writers.position[low:high], until, side="right") - 1
     if at >= low and writers.transaction[at] != reads.writer[i]:

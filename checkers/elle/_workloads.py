@@ -7,7 +7,8 @@ from splitbrain.checkers.elle.transactions import Transactions, Workload
 
 
 def find_dependencies(transactions: Transactions, workload: Workload, infers: bool = False) -> History:
-    """Find the dependencies. With `infers`, also infer orders of writes that no read shows directly."""
+    """Find the dependencies between the transactions. With `infers`, also infer the order of register
+    writes."""
     if workload == "list-append":
         from splitbrain.checkers.elle.lists import ListAppend
 

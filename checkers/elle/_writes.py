@@ -13,7 +13,8 @@ from splitbrain.harness.history import FAIL
 
 
 class WriteIndex(NamedTuple):
-    """The columns that the kernels of both workloads need."""
+    """Arrays that describe each micro-operation, and a hash table that finds the write of a given key and
+    value."""
 
     of: NDArray[np.int32]
     """The transaction of each micro-operation."""

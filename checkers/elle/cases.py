@@ -71,8 +71,10 @@ class Explainer(Protocol):
 def case_from_cycle(
     explainer: Explainer, cycle: Cycle, preface: Callable[[TransactionNames], str] = lambda _: ""
 ) -> Case:
-    """Build the case for a cycle. `preface` returns the start of the summary, given the transactions'
-    names."""
+    """Describe a dependency cycle as an example of its anomaly.
+
+    `preface` is called with the transactions' names (T1, T2, ...), and returns the start of the summary.
+    """
     columns = explainer.transactions
     around = [step.transaction for step in cycle.steps]
     following = [*around[1:], around[0]]
@@ -111,7 +113,8 @@ def case_from_component(columns: Transactions, name: str, members: list[int]) ->
 
 
 def cases_from_findings(columns: Transactions, findings: _findings.Findings) -> dict[str, list[Case]]:
-    """Build the cases for the first few findings of each kind."""
+    """Describe the first few examples of each anomaly that is not a cycle. Return them by the anomaly's
+    name."""
     cases: dict[str, list[Case]] = {}
     for kind, name in enumerate(NAMES):
         shown = findings.shown[kind, : min(int(findings.counts[kind]), _findings.EXAMPLES_MAX)].tolist()
@@ -121,8 +124,11 @@ def cases_from_findings(columns: Transactions, findings: _findings.Findings) -> 
 
 
 class _Finding:
-    """One finding to describe: a micro-operation, and the second operation or list position that it conflicts
-    with."""
+    """One occurrence of an anomaly that is not a cycle, with methods that describe it.
+
+    `micro` is the micro-operation at fault. Depending on the anomaly, `other` is a second micro-operation or
+    a position in the list that was read.
+    """
 
     def __init__(self, columns: Transactions, name: str, micro: int, other: int) -> None:
         self.columns = columns
@@ -147,7 +153,7 @@ class _Finding:
 
     @property
     def first(self) -> str:
-        """The key's initial value as text if the read lacked it, or ""."""
+        """The key's initial value as text, if the read should have shown it but did not. Otherwise ""."""
         columns, key = self.columns, int(self.columns.key[self.micro])
         if self.is_list:
             gone = columns.elements[columns.low[self.micro] + self.other] == LACKS_INITIAL

@@ -335,7 +335,11 @@ def _check_transactions(file: str, options: Options, warnings: list[str]) -> tup
 def _confirm_in_any_order(
     history: History, workload: Workload, options: AnalysisOptions, found: Analysis
 ) -> Analysis:
-    """Return the analysis that holds for every order of simultaneous events, or an undecided one."""
+    """Check that the violation in `found` does not depend on the order of events with equal timestamps.
+
+    Return the analysis to report. Its result is `unknown` if the violation can be neither confirmed nor
+    dismissed.
+    """
     from splitbrain.checkers.coarse_clocks import UNDECIDED, settled
     from splitbrain.checkers.elle.analysis import analyse
     from splitbrain.checkers.elle.transactions import from_history

@@ -150,9 +150,10 @@ FORBIDS: Mapping[str, tuple[str, ...]] = {
 
 
 def _with_suffixes(plain: Mapping[str, tuple[str, ...]]) -> dict[str, tuple[str, ...]]:
-    """Extend implications between anomalies to their "-process" and "-realtime" variants.
+    """Extend the table of which anomaly implies which to the "-process" and "-realtime" variants.
 
-    Each variant also implies the next wider one, because process order is contained in real-time order.
+    For example, if G0 implies G1c, then G0-process implies G1c-process. G0-process also implies G0-realtime,
+    because process order is part of real-time order.
     """
     implied = {}
     for anomaly, others in plain.items():
@@ -227,9 +228,10 @@ def canonical_model_name(name: str) -> str:
 
 
 def forbidden_anomalies(models: Iterable[str], anomalies: Iterable[str] = ()) -> set[str]:
-    """Return all anomalies that violate one of the models, or that are or imply one of `anomalies`.
+    """Return the names of all anomalies that make a history invalid.
 
-    Raises UnknownName.
+    These are the anomalies that violate one of `models`, those in `anomalies`, and those that imply one in
+    `anomalies`. Raises UnknownName.
     """
     direct = set(anomalies)
     if strange := direct - set(ANOMALIES):
@@ -250,8 +252,11 @@ def implied_anomalies(anomalies: Iterable[str]) -> set[str]:
 
 
 def ruled_out_models(anomalies: Iterable[str]) -> tuple[list[str], list[str]]:
-    """Return the weakest models that the anomalies rule out, and all stronger ones: Elle's `not` and
-    `also-not`."""
+    """Return the consistency models that a history with these anomalies violates, as two lists.
+
+    The first has the weakest such models, and the second the remaining ones. Elle calls them `not` and
+    `also-not`.
+    """
     present = implied_anomalies(anomalies)
     broken = {name for name, names in FORBIDS.items() if present.intersection(names)}
     impossible = _transitive_closure(broken, _STRONGER)

@@ -108,7 +108,7 @@ class Cycle:
 
 @dataclass(slots=True)
 class Cycles:
-    """The cycles in the graph of one level."""
+    """The result of searching one dependency graph for cycles."""
 
     cycles: list[Cycle] = field(default_factory=list)
     proven: dict[str, list[int]] = field(default_factory=dict)
@@ -134,10 +134,11 @@ def transactions_on_cycles(graph: Graph) -> NDArray[np.int64]:
 
 
 def find_cycles(graph: Graph, level: int, timeout_ms: int, inferred_effort: int, known: Known) -> Cycles:
-    """Find the cycles in the graph of one level. `known` has those of lower levels, and is updated.
+    """Find short examples of each type of cycle (G0, G1c, G-single, ...) in a dependency graph.
 
-    `inferred_effort` is the number of direct edges that an inferred one counts as, when simple cycles are
-    preferred.
+    `level` says which order edges the graph has: none (0), process (1) or real time (2). `known` has the
+    anomalies that earlier calls reported for each transaction, and is updated. Shorter cycles are preferred,
+    and an inferred edge counts as `inferred_effort` edges.
     """
     parts = _Components(graph)
     found = Cycles(components=len(parts.bounds) - 1, largest=parts.largest)
@@ -169,8 +170,11 @@ def find_cycles(graph: Graph, level: int, timeout_ms: int, inferred_effort: int,
 
 
 def _is_covered(family: str, level: int, seen: set[str]) -> bool:
-    """Return whether a cycle of this family or a more severe one was reported, at this level or a lower
-    one."""
+    """Return whether `seen` has an anomaly that makes it redundant to report this type of cycle.
+
+    That is one of the same or a more severe type, at the same or a lower level. For example, G0 covers
+    G1c-realtime.
+    """
     worse = FAMILIES[: FAMILIES.index(family) + 1]
     return bool(seen.intersection(anomaly_name(one, at) for one in worse for at in range(level + 1)))
 
@@ -185,7 +189,10 @@ def _search(
     shown: dict[str, int],
     found: Cycles,
 ) -> None:
-    """Search one component for cycles, most severe kind first, and add them to `shown` and `found`."""
+    """Search the strongly connected component `part` for one cycle of each type in `families`.
+
+    The most severe type is tried first. Each cycle is added to `found`, and its difficulty score to `shown`.
+    """
     here: set[str] = set()
     steps = steps_max
     for family in families:
@@ -209,7 +216,8 @@ def _search(
 
 
 def _has_order_edge(steps: tuple[Step, ...], level: int) -> bool:
-    """Return whether the cycle uses an edge of the level's order. Always true at level 0."""
+    """Return whether the cycle has a process edge (at level 1) or a real-time edge (at level 2). True at
+    level 0."""
     order = {1: PROCESS, 2: REALTIME}.get(level)
     return order is None or any(step.kind == order for step in steps)
 
@@ -220,8 +228,10 @@ def _difficulty_score(steps: tuple[Step, ...], inferred: int) -> int:
 
 
 class _Components:
-    """The strongly connected components of a graph that have cycles, smallest first, with renumbered
-    nodes."""
+    """The strongly connected components of a graph that contain a cycle.
+
+    They are sorted by size, smallest first, and their nodes are renumbered.
+    """
 
     def __init__(self, graph: Graph) -> None:
         first, to, how = _graph.group_edges_by_source(graph.nodes, graph.source, graph.target, graph.edge)
@@ -253,7 +263,8 @@ class _Components:
         return [int(node) for node in nodes if node < self.graph.transactions]
 
     def has_cycles(self, family: str) -> NDArray[np.bool_]:
-        """Return, for each component, whether it has a cycle of this family or a more severe one."""
+        """Return, for each component, whether it has a cycle of the type `family`, such as "G1c", or of a
+        more severe type."""
         rows = self.doubled if family == "G-nonadjacent" else self.plain
         component, count = _graph.strongly_connected_components(
             rows.first, rows.to, rows.how, ALLOWED[family]
@@ -266,7 +277,8 @@ class _Components:
         return np.logical_or.reduceat(cyclic, starts)
 
     def search(self, family: str, part: int, steps: int) -> tuple[tuple[Step, ...], int]:
-        """Return the shortest cycle of the family in a component, and the remaining budget of steps."""
+        """Return the shortest cycle of the type `family` in component `part`, and how many of the search
+        `steps` are left."""
         doubled = family == "G-nonadjacent"
         rows = self.doubled if doubled else self.plain
         component = self._components[family if family != "G-single" else "G2"]

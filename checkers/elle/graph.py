@@ -20,7 +20,8 @@ order."""
 
 
 def highest_level(anomalies: Iterable[str]) -> int:
-    """Return the highest index in LEVELS that any of the anomalies needs."""
+    """Return which order edges are needed to find all these anomalies: none (0), process (1) or real time
+    (2)."""
     names = list(anomalies)
     return max(
         level

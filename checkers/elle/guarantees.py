@@ -73,7 +73,11 @@ OF_PRAM = OF_READS | {"monotonic-writes"}
 
 
 def find_violations(history: History, models: Collection[str]) -> dict[str, list[Case]]:
-    """Return the violations of the combined guarantees in `models`, named as the anomaly of the first."""
+    """Check the session guarantees in `models` together, and return examples of their violation.
+
+    The result is empty, or has one key: the name of the anomaly that violates the first guarantee in
+    `models`.
+    """
     anomaly = GUARANTEES[next(iter(models))].anomaly
     transactions = history.transactions
     if not len(transactions.kind):
@@ -103,8 +107,11 @@ def find_violations(history: History, models: Collection[str]) -> dict[str, list
 
 
 def implying_model(models: Collection[str]) -> str:
-    """Return the model that implies all these guarantees across keys, or "" if one order of versions
-    suffices."""
+    """Return "PRAM" or "causal": the stronger model that is used to check these session guarantees across
+    keys.
+
+    Return "" if none is needed, because the guarantees constrain only reads or only writes.
+    """
     if OF_READS.isdisjoint(models) or OF_READS.issuperset(models):
         return ""
     return "causal" if "writes-follow-reads" in models else "PRAM"
@@ -134,7 +141,8 @@ def check_across_keys(history: History, models: Collection[str]) -> tuple[dict[s
 
 
 def explain_undecided(models: Collection[str]) -> str:
-    """Return the explanation for guarantees that hold per key but cannot be decided across keys."""
+    """Return the message that these session guarantees hold for each key, but could not be decided across
+    keys."""
     return (
         f"one order of versions keeps {', '.join(models)}; "
         f"across keys only {implying_model(models)} would prove "
@@ -145,11 +153,11 @@ def explain_undecided(models: Collection[str]) -> str:
 def _missing_append_constraints(
     transactions: Transactions, appends: NDArray[np.bool_], place: Micros
 ) -> Iterator[VersionConstraints]:
-    """Yield a constraint for each read of a list that lacks an element which its client appended or read
-    before.
+    """Yield constraints for the list reads that lack an element which the same client appended or read
+    earlier.
 
-    A list shows all its elements, so no order of versions is needed. Each constraint is unsatisfiable: it
-    makes a version older than the initial state.
+    Such a read is a violation in any order of versions. So its constraint is one that can never hold: that a
+    version is older than the initial state.
     """
     reads = (transactions.kind == READ) & (transactions.outcome == OK)[transactions.writers]
     missed = _guarantees.find_missing_own_appends(
@@ -214,8 +222,10 @@ def _concatenate(parts: Sequence[VersionConstraints]) -> VersionConstraints:
 def _with_known_constraints(
     made: VersionConstraints, observed: _guarantees.ObservedVersions, micros: int
 ) -> VersionConstraints:
-    """Add the constraints that always hold: the order that lists show, and that the initial state comes
-    first."""
+    """Return `made` plus the constraints that hold under every session guarantee.
+
+    A key's initial state is its oldest version, and a list's versions follow the order of its elements.
+    """
     nothing = np.flatnonzero(made.target >= micros)
     older, newer = observed.older, observed.newer
     return VersionConstraints(

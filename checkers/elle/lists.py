@@ -86,18 +86,21 @@ class ListAppend:
 
     @property
     def disordered(self) -> str:
-        """The anomalies that leave the order of a list's versions undefined, or ""."""
+        """The names of the anomalies that make it impossible to order a list's versions, or "" if there are
+        none."""
         kinds = (_findings.INCOMPATIBLE, _findings.DUPLICATE, _findings.GARBAGE)
         return " and ".join(_findings.NAMES[kind] for kind in kinds if self.findings.counts[kind])
 
     def part_to_search(self, level: int) -> tuple[ListAppend, int] | None:
-        """Return the history to search for cycles and the lowest level to search, or None if `level` is
-        acyclic."""
+        """Return None if the graph at `level` has no cycle. Otherwise return the history and the lowest level
+        to search."""
         return None if cycles.is_acyclic(self.graph(level)) else (self, 0)
 
     def unordered_writes(self) -> list[list[Write]]:
-        """Return, per key, the appends whose position no read shows. Only each transaction's first is
-        included."""
+        """Return, for each key, the appends that no read saw, whose order is therefore unknown.
+
+        If a transaction made several such appends to a key, only its first is included.
+        """
         tails: dict[tuple[int, int], Write] = {}
         lists = self.lists
         for micro in np.flatnonzero(~lists.reads & (self.orders.position < 0)).tolist():
@@ -133,7 +136,8 @@ class ListAppend:
         return ListAppend.of(self.transactions.take(which))
 
     def guide_graph(self, level: int) -> Graph:
-        """Return the graph that guides the first guess at the order of all writes."""
+        """Return the dependency graph from which `witness.guess_serial_order` guesses an order of the
+        transactions."""
         return self.graph(level)
 
     def graph(self, level: int) -> Graph:

@@ -12,10 +12,10 @@ Rules
    assumption that no cycle used is not reversed. A refutation consists of its cycles and their assumptions.
 4. One complete order is tried first (`checkers.elle.witness`).
 
-The result is an explanation, a refutation, or TooLong after WORK_MAX steps; the problem is NP-complete. A
-history with more than TRANSACTIONS_MAX transactions can be refuted only by a part of it. Every execution has
-a total order of each key's writes, so a refuted history violates the model, and an explained one satisfies
-it.
+The result is an explanation, a refutation, or SearchLimitExceeded after WORK_MAX steps; the problem is
+NP-complete. A history with more than TRANSACTIONS_MAX transactions can be refuted only by a part of it. Every
+execution has a total order of each key's writes, so a refuted history violates the model, and an explained
+one satisfies it.
 
 Source: polygraphs and NP-completeness, C. Papadimitriou, "The serializability of concurrent database
 updates", JACM 1979. This formulation follows C. Tan et al., "Cobra", OSDI 2020, and for snapshot isolation J.
@@ -94,7 +94,7 @@ _Pair = tuple[AssumedOrder, AssumedOrder]
 
 @dataclass(frozen=True, slots=True)
 class ConditionalCycle:
-    """A cycle, and the assumptions on which it depends."""
+    """A dependency cycle that exists only if certain writes happened in an assumed order."""
 
     cycle: Cycle
     supposed: dict[tuple[int, int, int], AssumedOrder]
@@ -103,7 +103,10 @@ class ConditionalCycle:
 
 @dataclass(frozen=True, slots=True)
 class _Refutation:
-    """A refutation: every order that satisfies the assumptions in `uses` has one of the cycles in `wrong`."""
+    """A proof that the assumed orders of writes in `uses` cannot all be right.
+
+    However the other writes are ordered, one of the cycles in `wrong` results.
+    """
 
     wrong: tuple[ConditionalCycle, ...]
     uses: frozenset[AssumedOrder]
@@ -113,15 +116,18 @@ class _Refutation:
         return cls((wrong,), frozenset(wrong.supposed.values()))
 
     def combine_branches(self, other: _Refutation, pair: _Pair) -> _Refutation:
-        """Combine the refutations of the two orders in `pair` into one that assumes neither."""
+        """Merge the proof that "A before B" leads to a cycle with the proof that "B before A" does.
+
+        `pair` has these two assumptions. The merged proof depends on neither.
+        """
         return _Refutation(self.wrong + other.wrong, (self.uses | other.uses) - set(pair))
 
 
 def find_anomalies(history: History, forbidden: Collection[str]) -> dict[str, list[Case]]:
-    """Return the forbidden anomaly that occurs in every order of the writes, with its cases, or {} if there
-    is none.
+    """Search for an order of the writes that causes no forbidden cycle, and return {} if there is one.
 
-    The known edges must have no forbidden cycle. Raises TooLong.
+    Otherwise return the name of the anomaly that no order avoids, with example cycles. The known dependencies
+    must have no forbidden cycle. Raises SearchLimitExceeded.
     """
     found: dict[str, list[Case]] = {}
     explained: list[tuple[int, int]] = []
@@ -145,7 +151,10 @@ def find_anomalies(history: History, forbidden: Collection[str]) -> dict[str, li
 
 
 def _refutation_cases(history: History, family: str, level: int, attempt: witness.OrderAttempt) -> list[Case]:
-    """Return the cases that refute every order, or [] if some order explains the history. Raises TooLong."""
+    """Return examples which show that every order of the writes causes a cycle of the type `family`.
+
+    Return [] if some order causes none. Raises SearchLimitExceeded.
+    """
     if len(history.transactions) <= TRANSACTIONS_MAX:
         return _build_cases(history, _refute_from_guess(attempt.turn, history, family, level))
     if attempt.stuck is not None:
@@ -164,17 +173,18 @@ def _refute_from_guess(
 
 
 def _sort_writes(turn: NDArray[np.int64], history: History) -> list[list[Write]]:
-    """Return each key's unordered writes sorted by `turn`, so that the guessed order is tried first."""
+    """Return, for each key, the writes of unknown order, sorted by the guessed positions of their
+    transactions (`turn`)."""
     return [sorted(writes, key=lambda write: turn[write.transaction]) for writes in history.unordered()]
 
 
 def refute_all_orders(
     graph: Graph, family: str, level: int, keys: Sequence[Sequence[Write]]
 ) -> tuple[ConditionalCycle, ...]:
-    """Return cycles of the family such that every order of the writes has one, or () if some order has none.
+    """Try to prove that every order of the writes causes a cycle of the type `family`, such as "G2".
 
-    `graph` must have no such cycle itself. `keys` has each key's writes in the order to try first. Raises
-    TooLong.
+    Return the cycles of the proof, or () if some order causes none. `graph` must have no such cycle itself.
+    `keys` has each key's writes in the order to try first. Raises SearchLimitExceeded.
     """
     search = _Search(graph, family, level)
     if not search.is_acyclic():
@@ -186,9 +196,10 @@ def refute_all_orders(
 def find_acyclic_order(
     turn: NDArray[np.int64], history: History, family: str, level: int
 ) -> list[int] | None:
-    """Return an order of the transactions, close to `turn`, that has no cycle of the family.
+    """Return an order of the transactions that causes no cycle of the type `family`, such as "G2".
 
-    Return None if there is no such order, or if the search gives up.
+    `turn` has a guessed position for each transaction, and the search tries that order first. Return None if
+    there is no such order, or if the search gives up.
     """
     search = _Search(history.graph(level), family, level)
     if not search.is_acyclic():
@@ -216,7 +227,7 @@ _EVERY = np.ones(KINDS * (ASSUMED + 1), np.bool_)
 
 
 class _Search:
-    """A backtracking search for an order of writes without cycles of one family."""
+    """A backtracking search for an order of the writes that causes no cycle of one type, such as "G2"."""
 
     def __init__(self, graph: Graph, family: str, level: int) -> None:
         self._graph = graph
@@ -235,7 +246,8 @@ class _Search:
     def _adjacency_arrays(
         self, graph: Graph
     ) -> tuple[NDArray[np.int64], NDArray[np.int32], NDArray[np.int8]]:
-        """Return the adjacency arrays of a graph whose cycles are exactly those of the family."""
+        """Return, in compressed sparse row form, a graph that has only the cycles that this search must
+        avoid."""
         kept = cycles.ALLOWED[self._family][graph.edge]
         edges = graph.source[kept], graph.target[kept], graph.edge[kept]
         if self._twice:
@@ -258,7 +270,8 @@ class _Search:
         return _Closure(reach, None)
 
     def pairs(self, keys: Sequence[Sequence[Write]]) -> list[_Pair]:
-        """Return the two possible orders for each pair of writes of a key. Raises TooLong."""
+        """Return ("A before B", "B before A") for every two writes A and B of one key. Raises
+        SearchLimitExceeded."""
         self._spend_budget(sum(len(writes) ** 2 for writes in keys))
         pairs = (pair for writes in keys for pair in combinations(writes, 2))
         return [(AssumedOrder(one, other), AssumedOrder(other, one)) for one, other in pairs]
@@ -271,8 +284,10 @@ class _Search:
         return sorted(range(self._graph.transactions), key=lambda node: -leads_to[node])
 
     def refute(self, known: _Closure, undecided: Sequence[_Pair], depth: int) -> _Refutation | None:
-        """Return a refutation of all orders of the undecided pairs, or None if one has no cycle. Raises
-        TooLong."""
+        """Try to prove that every way of ordering the `undecided` pairs of writes causes a cycle.
+
+        Return the proof, or None if some way causes no cycle. Raises SearchLimitExceeded.
+        """
         forced: list[_ForcedOrders] = []
         known, undecided, proof = self._propagate(known, undecided, forced)
         if proof is None and undecided:
@@ -287,10 +302,11 @@ class _Search:
     def _propagate(
         self, known: _Closure, undecided: Sequence[_Pair], forced: list[_ForcedOrders]
     ) -> tuple[_Closure, Sequence[_Pair], _Refutation | None]:
-        """Add forced orders until none is left (rule 2), and record them in `forced`.
+        """Decide each pair of writes for which one order would close a cycle, by choosing the other (rule 2).
 
-        Return the new closure, the pairs that are still undecided, and a refutation if there is a
-        contradiction.
+        Repeat until no such pair is left, and record the choices in `forced`. Return the new transitive
+        closure, the pairs that are still undecided, and a refutation if both orders of some pair close a
+        cycle.
         """
         news = True
         while news:
@@ -341,7 +357,10 @@ class _Search:
     def _find_closed_cycle(
         self, known: _Closure, supposition: AssumedOrder
     ) -> Callable[[], ConditionalCycle] | None:
-        """Return a function that builds the cycle which a single edge of the assumption closes, or None."""
+        """Test whether any one edge of the assumed order would close a cycle, and return None if not.
+
+        Otherwise return a function that builds the cycle, so that it is built only if it is needed.
+        """
         for edge in supposition.edges:
             for source, target in self._node_edges(edge):
                 self._spend_budget(1)

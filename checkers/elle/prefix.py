@@ -32,7 +32,8 @@ def find_violations(history: History) -> tuple[dict[str, list[Case]], str]:
 
 
 def _split_transactions(history: History) -> Transactions:
-    """Split each transaction into one with its external reads and one with its writes."""
+    """Split each transaction in two: first its reads, without those of its own writes, and then its
+    writes."""
     transactions, seen = history.transactions, history.seen()
     chosen = np.concatenate([seen.reads.micro, np.flatnonzero(transactions.kind != READ)])
     half = 2 * (np.searchsorted(transactions.begin, chosen, side="right") - 1)

@@ -32,9 +32,10 @@ SCAN_BYTES = 1 << 20
 def read(
     path: str | Path, options: ReadOptions | None = None, warn: Callable[[str], None] = lambda warning: None
 ) -> Transactions:
-    """Read the transactions in a file or a run's directory. `warn` receives what was assumed or skipped.
+    """Read the transactions from a history file or from a run's directory.
 
-    Raises NotTransactions, BrokenHistory, LimitExceeded, OSError.
+    `warn` is called with a message for each thing that the reader had to assume or skip. Raises
+    NotTransactions, BrokenHistory, LimitExceeded, OSError.
     """
     path, options = files.resolve_history_path(Path(path)), options or ReadOptions()
     scanned = _scan(path, warn) if not options.changes_content and _is_worth_scanning(path) else None
@@ -47,7 +48,11 @@ def read(
 
 
 def _is_worth_scanning(path: Path) -> bool:
-    """Return whether the file is large and full of events. The general reader is stricter about syntax."""
+    """Return whether to read the file with the fast compiled scanner: whether it is large and appears to hold
+    events.
+
+    Other files go to the general reader, which checks their syntax more strictly.
+    """
     if not path.is_file():  # a pipe cannot be read twice
         return False
     files.refuse_bomb(path)  # before its events fill the memory
@@ -143,8 +148,11 @@ def _new_scan_state() -> ScanState:
 
 
 def _grow_scan_state(tape: ScanState, share: float) -> ScanState:
-    """Enlarge the tape's full arrays. `share`, the file's size over the bytes read, estimates the final
-    size."""
+    """Return the scanner's state with more room in the arrays that have filled up.
+
+    `share` is the file's size divided by the bytes read so far. It is used to estimate how much room is
+    needed.
+    """
     from splitbrain.checkers.elle import _scan
 
     full = int(tape.used[_scan.FULL])
@@ -171,8 +179,10 @@ def _grow_scan_state(tape: ScanState, share: float) -> ScanState:
 
 
 def _build_transactions(path: Path, tape: ScanState) -> Transactions | None:
-    """Build the transactions from the tape. Return None if the history is malformed or has other
-    operations."""
+    """Convert the scanner's output to transactions.
+
+    Return None if the history is malformed, or has operations that are not transactions.
+    """
     from splitbrain.checkers.elle import _scan
     from splitbrain.checkers.linearizability._zones import intern_values
 

@@ -92,8 +92,11 @@ class RwRegister:
 
     @property
     def edges(self) -> int:
-        """The number of reads that relate two transactions: of another's write, or of an empty key that
-        another writes."""
+        """The number of reads that show a dependency between two transactions.
+
+        Such a read either saw another transaction's write, or found a key empty that another transaction
+        writes.
+        """
         registers, keys = self.registers, len(self.transactions.keys)
         writes = np.flatnonzero(~registers.reads & self.happened[registers.of])
         writer = registers.of[writes]
@@ -109,8 +112,11 @@ class RwRegister:
         return bool(self.cut_short)
 
     def part_to_search(self, level: int) -> tuple[RwRegister, int] | None:
-        """Return the part of the history to search for cycles and the lowest level, or None if `level` is
-        acyclic."""
+        """Return the part of the history that may have cycles, or None if the graph at `level` has none.
+
+        Also return the lowest level at which to search that part. Level 0 has only data dependencies, level 1
+        adds process order, and level 2 real-time order.
+        """
         if not self.infers:
             return None if cycles.is_acyclic(self.graph(level)) else (self, 0)
         inference = Inference(self, level)
@@ -133,8 +139,11 @@ class RwRegister:
         return self, 0 if len(chosen) <= PART_MAX else level
 
     def _add_neighbours(self, chosen: NDArray[np.bool_]) -> NDArray[np.bool_]:
-        """Extend a set of transactions by their wr neighbours and, if there are not too many, by concurrent
-        ones."""
+        """Return the mask `chosen`, extended by the transactions that read from a chosen one or that a chosen
+        one read from.
+
+        The transactions that ran during the same period are added too, unless there are more than PART_MAX.
+        """
         transactions, registers = self.transactions, self.registers
         reads = self.reads[self.saw[self.reads] >= 0]
         reader, writer = registers.of[reads], registers.of[self.saw[reads]]
@@ -162,7 +171,8 @@ class RwRegister:
         return RwRegister.of(self.transactions.take(which))
 
     def guide_graph(self, level: int) -> Graph:
-        """Return the graph that guides the first guess at the order of all writes."""
+        """Return the dependency graph from which `witness.guess_serial_order` guesses an order of the
+        transactions."""
         return self.guides.get(level) or with_order_edges(self.known, level, self.transactions, self.happened)
 
     def _record_if_unfinished(self, inference: Inference) -> None:
@@ -227,7 +237,7 @@ class InferenceRound:
 
 
 class Inference:
-    """The inference of dependencies at one level, and the graph that it has built so far."""
+    """Infers ww and rw dependencies between register transactions, in rounds, and adds them to `graph`."""
 
     def __init__(self, history: RwRegister, level: int) -> None:
         self.history = history
@@ -242,10 +252,10 @@ class Inference:
         self._writers = _group_writers(history, self._chains)
 
     def close(self, premise: int) -> None:
-        """Apply the rules under `premise` until no new edge follows.
+        """Infer edges until no new one follows. `premise` is the isolation that the inference may assume.
 
-        Under CONSISTENT_VIEW, paths may not contain anti-dependencies. Inferred rw edges then imply nothing
-        further, so they are added last.
+        With SERIALIZABLE, any path shows that one transaction precedes another. With CONSISTENT_VIEW, only a
+        path without rw edges does. Inferred rw edges then lead to no further edges, so they are added last.
         """
         every = np.ones(_graph.KINDS * (SERIALIZABLE + 1), np.bool_)
         if premise == SERIALIZABLE:
@@ -414,8 +424,11 @@ class RegisterReasons:
     def _explain_inferred(
         self, names: TransactionNames, level: int, step: Step, to: int, depth: int
     ) -> Reason:
-        """Explain an inferred edge: from a reader to a later writer, or from an earlier writer to the one
-        read."""
+        """Explain why an inferred edge holds.
+
+        An rw edge leads from a reader to a writer that it missed. A ww edge leads from the writer of an older
+        value to the writer of a newer one.
+        """
         read, number = self._edge_origin(level, step, to)
         registers = self.history.registers
         reader, write = int(registers.of[read]), int(self.history.saw[read])

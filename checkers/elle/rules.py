@@ -18,7 +18,7 @@ Name = Literal["order", "cycles", "visibility", "guarantee", "split transactions
 
 
 class Method(NamedTuple):
-    """The manual's description of a method of deciding models."""
+    """The text that the manual shows for one method of checking consistency models."""
 
     looks: str
     """What the method checks."""
@@ -125,7 +125,7 @@ CONCUR 2017.
 
 
 def weaker_decidable_models(model: str) -> Iterator[str]:
-    """Yield the strongest models that `model` implies and that have their own method."""
+    """Yield the strongest of the models that are weaker than `model` and can be checked directly."""
     implied = {
         name for name in consistency.implied_models(model) - {model} if RULES[name].method != "other models"
     }
@@ -135,7 +135,7 @@ def weaker_decidable_models(model: str) -> Iterator[str]:
 
 
 def stronger_decidable_models(model: str) -> Iterator[str]:
-    """Yield the models that imply `model` and have their own method, weakest first."""
+    """Yield the models that are stronger than `model` and can be checked directly, weakest first."""
     implying = {name for name in RULES if model in consistency.implied_models(name)}
     for name in sorted(implying, key=lambda name: len(consistency.implied_models(name))):
         if RULES[name].method != "other models":

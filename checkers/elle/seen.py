@@ -14,7 +14,8 @@ from splitbrain.checkers.elle.transactions import Transactions
 
 @dataclass(frozen=True, slots=True)
 class ReadsAndWrites:
-    """The reads and final writes of a history, from which visibility is checked."""
+    """The input of the visibility checks: a history's reads, and each transaction's last write of each
+    key."""
 
     reads: PremiseReads
     """The reads with their writers, sorted by reader and then in execution order."""

@@ -146,7 +146,8 @@ class Transactions:
         return found
 
     def broken(self, event: int, why: str) -> BrokenHistory:
-        """Return a BrokenHistory error for the event's line."""
+        """Return a BrokenHistory error with the message `why`, which points to the event's line in the
+        history file."""
         return BrokenHistory(self.source, self.line(event), why)
 
     # Earlier names.
@@ -214,7 +215,10 @@ def strip_keyword_colons(names: list[Any]) -> list[Any]:
 
 
 def _matches_invocation(began: list[Any], completed: list[Any]) -> bool:
-    """Return whether a completion matches its invocation, except in read results and nil writes."""
+    """Return whether a transaction completed with the micro-operations that it was invoked with.
+
+    A value may differ for a read, and for a write that was invoked with nil.
+    """
     return len(began) == len(completed) and all(
         isinstance(one, list | tuple)
         and len(one) == len(other)
@@ -225,7 +229,7 @@ def _matches_invocation(began: list[Any], completed: list[Any]) -> bool:
 
 
 class _Columns:
-    """A builder of the micro-operation columns."""
+    """Collects micro-operations, such as ["append", "x", 3], into the parallel arrays of `Transactions`."""
 
     def __init__(self, history: History) -> None:
         self.history = history

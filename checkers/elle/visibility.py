@@ -65,7 +65,10 @@ class VisibilityRule(NamedTuple):
 
 
 def find_violations(history: History, model: str) -> dict[str, list[Case]]:
-    """Return the violations of a model in SIGHTS. Raises TooMany."""
+    """Return examples of violations of `model`, by the anomaly's name, or {} if the model holds.
+
+    `model` must be a key of VISIBILITY_RULES. Raises WorkLimitExceeded.
+    """
     rule = VISIBILITY_RULES[model]
     look = _VisibilityGraphs(history, rule.sessions)
     older = rule.older(look)
@@ -103,7 +106,8 @@ class _VisibilityGraphs:
         return _inference.process_chains(process, self.happened, int(process.max(initial=-1)) + 1)
 
     def single_chain(self) -> Chains:
-        """Return one chain with all transactions, for rules that do not distinguish chains."""
+        """Return a `Chains` that puts all transactions into one group, for models that do not distinguish
+        clients."""
         count = len(self.transactions)
         return Chains(np.zeros(count, np.int32), np.arange(count, dtype=np.int32), 1)
 
@@ -193,7 +197,10 @@ VISIBILITY_RULES: Mapping[str, VisibilityRule] = {
 
 
 def _initial_read_cycles(look: _VisibilityGraphs, older: CommitEdges) -> list[tuple[Step, ...]]:
-    """Return a cycle for each read of the initial state by a transaction that saw a write of that key."""
+    """Find the transactions that read a key's initial state although a write of that key was visible to them.
+
+    Return each such violation as a cycle.
+    """
     found = []
     for at in np.flatnonzero(older.target == NOTHING)[:SHOWN_MAX].tolist():
         seen, reader = int(older.source[at]), int(look.seen.reads.reader[older.read[at]])

@@ -70,7 +70,11 @@ class OrderAttempt(NamedTuple):
 
 
 def search_acyclic_order(history: History, family: str, level: int, settle: OrderFinder) -> OrderAttempt:
-    """Look for an order of the transactions that has no cycle of the family."""
+    """Guess an order of the transactions that causes no cycle of the type `family`, such as "G2".
+
+    If the guess causes cycles, call `settle` to reorder the transactions around each one, and check again.
+    Give up after TRIES rounds.
+    """
     turn = guess_serial_order(history, history.guide(level))
     for number in range(TRIES):
         circles = _find_cycles(history, turn, family, level)
@@ -140,8 +144,11 @@ class _Cycles:
     def neighbourhoods(
         self, turn: NDArray[np.int64], near: int
     ) -> Iterator[tuple[NDArray[np.bool_], NDArray[np.bool_]]]:
-        """Yield two masks per cycle: the nearby transactions with the writers that they read from, and
-        without."""
+        """Yield, for each cycle, the transactions to reorder in order to remove it, as two masks.
+
+        The second mask has the transactions within `near` positions of the cycle in the order `turn`. The
+        first mask has these and the transactions that they read from.
+        """
         count, reads = len(self.happened), self.reads
         done = np.zeros(count, np.bool_)
         for number in np.unique(self.circle[self.circle >= 0]).tolist():

@@ -17,9 +17,10 @@ NAMED_MAX = 9
 
 
 class TransactionNames(dict[int, str]):
-    """The names T1, T2, ... of the transactions in one explanation.
+    """A map from transactions to the names T1, T2, ... that one explanation uses for them.
 
-    Looking up a new transaction assigns the next name. After NAMED_MAX names, it is identified by its event.
+    Looking up a new transaction assigns the next name. Once NAMED_MAX names are in use, further transactions
+    are called "the transaction at event N".
     """
 
     def __init__(self, transactions: Transactions, first: Iterable[int]) -> None:

@@ -31,8 +31,10 @@ class Instance:
     """The time from which the instance is certainly deregistered."""
 
     def may_have_moved(self, membership: Membership, end_ns: int) -> bool:
-        """Return whether a fault may have replaced the instance's agent between its registration and
-        `end_ns`."""
+        """Return whether a fault may have replaced the node on which this service instance is registered.
+
+        That is assumed if a fault with unknown effects was active between the registration and `end_ns`.
+        """
         return any(
             condition.vague
             and condition.end_ns >= self.begun.time

@@ -38,8 +38,11 @@ class Sample(NamedTuple):
 
 
 class ConditionInterval(NamedTuple):
-    """An interval in which a condition held: from the completion of its cause to the invocation of its
-    end."""
+    """A period during which some state of the cluster certainly held, such as "n1 cannot reach n2".
+
+    It begins when the operation that caused the state completes, and ends when the operation that changes it
+    is invoked.
+    """
 
     begin_ns: int
     end_ns: int
@@ -90,10 +93,10 @@ class Membership:
                 yield mine[at]
 
     def healthy_intervals(self) -> Iterator[tuple[ConditionInterval, frozenset[str]]]:
-        """Yield each fully connected component of running agents, with each maximal interval in which it
-        lasts.
+        """Yield (interval, agents) for each group of running agents that could all reach each other.
 
-        A change elsewhere in the cluster does not end the interval.
+        The interval lasts as long as the group stays the same. A change elsewhere in the cluster does not end
+        it.
         """
         open_since: dict[frozenset[str], int] = {}
         for condition, following in self._consecutive_conditions():
@@ -105,7 +108,7 @@ class Membership:
                     yield ConditionInterval(open_since.pop(component), condition.end_ns), component
 
     def unreachable_intervals(self, observer: str) -> Iterator[tuple[ConditionInterval, str]]:
-        """Yield each maximal interval in which the running observer was cut off from an agent, with that
+        """Yield (interval, agent) for each period in which `observer` was running but could not reach that
         agent."""
         open_since: dict[str, int] = {}
         for condition, following in self._consecutive_conditions():
@@ -136,10 +139,10 @@ class Membership:
         return all(self.has_run_throughout(node, first.begin_ns, last.end_ns) for node in nodes)
 
     def agents_informed_of(self, departure: GracefulLeave) -> frozenset[str]:
-        """Return the agents that must have learned of a departure.
+        """Return the agents that must have learned that a node left gracefully.
 
-        They were fully connected with the departing agent before and while it left, and with each other
-        afterwards.
+        These are the agents that were connected to the node before and while it left. They must also have
+        been connected to each other afterwards.
         """
         leaving_ns, left_ns = departure.leaving_ns, departure.left_ns
         if left_ns is None:
@@ -198,7 +201,10 @@ def _read_samples(history: History) -> Iterator[Sample]:
 
 @dataclass(frozen=True, slots=True)
 class GracefulLeave:
-    """A node's graceful leave, and its rejoin. Its state is indeterminate during both operations."""
+    """The times at which a node left the cluster gracefully and rejoined it.
+
+    While the leave or the rejoin is in progress, it is unknown whether the node is a member.
+    """
 
     node: str
     leaving_ns: int
@@ -234,10 +240,11 @@ def _graceful_leaves(history: History) -> Iterator[GracefulLeave]:
 
 
 def _apply_leave(known: list[Condition], departure: GracefulLeave) -> Iterator[Condition]:
-    """Yield the conditions, split so that the node counts as dead while it has left.
+    """Yield the cluster states in `known`, changed so that the departed node is dead between its leave and
+    its rejoin.
 
-    While the node leaves or rejoins, it may or may not be running, so only what holds in both cases is
-    certain. Such a period becomes two conditions of zero length, one with the node and one without.
+    While the leave or the rejoin is in progress, the node may or may not be running. Such a period is
+    replaced by two states of zero length: one with the node and one without.
     """
     left_ns, back_ns, there_ns = departure.left_ns, departure.back_ns, departure.there_ns
     if left_ns is None:  # it was never certainly gone

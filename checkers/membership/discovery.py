@@ -121,7 +121,8 @@ def _read_lookups(history: History) -> list[_Lookup]:
 
 @dataclass(slots=True)
 class _Check:
-    """The state of one check, which collects the violations and the times until dead instances vanished."""
+    """One run of the `Discovery` checker. It collects violations, and measures how long lookups kept
+    returning dead instances."""
 
     bound: float
     membership: Membership
@@ -140,7 +141,11 @@ class _Check:
                 )
 
     def check_stable_period(self, stretch: ConditionInterval, component: frozenset[str]) -> None:
-        """Check the lookups in a component that began after it had been stable for `bound` seconds."""
+        """Check the lookups at the nodes in `component`, which were connected to each other throughout
+        `stretch`.
+
+        Lookups that began in the first `bound` seconds of `stretch` may be out of date, and are not checked.
+        """
         bound_ns = self.bound * 1e9
         inside = [
             look

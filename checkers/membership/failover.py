@@ -141,7 +141,11 @@ class _Check:
     def measure_outages(
         self, answers: Sequence[tuple[Op, Op]], stretch: ConditionInterval, component: frozenset[str]
     ) -> None:
-        """Update the longest outage with the gaps between non-empty responses in each running datacenter."""
+        """Measure how long the clients of each reachable datacenter went without finding an instance during
+        `stretch`.
+
+        The longest such gap so far is kept in `without`, in seconds.
+        """
         for datacenter in self.checker.datacenters.values():
             if datacenter.is_reached(component):
                 found_ns = stretch.begin_ns
@@ -152,8 +156,8 @@ class _Check:
                         found_ns = answered.time
 
     def _have_been_connected(self, one: Datacenter, other: Datacenter, at_ns: int) -> bool:
-        """Return whether both datacenters had been running and connected for `acquainted` seconds at
-        `at_ns`."""
+        """Return whether both datacenters were running and connected throughout the `acquainted` seconds
+        before `at_ns`."""
         since_ns = at_ns - self.checker.acquainted * 1e9
         for condition in self.membership.known:
             if condition.begin_ns <= at_ns and condition.end_ns >= since_ns:
@@ -166,7 +170,11 @@ class _Check:
     def check_response(
         self, asked: Op, answered: Op, stretch: ConditionInterval, component: frozenset[str]
     ) -> None:
-        """Check a response to a query that began after its component had been stable for `bound` seconds."""
+        """Check that a query returned running instances, from the client's own datacenter if that has any.
+
+        `component` has the nodes that the client's node could reach. They must have been the same for `bound`
+        seconds before the query.
+        """
         since_ns = asked.time - self.checker.bound * 1e9
         of_it = [one for one in self.instances.values() if one.service == asked.key]
 

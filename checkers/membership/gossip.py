@@ -56,8 +56,10 @@ EVIDENCE_MAX = 5
 
 @dataclass(frozen=True, slots=True)
 class Gossip:
-    """Checker of gossip membership views. The bounds are in seconds, and follow from the protocol's
-    parameters."""
+    """Checker that each agent's list of members matches which agents are really alive, failed or gone.
+
+    The time limits are in seconds, and follow from the parameters of the gossip protocol.
+    """
 
     detect: float
     """The time within which every running agent must stop seeing an unreachable agent as alive."""
@@ -105,7 +107,8 @@ class Gossip:
     def _check_accuracy(
         self, membership: Membership, stretch: ConditionInterval, component: frozenset[str], found: _Findings
     ) -> None:
-        """Check that agents which have been fully connected for `converge` see each other as alive."""
+        """Check that agents see each other as alive once they have all been connected for `converge`
+        seconds."""
         for observer in sorted(component):
             reported: set[str] = set()
             for sample in membership.views(
@@ -133,7 +136,8 @@ class Gossip:
     def _check_completeness(
         self, membership: Membership, stretch: ConditionInterval, observer: str, target: str, found: _Findings
     ) -> None:
-        """Check that the observer does not see a target as alive that has been unreachable for `detect`."""
+        """Check that `observer` stops seeing `target` as alive once it has been unreachable for `detect`
+        seconds."""
         due = stretch.begin_ns + _to_nanoseconds(self.detect)
         detected: Sample | None = None
         for sample in membership.views(observer, *stretch):
@@ -165,7 +169,7 @@ class Gossip:
     def _check_agreement(
         self, membership: Membership, stretch: ConditionInterval, component: frozenset[str], found: _Findings
     ) -> None:
-        """Check that fully connected agents agree within `converge` that a member has left rather than
+        """Check that connected agents agree, within `converge` seconds, on whether a member has left or has
         failed."""
         # An earlier view may be outdated, for example if it dates from the other side of a partition.
         settled_ns = stretch.begin_ns + _to_nanoseconds(self.converge)
@@ -217,8 +221,11 @@ class Gossip:
                     break
 
     def _check_incarnations(self, membership: Membership, observer: str, found: _Findings) -> None:
-        """Check that the observer sees no incarnation decrease, and no dead member revive in the same
-        incarnation."""
+        """Check the incarnation numbers in the successive member lists of `observer`.
+
+        A member's number must never decrease. A dead member may become alive again only with a greater
+        number.
+        """
         last: dict[str, Sample] = {}
         alive: dict[str, Sample] = {}
         for sample in membership.views(observer, 0, membership.end_ns):
@@ -309,9 +316,9 @@ class Gossip:
 
 
 def _convergence_seconds(membership: Membership, heal: int | None) -> tuple[float | None, list[str]]:
-    """Return the seconds from the last heal until all views were permanently all-alive.
+    """Return how many seconds after the last heal every agent saw all members as alive, and kept doing so.
 
-    Also return the reasons why that cannot be determined. If there are any, the seconds are None.
+    Also return a list of reasons why that time cannot be determined. If there are any, the seconds are None.
     """
     if heal is None:
         return None, ["Convergence cannot be judged: the cluster was not whole at the end of the history"]

@@ -41,7 +41,10 @@ EVIDENCE_MAX = 5
 
 @dataclass(frozen=True, slots=True)
 class Indexes:
-    """Checker that the indexes of service lookups never decrease, and that each identifies one result."""
+    """Checker of the index (version number) that each service lookup returns.
+
+    Indexes must never decrease, and two lookups with the same index must return the same instances.
+    """
 
     fresh: bool = True
     """Whether responses must be as fresh as the leader's state."""

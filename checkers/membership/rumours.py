@@ -156,7 +156,8 @@ def _require_node(op: Op) -> str:
 
 @dataclass(slots=True)
 class _Check:
-    """The state of one check, which collects the violations and the delivery times."""
+    """One run of the `UserEvents` checker. It collects violations, and measures how long events took to be
+    delivered."""
 
     checker: UserEvents
     membership: Membership

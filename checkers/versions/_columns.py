@@ -11,8 +11,10 @@ Column = NDArray[np.int64]
 
 
 class VersionFacts(NamedTuple):
-    """Facts about the version that each operation observed and the one that it wrote, parallel to
-    `Registers`."""
+    """What is known about the version that each operation read and the version that it wrote.
+
+    Each array has one entry per operation, in the same order as the arrays of `Registers`.
+    """
 
     session: Column
     place: Column

@@ -12,10 +12,11 @@ from splitbrain.harness.history import History
 
 
 class VersionDescriber:
-    """Formats the versions and operations of one history for evidence.
+    """Describes the versions and operations of one history in words, for the evidence of a verdict.
 
-    Operations are positions in the columns of `Registers`. If `known` was computed from a translated history,
-    `history` is the original one, which messages describe.
+    An operation is identified by its position in the arrays of `known.registers`. If `known` was computed
+    from a rewritten history, pass the original as `history`, so that the text describes what the clients
+    really did.
     """
 
     def __init__(self, known: Versions, history: History | None = None) -> None:
@@ -59,7 +60,10 @@ class VersionDescriber:
         return int(self.history.operations.invoke[self.known.registers.row[operation]])
 
     def with_writers(self, operations: list[int], accused: int) -> list[int]:
-        """Return the operations, plus the writes of the values that all but the accused one observed."""
+        """Return `operations`, followed by the writes of the values that they read.
+
+        The write that the faulty operation `accused` read is not added.
+        """
         observed = [int(self.known.registers.observed[one]) for one in operations if one not in (-1, accused)]
         return [*operations, *(self.writer(version) for version in observed if version >= 0)]
 
@@ -125,9 +129,11 @@ class VersionDescriber:
     def explain_cycle(
         self, circle: list[tuple[int, int]], demand: Callable[[int, int], tuple[str, list[int]]]
     ) -> tuple[str, list[int]]:
-        """Explain a cycle of versions that must each precede the next. Return the text and the operations.
+        """Explain a cycle of versions in which each must be older than the next. Return the text and the
+        operations it cites.
 
-        `demand(version, operation)` explains an edge that is labelled with an operation.
+        `circle` has (version, label of the incoming edge) pairs. If a label is an operation,
+        `demand(older_version, operation)` is called to explain that edge.
         """
         steps: list[str] = []
         operations: list[int] = []

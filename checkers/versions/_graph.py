@@ -29,7 +29,10 @@ Column = NDArray[np.int64]
 
 
 class Graph:
-    """A constraint graph that is built from batches of edges. The first `versions` vertices are versions."""
+    """A directed graph in which a path from version A to version B means that A must be older than B.
+
+    The first `versions` vertices are versions, and the rest are auxiliary.
+    """
 
     def __init__(self, versions: int) -> None:
         self.versions = versions
@@ -167,10 +170,11 @@ def _append_growing(array: Column, count: int, value: int) -> Column:
 def real_time_edges(
     key: Column, version: Column, ends: NDArray[np.bool_], vertices: int
 ) -> tuple[Column, Column, Column, int]:
-    """Build the real-time edges: a version that took effect before another's write began precedes it.
+    """Build the edges for the rule: if version A took effect before the write of B began, A is older than B.
 
-    The input has a row for the start of each write and one for the moment by which it took effect (`ends`),
-    sorted by key and time. Return the sources, targets, labels and the new number of vertices.
+    The input has two rows per version, sorted by key and time. One is for the start of its write. The other,
+    where `ends` is true, is for the time by which it had taken effect. Return the sources, targets and labels
+    of the edges, and the new number of vertices.
     """
     size = 2 * len(key)
     source, target = np.empty(size, np.int64), np.empty(size, np.int64)
@@ -196,12 +200,14 @@ def real_time_edges(
 def session_edges(
     rows: Column, place: Column, push: Column, check: Column, versions: int, vertices: int
 ) -> tuple[Column, Column, Column, int]:
-    """Build the edges of a session guarantee. Return the sources, targets, labels and the new number of
-    vertices.
+    """Build the edges for one session guarantee, such as read-your-writes.
 
-    An operation's `check` version must not precede the `push` version of any earlier operation of the same
-    session and key. Either is -1 if the operation has none. `rows` sorts the operations by (session, key),
-    and then in session order.
+    Operation i sets a lower bound, the version push[i], for the later operations of its session on that key.
+    Its own version check[i] must not be older than any earlier bound. For read-your-writes, `push` is the
+    version written and `check` the version read. Either is -1 if the operation has none.
+
+    `rows` lists the operations by session and key, and then in order of time. Return the sources, targets and
+    labels of the edges, and the new number of vertices.
     """
     source, target, label = np.empty(64, np.int64), np.empty(64, np.int64), np.empty(64, np.int64)
     count = 0
@@ -274,13 +280,15 @@ def causal_edges(
     writes: WriteIndex,
     causal: bool,
 ) -> tuple[Column, Column, Column, Column]:
-    """Build the edges of PRAM or causal consistency. Edges that real time already implies are omitted.
+    """Build the edges for PRAM or causal consistency: no operation may use a version older than one its
+    session knows of.
 
-    Each version of a key in an operation's past must precede the version of that key that it reads or writes.
-    The past contains the session's own earlier writes, the writes that it observed, and the earlier writes of
-    their sessions. With `causal`, it also contains the past of those writes.
+    A session knows of its own earlier writes, of the writes that it read, and of the earlier writes of those
+    writers. With `causal`, it also knows of everything that those writers knew of. Edges that real time
+    already implies are left out.
 
-    Return the sources, targets, labels, and the operation through which the session learned of each source.
+    Return the sources, targets and labels of the edges, and the operation through which the session learned
+    of each source.
     """
     key, observed, written = operations.key, operations.observed, operations.written
     start, finish, horizon = operations.start, operations.finish, operations.horizon
@@ -359,8 +367,11 @@ def _complete_clock(
     session: Column,
     position: Column,
 ) -> None:
-    """Complete the vector clock of an observed version: the result of a cas has the expected version in its
-    past."""
+    """Extend the vector clock of a version that a compare-and-set wrote, by the clock of the version that it
+    replaced.
+
+    That version may also come from a compare-and-set, so the whole chain is followed.
+    """
     chain = [version]
     while True:
         source = observed[writer[chain[-1]]] if writer[chain[-1]] >= 0 else -1

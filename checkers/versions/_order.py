@@ -16,7 +16,13 @@ LAST_NUMBER = np.iinfo(np.int64).max
 def version_intervals(
     operations: RegisterArrays,
 ) -> tuple[NDArray[np.int64], NDArray[np.int64], NDArray[np.int64], NDArray[np.bool_]]:
-    """Return each version's `writer`, `since` and `by`, and a mask of the keys with repeated values."""
+    """Find the interval in which each version took effect. Return four arrays:
+
+    - per version, the operation that wrote it, or -1;
+    - per version, the event at which that write began;
+    - per version, the event by which it had certainly taken effect;
+    - per key, whether some value was written more than once.
+    """
     key, observed, written, start, finish = (
         operations.key, operations.observed, operations.written, operations.start, operations.finish
     )  # fmt: skip
@@ -53,9 +59,14 @@ def version_intervals(
 def find_overwrites(
     order: VersionOrder, observed: NDArray[np.int64], numbered: NDArray[np.int64], horizon: int
 ) -> tuple[NDArray[np.int64], NDArray[np.int64], NDArray[np.int64], NDArray[np.int64]]:
-    """Return each version's `over`, `over_by`, `next_number` and `maybe_over`.
+    """Find when each version was overwritten. Return four arrays, indexed by version:
 
-    `numbered` has the versions that have numbers, sorted by key and number.
+    - the event by which it had certainly been overwritten;
+    - the version that had overwritten it by then;
+    - the least version number among the versions that overwrote it;
+    - the earliest event at which it may have been overwritten.
+
+    `numbered` lists the versions that have version numbers, sorted by key and number.
     """
     repeated, key, writer, since, by, number = order
     keys, values = len(repeated), len(key)

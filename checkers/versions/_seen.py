@@ -10,7 +10,10 @@ from splitbrain.checkers.versions._versions import Versions
 
 
 def build_version_facts(session: Column, known: Versions) -> VersionFacts:
-    """Build the columns. `session` has the session of each operation, from 0, or -1 if it has none."""
+    """Collect, for each operation, what is known about the versions that it read and wrote.
+
+    `session` has each operation's session, numbered from 0, or -1 if it has none.
+    """
     columns, horizon = known.registers, known.horizon
     observed, written = columns.observed, columns.written
     repeated = known.repeated[columns.key]
@@ -45,8 +48,10 @@ def build_version_facts(session: Column, known: Versions) -> VersionFacts:
 def find_regressions(
     seen: VersionFacts, known: Versions, *, one_sequence: bool
 ) -> tuple[NDArray[np.int64], NDArray[np.int64], NDArray[np.int64]]:
-    """Find operations that saw an older version than their session had seen
-    (`_session_order.find_regressing_pairs`)."""
+    """Find the operations that went back to an older version than their session had already read or written.
+
+    The three arrays are described in `_session_order.find_regressing_pairs`.
+    """
     from splitbrain.checkers.versions import _session_order
 
     return _session_order.find_regressing_pairs(known.registers.arrays, seen, one_sequence)

@@ -38,8 +38,10 @@ one."""
 
 @dataclass(frozen=True, slots=True)
 class Versions:
-    """The operations on registers, and what is known about each version. Version ids are those of
-    `Registers`."""
+    """A history of registers, with what is known about when each version was written and overwritten.
+
+    A version is one value of one key. Versions have the ids that `Registers` gives to values.
+    """
 
     history: History
     registers: Registers
@@ -87,8 +89,11 @@ class Versions:
 
 
 def infer_versions(history: History, writes: Writes = "linearizable", initial: Any = None) -> Versions:
-    """Infer the order of versions. `initial` is the registers' initial value, or FOUND_OUT. Raises
-    NotARegister."""
+    """Work out when each version of each register was written and overwritten.
+
+    `initial` is the registers' initial value, or INFER_INITIAL to infer it from the history. Raises
+    NotARegister.
+    """
     from splitbrain.checkers.versions import _order
 
     columns = to_register_columns(history, "dropped", specified_initial_values(history, initial))
@@ -125,7 +130,10 @@ def infer_versions(history: History, writes: Writes = "linearizable", initial: A
 def _version_numbers(
     columns: Registers, number_of_row: NDArray[np.int64], repeated: NDArray[np.bool_]
 ) -> NDArray[np.int64]:
-    """Return each version's number, as the first operation to report it gave it, or -1."""
+    """Return the version number that the system reported for each version, or -1 if it reported none.
+
+    If operations report different numbers for one version, the first operation's number is used.
+    """
     number = np.full(columns.values, -1, np.int64)
     number[: columns.keys] = 0
     with_number = np.flatnonzero((number_of_row >= 0) & ~repeated[columns.key])[::-1]

@@ -24,7 +24,8 @@ from splitbrain.harness.history import OK, History
 
 @dataclass(frozen=True, slots=True)
 class ForcedStaleReads:
-    """The reads that had to be stale in one history."""
+    """The reads that a partition forced to be stale, because their node could not have received the latest
+    write."""
 
     cut: bool
     """Whether a partition ever separated a majority of the servers from another running server."""
@@ -35,7 +36,11 @@ class ForcedStaleReads:
 def find_forced_stale_reads(
     history: History, servers: Sequence[str], nodes: Sequence[str]
 ) -> ForcedStaleReads:
-    """Find the reads that had to be stale, in a history of reads, writes and compare-and-sets."""
+    """Find the reads that a node on the minority side of a partition answered after the majority had written
+    the key.
+
+    The history must consist of reads, writes and compare-and-sets.
+    """
     found = [np.zeros(0, np.int64)]
     cut = False
     for condition in conditions(history):
@@ -48,7 +53,10 @@ def find_forced_stale_reads(
 def _majority_side(
     condition: Condition, servers: Sequence[str], nodes: Sequence[str]
 ) -> frozenset[str] | None:
-    """Return the side with a majority of the servers, or None unless another server runs apart from it."""
+    """Return the connected group of nodes that has a majority of the servers.
+
+    Return None if there is no such group, or if no running server is cut off from it.
+    """
     groups = list(condition.components(nodes))
     larger = [group for group in groups if 2 * len(group.intersection(servers)) > len(servers)]
     apart = any(group.intersection(servers) for group in groups if group not in larger)

@@ -120,14 +120,15 @@ class Servers:
 
 
 class Incarnations:
-    """Maps events to the incarnations ("lives") of servers. An incarnation lasts from a start to the next
-    kill.
+    """Tells which incarnation of a server was running at a given event. Each restart begins a new
+    incarnation.
 
     An operation belongs to the incarnation in which it was invoked.
     """
 
     def __init__(self, history: History, nodes: Sequence[str]) -> None:
-        """Track the `nodes` that serve reads from their own state, or all nodes if there are none."""
+        """Track the restarts of `nodes`, the servers that answer reads from their own state. If it is empty,
+        track all nodes."""
         self._nodes = nodes
         self._restarts = Restarts(history)
 
@@ -187,8 +188,11 @@ class _EvidenceBuilder:
         return self._evidence("monotonic-reads", at, text, [before, at, *shown])
 
     def prefix_evidence(self, at: int, before: int) -> Evidence:
-        """Build the evidence for a read of a value that was overwritten before a write that the server had
-        shown."""
+        """Build the evidence that a server's reads show no consistent prefix of the writes.
+
+        Operation `before` showed some write. The later read `at` returned a value that had been overwritten
+        before that write.
+        """
         known, words = self.known, self.words
         version, newer = int(known.registers.observed[at]), int(known.registers.observed[before])
         writer = words.writer(newer)

@@ -74,7 +74,7 @@ class Sessions:
     promised: Sequence[str] = SINGLE
     writes: Writes = "linearizable"
     initial: Any = None
-    """The registers' initial value, a map from key to initial value, or FOUND_OUT to infer it from the
+    """The registers' initial value, a map from key to initial value, or INFER_INITIAL to infer it from the
     history."""
 
     def __post_init__(self) -> None:
@@ -101,7 +101,8 @@ class Sessions:
 
 @dataclass(frozen=True, slots=True)
 class _CausalEdges:
-    """The edges that pram or causal consistency requires. Each source version precedes its target."""
+    """The constraints that PRAM or causal consistency puts on versions: each source must be older than its
+    target."""
 
     source: Column
     target: Column
@@ -112,7 +113,7 @@ class _CausalEdges:
 
 
 class _Check:
-    """The state of one check, which collects the violations of each guarantee."""
+    """One run of the `Sessions` checker. It collects the violations of each session guarantee."""
 
     def __init__(self, checker: Sessions, known: Versions) -> None:
         self.checker = checker
@@ -149,7 +150,8 @@ class _Check:
     # --- What the guarantees demand together ---------------------------------------------------------------
 
     def _find_cycles(self) -> None:
-        """Record the violations that no pair of operations shows, but a longer cycle does."""
+        """Record the violations that involve more than two operations. They appear as cycles in the order of
+        versions."""
         from splitbrain.checkers.versions._graph import known_order_graph
 
         text = known_order_graph(self.known)
@@ -269,7 +271,8 @@ class _Check:
         ]
 
     def _regression_evidence(self, name: str, at: int, before: int, same: int) -> Evidence:
-        """Build the evidence for an operation that regresses behind an earlier one of its session."""
+        """Build the evidence that operation `at` went back to an older version than operation `before` of the
+        same session."""
         columns, words = self.known.registers, self.words
         reads = name in ("read-your-writes", "monotonic-reads")
         version = int(columns.observed[at] if reads else columns.written[at])
@@ -290,7 +293,8 @@ class _Check:
         return self._evidence(name, version, text, [before, at, *shown], at)
 
     def _causal_evidence(self, name: str, past: _CausalEdges, edge: int) -> Evidence:
-        """Build the evidence for an operation that regresses behind a write in its session's causal past."""
+        """Build the evidence that an operation went back to an older version than a write that its session
+        knew of."""
         words = self.words
         source, target = int(past.source[edge]), int(past.target[edge])
         operation, via = int(past.label[edge]), int(past.via[edge])

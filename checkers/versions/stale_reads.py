@@ -40,9 +40,10 @@ MODEL = "consistent-prefix"
 
 @dataclass(frozen=True, slots=True)
 class StaleReads:
-    """Checker of registers with linearizable writes, whose reads may be stale by at most `seconds`, if given.
+    """Checker of registers whose writes are linearizable, but whose reads may be stale.
 
-    `servers` are the nodes that form majorities. Without them, reads that had to be stale are not counted.
+    `seconds`, if given, limits how stale a read may be. `servers` are the nodes that vote. If they are given,
+    the checker also counts the reads that a partition forced to be stale.
     """
 
     seconds: float | None = None

@@ -43,7 +43,8 @@ EVIDENCE_MAX = 5
 
 @dataclass(frozen=True, slots=True)
 class Staleness:
-    """Checker that no read is staler than `seconds` or `versions`. A bound of None is not checked."""
+    """Checker that no read is out of date by more than `seconds` seconds or `versions` versions. None means
+    no limit."""
 
     seconds: float | None = None
     versions: int | None = None

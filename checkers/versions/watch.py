@@ -56,7 +56,10 @@ JITTER = 1 / 16
 
 @dataclass(frozen=True, slots=True)
 class Watch:
-    """Checker that blocking queries wake up in time and never regress. The bounds are in seconds."""
+    """Checker that blocking queries return soon after a change, and never go back to an older value.
+
+    The time limits are in seconds.
+    """
 
     wake: float
     """The maximum delay from a change to the watch's response, in a healthy cluster."""
@@ -191,10 +194,11 @@ def _find_due_changes(
     index: NDArray[np.int64],
     shown: NDArray[np.int64],
 ) -> tuple[NDArray[np.int64], NDArray[np.int64]]:
-    """Return, for each watch, the first event by which a later version had taken effect, and that version.
+    """Find, for each watch, the change that should have woken it.
 
-    A version is later if it has a greater number than the watch's index, or certainly overwrote the version
-    with that index.
+    That is the first version to take effect that is newer than the index which the watch waits on. A version
+    is newer if its number is greater, or if it certainly overwrote the version with that index. Return the
+    events by which these versions had taken effect, and the versions.
     """
     columns = known.registers
     place = np.searchsorted(columns.row, row)  # meaningful only for watches that returned
@@ -221,7 +225,7 @@ def _find_due_changes(
 
 
 class _Check:
-    """The state of one check, which finds the violations and measures the delays."""
+    """One run of the `Watch` checker. It finds violations, and measures how long watches took to wake."""
 
     def __init__(self, checker: Watch, history: History, known: Versions, watches: _Watches) -> None:
         self.checker = checker
@@ -286,8 +290,10 @@ class _Check:
     # --- Order -------------------------------------------------------------------------------------------
 
     def check_regressions(self) -> Iterator[Evidence]:
-        """Yield evidence of responses older than an earlier response or, if reads are fresh, an earlier
-        write."""
+        """Yield evidence of watches that returned an older version than an earlier response did.
+
+        If the checker requires `fresh` reads, also report versions that are older than a completed write.
+        """
         known, words, columns = self.known, self.words, self.known.registers
         if self.checker.fresh:
             life = np.zeros(len(columns.row), np.int64)
@@ -311,8 +317,11 @@ class _Check:
                 yield self._version_evidence("back", int(columns.observed[at]), text, shown)
 
     def index(self) -> Iterator[Evidence]:
-        """Yield evidence of values that were never written, and of indices that contradict each other or real
-        time."""
+        """Yield evidence of wrong values and wrong indices in the responses.
+
+        A value is wrong if no client wrote it. Indices are wrong if they do not match values one to one, or
+        contradict the real-time order of the writes.
+        """
         from splitbrain.checkers.versions._graph import known_order_graph
 
         known, columns, words = self.known, self.known.registers, self.words

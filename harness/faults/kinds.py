@@ -18,7 +18,10 @@ Restarts = Literal["never", "during the operation", "while it lasts"]
 
 @dataclass(frozen=True, slots=True)
 class FaultKind:
-    """The effects of one kind of fault. The history records it as `start-<name>` and `stop-<name>`."""
+    """What one type of fault, such as "partition" or "kill", does to a cluster.
+
+    The history records such a fault as the operations `start-<name>` and `stop-<name>`.
+    """
 
     name: str
     cuts: bool = False
@@ -58,7 +61,8 @@ class FaultKind:
 
     @property
     def isolates(self) -> bool:
-        """Whether it takes the nodes that it names out of the cluster, and leaves the others untouched."""
+        """Whether the fault cuts off, kills or pauses specific nodes, and leaves the other nodes
+        untouched."""
         return self.cuts or self.kills or self.pauses
 
     @property
@@ -106,10 +110,11 @@ KINDS: Mapping[str, FaultKind] = {
 
 
 def kind_of(name: str, value: Any = None) -> FaultKind:
-    """Return the record of a kind. For an unknown name, return a record that rules nothing out.
+    """Return the `FaultKind` for a name such as "partition".
 
-    Slow and broken disks have the same name in a history. Pass the `value` of the start's completion to tell
-    them apart.
+    An unknown fault is assumed to disturb links, restart nodes and lose unsynced writes. Slow and broken
+    disks have the same name in a history. To tell them apart, pass the `value` with which the start operation
+    completed.
     """
     kind = KINDS.get(name)
     if kind is None:

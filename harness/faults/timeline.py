@@ -55,32 +55,33 @@ FAULTS = frozenset(f for kind in KINDS.values() for f in (kind.start, kind.stop)
 
 
 def began_ns(begun: Op, completed: Op) -> int:
-    """Return when a nemesis operation took effect.
+    """Return the time in nanoseconds at which a nemesis operation took effect.
 
-    That is its completion, unless its value says how long it `waited` for its target. A long operation, such
-    as a rolling restart, takes effect right after that wait.
+    That is normally the time of its completion. If the completion's value has a `waited` field, it is that
+    many seconds after the invocation. This matters for long operations, such as a rolling restart.
     """
     waited = completed.value.get("waited") if isinstance(completed.value, dict) else None
     return begun.time + round(waited * 1e9) if isinstance(waited, int | float) else completed.time
 
 
 def is_fault(f: str) -> bool:
-    """Return whether the function starts or stops a fault of any kind."""
+    """Return whether the operation name `f` starts or stops a fault, as "start-kill" and "stop-kill" do."""
     return f.startswith(("start-", "stop-"))
 
 
 def is_start(f: str) -> bool:
-    """Return whether the function starts a fault."""
+    """Return whether the operation name `f` starts a fault, as "start-kill" does."""
     return f.startswith("start-")
 
 
 def kind_name(f: str) -> str:
-    """Return the kind of fault that a function begins or ends; for any other function, its own name."""
+    """Return the fault's name in an operation name: "kill" for "start-kill" or "stop-kill". Other names are
+    returned unchanged."""
     return f.partition("-")[2] if is_fault(f) else f
 
 
 def _read_nodes(value: Any, field: str) -> frozenset[str] | None:
-    """Return the nodes that a field of a value lists; None if the field is missing or has another form."""
+    """Return the node names in `value[field]`, or None if that is missing or is not a list of strings."""
     listed = value.get(field) if isinstance(value, Mapping) else None
     if isinstance(listed, list | tuple) and all(isinstance(name, str) for name in listed):
         return frozenset(listed)
@@ -88,7 +89,8 @@ def _read_nodes(value: Any, field: str) -> frozenset[str] | None:
 
 
 def links_in(value: Any, field: str) -> frozenset[Link] | None:
-    """Return the links that a field of a value lists; None if the field is missing or has another form."""
+    """Return the (sender, receiver) pairs in `value[field]`, or None if that is missing or is not a list of
+    pairs."""
     listed = value.get(field) if isinstance(value, Mapping) else None
     if isinstance(listed, list | tuple) and all(
         isinstance(link, list | tuple) and len(link) == 2 and all(isinstance(end, str) for end in link)
@@ -121,9 +123,10 @@ class Condition:
         return [node for node in nodes if node not in self.dead and node not in self.paused]
 
     def components(self, nodes: Iterable[str]) -> Iterator[frozenset[str]]:
-        """Yield the connected components of the running nodes. A link in either direction connects two nodes.
+        """Yield each group of running nodes that are connected, directly or through other nodes.
 
-        Yield nothing while a `vague` fault is active, because the components are unknown then.
+        A link that works in either direction connects two nodes. Yield nothing while a fault with unknown
+        effects is active (`vague`).
         """
         left = [] if self.vague else self.running(nodes)
         while left:
@@ -160,17 +163,21 @@ class Fault:
 
     @property
     def effects(self) -> FaultKind:
-        """The record of its kind."""
+        """What this type of fault does to a cluster."""
         return kind_of(self.kind, self.value)
 
     @property
     def nodes(self) -> frozenset[str]:
-        """The nodes that its value names as hit."""
+        """The nodes that the fault targeted, from the "nodes" field of its value."""
         return _read_nodes(self.value, "nodes") or frozenset()
 
 
 def conditions(history: History) -> list[Condition]:
-    """Return the cluster's conditions in order of time. The state between two of them is unknown."""
+    """Return the successive states of the cluster: which links were cut, and which nodes were dead or paused.
+
+    There is a gap between two states while a fault is starting or stopping, because the state is unknown
+    then.
+    """
     end_ns = int(history.time[-1]) if len(history) else 0
     found: list[Condition] = []
     current = Condition(0, end_ns)
@@ -183,8 +190,10 @@ def conditions(history: History) -> list[Condition]:
 
 
 def _replay_faults(history: History) -> Iterator[tuple[Op, Op | None, Condition | None]]:
-    """Yield each start and stop of a fault: its invocation, its completion, and the resulting condition or
-    None."""
+    """Yield (invocation, completion, cluster state afterwards) for each start and stop of a fault.
+
+    The state is None if it is unknown.
+    """
     current: Condition | None = Condition(0, 0)
     for begun, completed in history.nemesis:
         if is_fault(begun.f):
@@ -193,8 +202,10 @@ def _replay_faults(history: History) -> Iterator[tuple[Op, Op | None, Condition 
 
 
 def describe_target(value: Any) -> str | None:
-    """Return a fault's target and, if it has one, its variant: "one (rotten)". Return None if it names no
-    target."""
+    """Return a label for what a fault was aimed at, such as "leader", or None if its value has no target.
+
+    A variant of the fault is added in parentheses. For example, "one (rotten)" is disk rot on one node.
+    """
     if not isinstance(value, Mapping) or not isinstance(target := value.get("target"), str):
         return None
     how = next((value[name] for name in ("condition", "change", "step") if name in value), None)
@@ -202,11 +213,12 @@ def describe_target(value: Any) -> str | None:
 
 
 def has_effect(value: Any) -> bool:
-    """Return whether a fault affected anything, according to the value of its completion.
+    """Return whether a fault affected anything. `value` is the value with which its start completed.
 
-    Its target may have been down, or had no data to damage or no connection to reset. A crash point affects
-    the nodes that reach it, and the leader that is killed to cause an election. A resource limit affects the
-    nodes that hit it. A disk fault does not affect a node that has never written to its disk.
+    A fault has no effect if, for example, its target was already down, or had no data to damage or no
+    connection to reset. A crash point has an effect if a node reached it, or if the leader was killed to
+    cause an election. A resource limit has one if a node hit the limit. A disk fault has none on a node that
+    never wrote to its disk.
     """
     if not isinstance(value, Mapping):
         return True
@@ -254,7 +266,11 @@ def injected_faults(history: History) -> list[Fault]:
 
 
 def election_kills(history: History) -> Iterator[Fault]:
-    """Yield a kill for each leader that was restarted to cause the election that another fault waited for."""
+    """Yield a "kill" fault for each leader that the nemesis restarted in order to force an election.
+
+    The nemesis does that for a fault that must strike during an election. The history has no `start-kill` for
+    it.
+    """
     for begun, completed in history.nemesis:
         value = completed.value if completed is not None and isinstance(completed.value, dict) else {}
         deposed = value.get("deposed")
@@ -268,7 +284,7 @@ def election_kills(history: History) -> Iterator[Fault]:
 
 
 def effective_faults(history: History) -> list[Fault]:
-    """Return the faults that hit something, and lasted long enough to matter."""
+    """Return the injected faults, without those that affected nothing or were too short to matter."""
     known = conditions(history)
     return [
         fault for fault in injected_faults(history) if has_effect(fault.value) and _has_mattered(fault, known)
@@ -297,7 +313,10 @@ def _read_leader_changes(value: Any) -> Iterator[tuple[int, str | None]]:
 
 
 def _end_fault(fault: Fault, begun: Op, stop_completion: Op | None) -> Fault:
-    """Return the fault with its end time, and with the `STOP_FIELDS` fields of its stop."""
+    """Return a copy of `fault` that ends at the invocation `begun`.
+
+    The fields named in STOP_FIELDS are copied from the value of `stop_completion` into the fault's value.
+    """
     value = fault.value
     if stop_completion is not None and isinstance(stop_completion.value, dict) and isinstance(value, dict):
         value = {
@@ -318,7 +337,8 @@ def _is_still_active(fault: Fault, condition: Condition) -> bool:
 def _select_leader_changes(
     leaders: Iterable[tuple[int, str | None]], fault: Fault
 ) -> tuple[tuple[int, str | None], ...]:
-    """Return the first leader that was named during the fault, and each later change."""
+    """Return the (time, leader) pairs that fall within the fault, without those that repeat the previous
+    leader."""
     declared: list[tuple[int, str | None]] = []
     for at, node in leaders:
         if fault.begin_ns <= at <= fault.end_ns and (not declared or declared[-1][1] != node):
@@ -327,7 +347,10 @@ def _select_leader_changes(
 
 
 def condition_after(current: Condition, completed: Op) -> Condition | None:
-    """Return the condition that a fault's start or stop left, or None if its completion does not tell."""
+    """Return the state of the cluster after a fault was started or stopped, given the state `current` before.
+
+    `completed` is that operation's completion. Return None if the new state cannot be derived from it.
+    """
     value, starts = completed.value, is_start(completed.f)
     if completed.error is not None or not isinstance(value, dict):
         return None
@@ -380,7 +403,8 @@ def first_non_link_fault(history: History) -> Op | None:
 
 
 class Restarts:
-    """Tells whether a node's process may have been replaced between two events of a history."""
+    """An index of node restarts. It tells whether a node may have restarted between two events of a
+    history."""
 
     def __init__(self, history: History) -> None:
         self._replaced: dict[str, list[int]] = {}
@@ -416,9 +440,9 @@ class Restarts:
             self._replaced.setdefault(node, []).append(event)
 
     def life(self, node: str, event: int) -> int | None:
-        """Return a number that two events share only if the node did not restart between them.
+        """Return the node's incarnation number at `event`, or None if the node may be restarting just then.
 
-        Returns None if the node may be restarting at this event.
+        If two events have the same number, the node did not restart between them.
         """
         if any(begin <= event <= end for begin, end in self._unseen):
             return None

@@ -39,7 +39,7 @@ class _Traps(_Nodes):
 
 
 class Repeats(msgspec.Struct):
-    """The periods, in seconds, of the repeating parts of a network fault. 0 means that the part is absent."""
+    """How often a network fault flaps its links and resets their connections, in seconds. 0 means never."""
 
     flap_seconds: Seconds = 0.0
     """The time after which the links switch between faulty and normal."""
@@ -95,8 +95,11 @@ _NO_SHAPE = frozenset(
 
 
 def find_mistake(f: str, value: Any, nodes: Collection[str]) -> str | None:
-    """Return why an explicit value is impossible on these nodes. Return None if it is valid, or is only a
-    target."""
+    """Validate the value of the fault operation `f`, and return an error message, or None if it is valid.
+
+    For example, it is an error to cut a link to a node that is not in `nodes`. A value that only names a
+    target, such as "leader", is not checked.
+    """
     kind = _EXPLICIT_VALUES.get(f)
     if kind is None or not isinstance(value, Mapping):
         return None
