@@ -62,7 +62,9 @@ class Bank:
 
     def check(self, history: History) -> Verdict:
         if strange := set(history.fs) & _invoked_functions(history) - {"read", "transfer"}:
-            return _unknown(f"Not judged: a bank has read and transfer, not {', '.join(sorted(strange))}.")
+            return _unknown_verdict(
+                f"Not judged: a bank has read and transfer, not {', '.join(sorted(strange))}."
+            )
         operations = history.operations
         reads = [
             (row, value)
@@ -71,9 +73,11 @@ class Bank:
         ]
         for row, value in reads:
             if not isinstance(value, dict):
-                return _unknown(f"Not judged: {describe.describe(history, row)}: that is no map of balances.")
+                return _unknown_verdict(
+                    f"Not judged: {describe.describe(history, row)}: that is no map of balances."
+                )
         if not reads:
-            return _unknown("There is nothing to judge: no read succeeded.")
+            return _unknown_verdict("There is nothing to judge: no read succeeded.")
         _, first = min(reads, key=lambda read: int(operations.complete[read[0]]))
         accounts = set(first)
         total = (
@@ -82,7 +86,7 @@ class Bank:
         additions = len(operations) + len(accounts)
         errors: dict[str, list[tuple[int, str]]] = {}
         for row, balances in reads:
-            found = self._find_error(balances, accounts, total, additions)
+            found = self._find_balance_error(balances, accounts, total, additions)
             if found is not None:
                 errors.setdefault(found[0], []).append((row, found[1]))
         rounded = errors.pop(_ROUNDED, [])
@@ -130,7 +134,7 @@ class Bank:
             },
         )
 
-    def _find_error(
+    def _find_balance_error(
         self, balances: dict[Any, Any], accounts: set[Any], total: Number, additions: int
     ) -> tuple[str, str] | None:
         """Check the balances of one read. Return None if they are right, or else a title, such as "Wrong
@@ -177,5 +181,5 @@ def _filter_numbers(values: Iterable[Any]) -> list[float]:
     return [value for value in values if is_number(value)]
 
 
-def _unknown(summary: str) -> Verdict:
+def _unknown_verdict(summary: str) -> Verdict:
     return Verdict(checker="bank", valid="unknown", summary=summary)

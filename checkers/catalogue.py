@@ -167,10 +167,10 @@ def checker_named(name: str, elle_command: str | None = None, initial: Any = Non
             detect, converge, *remember = _parse_numbers(argument, "DETECT,CONVERGE[,REMEMBER]")
             return Gossip(detect, converge, remember=remember[0] if remember else 0.0)
         case "rumours":
-            from splitbrain.checkers.membership.rumours import Rumours
+            from splitbrain.checkers.membership.rumours import UserEvents
 
             (spread,) = _parse_numbers(argument, "SPREAD")
-            return Rumours(spread)
+            return UserEvents(spread)
         case "discovery":
             from splitbrain.checkers.membership.discovery import Discovery
 

@@ -43,7 +43,7 @@ class Comments:
         operations = history.operations
         fs = [history.fs[f] for f in operations.f]
         if strange := set(fs) - {"write", "read"}:
-            return self._unknown(
+            return self._unknown_verdict(
                 f"Not judged: comments have write and read, not {', '.join(sorted(strange))}."
             )
         values = [_hashable_value(value) for value in history.arguments(operations)]
@@ -69,7 +69,7 @@ class Comments:
             if fs[row] != "read" or operations.outcome[row] != OK:
                 continue
             if not isinstance(value, list | tuple | None):
-                return self._unknown(
+                return self._unknown_verdict(
                     f"Not judged: {describe.describe(history, row)}: that is no set of values."
                 )
             reads += 1
@@ -83,9 +83,13 @@ class Comments:
             if missing:
                 wrong += 1
                 if len(evidence) < EVIDENCE_MAX:
-                    evidence.append(self._evidence(history, row, values, missing, writer[last]))
+                    evidence.append(
+                        self._evidence_of_missed_writes(history, row, values, missing, writer[last])
+                    )
         if not reads or not writer:
-            return self._unknown("There is nothing to judge: no read succeeded, or nothing was written.")
+            return self._unknown_verdict(
+                "There is nothing to judge: no read succeeded, or nothing was written."
+            )
         return Verdict(
             checker=self.name,
             valid="invalid" if wrong else "valid",
@@ -96,7 +100,7 @@ class Comments:
             details={"reads": reads, "wrong": wrong},
         )
 
-    def _evidence(
+    def _evidence_of_missed_writes(
         self, history: History, read: int, values: list[Any], missing: list[int], later: int
     ) -> Evidence:
         """Build the evidence for a read that saw the write `later` but not the earlier writes in
@@ -113,7 +117,7 @@ class Comments:
             details={"kind": "Missing", "missing": len(missing)},
         )
 
-    def _unknown(self, summary: str) -> Verdict:
+    def _unknown_verdict(self, summary: str) -> Verdict:
         return Verdict(checker=self.name, valid="unknown", summary=summary)
 
 

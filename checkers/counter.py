@@ -67,7 +67,9 @@ class Counter:
         certain = (operations.outcome == OK) & (not self.stale_reads)
         fs = [history.fs[f] for f in operations.f]
         if strange := set(fs) - {"add", "read"}:
-            return self._unknown(f"Not judged: a counter has add and read, not {', '.join(sorted(strange))}.")
+            return self._unknown_verdict(
+                f"Not judged: a counter has add and read, not {', '.join(sorted(strange))}."
+            )
         amounts, results = history.arguments(operations), history.results(operations)
         adds = np.array([f == "add" for f in fs], np.bool_) & (operations.outcome != FAIL)
         reads = np.array([f == "read" for f in fs], np.bool_) & (operations.outcome == OK)
@@ -77,14 +79,16 @@ class Counter:
         for row in np.flatnonzero(adds | reads).tolist():
             value = amounts[row] if adds[row] else results[row]
             if not is_number(value):
-                return self._unknown(f"Not judged: {describe.describe(history, row)}: that is no number.")
+                return self._unknown_verdict(
+                    f"Not judged: {describe.describe(history, row)}: that is no number."
+                )
         if not reads.any():
             late = "" if self.converges is None else f", {self.converges:g} s after the last addition"
-            return self._unknown(f"There is nothing to judge: no read succeeded{late}.", reads=0)
+            return self._unknown_verdict(f"There is nothing to judge: no read succeeded{late}.", reads=0)
         try:
             first = specified_initial_values(history, self.initial)
         except NotARegister as error:
-            return self._unknown(f"Not judged: {error}.")
+            return self._unknown_verdict(f"Not judged: {error}.")
         evidence: list[Evidence] = []
         wrong = doubtful = 0
         by_key = np.argsort(operations.key, kind="stable")
@@ -94,14 +98,14 @@ class Counter:
             if not len(which):
                 continue
             key = int(operations.key[rows[0]])
-            low, high = _read_bounds(
-                _exact_array([amounts[row] for row in added]),
+            low, high = _compute_bounds_of_reads(
+                _to_lossless_array([amounts[row] for row in added]),
                 operations.invoke[added],
                 np.where(certain[added], operations.complete[added], -1),
                 operations.invoke[which],
                 operations.complete[which],
             )
-            seen = _exact_array([results[row] for row in which])
+            seen = _to_lossless_array([results[row] for row in which])
             held = to_exact_number(first.get(key) or 0)
             low, high = low + held, high + held
             outside: NDArray[np.bool_] = (seen < low) | (seen > high)
@@ -147,7 +151,7 @@ class Counter:
             details={"reads": total, "adds": int(adds.sum()), "out of bounds": wrong},
         )
 
-    def _unknown(self, summary: str, **details: int) -> Verdict:
+    def _unknown_verdict(self, summary: str, **details: int) -> Verdict:
         return Verdict(checker=self.name, valid="unknown", summary=summary, details=dict(details))
 
 
@@ -187,14 +191,14 @@ class StaleCounter:
         )
 
 
-def _exact_array(values: list[Any]) -> NDArray[Any]:
+def _to_lossless_array(values: list[Any]) -> NDArray[Any]:
     """Convert numbers to an array. It holds exact Python numbers if any is a float or a sum may overflow."""
     if float in set(map(type, values)):
         return np.array(list(map(to_exact_number, values)), object)
     return np.array(values, object if sum(map(abs, values)) >= 1 << 62 else np.int64)
 
 
-def _read_bounds(
+def _compute_bounds_of_reads(
     amount: NDArray[Any],
     begun: NDArray[np.int64],
     over: NDArray[np.int64],

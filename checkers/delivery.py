@@ -72,7 +72,7 @@ class Delivery:
         rows = np.flatnonzero(known[operations.f])
         rows = rows[np.argsort(operations.key[rows], kind="stable")]
         _, first = np.unique(operations.key[rows], return_index=True)
-        queues = [_Queue(history, selected, self.order) for selected in np.split(rows, first)[1:]]
+        queues = [_QueueHistory(history, selected, self.order) for selected in np.split(rows, first)[1:]]
         counts: Counter[str] = Counter()
         for queue in queues:
             counts.update(queue.counts)
@@ -106,7 +106,9 @@ class Delivery:
             evidence=evidence[:EVIDENCE_MAX],
             details={
                 **{what: counts[what] for what in _COUNTS},
-                "seconds to delivery": quantiles([seconds for queue in queues for seconds in queue.seconds]),
+                "seconds to delivery": quantiles(
+                    [seconds for queue in queues for seconds in queue.delivery_latency_seconds]
+                ),
                 "guarantee": self.guarantee,
                 "order": self.order,
             },
@@ -142,7 +144,7 @@ _COUNTS = (
 )
 
 
-class _Queue:
+class _QueueHistory:
     """The enqueues and deliveries of one queue, with counts and times for each element.
 
     An operation is identified by its row in `History.operations`.
@@ -193,7 +195,7 @@ class _Queue:
     # The arrays below are indexed by element.
 
     @cached_property
-    def attempts(self) -> _Ints:
+    def enqueue_counts(self) -> _Ints:
         return np.bincount(self.put, minlength=self.elements)
 
     @cached_property
@@ -202,16 +204,16 @@ class _Queue:
         return np.bincount(self.put[self.acknowledged], minlength=self.elements)
 
     @cached_property
-    def deliveries(self) -> _Ints:
+    def delivery_counts(self) -> _Ints:
         return np.bincount(self.taken, minlength=self.elements)
 
     @cached_property
-    def begun_at(self) -> _Ints:
+    def enqueue_began_at(self) -> _Ints:
         """Return the event at which each element's first enqueue began."""
         return self._earliest_per_element(self.put, self.history.operations.invoke[self.put_row])
 
     @cached_property
-    def requested_at(self) -> _Ints:
+    def dequeue_began_at(self) -> _Ints:
         """For each element, the earliest invocation of a dequeue or drain that returned it, as an event
         index."""
         return self._earliest_per_element(self.taken, self.history.operations.invoke[self.take_row])
@@ -226,12 +228,12 @@ class _Queue:
         return first
 
     @cached_property
-    def missing(self) -> _Ints:
+    def undelivered_counts(self) -> _Ints:
         """For each element, its successful enqueues minus its deliveries, but at least 0.
 
         A dequeue of unknown outcome counts as a delivery if its client received the element.
         """
-        missing: _Ints = np.maximum(self.acknowledgements - self.deliveries - self.received, 0)
+        missing: _Ints = np.maximum(self.acknowledgements - self.delivery_counts - self.received, 0)
         return missing
 
     @cached_property
@@ -247,24 +249,26 @@ class _Queue:
         return looked
 
     @cached_property
-    def duplicated(self) -> NDArray[np.bool_]:
-        duplicated: NDArray[np.bool_] = (self.deliveries > self.attempts) & (self.attempts > 0)
+    def is_duplicated(self) -> NDArray[np.bool_]:
+        duplicated: NDArray[np.bool_] = (self.delivery_counts > self.enqueue_counts) & (
+            self.enqueue_counts > 0
+        )
         return duplicated
 
     @cached_property
-    def phantom(self) -> NDArray[np.bool_]:
-        phantom: NDArray[np.bool_] = (self.deliveries > 0) & (self.delivered_at < self.begun_at)
+    def is_phantom(self) -> NDArray[np.bool_]:
+        phantom: NDArray[np.bool_] = (self.delivery_counts > 0) & (self.delivered_at < self.enqueue_began_at)
         return phantom
 
     @cached_property
-    def overtaken(self) -> _Ints:
+    def overtaken_elements(self) -> _Ints:
         """The elements that were delivered out of order: an element that was enqueued later was delivered
         first.
 
         Elements that were enqueued more than once are ignored.
         """
         operations = self.history.operations
-        selected = np.flatnonzero(((self.attempts == 1) & (self.deliveries > 0))[self.put])
+        selected = np.flatnonzero(((self.enqueue_counts == 1) & (self.delivery_counts > 0))[self.put])
         rows, element = self.put_row[selected], self.put[selected]
         producer = operations.process[rows] * (self.order == "producer")
         by_producer = np.lexsort((operations.invoke[rows], producer))
@@ -276,11 +280,11 @@ class _Queue:
         finish = operations.complete[rows]
         following = np.searchsorted(base + operations.invoke[rows], base + finish)
         crashed = operations.outcome[rows] >= INFO
-        late: _Ints = element[~crashed & (earliest[following] < base + self.requested_at[element])]
+        late: _Ints = element[~crashed & (earliest[following] < base + self.dequeue_began_at[element])]
         return late
 
     @cached_property
-    def lost(self) -> int:
+    def lost_count(self) -> int:
         """The number of elements that are certainly lost.
 
         An element counts if it was enqueued and never delivered, although the queue was later found empty.
@@ -290,47 +294,52 @@ class _Queue:
         return (
             0
             if self.has_crashed_drain
-            else max(int(self.missing[self.is_followed_by_empty_dequeue].sum()) - self.crashed, 0)
+            else max(int(self.undelivered_counts[self.is_followed_by_empty_dequeue].sum()) - self.crashed, 0)
         )
 
     @property
-    def seconds(self) -> NDArray[np.float64]:
+    def delivery_latency_seconds(self) -> NDArray[np.float64]:
         """Return the time from each element's enqueue to its delivery."""
-        once = (self.attempts == 1) & (self.deliveries > 0)
+        once = (self.enqueue_counts == 1) & (self.delivery_counts > 0)
         time = self.history.time
-        seconds: NDArray[np.float64] = (time[self.delivered_at[once]] - time[self.begun_at[once]]) / 1e9
+        seconds: NDArray[np.float64] = (
+            time[self.delivered_at[once]] - time[self.enqueue_began_at[once]]
+        ) / 1e9
         return seconds
 
     @property
     def counts(self) -> dict[str, int]:
         recovered = np.minimum(
-            self.attempts - self.acknowledgements, np.maximum(self.deliveries - self.acknowledgements, 0)
+            self.enqueue_counts - self.acknowledgements,
+            np.maximum(self.delivery_counts - self.acknowledgements, 0),
         )
         return {
             "attempted": len(self.put_row),
             "acknowledged": int(self.acknowledged.sum()),
             "delivered": len(self.take_row),
             "recovered": int(recovered.sum()),
-            "missing": int(self.missing.sum()) - self.lost,
-            "not looked for": int(self.missing[~self.is_followed_by_empty_dequeue].sum()),
-            "lost": self.lost,
-            "duplicated": int(self.duplicated.sum()),
-            "phantom": int(self.phantom.sum()),
-            "reordered": 0 if self.order == "none" else len(self.overtaken),
+            "missing": int(self.undelivered_counts.sum()) - self.lost_count,
+            "not looked for": int(self.undelivered_counts[~self.is_followed_by_empty_dequeue].sum()),
+            "lost": self.lost_count,
+            "duplicated": int(self.is_duplicated.sum()),
+            "phantom": int(self.is_phantom.sum()),
+            "reordered": 0 if self.order == "none" else len(self.overtaken_elements),
         }
 
     def evidence(self, guarantee: Guarantee) -> list[Evidence]:
         found: list[Evidence] = []
-        if self.phantom.any():
-            found.append(self._phantom_evidence(np.flatnonzero(self.phantom)))
-        if self.lost and guarantee != "at-most-once":
+        if self.is_phantom.any():
+            found.append(self._phantom_evidence(np.flatnonzero(self.is_phantom)))
+        if self.lost_count and guarantee != "at-most-once":
             found.append(
-                self._lost_evidence(np.flatnonzero((self.missing > 0) & self.is_followed_by_empty_dequeue))
+                self._lost_evidence(
+                    np.flatnonzero((self.undelivered_counts > 0) & self.is_followed_by_empty_dequeue)
+                )
             )
-        if self.duplicated.any() and guarantee != "at-least-once":
-            found.append(self._duplicate_evidence(np.flatnonzero(self.duplicated)))
-        if self.order != "none" and len(self.overtaken):
-            found.append(self._reordering_evidence(self.overtaken))
+        if self.is_duplicated.any() and guarantee != "at-least-once":
+            found.append(self._duplicate_evidence(np.flatnonzero(self.is_duplicated)))
+        if self.order != "none" and len(self.overtaken_elements):
+            found.append(self._reordering_evidence(self.overtaken_elements))
         return found
 
     def _phantom_evidence(self, elements: _Ints) -> Evidence:
@@ -338,28 +347,34 @@ class _Queue:
         taken, puts = self._dequeue_rows(one)[0], self._enqueue_rows(one)
         why = "it was never enqueued"
         if puts:
-            why = f"that was enqueued only later: {self._describe(puts[0])}"
-        return self._evidence("phantom", f"{self._describe(taken)}, but {why}", [taken, *puts], elements)
+            why = f"that was enqueued only later: {self._describe_operation(puts[0])}"
+        return self._build_evidence(
+            "phantom", f"{self._describe_operation(taken)}, but {why}", [taken, *puts], elements
+        )
 
     def _lost_evidence(self, elements: _Ints) -> Evidence:
         one = int(elements[0])
         puts, takes = self._enqueue_rows(one), self._dequeue_rows(one)
         empty = int(self.empty_row[np.argmax(self.history.operations.invoke[self.empty_row])])
-        text = f"{self._describe(puts[-1])} and it was never delivered, though later {self._describe(empty)}"
+        text = (
+            f"{self._describe_operation(puts[-1])} and it was never "
+            f"delivered, though later {self._describe_operation(empty)}"
+        )
         if self.crashed:
             text += (
-                f"; this applies to {int(self.missing[elements].sum())} elements, and only {self.crashed} "
+                f"; this applies to {int(self.undelivered_counts[elements].sum())} "
+                f"elements, and only {self.crashed} "
                 "dequeues of unknown outcome can have taken one each"
             )
-        return self._evidence("lost", text, [*puts, *takes, empty], elements)
+        return self._build_evidence("lost", text, [*puts, *takes, empty], elements)
 
     def _duplicate_evidence(self, elements: _Ints) -> Evidence:
         one = int(elements[0])
         puts, takes = self._enqueue_rows(one), self._dequeue_rows(one)
-        text = f"{' and '.join(map(self._describe, takes[:3]))}, but it was enqueued " + (
+        text = f"{' and '.join(map(self._describe_operation, takes[:3]))}, but it was enqueued " + (
             "once" if len(puts) == 1 else f"{len(puts)} times"
         )
-        return self._evidence("duplicated", text, [*puts, *takes], elements)
+        return self._build_evidence("duplicated", text, [*puts, *takes], elements)
 
     def _reordering_evidence(self, elements: _Ints) -> Evidence:
         operations = self.history.operations
@@ -373,10 +388,11 @@ class _Queue:
             if takes and operations.complete[takes[0]] < operations.invoke[take]:
                 other = self._enqueue_rows(early)[0]
                 text = (
-                    f"{self._describe(take)} after {self._describe(takes[0])}, but it was enqueued first: "
-                    f"{self._describe(put)} before {self._describe(other)}"
+                    f"{self._describe_operation(take)} after "
+                    f"{self._describe_operation(takes[0])}, but it was enqueued first: "
+                    f"{self._describe_operation(put)} before {self._describe_operation(other)}"
                 )
-                return self._evidence("reordered", text, [put, other, takes[0], take], elements)
+                return self._build_evidence("reordered", text, [put, other, takes[0], take], elements)
         raise AssertionError("an element was overtaken by none")
 
     def _enqueue_rows(self, element: int) -> list[int]:
@@ -387,10 +403,10 @@ class _Queue:
         rows = self.take_row[self.taken == element]
         return [int(row) for row in rows[np.argsort(self.history.operations.complete[rows], kind="stable")]]
 
-    def _describe(self, row: int) -> str:
+    def _describe_operation(self, row: int) -> str:
         return describe.describe(self.history, row)
 
-    def _evidence(self, kind: str, text: str, rows: Iterable[int], elements: _Ints) -> Evidence:
+    def _build_evidence(self, kind: str, text: str, rows: Iterable[int], elements: _Ints) -> Evidence:
         more = f" ({len(elements) - 1} more elements likewise)" if len(elements) > 1 else ""
         rows = sorted(set(rows))
         key = self.history.keys[int(self.history.operations.key[rows[0]])]
@@ -403,7 +419,7 @@ class _Queue:
             details={
                 "kind": kind,
                 "elements": [self.values[element] for element in elements[:100].tolist()],
-                "operations": [self._describe(row) for row in rows],
+                "operations": [self._describe_operation(row) for row in rows],
             },
         )
 

@@ -88,7 +88,7 @@ class Faults:
         kinds = {fault.kind for fault in effective}
         missing = [" or ".join(sorted(asked)) for asked in self.asked if not asked & kinds]
         cut_short = not len(history) or int(history.time[-1]) < self.time_limit * 1e9
-        if (moment := _missed_trigger(history, done)) is not None and not cut_short:
+        if (moment := _find_missed_trigger(history, done)) is not None and not cut_short:
             return self._untested_verdict(
                 f"The moment never came: {moment}. No fault was tested at that moment. Compare it with the "
                 "nodes' logs, or raise --time-limit.",
@@ -123,21 +123,21 @@ class Faults:
                 f"{over_ns / 1e9:.1f} s: the system had nothing yet that a fault could take from it.",
                 details,
             )
-        if (moment := _describe_missed_moments(effective)) is not None:
+        if (moment := _describe_missed_triggers(effective)) is not None:
             details["moment"] = moment
         faults_ = "1 fault" if len(effective) == 1 else f"{len(effective):,} faults"
         summary = f"{faults_}. During faults, {served:,} of {begun:,} operations succeeded."
         if untested := " ".join(
-            filter(None, (self._missing_failover(effective), _describe_unverified(effective)))
+            filter(None, (self._warn_if_no_failover(effective), _describe_unverified_faults(effective)))
         ):
             details["untested"] = untested
             summary += f" {untested}"
         return Verdict(checker=self.name, valid="valid", summary=summary, details=details)
 
-    def _missing_failover(self, effective: Sequence[Fault]) -> str | None:
+    def _warn_if_no_failover(self, effective: Sequence[Fault]) -> str | None:
         """Return a warning if faults separated the leader from a majority, but no new leader was ever
         seen."""
-        aimed = [(fault, others) for fault in effective if (others := self._expected_successors(fault))]
+        aimed = [(fault, others) for fault in effective if (others := self._leader_candidates(fault))]
         if not aimed or any(node in others for fault, others in aimed for _, node in fault.leaders):
             return None
         longest = max(fault.end_ns - fault.begin_ns for fault, _ in aimed) / 1e9
@@ -149,7 +149,7 @@ class Faults:
             "system needs longer, raise --interval and --time-limit."
         )
 
-    def _expected_successors(self, fault: Fault) -> frozenset[str]:
+    def _leader_candidates(self, fault: Fault) -> frozenset[str]:
         """Return the servers that can elect a new leader while this fault isolates the old one.
 
         The set is empty if the fault is not aimed at the leader, or leaves no majority connected.
@@ -220,7 +220,7 @@ class Faults:
             if len(groups) == 1 and not down:
                 yield "still connected", self.nodes
                 return
-            if apart := self._datacenters_of(groups):
+            if apart := self._label_groups_by_datacenter(groups):
                 yield from apart
                 return
             larger = [group for group in groups if self._is_majority(group)]
@@ -238,7 +238,9 @@ class Faults:
         if spared := [node for node in self.nodes if node not in hit]:
             yield "spared", spared
 
-    def _datacenters_of(self, groups: Sequence[frozenset[str]]) -> list[tuple[str, Sequence[str]]]:
+    def _label_groups_by_datacenter(
+        self, groups: Sequence[frozenset[str]]
+    ) -> list[tuple[str, Sequence[str]]]:
         """Return each group of nodes with a label that names its datacenters.
 
         Return an empty list if some datacenter's nodes are not all in one group.
@@ -305,7 +307,7 @@ def _explain_no_effect(done: Sequence[Fault]) -> str:
     return why
 
 
-def _missed_trigger(history: History, done: Sequence[Fault]) -> str | None:
+def _find_missed_trigger(history: History, done: Sequence[Fault]) -> str | None:
     """Return the name of a trigger that the faults waited for in vain (see `nemesis.moments`).
 
     Return None if no fault waited for a trigger, or if the trigger fired for any of them.
@@ -319,7 +321,7 @@ def _missed_trigger(history: History, done: Sequence[Fault]) -> str | None:
     return next(iter(moments), None)
 
 
-def _describe_missed_moments(effective: Sequence[Fault]) -> str | None:
+def _describe_missed_triggers(effective: Sequence[Fault]) -> str | None:
     """Return a sentence that says how many faults were injected although their trigger never fired, or None
     if none was."""
     values = [fault.value for fault in effective if isinstance(fault.value, dict) and "moment" in fault.value]
@@ -329,7 +331,7 @@ def _describe_missed_moments(effective: Sequence[Fault]) -> str | None:
     return f"{len(missed)} of {len(values)} faults came without their moment: {missed[0]['moment']}."
 
 
-def _describe_unverified(effective: Sequence[Fault]) -> str | None:
+def _describe_unverified_faults(effective: Sequence[Fault]) -> str | None:
     """Return a note on the faults that `harness.run.audit` could not verify, or None."""
     reasons = [
         fault.value["unverified"]

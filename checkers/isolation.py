@@ -24,7 +24,7 @@ from dataclasses import dataclass, replace
 import msgspec
 
 from splitbrain.checkers.elle import consistency
-from splitbrain.checkers.transactions import Transactions, TransactionsHere
+from splitbrain.checkers.transactions import InProcessTransactions, Transactions
 from splitbrain.harness.history import History
 from splitbrain.harness.verdict import Models, Verdict
 
@@ -40,7 +40,7 @@ class Isolation:
     Only the levels that `judge` is configured with can make the verdict `invalid`.
     """
 
-    judge: Transactions | TransactionsHere
+    judge: Transactions | InProcessTransactions
 
     @property
     def name(self) -> str:
@@ -61,7 +61,7 @@ class Isolation:
             name for name in consistency.MODELS if promised <= consistency.implied_models(name)
         } - promised
         held, broken = [STRICTEST] if strict.valid == "valid" else [], _ruled_out_models(strict)
-        if strict.valid == "invalid" and isinstance(judge, TransactionsHere):
+        if strict.valid == "invalid" and isinstance(judge, InProcessTransactions):
             held, broken = _check_stronger_models(judge, stronger, broken, history)
         models = Models(promised=sorted(promised), held=held, broken=_weakest_models(stronger & broken))
         if strict.valid != "invalid":
@@ -78,7 +78,7 @@ class Isolation:
         )
 
 
-def _check_model(judge: Transactions | TransactionsHere, model: str, history: History) -> Verdict:
+def _check_model(judge: Transactions | InProcessTransactions, model: str, history: History) -> Verdict:
     return replace(judge, consistency_models=(model,)).check(history)
 
 
@@ -87,7 +87,7 @@ def _ruled_out_models(verdict: Verdict) -> set[str]:
 
 
 def _check_stronger_models(
-    judge: TransactionsHere, models: set[str], broken: set[str], history: History
+    judge: InProcessTransactions, models: set[str], broken: set[str], history: History
 ) -> tuple[list[str], set[str]]:
     """Check the history against each consistency model in `models`.
 

@@ -74,7 +74,7 @@ class Locks:
         rows = np.flatnonzero(concerned[operations.f])
         reclaimed = self.free_seconds is not None and self.lease_seconds is None
         locks = [
-            _Lock(history, rows[operations.key[rows] == key], self.lease_seconds, reclaimed)
+            _LockHistory(history, rows[operations.key[rows] == key], self.lease_seconds, reclaimed)
             for key in np.unique(operations.key[rows]).tolist()
         ]
         holds = sum(len(lock.acquire) for lock in locks)
@@ -84,11 +84,13 @@ class Locks:
         evidence: list[Evidence] = []
         for lock, (pairs, _) in zip(locks, overlaps, strict=True):
             if self.fencing:
-                evidence += lock.token_evidence()
+                evidence += lock.evidence_of_wrong_tokens()
             if exclusive and pairs:
                 evidence.append(lock.overlap_evidence(*pairs[0]))
             if self.free_seconds is not None:
-                evidence += lock.stuck_evidence(_first_success_after_heal_ns(history), self.free_seconds)
+                evidence += lock.evidence_of_stuck_lock(
+                    _first_success_after_heal_ns(history), self.free_seconds
+                )
         overlapping = sum(len(pairs) for pairs, _ in overlaps)
         validities: list[Validity] = ["valid"]
         if evidence:
@@ -136,7 +138,7 @@ def _first_success_after_heal_ns(history: History) -> int | None:
     return int(history.time[operations.complete[served]].min()) if served.any() else None
 
 
-class _Lock:
+class _LockHistory:
     """The periods during which processes held one lock, and the fencing tokens that they were given.
 
     An operation is identified by its row in `History.operations`.
@@ -213,25 +215,29 @@ class _Lock:
     def overlap_evidence(self, others: list[int], hold: int) -> Evidence:
         if len(others) == 1:
             return self._two_holders_evidence(others[0], hold)
-        held = "; ".join(self._describe(self.acquire[one]) for one in others)
-        text = f"{self._describe(self.acquire[hold])}, but all {len(others)} places were taken: {held}"
-        return self._evidence("too many holders", text, [int(self.acquire[one]) for one in (*others, hold)])
+        held = "; ".join(self._describe_operation(self.acquire[one]) for one in others)
+        text = (
+            f"{self._describe_operation(self.acquire[hold])}, but all {len(others)} places were taken: {held}"
+        )
+        return self._build_evidence(
+            "too many holders", text, [int(self.acquire[one]) for one in (*others, hold)]
+        )
 
     def _two_holders_evidence(self, one: int, other: int) -> Evidence:
         text = (
-            f"{self._describe(self.acquire[other])}, but the lock was held: "
-            f"{self._describe(self.acquire[one])}"
+            f"{self._describe_operation(self.acquire[other])}, but the lock was held: "
+            f"{self._describe_operation(self.acquire[one])}"
         )
         if self.release[one] >= 0 and self.end[one] == self.history.operations.invoke[self.release[one]]:
-            text += f", until {self._describe(self.release[one])}"
+            text += f", until {self._describe_operation(self.release[one])}"
         elif self.end[one] < len(self.history):
             text += f", with a lease until {describe.time_text(self.history, int(self.end[one]))}"
         else:
             text += ", and did not release it"
         rows = [int(row) for hold in (one, other) for row in (self.acquire[hold], self.release[hold])]
-        return self._evidence("two holders at once", text, [row for row in rows if row >= 0])
+        return self._build_evidence("two holders at once", text, [row for row in rows if row >= 0])
 
-    def token_evidence(self) -> list[Evidence]:
+    def evidence_of_wrong_tokens(self) -> list[Evidence]:
         """Return evidence of wrong fencing tokens.
 
         A token is wrong if two processes were given it, or if it was issued, accepted or observed after a
@@ -243,19 +249,19 @@ class _Lock:
         for row, given in zip(self.token_row.tolist(), self.tokens, strict=True):
             other = holders.setdefault(hashable(given), row)
             if operations.process[other] != operations.process[row]:  # otherwise the holder renewed the lock
-                text = f"{self._describe(row)}, and {self._describe(other)}"
-                found.append(self._evidence("token given twice", text, [other, row]))
+                text = f"{self._describe_operation(row)}, and {self._describe_operation(other)}"
+                found.append(self._build_evidence("token given twice", text, [other, row]))
                 break
         for kind, rows, tokens in (
             ("token did not grow", self.token_row, self.tokens),
             ("stale token accepted", self.use_row, self.used),
         ):
             for one, other in find_decreases(operations.invoke[rows], operations.complete[rows], tokens)[:1]:
-                text = f"{self._describe(rows[other])}, after {self._describe(rows[one])}"
-                found.append(self._evidence(kind, text, [int(rows[one]), int(rows[other])]))
-        return found + self._observed_evidence()
+                text = f"{self._describe_operation(rows[other])}, after {self._describe_operation(rows[one])}"
+                found.append(self._build_evidence(kind, text, [int(rows[one]), int(rows[other])]))
+        return found + self._evidence_of_stale_observation()
 
-    def stuck_evidence(self, since_ns: int | None, free_seconds: float) -> list[Evidence]:
+    def evidence_of_stuck_lock(self, since_ns: int | None, free_seconds: float) -> list[Evidence]:
         """Return evidence of an acquire that was refused when no process could still hold the lock."""
         if since_ns is None:
             return []
@@ -267,10 +273,10 @@ class _Lock:
             return []
         row = int(self.refused_row[late][0])
         seconds = (int(time[operations.invoke[row]]) - last_ns) / 1e9
-        text = f"{self._describe(row)}, although for {seconds:.1f} s no client had acquired it"
-        return [self._evidence("lock is not free", text, [row])]
+        text = f"{self._describe_operation(row)}, although for {seconds:.1f} s no client had acquired it"
+        return [self._build_evidence("lock is not free", text, [row])]
 
-    def _observed_evidence(self) -> list[Evidence]:
+    def _evidence_of_stale_observation(self) -> list[Evidence]:
         """Return evidence of an `observe` operation that returned an old fencing token after a newer one had
         been seen."""
         operations = self.history.operations
@@ -281,19 +287,19 @@ class _Lock:
         shown = set(self.observe_row.tolist())
         for one, other in find_decreases(operations.invoke[rows], operations.complete[rows], tokens):
             if int(rows[other]) in shown:
-                text = f"{self._describe(rows[other])}, after {self._describe(rows[one])}"
-                return [self._evidence("old holder shown", text, [int(rows[one]), int(rows[other])])]
+                text = f"{self._describe_operation(rows[other])}, after {self._describe_operation(rows[one])}"
+                return [self._build_evidence("old holder shown", text, [int(rows[one]), int(rows[other])])]
         return []
 
-    def _describe(self, row: int) -> str:
+    def _describe_operation(self, row: int) -> str:
         return describe.describe(self.history, int(row))
 
-    def _evidence(self, kind: str, description: str, rows: list[int]) -> Evidence:
+    def _build_evidence(self, kind: str, description: str, rows: list[int]) -> Evidence:
         where = "" if self.key is None else f" on key {self.key}"
         return Evidence(
             kind=describe.slug(kind),
             summary=f"{kind.capitalize()}{where}: {description}.",
             operations=describe.event_indices(self.history, rows),
             key=self.key,
-            details={"kind": kind, "operations": [self._describe(row) for row in rows]},
+            details={"kind": kind, "operations": [self._describe_operation(row) for row in rows]},
         )

@@ -54,7 +54,7 @@ class LongFork:
         if not reads:
             summary = "There is nothing to judge: no read succeeded."
             return Verdict(checker=self.name, valid="unknown", summary=summary)
-        evidence = [fork for group in groups.values() for fork in _find_forks(history, group)]
+        evidence = [fork for group in groups.values() for fork in _find_long_forks(history, group)]
         return Verdict(
             checker=self.name,
             valid="invalid" if evidence else "valid",
@@ -110,7 +110,7 @@ def _is_transaction(value: Any) -> bool:
     )
 
 
-def _find_forks(history: History, reads: list[_Read]) -> list[Evidence]:
+def _find_long_forks(history: History, reads: list[_Read]) -> list[Evidence]:
     """Return evidence of pairs of reads in which each saw a write that the other missed.
 
     All `reads` must be of the same keys. They are sorted by how many writes they saw, and only neighbours are

@@ -44,11 +44,13 @@ class Offsets:
         pairs: defaultdict[Any, list[tuple[Op, Op | None]]] = defaultdict(list)
         for begun, ended in history.pairs():
             pairs[begun.key].append((begun, ended))
-        logs = [_Log(of_key) for of_key in pairs.values()]
-        anomalies = sorted((one for log in logs for one in log.anomalies()), key=lambda one: one.last)
+        logs = [_LogHistory(of_key) for of_key in pairs.values()]
+        anomalies = sorted(
+            (one for log in logs for one in log.anomalies()), key=lambda one: one.last_event_index
+        )
         counts = Counter(one.kind for one in anomalies)
         evidence = [next(one for one in anomalies if one.kind == kind).evidence() for kind in counts]
-        sent, unread = sum(len(log.sends) for log in logs), sum(log.count_unread() for log in logs)
+        sent, unread = sum(len(log.sends) for log in logs), sum(log.count_unread_messages() for log in logs)
         valid: Validity = "unknown"
         if evidence:
             valid, summary = "invalid", evidence[0].summary
@@ -75,13 +77,13 @@ class _SuccessfulOperation(NamedTuple):
         node = f" on {self.begun.node}" if self.begun.node else ""
         return f"the {self.begun.f} of process {self.begun.process}{node} at {self.ended.time / 1e9:.3f} s"
 
-    def records(self) -> list[_Record]:
+    def records(self) -> list[_LogRecord]:
         value = self.ended.value
         shown = [value] if self.begun.f == "send" else value["records"]
-        return [_Record(offset, hashable(message), self) for offset, message in shown]
+        return [_LogRecord(offset, hashable(message), self) for offset, message in shown]
 
 
-class _Record(NamedTuple):
+class _LogRecord(NamedTuple):
     offset: int
     message: Any
     witness: _SuccessfulOperation
@@ -96,7 +98,7 @@ class _Anomaly(NamedTuple):
     operations: tuple[_SuccessfulOperation, ...]
 
     @property
-    def last(self) -> int:
+    def last_event_index(self) -> int:
         return max(one.ended.index for one in self.operations)
 
     def evidence(self) -> Evidence:
@@ -110,11 +112,11 @@ class _Anomaly(NamedTuple):
         )
 
 
-def _conflict_anomaly(kind: str, one: _Record, other: _Record) -> _Anomaly:
+def _conflict_anomaly(kind: str, one: _LogRecord, other: _LogRecord) -> _Anomaly:
     return _Anomaly(kind, f"{one}, but {other}", (one.witness, other.witness))
 
 
-class _Log:
+class _LogHistory:
     """The sends and polls of one log, with methods that find its anomalies."""
 
     def __init__(self, pairs: list[tuple[Op, Op | None]]) -> None:
@@ -136,19 +138,19 @@ class _Log:
 
     def anomalies(self) -> Iterator[_Anomaly]:
         for find in (
-            self._find_conflicts,
-            self._find_disorder,
-            self._find_skips,
+            self._find_offset_conflicts,
+            self._find_nonmonotonic_offsets,
+            self._find_skipped_messages,
             self._find_early_commits,
-            self._find_losses,
+            self._find_lost_messages,
         ):
             yield from find()
 
-    def count_unread(self) -> int:
+    def count_unread_messages(self) -> int:
         return len({one.message for one in self.sends} - {one.message for one in self.polled})
 
-    def _find_conflicts(self) -> Iterator[_Anomaly]:
-        first: dict[Any, _Record] = {}
+    def _find_offset_conflicts(self) -> Iterator[_Anomaly]:
+        first: dict[Any, _LogRecord] = {}
         seen: set[tuple[int, Any]] = set()
         for record in self.sends + self.polled:
             ended = record.witness.ended.index
@@ -163,8 +165,8 @@ class _Log:
             if (other := first.setdefault(record.message, record)).offset != record.offset:
                 yield _conflict_anomaly("duplicate", other, record)
 
-    def _find_disorder(self) -> Iterator[_Anomaly]:
-        last: dict[int | str, _Record] = {}
+    def _find_nonmonotonic_offsets(self) -> Iterator[_Anomaly]:
+        last: dict[int | str, _LogRecord] = {}
         for send in self.sends:
             process = send.witness.begun.process
             if process in last and send.offset < last[process].offset:
@@ -176,7 +178,7 @@ class _Log:
                 text = f"{poll} asked from offset {start}, and got the offsets {value_text(offsets)}"
                 yield _Anomaly("nonmonotonic poll", text, (poll,))
 
-    def _find_skips(self) -> Iterator[_Anomaly]:
+    def _find_skipped_messages(self) -> Iterator[_Anomaly]:
         known = sorted(self.at)
         for poll, records in self.polls:
             start, shown = poll.ended.value["from"], {record.offset for record in records}
@@ -200,8 +202,8 @@ class _Log:
                     text = f"{missed}; no client had polled it, but {one} went on at offset {one.ended.value}"
                     yield _Anomaly("early commit", text, (missed.witness, one))
 
-    def _find_losses(self) -> Iterator[_Anomaly]:
-        known: dict[Any, _Record] = {}
+    def _find_lost_messages(self) -> Iterator[_Anomaly]:
+        known: dict[Any, _LogRecord] = {}
         for record in sorted(self.sends + self.polled, key=lambda one: one.witness.ended.index):
             known.setdefault(record.message, record)
         for drain, records in self.polls:

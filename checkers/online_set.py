@@ -29,7 +29,7 @@ from splitbrain.harness.verdict import Violation
 
 
 @dataclass(slots=True)
-class _Set:
+class _SetState:
     """The state of one key's set."""
 
     attempts: dict[Any, list[int]] = field(default_factory=dict)
@@ -51,7 +51,7 @@ class SetFollower:
     def __init__(self, linearizable: bool = False) -> None:
         self.gave_up: str | None = None
         self._linearizable = linearizable
-        self._sets: dict[int | str | None, _Set] = {}
+        self._sets: dict[int | str | None, _SetState] = {}
         self._open: dict[int | str, tuple[int, Any]] = {}
         """Each process's open operation: an add's invocation index and element, or a read's count of known
         elements."""
@@ -61,7 +61,7 @@ class SetFollower:
             return None
         one = self._sets.get(op.key)
         if one is None:
-            one = self._sets[op.key] = _Set()
+            one = self._sets[op.key] = _SetState()
         if op.type == "invoke":
             if op.f == "read":
                 self._open[op.process] = len(one.known), None
@@ -77,7 +77,7 @@ class SetFollower:
             return self._check_read(one, op, begun[0]) if op.type == "ok" else None
         return self._complete_add(one, op, *begun)
 
-    def _complete_add(self, one: _Set, op: Op, invoked: int, element: Any) -> Violation | None:
+    def _complete_add(self, one: _SetState, op: Op, invoked: int, element: Any) -> Violation | None:
         if op.type == "ok":
             one.known.setdefault(element)
             return None
@@ -87,23 +87,25 @@ class SetFollower:
             del one.attempts[element]
         seen = one.seen.get(element)
         if seen is not None and (not attempts or seen < attempts[0]):
-            return _violation(op, "unexpected", f"{_element_text(element)} had been read at event {seen}")
+            return _build_violation(
+                op, "unexpected", f"{_element_text(element)} had been read at event {seen}"
+            )
         return None
 
-    def _check_read(self, one: _Set, op: Op, known: int) -> Violation | None:
+    def _check_read(self, one: _SetState, op: Op, known: int) -> Violation | None:
         elements = list(map(hashable, op.value or ()))
         view = set(elements)
         if len(view) < len(elements):
             twice = next(element for element in elements if elements.count(element) > 1)
-            return _violation(op, "duplicated", f"it shows {_element_text(twice)} more than once")
+            return _build_violation(op, "duplicated", f"it shows {_element_text(twice)} more than once")
         if not view <= one.attempts.keys():
             strange = next(element for element in elements if element not in one.attempts)
-            return _violation(
+            return _build_violation(
                 op, "unexpected", f"it shows {_element_text(strange)}, which no client had added"
             )
         if self._linearizable and not view.issuperset(islice(one.known, known)):
             missing = next(element for element in one.known if element not in view)
-            return _violation(
+            return _build_violation(
                 op, "missing", f"{_element_text(missing)} is missing, though it was known when the read began"
             )
         if not view <= one.known.keys():
@@ -117,7 +119,7 @@ def _element_text(element: Any) -> str:
     return describe.value_text(from_hashable(element))
 
 
-def _violation(op: Op, kind: str, why: str) -> Violation:
+def _build_violation(op: Op, kind: str, why: str) -> Violation:
     where = "" if op.key is None else f" of key {op.key}"
     by = f"process {op.process}" + (f" on {op.node}" if op.node else "")
     text = f"{kind.capitalize()}{where}, as the {op.f} of {by} ended as {op.type}: {why}."

@@ -43,7 +43,7 @@ class Sequential:
             if operations.outcome[row] != OK or history.fs[operations.f[row]] != "read":
                 continue
             if not isinstance(value, list) or len(value) != 2 or not isinstance(value[1], list):
-                return self._unknown(
+                return self._unknown_verdict(
                     f"Not judged: {describe.describe(history, row)}: that is no [key, values]."
                 )
             key, parts = value
@@ -52,10 +52,10 @@ class Sequential:
             if any(there) and not all(there[there.index(True) :]):
                 counts["bad"] += 1
                 if len(evidence) < EVIDENCE_MAX:
-                    evidence.append(self._evidence(history, row, key, parts, there))
+                    evidence.append(self._evidence_of_missed_insert(history, row, key, parts, there))
         reads = counts["all"] + counts["some"] + counts["none"]
         if not reads:
-            return self._unknown("There is nothing to judge: no read succeeded.")
+            return self._unknown_verdict("There is nothing to judge: no read succeeded.")
         return Verdict(
             checker=self.name,
             valid="invalid" if evidence else "valid",
@@ -66,7 +66,7 @@ class Sequential:
             details=dict(counts),
         )
 
-    def _evidence(
+    def _evidence_of_missed_insert(
         self, history: History, row: int, key: Any, parts: list[Any], there: list[bool]
     ) -> Evidence:
         seen = there.index(True)
@@ -80,5 +80,5 @@ class Sequential:
             details={"kind": "Missing"},
         )
 
-    def _unknown(self, summary: str) -> Verdict:
+    def _unknown_verdict(self, summary: str) -> Verdict:
         return Verdict(checker=self.name, valid="unknown", summary=summary)

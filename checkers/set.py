@@ -51,23 +51,25 @@ class Set:
         operations = history.operations
         fs = [history.fs[f] for f in operations.f]
         if strange := set(fs) - {"add", "read"}:
-            return self._unknown(f"Not judged: a set has add and read, not {', '.join(sorted(strange))}.")
+            return self._unknown_verdict(
+                f"Not judged: a set has add and read, not {', '.join(sorted(strange))}."
+            )
         rows_of: dict[int, list[int]] = {}
         for row, key in enumerate(operations.key.tolist()):
             rows_of.setdefault(key, []).append(row)
         if not rows_of:
-            return self._unknown("There is nothing to judge: no client did anything.")
+            return self._unknown_verdict("There is nothing to judge: no client did anything.")
         arguments = history.arguments(operations)
         try:
             first = specified_initial_values(history, self.initial)
         except NotARegister as error:
-            return self._unknown(f"Not judged: {error}.")
-        sets: list[_LastRead] = []
+            return self._unknown_verdict(f"Not judged: {error}.")
+        sets: list[_LastReadAnalysis] = []
         for key, rows in sorted(rows_of.items()):
             reads = [row for row in rows if fs[row] == "read" and operations.outcome[row] == OK]
             if reads:
                 if why := describe.non_list_error(history, int(operations.complete[reads[-1]])):
-                    return self._unknown(why)
+                    return self._unknown_verdict(why)
                 adds = [(row, _canonical_json(arguments[row])) for row in rows if fs[row] == "add"]
                 sets.append(
                     _analyse_last_read(
@@ -82,7 +84,7 @@ class Set:
             "recovered": sum(one.recovered for one in sets),
             "not looked for": sum(one.not_looked_for for one in sets),
         }
-        evidence = [shown for one in sets for shown in _evidence(history, one)]
+        evidence = [shown for one in sets for shown in _evidence_from_last_read(history, one)]
         valid: Validity = "valid"
         if evidence:
             valid = "invalid"
@@ -111,12 +113,12 @@ class Set:
             details=dict(counts),
         )
 
-    def _unknown(self, summary: str) -> Verdict:
+    def _unknown_verdict(self, summary: str) -> Verdict:
         return Verdict(checker=self.name, valid="unknown", summary=summary)
 
 
 @dataclass(frozen=True, slots=True)
-class _LastRead:
+class _LastReadAnalysis:
     """The result of comparing one set's last read with its adds.
 
     Elements are stored as JSON text, and operations as their rows in `History.operations`.
@@ -137,7 +139,7 @@ class _LastRead:
 
 def _analyse_last_read(
     history: History, adds: list[tuple[int, str]], read: int, first: list[str]
-) -> _LastRead:
+) -> _LastReadAnalysis:
     operations = history.operations
     begins, over = int(operations.invoke[read]), int(operations.complete[read])
     # An add may be retried with the same element. One success is enough.
@@ -158,7 +160,7 @@ def _analyse_last_read(
         for element in sorted(seen.difference(first))
         if element not in asked or operations.invoke[asked[element]] > over
     ]
-    return _LastRead(
+    return _LastReadAnalysis(
         row=read,
         added_by=refused | asked,
         acknowledged=acknowledged,
@@ -170,7 +172,7 @@ def _analyse_last_read(
     )
 
 
-def _evidence(history: History, read: _LastRead) -> Iterator[Evidence]:
+def _evidence_from_last_read(history: History, read: _LastReadAnalysis) -> Iterator[Evidence]:
     operations = history.operations
     key = history.keys[operations.key[read.row]]
     when = describe.time_text(history, int(operations.complete[read.row]))

@@ -69,7 +69,7 @@ class SetFull:
         return max(changes, default=0) + self.converges * 1e9
 
     def check(self, history: History) -> Verdict:
-        sets: dict[Any, _Set] = {}
+        sets: dict[Any, _SetHistory] = {}
         try:
             first = {
                 history.keys[key]: held
@@ -87,8 +87,8 @@ class SetFull:
                 return Verdict(checker=self.name, valid="unknown", summary=strange)
             if invoke.f in ("add", "read"):
                 if invoke.key not in sets:
-                    sets[invoke.key] = _Set(invoke.key, history, first.get(invoke.key) or ())
-                sets[invoke.key].record(invoke, completion)
+                    sets[invoke.key] = _SetHistory(invoke.key, history, first.get(invoke.key) or ())
+                sets[invoke.key].record_operation(invoke, completion)
         settled = self._convergence_deadline_ns(history)
         for one in sets.values():
             one.classify_elements(settled)
@@ -154,7 +154,7 @@ _COUNTS = (
 
 
 @dataclass(slots=True)
-class _Element:
+class _ElementTimeline:
     """The timeline of one element. Events are given by their indices in the history."""
 
     value: Any
@@ -176,37 +176,39 @@ class _Element:
     """Whether a read missed the element after the convergence deadline. None if the lag is unbounded."""
 
     @property
-    def gone(self) -> bool:
+    def has_disappeared(self) -> bool:
         """Whether a read missed the element and no later read saw it."""
         return bool(self.missing) and self.last_seen < self.missing[-1][0].index
 
     @property
-    def lost(self) -> bool:
+    def is_lost(self) -> bool:
         if self.overdue and self.acknowledged is not None:
             return True
-        return self.gone and self.overdue is not False
+        return self.has_disappeared and self.overdue is not False
 
 
-class _Set:
+class _SetHistory:
     """The elements and reads of one key's set."""
 
     def __init__(self, key: int | str | None, history: History, first: Iterable[Any]) -> None:
         self.key = key
         self.history = history
         self.where = "" if key is None else f" of key {key}"
-        self.elements = {hashable(value): _Element(value, None, begun=-1, known=-1) for value in first}
+        self.elements = {
+            hashable(value): _ElementTimeline(value, None, begun=-1, known=-1) for value in first
+        }
         self.reads: list[tuple[Op, Op]] = []
         self.counts: Counter[str] = Counter()
         self.stable_latencies: list[float] = []
         self.unexpected: list[tuple[Any, Op, Op]] = []
         self.duplicated: list[tuple[Any, Op, Op]] = []
 
-    def record(self, invoke: Op, completion: Op | None) -> None:
+    def record_operation(self, invoke: Op, completion: Op | None) -> None:
         if invoke.f == "read":
             if completion is not None and completion.type == "ok":
                 self.reads.append((invoke, completion))
             return
-        element = self.elements.setdefault(hashable(invoke.value), _Element(invoke.value, invoke))
+        element = self.elements.setdefault(hashable(invoke.value), _ElementTimeline(invoke.value, invoke))
         if completion is not None and completion.type == "fail":
             return
         if element.begun is None:
@@ -249,9 +251,9 @@ class _Set:
         last_read = views[-1][0].index if views else -1
         for element in self.elements.values():
             element.looked_for = element.acknowledged is not None and last_read > element.acknowledged.index
-        self._count()
+        self._compute_statistics()
 
-    def _count(self) -> None:
+    def _compute_statistics(self) -> None:
         elements = self.elements.values()
         self.counts.update(
             {
@@ -259,9 +261,9 @@ class _Set:
                 "attempted": sum(one.row is not None for one in elements),
                 "acknowledged": sum(one.acknowledged is not None for one in elements),
                 "reads": len(self.reads),
-                "lost": sum(one.lost for one in elements),
-                "stale": sum(bool(one.missing) and not one.lost for one in elements),
-                "lagging": sum(one.gone and not one.lost for one in elements),
+                "lost": sum(one.is_lost for one in elements),
+                "stale": sum(bool(one.missing) and not one.is_lost for one in elements),
+                "lagging": sum(one.has_disappeared and not one.is_lost for one in elements),
                 "never read": sum(one.acknowledged is not None and not one.looked_for for one in elements),
                 "recovered": sum(
                     one.acknowledged is None and one.row is not None and one.last_seen >= 0
@@ -273,19 +275,19 @@ class _Set:
         )
         time = self.history.time
         for one in elements:
-            if one.last_seen >= 0 and one.known is not None and one.row is not None and not one.lost:
+            if one.last_seen >= 0 and one.known is not None and one.row is not None and not one.is_lost:
                 last = one.missing[-1][0].index if one.missing else one.known
                 self.stable_latencies.append(float(time[last] - time[one.known]) / 1e9)
 
     def evidence(self, linearizable: bool) -> list[Evidence]:
         found: list[Evidence] = []
-        lost = [one for one in self.elements.values() if one.lost]
+        lost = [one for one in self.elements.values() if one.is_lost]
         if lost:
-            found.append(self._missing_evidence("lost", "Lost", lost))
+            found.append(self._evidence_of_missing_elements("lost", "Lost", lost))
         if linearizable:
-            stale = [one for one in self.elements.values() if one.missing and not one.lost]
+            stale = [one for one in self.elements.values() if one.missing and not one.is_lost]
             if stale:
-                found.append(self._missing_evidence("stale", "Stale read", stale))
+                found.append(self._evidence_of_missing_elements("stale", "Stale read", stale))
         if self.unexpected:
             token, invoke, completion = self.unexpected[0]
             element = self.elements.get(token)
@@ -296,12 +298,12 @@ class _Set:
                 else f"{row.node or f'process {row.process}'} had refused to add"
             )
             found.append(
-                self._evidence(
+                self._build_evidence(
                     "unexpected",
                     "Unexpected: the read at "
                     f"{self._format_time(completion)}{self._format_client(completion)} shows "
                     f"{describe.value_text(from_hashable(token))}{self.where}, which {why}"
-                    + _format_more(len({one for one, _, _ in self.unexpected}) - 1),
+                    + _format_remaining_count(len({one for one, _, _ in self.unexpected}) - 1),
                     [invoke, completion, row],
                     [from_hashable(one) for one, _, _ in self.unexpected],
                 )
@@ -309,19 +311,21 @@ class _Set:
         if self.duplicated:
             token, invoke, completion = self.duplicated[0]
             found.append(
-                self._evidence(
+                self._build_evidence(
                     "duplicated",
                     "Duplicated: the read at "
                     f"{self._format_time(completion)}{self._format_client(completion)} shows "
                     f"{describe.value_text(from_hashable(token))}{self.where} more than once"
-                    + _format_more(len({one for one, _, _ in self.duplicated}) - 1),
+                    + _format_remaining_count(len({one for one, _, _ in self.duplicated}) - 1),
                     [invoke, completion],
                     [from_hashable(one) for one, _, _ in self.duplicated],
                 )
             )
         return found
 
-    def _missing_evidence(self, kind: str, word: str, elements: Sequence[_Element]) -> Evidence:
+    def _evidence_of_missing_elements(
+        self, kind: str, word: str, elements: Sequence[_ElementTimeline]
+    ) -> Evidence:
         one = elements[0]
         invoke, completion = one.missing[-1]
         assert one.known is not None
@@ -330,16 +334,18 @@ class _Set:
         if known is not None:
             proof = "acknowledged" if one.acknowledged is not None else "seen"
             proof += f" at {self._format_time(known)}{self._format_client(known)}"
-        return self._evidence(
+        return self._build_evidence(
             kind,
             f"{word}: {describe.value_text(one.value)}{self.where} was {proof}, and is missing from the read "
             f"that began at {self._format_time(invoke)}{self._format_client(completion)}"
-            + _format_more(len(elements) - 1),
+            + _format_remaining_count(len(elements) - 1),
             [one.row, known, invoke, completion],
             [element.value for element in elements],
         )
 
-    def _evidence(self, kind: str, summary: str, shown: list[Op | None], elements: list[Any]) -> Evidence:
+    def _build_evidence(
+        self, kind: str, summary: str, shown: list[Op | None], elements: list[Any]
+    ) -> Evidence:
         return Evidence(
             kind=describe.slug(kind),
             summary=summary + ".",
@@ -355,5 +361,5 @@ class _Set:
         return f" (client at {op.node})" if op.node else f" (process {op.process})"
 
 
-def _format_more(count: int) -> str:
+def _format_remaining_count(count: int) -> str:
     return f" ({count} more elements likewise)" if count > 0 else ""

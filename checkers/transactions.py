@@ -75,7 +75,7 @@ class Transactions:
 
     def check(self, history: History) -> Verdict:
         if not len(history.operations):
-            return _unknown("There is nothing to judge: no client did anything.")
+            return _unknown_verdict("There is nothing to judge: no client did anything.")
         if history.by_time and self.command is None:  # the exported file cannot express `by_time`
             return InProcessTransactions(self.workload, self.consistency_models, self.initial).check(history)
         with tempfile.TemporaryDirectory(prefix="splitbrain-") as folder:
@@ -123,15 +123,17 @@ class Transactions:
                 | {"PYTHONPATH": os.pathsep.join(path for path in (str(ROOT), *sys.path) if path)},
             )
         except OSError as error:
-            return _unknown(f"Not judged: {self._command_words()[0]} cannot be run: {error}.")
+            return _unknown_verdict(f"Not judged: {self._command_words()[0]} cannot be run: {error}.")
         with process:
             self._apply_resource_limits(process.pid)
             try:
                 output, errors = self._wait_for_output(process)
             except subprocess.TimeoutExpired:
                 process.kill()
-                return _unknown(f"Not decided within {self.time_limit:g} s: a shorter history would be.")
-        verdict = self._verdict(output, errors, process.returncode)
+                return _unknown_verdict(
+                    f"Not decided within {self.time_limit:g} s: a shorter history would be."
+                )
+        verdict = self._verdict_from_output(output, errors, process.returncode)
         return msgspec.structs.replace(verdict, summary=_restore_source_names(verdict.summary, file, history))
 
     def _wait_for_output(self, process: subprocess.Popen[str]) -> tuple[str, str]:
@@ -172,7 +174,7 @@ class Transactions:
         except ProcessLookupError:
             pass  # it has already exited; the caller reports why
 
-    def _verdict(self, output: str, errors: str, code: int) -> Verdict:
+    def _verdict_from_output(self, output: str, errors: str, code: int) -> Verdict:
         last = errors.strip().rpartition("\n")[2]
         try:
             # elle-cli may log to standard output before it prints the analysis.
@@ -182,8 +184,10 @@ class Transactions:
             if "MemoryError" in errors:
                 why = "was out of memory"
             if last.startswith("elle-py: "):
-                return _unknown(f"Not judged: {last.removeprefix('elle-py: ')}.")
-            return _unknown(f"Not judged: {self._command_words()[0]} {why}{': ' + last if last else ''}")
+                return _unknown_verdict(f"Not judged: {last.removeprefix('elle-py: ')}.")
+            return _unknown_verdict(
+                f"Not judged: {self._command_words()[0]} {why}{': ' + last if last else ''}"
+            )
         if "verdict" in analysis:
             return msgspec.convert(analysis["verdict"], Verdict)
         return self._verdict_from_elle(analysis)
@@ -209,7 +213,8 @@ class Transactions:
                 "valid": valid,
                 "summary": f"No anomaly that {models} forbids." if valid == "valid" else f"{found}.",
                 "evidence": [
-                    msgspec.to_builtins(_evidence(name, case)) for name, case in cases[:EVIDENCE_MAX]
+                    msgspec.to_builtins(_anomaly_to_evidence(name, case))
+                    for name, case in cases[:EVIDENCE_MAX]
                 ],
                 "details": {
                     "workload": self.workload,
@@ -241,10 +246,10 @@ class InProcessTransactions:
         try:
             return analysis.analyse(from_history(history), self.workload, options).verdict()
         except NotTransactions as error:
-            return _unknown(f"Not judged: {error}.")
+            return _unknown_verdict(f"Not judged: {error}.")
 
 
-def _unknown(summary: str) -> Verdict:
+def _unknown_verdict(summary: str) -> Verdict:
     return Verdict(checker="transactions", valid="unknown", summary=summary)
 
 
@@ -257,7 +262,7 @@ def _restore_source_names(text: str, file: Path, history: History) -> str:
     return re.sub(rf"({re.escape(str(file))}:|on line )(\d+)", line, text)
 
 
-def _evidence(name: str, case: dict[str, Any]) -> Evidence:
+def _anomaly_to_evidence(name: str, case: dict[str, Any]) -> Evidence:
     """Convert one of Elle's anomalies to evidence. In Elle's cycles, the first operation is repeated at the
     end."""
     cycle = case.get("cycle") or []

@@ -56,7 +56,7 @@ class UniqueIds:
         for row, key, given in zip(rows.tolist(), operations.key[rows].tolist(), ids, strict=True):
             holders.setdefault((key, hashable(given)), []).append(row)
         twice = [given for given in holders.values() if len(given) > 1]
-        evidence = [_evidence(history, "duplicate", given) for given in twice[:EVIDENCE_MAX]]
+        evidence = [_build_evidence(history, "duplicate", given) for given in twice[:EVIDENCE_MAX]]
         back: list[tuple[int, int]] = []
         if self.increasing:
             for key in np.unique(operations.key[rows]):
@@ -64,7 +64,7 @@ class UniqueIds:
                 given = history.results(operations.take(mine))
                 pairs = find_decreases(operations.invoke[mine], operations.complete[mine], given)
                 back += [(int(mine[one]), int(mine[other])) for one, other in pairs]
-            evidence += [_evidence(history, "decreasing", pair) for pair in back[:EVIDENCE_MAX]]
+            evidence += [_build_evidence(history, "decreasing", pair) for pair in back[:EVIDENCE_MAX]]
         validities: list[Validity] = ["valid"]
         if evidence:
             validities.append("invalid")
@@ -91,7 +91,7 @@ class UniqueIds:
         )
 
 
-def _evidence(history: History, kind: str, rows: list[int] | tuple[int, int]) -> Evidence:
+def _build_evidence(history: History, kind: str, rows: list[int] | tuple[int, int]) -> Evidence:
     text = [describe.describe(history, row) for row in rows]
     key = history.keys[int(history.operations.key[rows[0]])]
     where = "" if key is None else f" on key {key}"

@@ -131,7 +131,7 @@ class Exempted:
         # Both tests are needed. A prefix alone can mistake a lagging read for a loss, and evidence alone can
         # rest on an order of versions that was inferred from reads after the fault.
         events = int(history.time.searchsorted(fault.begin_ns))
-        if any(_ends_before(one, events) for one in found.evidence):
+        if any(_is_evidence_before_event(one, events) for one in found.evidence):
             earlier = self.judge.check(History(history.ops[:events]))
             if _is_violation(earlier):
                 return earlier
@@ -195,7 +195,7 @@ class AcknowledgedOnly:
         found = self.judge.check(history)
         if not _is_violation(found):
             return found
-        strict = self.judge.check(_hide_unacknowledged(history))
+        strict = self.judge.check(_hide_unacknowledged_writes(history))
         if strict.valid in ("invalid", "unknown"):
             return strict
         return _mark_allowed(found, "Only writes that were never acknowledged are affected.")
@@ -223,7 +223,7 @@ def _reads_of_unwritten_values(history: History) -> Iterator[Evidence]:
             )
 
 
-def _hide_unacknowledged(history: History) -> History:
+def _hide_unacknowledged_writes(history: History) -> History:
     """Return a copy of the history in which no read shows a write whose outcome is unknown.
 
     Such elements are removed from reads of sets, and such reads of registers are marked as failed. Events
@@ -253,7 +253,7 @@ def _is_violation(verdict: Verdict) -> bool:
     return verdict.valid == "invalid" and verdict.outcome == "safety"
 
 
-def _ends_before(evidence: Evidence, event: int) -> bool:
+def _is_evidence_before_event(evidence: Evidence, event: int) -> bool:
     return bool(evidence.operations) and max(evidence.operations) < event
 
 

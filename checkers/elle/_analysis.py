@@ -90,7 +90,9 @@ class Analysis:
                 "also not": also,
                 **self.details,
                 **(
-                    {"provided": self._assumptions()} if self.valid == "valid" and self._assumptions() else {}
+                    {"provided": self._describe_assumptions()}
+                    if self.valid == "valid" and self._describe_assumptions()
+                    else {}
                 ),
             },
         )
@@ -118,10 +120,10 @@ class Analysis:
             names = ", ".join(self.unsure)
             return f"Not decided: the search for {names} was cut short (--cycle-search-timeout)."
         beside = f" ({', '.join(self.cases)} found, which is allowed)" if self.cases else ""
-        provided = f", {self._assumptions()}" if self._assumptions() else ""
+        provided = f", {self._describe_assumptions()}" if self._describe_assumptions() else ""
         return f"No anomaly that {promised} forbids among {count} transactions{beside}{provided}."
 
-    def _assumptions(self) -> str:
+    def _describe_assumptions(self) -> str:
         """Return the assumptions on which a `valid` verdict depends, or ""."""
         provided = []
         first = self.transactions.initial if self.options.initial is INFER_INITIAL else {}
@@ -155,7 +157,7 @@ def analyse_with(
     )
     if workload == "rw-register" and not complete:
         forbidden.discard("garbage-read")
-    history = find_dependencies(transactions, workload, _should_infer(options, len(transactions)))
+    history = find_dependencies(transactions, workload, _should_infer_write_order(options, len(transactions)))
     found = cases.cases_from_findings(transactions, history.findings)
     counts = {name: int(count) for name, count in zip(NAMES, history.findings.counts, strict=True) if count}
     circles = _find_cycles(history, forbidden, options.cycle_search_timeout)
@@ -193,12 +195,12 @@ def analyse_with(
         counts=counts,
         unsure=tuple(sorted(unsure)),
         doubts=tuple(dict.fromkeys(doubts)),
-        nothing=_explain_empty_graph(transactions, history.edges),
+        nothing=_explain_why_nothing_to_check(transactions, history.edges),
         details=circles.details,
     )
 
 
-def _should_infer(options: Options, count: int) -> bool:
+def _should_infer_write_order(options: Options, count: int) -> bool:
     """Return whether to infer the order of register writes in a history of `count` transactions.
 
     A short history always gets the inference. A long one gets it only if the requested models or anomalies
@@ -214,7 +216,7 @@ def _should_infer(options: Options, count: int) -> bool:
     )
 
 
-class _CycleSearch(NamedTuple):
+class _CycleSearchResult(NamedTuple):
     """The result of the search for dependency cycles."""
 
     found: list[tuple[str, int, list[cases.Case]]]
@@ -228,7 +230,7 @@ class _CycleSearch(NamedTuple):
     details: dict[str, Any]
 
 
-def _find_cycles(history: History, forbidden: Collection[str], timeout_ms: int) -> _CycleSearch:
+def _find_cycles(history: History, forbidden: Collection[str], timeout_ms: int) -> _CycleSearchResult:
     from splitbrain.checkers.elle import cases, cycles
 
     found: list[tuple[str, int, list[cases.Case]]] = []
@@ -251,10 +253,10 @@ def _find_cycles(history: History, forbidden: Collection[str], timeout_ms: int) 
         details |= {"components": cyclic.components, "largest component": cyclic.largest}
     if history.unfinished or suspect.unfinished:
         unsure += [name for name in cycles.inferable_anomalies() if name not in unsure]
-    return _CycleSearch(found, unsure, highest, suspicion is None and history.explained, details)
+    return _CycleSearchResult(found, unsure, highest, suspicion is None and history.explained, details)
 
 
-def _explain_empty_graph(transactions: Transactions, edges: int) -> str:
+def _explain_why_nothing_to_check(transactions: Transactions, edges: int) -> str:
     if not len(transactions):
         return "no client did anything"
     if not (transactions.outcome == OK).any():

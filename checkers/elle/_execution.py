@@ -13,7 +13,7 @@ from splitbrain.checkers.elle._inference import PremiseReads
 from splitbrain.harness.kernels.cache import njit
 
 
-class Store(NamedTuple):
+class DatabaseState(NamedTuple):
     """The simulated database state after the transactions that were executed so far."""
 
     reads: PremiseReads
@@ -31,9 +31,9 @@ class Store(NamedTuple):
 
 
 @njit(cache=True, nogil=True)
-def _initial_store(
+def _initial_database_state(
     reads: PremiseReads, begin: NDArray[np.int64], keys: NDArray[np.int64], number_of_keys: int
-) -> Store:
+) -> DatabaseState:
     readers, unread = np.zeros(len(keys), np.int64), np.zeros(number_of_keys, np.int64)
     for i in range(len(reads.key)):
         writer = reads.writer[i]
@@ -45,11 +45,11 @@ def _initial_store(
             readers[at] += 1
     reads_of = np.searchsorted(reads.reader, np.arange(len(begin)))
     current = np.full(number_of_keys, -1, np.int64)
-    return Store(reads, reads_of, begin, keys, readers, current, unread)
+    return DatabaseState(reads, reads_of, begin, keys, readers, current, unread)
 
 
 @njit(cache=True, nogil=True)
-def _overwritten_too_early(store: Store, node: int) -> int:
+def _find_key_with_pending_readers(store: DatabaseState, node: int) -> int:
     """Return a key that transaction `node` must not overwrite yet, or -1 if there is none.
 
     A key must not be overwritten while other transactions still have to read its current value.
@@ -93,7 +93,7 @@ def greedy_serial_order(
                 waits_for[to[i]] += 1
     by_rank = np.empty(nodes, np.int64)
     by_rank[rank] = np.arange(nodes)
-    store = _initial_store(reads, begin, keys, number_of_keys)
+    store = _initial_database_state(reads, begin, keys, number_of_keys)
     # per key, a list of the transactions that wait to overwrite it
     held = np.full(number_of_keys, -1, np.int64)
     following = np.full(nodes, -1, np.int64)
@@ -116,7 +116,7 @@ def greedy_serial_order(
         if turn[node] >= 0:
             continue
         if node < transactions and not forced:
-            too_early = _overwritten_too_early(store, node)
+            too_early = _find_key_with_pending_readers(store, node)
             if too_early >= 0:
                 following[node], held[too_early] = held[too_early], node
                 heappush(late, rank[node])
@@ -124,7 +124,7 @@ def greedy_serial_order(
         turn[node] = number
         number += 1
         if node < transactions:
-            _execute(store, node, held, following, rank, ready)
+            _execute_transaction(store, node, held, following, rank, ready)
         for i in range(first[node], first[node + 1]):
             if how[i] % KINDS != RW or component[node] != component[to[i]]:
                 waits_for[to[i]] -= 1
@@ -134,8 +134,8 @@ def greedy_serial_order(
 
 
 @njit(cache=True, nogil=True)
-def _execute(
-    store: Store,
+def _execute_transaction(
+    store: DatabaseState,
     node: int,
     held: NDArray[np.int64],
     following: NDArray[np.int64],

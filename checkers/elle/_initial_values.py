@@ -35,7 +35,7 @@ from splitbrain.checkers.elle.transactions import (
     NotTransactions,
     Transactions,
     Workload,
-    spoken,
+    strip_keyword_colons,
 )
 from splitbrain.harness.history import FAIL, OK
 
@@ -148,7 +148,7 @@ class _ValueEncoder:
         if type(value) is int:
             return value
         name = value if isinstance(value, str) else json.dumps(value)
-        for one in (name, *spoken([name])):
+        for one in (name, *strip_keyword_colons([name])):
             if one in self.codes:
                 return self.codes[one]
         self.names.append(name)

@@ -40,7 +40,7 @@ def find_observed_writers(
             writers[count] = -1 if append < 0 else lists.of[append]
             length[count] = view[i]
         else:
-            before = _repeated_read(lists, seen, i)
+            before = _find_identical_earlier_read(lists, seen, i)
             if before < 0 or row[before] < 0:
                 continue
             writers[count], length[count] = writers[row[before]], length[row[before]]
@@ -51,7 +51,7 @@ def find_observed_writers(
 
 
 @njit(cache=True, nogil=True)
-def _repeated_read(lists: ListColumns, seen: NDArray[np.int64], i: int) -> int:
+def _find_identical_earlier_read(lists: ListColumns, seen: NDArray[np.int64], i: int) -> int:
     """Return the transaction's previous read of the key if this read only repeats it, or -1."""
     if seen[i] == -1 or not lists.reads[i] or not lists.ok[lists.of[i]]:
         return -1

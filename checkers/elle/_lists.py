@@ -191,14 +191,14 @@ def version_orders(lists: ListColumns, view: NDArray[np.int64], keys: int) -> Ve
                     failure[k] = min(failure[k], at)
         for at in range(length[k]):
             append = order[first[k] + at]
-            if append >= 0 and not _is_adjacent_append(lists, position, append):
+            if append >= 0 and not _follows_own_previous_append(lists, position, append):
                 torn[k] = at
                 break
     return VersionOrders(longest, first, certain, order, position, garbage, failure, duplicate, torn)
 
 
 @njit(cache=True, nogil=True)
-def _is_adjacent_append(lists: ListColumns, position: NDArray[np.int64], append: int) -> bool:
+def _follows_own_previous_append(lists: ListColumns, position: NDArray[np.int64], append: int) -> bool:
     """Return whether an append directly follows its transaction's previous append to the key, if there is
     one."""
     before = lists.previous[append]
@@ -277,7 +277,7 @@ def find_direct_anomalies(
         if seen[i] > orders.duplicate[k]:
             record_finding(findings, DUPLICATE, i, orders.duplicate[k])
         else:
-            _check_own_appends(lists, orders, seen, findings, i)
+            _check_duplicated_own_append(lists, orders, seen, findings, i)
         if seen[i] > orders.failure[k]:
             record_finding(findings, G1A, i, orders.order[at + orders.failure[k]])
         if seen[i] > orders.torn[k]:
@@ -286,7 +286,7 @@ def find_direct_anomalies(
             append = orders.order[at + seen[i] - 1]
             if append >= 0 and lists.overwritten[append] >= 0 and lists.of[append] != lists.of[i]:
                 record_finding(findings, G1B, i, append)
-    _check_updates(lists, orders, seen, findings)
+    _check_dirty_and_lost_updates(lists, orders, seen, findings)
 
 
 @njit(cache=True, nogil=True)
@@ -308,7 +308,7 @@ def _check_future_reads(
 
 
 @njit(cache=True, nogil=True)
-def _check_own_appends(
+def _check_duplicated_own_append(
     lists: ListColumns, orders: VersionOrders, seen: NDArray[np.int64], findings: Findings, i: int
 ) -> None:
     """Record a duplicate if read `i` shows one of its transaction's own appends twice.
@@ -346,7 +346,7 @@ def _check_elements(lists: ListColumns, findings: Findings, i: int, last_seen_by
 
 
 @njit(cache=True, nogil=True)
-def _check_updates(
+def _check_dirty_and_lost_updates(
     lists: ListColumns, orders: VersionOrders, seen: NDArray[np.int64], findings: Findings
 ) -> None:
     """Record dirty updates (appends after a failed one) and lost updates (two appends after the same
@@ -414,7 +414,7 @@ def add_dependency_edges(
         for at in range(tail_first[k], tail_first[k + 1]):
             if certain >= 0 and certain != tails[at]:
                 source[used], target[used] = certain, tails[at]
-                edge[used] = WW + KINDS * _edge_premise(lists, tails[at])
+                edge[used] = WW + KINDS * _isolation_assumed_by_edge(lists, tails[at])
                 used += 1
             if last != certain and last != tails[at]:
                 source[used], target[used], edge[used] = last, tails[at], WW + KINDS * CONSISTENT_VIEW
@@ -458,7 +458,7 @@ def add_dependency_edges(
             if among and mine > 0:
                 source[used], target[used], edge[used] = t, hubs[k] + (high - low) + mine - 1, how
                 used += 1
-    used = _add_tail_order_edges(lists, orders, tails, source, target, edge, used, len(did))
+    used = _add_edges_between_unread_appends(lists, orders, tails, source, target, edge, used, len(did))
     return used, nodes
 
 
@@ -477,7 +477,7 @@ def max_edges(lists: ListColumns) -> int:
 
 
 @njit(cache=True, nogil=True)
-def _add_tail_order_edges(
+def _add_edges_between_unread_appends(
     lists: ListColumns,
     orders: VersionOrders,
     tails: NDArray[np.int32],
@@ -498,14 +498,14 @@ def _add_tail_order_edges(
         one, other = source[e], target[e]
         if edge[e] != RW or other >= transactions or not in_tail[one] or not in_tail[other]:
             continue
-        if _has_common_tail(lists, orders, one, other):
+        if _have_unread_appends_to_same_key(lists, orders, one, other):
             source[used], target[used], edge[used] = one, other, WW + KINDS * CONSISTENT_VIEW
             used += 1
     return used
 
 
 @njit(cache=True, nogil=True)
-def _has_common_tail(lists: ListColumns, orders: VersionOrders, one: int, other: int) -> bool:
+def _have_unread_appends_to_same_key(lists: ListColumns, orders: VersionOrders, one: int, other: int) -> bool:
     for i in range(lists.begin[one], lists.begin[one + 1]):
         if lists.reads[i] or orders.position[i] >= 0:
             continue
@@ -516,7 +516,7 @@ def _has_common_tail(lists: ListColumns, orders: VersionOrders, one: int, other:
 
 
 @njit(cache=True, nogil=True)
-def _edge_premise(lists: ListColumns, t: int) -> int:
+def _isolation_assumed_by_edge(lists: ListColumns, t: int) -> int:
     """Return the isolation level that must be assumed for an edge to transaction `t` to hold.
 
     That is NONE if `t` is `ok`. Otherwise it is READ_COMMITTED: a read of its append proves that it committed

@@ -113,11 +113,11 @@ def find_direct_anomalies(
                 record_finding(findings, FUTURE_READ, i, saw[i])
             if not mine and registers.overwritten[saw[i]] >= 0:
                 record_finding(findings, G1B, i, saw[i])
-    _check_versions(older, findings)
+    _check_cyclic_versions(older, findings)
 
 
 @njit(cache=True, nogil=True)
-def _check_versions(older: NDArray[np.int64], findings: Findings) -> None:
+def _check_cyclic_versions(older: NDArray[np.int64], findings: Findings) -> None:
     """Record a cyclic-versions anomaly for each cycle in `older`.
 
     older[w] is the write whose value the transaction of write w read before it overwrote that value.

@@ -5,9 +5,9 @@ One grammar covers both formats: commas, and colons after keys, count as white s
 fields, it returns STRANGE. The file then goes through the general reader, which is slow but exact and reports
 lines.
 
-`_lex` turns bytes into tokens and `_parse` turns tokens into rows of the tape, in batches of about ten
-thousand that fit in the processor's cache. Both are single loops over local variables, because passing arrays
-to a function costs more in reference counting than parsing a typical token.
+`_tokenize_events` turns bytes into tokens and `_parse_events` turns tokens into rows of the tape, in batches
+of about ten thousand that fit in the processor's cache. Both are single loops over local variables, because
+passing arrays to a function costs more in reference counting than parsing a typical token.
 
 The file is scanned in pieces. MORE means that an event is cut off by the end of the piece, and must be
 scanned again with the next. GROW means that an array is full, and the caller must enlarge it and continue.
@@ -116,11 +116,11 @@ def scan(tape: ScanState, data: NDArray[np.uint8], size: int, base: int, strict:
     """
     at = 0
     while True:
-        status, tokens, after = _lex(
+        status, tokens, after = _tokenize_events(
             tape.token, tape.number, tape.start, tape.stop, tape.used, data, at, size
         )
         if tokens:
-            parsed, where = _parse(tape, data, tokens, base, strict)
+            parsed, where = _parse_events(tape, data, tokens, base, strict)
             if parsed != DONE:
                 return parsed, where
         elif status == GROW:
@@ -132,7 +132,7 @@ def scan(tape: ScanState, data: NDArray[np.uint8], size: int, base: int, strict:
 
 
 @njit(cache=True, nogil=True)
-def _lex(
+def _tokenize_events(
     token: NDArray[np.int8],
     number: NDArray[np.int64],
     start: NDArray[np.int64],
@@ -287,7 +287,9 @@ def _is_delimiter(byte: int) -> bool:
 
 
 @njit(cache=True, nogil=True)
-def _parse(tape: ScanState, data: NDArray[np.uint8], tokens: int, base: int, strict: bool) -> tuple[int, int]:
+def _parse_events(
+    tape: ScanState, data: NDArray[np.uint8], tokens: int, base: int, strict: bool
+) -> tuple[int, int]:
     """Parse the tokens into events, and append these to `tape`. An event is stored completely or not at all.
 
     Return the status DONE on success. Otherwise return another status, and the byte offset of the event that

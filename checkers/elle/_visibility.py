@@ -48,7 +48,7 @@ def empty_edges(room: int) -> CommitEdges:
 
 
 @njit(cache=True, nogil=True)
-def _add(older: CommitEdges, source: int, target: int, read: int) -> CommitEdges:
+def _append_edge(older: CommitEdges, source: int, target: int, read: int) -> CommitEdges:
     """Append an edge, and return the columns, which are reallocated if they were full."""
     at = older.used[0]
     if at == len(older.source):
@@ -93,9 +93,9 @@ def reads_from_edges(reads: PremiseReads, writers: Writers, at_once: bool) -> Co
             writer, following = reads.writer[i], later[reads.key[i]]
             if following >= 0 and reads.writer[following] != writer:  # it read the key twice
                 if writer >= 0:
-                    older = _add(older, writer, reads.writer[following], following)
+                    older = _append_edge(older, writer, reads.writer[following], following)
                 if at_once and reads.writer[following] >= 0:
-                    older = _add(older, reads.writer[following], writer, i)
+                    older = _append_edge(older, reads.writer[following], writer, i)
             if first[i - low]:
                 older = _add_writer_edges(older, reads, writers, i, later, keys[:count])
             if at_once:
@@ -129,12 +129,12 @@ def _add_writer_edges(
     if len(written) <= len(keys):
         for k in written:
             if later[k] >= 0 and reads.writer[later[k]] != writer:
-                older = _add(older, writer, reads.writer[later[k]], later[k])
+                older = _append_edge(older, writer, reads.writer[later[k]], later[k])
         return older
     for k in keys:
         at = np.searchsorted(written, k)
         if at < len(written) and written[at] == k and reads.writer[later[k]] != writer:
-            older = _add(older, writer, reads.writer[later[k]], later[k])
+            older = _append_edge(older, writer, reads.writer[later[k]], later[k])
     return older
 
 
@@ -217,5 +217,5 @@ def _add_last_writer_edge(
     low, high = writers.first[s], writers.first[s + 1]
     at = low + np.searchsorted(writers.position[low:high], until, side="right") - 1
     if at >= low and writers.transaction[at] != reads.writer[i]:
-        older = _add(older, writers.transaction[at], reads.writer[i], i)
+        older = _append_edge(older, writers.transaction[at], reads.writer[i], i)
     return older

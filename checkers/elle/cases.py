@@ -138,12 +138,12 @@ class _Finding:
         self.one = columns.transaction_of(micro)
         self.key = columns.keys[columns.key[micro]]
 
-    def value(self, micro: int) -> str:
+    def format_value(self, micro: int) -> str:
         transaction = self.columns.transaction_of(micro)
         at = micro - int(self.columns.begin[transaction])
         return value_text(self.columns.micro_operations(transaction)[at][2])
 
-    def element(self, at: int) -> str:
+    def format_element(self, at: int) -> str:
         """Format the element at position `at` of the list that was read."""
         return str(self.columns.name(int(self.columns.elements[self.columns.low[self.micro] + at])))
 
@@ -152,7 +152,7 @@ class _Finding:
         return bool(self.columns.low[self.micro] >= 0)
 
     @property
-    def first(self) -> str:
+    def missing_initial_value(self) -> str:
         """The key's initial value as text, if the read should have shown it but did not. Otherwise ""."""
         columns, key = self.columns, int(self.columns.key[self.micro])
         if self.is_list:
@@ -162,16 +162,16 @@ class _Finding:
         return value_text(columns.name(columns.initial[key])) if missed else ""
 
     @property
-    def reader(self) -> str:
-        return self.read(self.micro)
+    def read_description(self) -> str:
+        return self.describe_read(self.micro)
 
-    def read(self, micro: int) -> str:
+    def describe_read(self, micro: int) -> str:
         """Describe a read: its process, event, key and value."""
         columns, transaction = self.columns, self.columns.transaction_of(micro)
         who = f"process {columns.process[transaction]} (event {columns.event(transaction)})"
-        return f"{who} read {self.key} = {self.value(micro)}"
+        return f"{who} read {self.key} = {self.format_value(micro)}"
 
-    def case(self, summary: str, *others: int) -> Case:
+    def build_case(self, summary: str, *others: int) -> Case:
         chosen = sorted({self.one, *others})
         return Case(self.columns, self.name, summary, tuple(chosen))
 
@@ -179,23 +179,26 @@ class _Finding:
 def _internal_case(found: _Finding) -> Case:
     columns = found.columns
     did = {0: "read", 1: "wrote", 2: "appended"}[int(columns.kind[found.other])]
-    return found.case(
-        f"{found.reader}, although the same transaction had already {did} {found.value(found.other)}: "
+    return found.build_case(
+        f"{found.read_description}, although the same transaction "
+        f"had already {did} {found.format_value(found.other)}: "
         f"{transaction_text(columns, found.one)}"
     )
 
 
 def _future_read_case(found: _Finding) -> Case:
-    return found.case(
-        f"{found.reader}, and only after that did the same transaction write {found.value(found.other)}: "
+    return found.build_case(
+        f"{found.read_description}, and only after that did the "
+        f"same transaction write {found.format_value(found.other)}: "
         f"{transaction_text(found.columns, found.one)}"
     )
 
 
 def _aborted_read_case(found: _Finding) -> Case:
     writer = found.columns.transaction_of(found.other)
-    return found.case(
-        f"{found.reader}, in which {found.value(found.other)} comes from a transaction that failed: "
+    return found.build_case(
+        f"{found.read_description}, in which {found.format_value(found.other)} "
+        "comes from a transaction that failed: "
         f"{transaction_text(found.columns, writer)}",
         writer,
     )
@@ -203,34 +206,38 @@ def _aborted_read_case(found: _Finding) -> Case:
 
 def _intermediate_read_case(found: _Finding) -> Case:
     writer = found.columns.transaction_of(found.other)
-    return found.case(
-        f"{found.reader}: an intermediate state of another transaction, which wrote again after "
-        f"{found.value(found.other)}: {transaction_text(found.columns, writer)}",
+    return found.build_case(
+        f"{found.read_description}: an intermediate state of another transaction, which wrote again after "
+        f"{found.format_value(found.other)}: {transaction_text(found.columns, writer)}",
         writer,
     )
 
 
 def _garbage_read_case(found: _Finding) -> Case:
-    if first := found.first:
-        return found.case(f"{found.reader}, although {found.key} held {first} at first")
-    what = f"{found.element(found.other)}, " if found.is_list else ""
-    return found.case(f"{found.reader}: {what}which no transaction wrote")
+    if first := found.missing_initial_value:
+        return found.build_case(f"{found.read_description}, although {found.key} held {first} at first")
+    what = f"{found.format_element(found.other)}, " if found.is_list else ""
+    return found.build_case(f"{found.read_description}: {what}which no transaction wrote")
 
 
 def _duplicate_element_case(found: _Finding) -> Case:
-    return found.case(f"{found.reader}, in which {found.element(found.other)} appears twice")
+    return found.build_case(
+        f"{found.read_description}, in which {found.format_element(found.other)} appears twice"
+    )
 
 
 def _incompatible_order_case(found: _Finding) -> Case:
     if found.columns.kind[found.other] != READ:
         writer = found.columns.transaction_of(found.other)
-        return found.case(
-            f"{found.reader}, in which {found.value(found.other)} does not directly follow its "
+        return found.build_case(
+            f"{found.read_description}, in which "
+            f"{found.format_value(found.other)} does not directly follow its "
             f"transaction's previous append: {transaction_text(found.columns, writer)}",
             writer,
         )
-    return found.case(
-        f"{found.reader}, and {found.read(found.other)}: neither is a prefix of the other, so the list was "
+    return found.build_case(
+        f"{found.read_description}, and {found.describe_read(found.other)}: "
+        "neither is a prefix of the other, so the list was "
         "not only appended to",
         found.columns.transaction_of(found.other),
     )
@@ -238,8 +245,9 @@ def _incompatible_order_case(found: _Finding) -> Case:
 
 def _dirty_update_case(found: _Finding) -> Case:
     aborted = found.columns.transaction_of(found.other)
-    return found.case(
-        f"{found.key} has {found.value(found.micro)} after {found.value(found.other)}, which comes from a "
+    return found.build_case(
+        f"{found.key} has {found.format_value(found.micro)} after "
+        f"{found.format_value(found.other)}, which comes from a "
         f"transaction that failed: {transaction_text(found.columns, aborted)}",
         aborted,
     )
@@ -247,8 +255,9 @@ def _dirty_update_case(found: _Finding) -> Case:
 
 def _lost_update_case(found: _Finding) -> Case:
     other = found.columns.transaction_of(found.other)
-    return found.case(
-        f"two transactions both read {found.key} = {found.value(found.micro)} and wrote {found.key} after "
+    return found.build_case(
+        f"two transactions both read {found.key} = "
+        f"{found.format_value(found.micro)} and wrote {found.key} after "
         f"that, so one did not see the other's update: {transaction_text(found.columns, other)}; "
         f"{transaction_text(found.columns, found.one)}",
         other,
@@ -256,9 +265,10 @@ def _lost_update_case(found: _Finding) -> Case:
 
 
 def _cyclic_versions_case(found: _Finding) -> Case:
-    return found.case(
-        f"{found.key} went from {found.value(found.other)} to {found.value(found.micro)}, each written by a "
-        f"transaction that had read the one before, and so on back to {found.value(found.other)}",
+    return found.build_case(
+        f"{found.key} went from {found.format_value(found.other)} "
+        f"to {found.format_value(found.micro)}, each written by a "
+        f"transaction that had read the one before, and so on back to {found.format_value(found.other)}",
         found.columns.transaction_of(found.other),
     )
 

@@ -86,7 +86,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
     return FAILED
 
 
-def _report_compilation() -> None:
+def _announce_kernel_compilation() -> None:
     from splitbrain.harness.kernels.cache import COMPILATION
 
     COMPILATION.tell = lambda line: _print_error(f"elle-py: {line}")
@@ -257,13 +257,13 @@ def _check_file(file: str, options: Options) -> int:
     if options.format is not None:
         _check_format(file, options.format)
     files.refuse_bomb(files.resolve_history_path(Path(file)))  # before Numba is loaded, which takes as long
-    _report_compilation()
+    _announce_kernel_compilation()
     warnings: list[str] = []
     try:
         verdict, analysis = (
             _check_transactions(file, options, warnings)
             if options.model in TRANSACTIONS
-            else _check_other_model(file, options)
+            else _check_non_transactional_model(file, options)
         )
     except MemoryError:
         _print_error(f"{file}: out of memory")
@@ -323,7 +323,7 @@ def _check_transactions(file: str, options: Options, warnings: list[str]) -> tup
             found = _confirm_in_any_order(formats.read_with(file, options.reading), workload, chosen, found)
     except NotTransactions as error:
         verdict = Verdict(checker="transactions", valid="unknown", summary=f"Not judged: {error}.")
-        return verdict, _verdict_to_analysis(verdict)
+        return verdict, _verdict_to_elle_json(verdict)
     if options.directory is not None:
         many = len(options.files) > 1
         artifacts.write(
@@ -340,18 +340,18 @@ def _confirm_in_any_order(
     Return the analysis to report. Its result is `unknown` if the violation can be neither confirmed nor
     dismissed.
     """
-    from splitbrain.checkers.coarse_clocks import UNDECIDED, settled
+    from splitbrain.checkers.coarse_clocks import UNDECIDED, confirm_in_any_order
     from splitbrain.checkers.elle.analysis import analyse
     from splitbrain.checkers.elle.transactions import from_history
 
     def judge(history: History) -> Analysis:
         return analyse(from_history(history), workload, options)
 
-    sure, _ = settled(judge, history, found)
+    sure, _ = confirm_in_any_order(judge, history, found)
     return replace(found, cases={}, doubts=(UNDECIDED,)) if sure is None else sure
 
 
-def _check_other_model(file: str, options: Options) -> tuple[Verdict, dict[str, Any]]:
+def _check_non_transactional_model(file: str, options: Options) -> tuple[Verdict, dict[str, Any]]:
     from splitbrain.checkers.coarse_clocks import CoarseClocks
     from splitbrain.harness.verdict import Verdict
 
@@ -367,10 +367,10 @@ def _check_other_model(file: str, options: Options) -> tuple[Verdict, dict[str, 
         verdict = Verdict(
             checker=checker.name, valid="unknown", outcome="test", summary=summary, details=trace
         )
-    return verdict, _verdict_to_analysis(verdict)
+    return verdict, _verdict_to_elle_json(verdict)
 
 
-def _verdict_to_analysis(verdict: Verdict) -> dict[str, Any]:
+def _verdict_to_elle_json(verdict: Verdict) -> dict[str, Any]:
     import msgspec
 
     valid: Any = {"valid": True, "invalid": False}.get(verdict.valid, "unknown")

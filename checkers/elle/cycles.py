@@ -140,7 +140,7 @@ def find_cycles(graph: Graph, level: int, timeout_ms: int, inferred_effort: int,
     anomalies that earlier calls reported for each transaction, and is updated. Shorter cycles are preferred,
     and an inferred edge counts as `inferred_effort` edges.
     """
-    parts = _Components(graph)
+    parts = _CyclicComponents(graph)
     found = Cycles(components=len(parts.bounds) - 1, largest=parts.largest)
     exists = {family: parts.has_cycles(family) for family in FAMILIES if family != "G-single"}
     searched = set(range(min(len(parts.bounds) - 1, COMPONENTS_MAX)))
@@ -154,22 +154,24 @@ def find_cycles(graph: Graph, level: int, timeout_ms: int, inferred_effort: int,
         families = [
             family for family in FAMILIES if exists["G-nonadjacent" if family == "G-single" else family][part]
         ]
-        _search(parts, part, families, level, timeout_ms * STEPS_PER_MS, inferred_effort, shown, found)
+        _search_component(
+            parts, part, families, level, timeout_ms * STEPS_PER_MS, inferred_effort, shown, found
+        )
         for t in members:
             known.setdefault(t, {}).update(shown)
     seen = {name for names in known.values() for name in names}
     for family, having in exists.items():
-        if having.any() and not _is_covered(family, level, seen):
+        if having.any() and not _is_implied_by_reported_cycle(family, level, seen):
             name = CYCLE_EXISTS[family, LEVELS[level]]
             found.proven[name] = parts.members(int(having.argmax()))
     # A component with a G-nonadjacent cycle that was not searched may also have a G-single.
     left = set(np.flatnonzero(exists["G-nonadjacent"]).tolist()) - searched
-    if left and not _is_covered("G-single", level, seen):
+    if left and not _is_implied_by_reported_cycle("G-single", level, seen):
         found.unsure.append(anomaly_name("G-single", level))
     return found
 
 
-def _is_covered(family: str, level: int, seen: set[str]) -> bool:
+def _is_implied_by_reported_cycle(family: str, level: int, seen: set[str]) -> bool:
     """Return whether `seen` has an anomaly that makes it redundant to report this type of cycle.
 
     That is one of the same or a more severe type, at the same or a lower level. For example, G0 covers
@@ -179,8 +181,8 @@ def _is_covered(family: str, level: int, seen: set[str]) -> bool:
     return bool(seen.intersection(anomaly_name(one, at) for one in worse for at in range(level + 1)))
 
 
-def _search(
-    parts: _Components,
+def _search_component(
+    parts: _CyclicComponents,
     part: int,
     families: list[str],
     level: int,
@@ -227,7 +229,7 @@ def _difficulty_score(steps: tuple[Step, ...], inferred: int) -> int:
     return sum(1 if step.premise < CONSISTENT_VIEW else inferred for step in steps)
 
 
-class _Components:
+class _CyclicComponents:
     """The strongly connected components of a graph that contain a cycle.
 
     They are sorted by size, smallest first, and their nodes are renumbered.
@@ -310,7 +312,7 @@ class _Components:
 
 def normalize_cycle(steps: list[Step]) -> tuple[Step, ...]:
     """Normalize a cycle: merge consecutive order edges, and start at the transaction that began first."""
-    return tuple(_rotate_to_first(_merge_order_edges(steps)))
+    return tuple(_rotate_to_first_transaction(_merge_order_edges(steps)))
 
 
 def _merge_order_edges(steps: list[Step]) -> list[Step]:
@@ -325,7 +327,7 @@ def _merge_order_edges(steps: list[Step]) -> list[Step]:
     return kept
 
 
-def _rotate_to_first(steps: list[Step]) -> Iterator[Step]:
+def _rotate_to_first_transaction(steps: list[Step]) -> Iterator[Step]:
     at = min(range(len(steps)), key=lambda i: steps[i].transaction, default=0)
     yield from steps[at:]
     yield from steps[:at]

@@ -92,17 +92,19 @@ def find_violations(history: History, models: Collection[str]) -> dict[str, list
     )
     demanded = [GUARANTEES[model].demands for model in models]
     if (transactions.kind == APPEND).any():
-        made = _concatenate(
+        made = _concatenate_constraints(
             [
-                _filter_by_reason(made, [OWN, WRITES_FOLLOW_READS]),
+                _select_constraints_by_reason(made, [OWN, WRITES_FOLLOW_READS]),
                 *_missing_append_constraints(transactions, writes, place),
             ]
         )
     else:
         demanded.append(OWN)  # rule 1
-    edges = _with_known_constraints(_filter_by_reason(made, demanded), observed, len(transactions.kind))
+    edges = _with_known_constraints(
+        _select_constraints_by_reason(made, demanded), observed, len(transactions.kind)
+    )
     if len(transactions.keys) > 1:
-        edges = _concatenate([edges, *_cross_key_constraints(history, observed, models)])
+        edges = _concatenate_constraints([edges, *_cross_key_constraints(history, observed, models)])
     return {anomaly: cases} if (cases := _find_cycles(transactions, edges, anomaly)) else {}
 
 
@@ -210,12 +212,12 @@ def _build_constraints(
     return VersionConstraints(source, target, np.full(len(source), why, np.int8), before, after)
 
 
-def _filter_by_reason(made: VersionConstraints, reasons: Sequence[int]) -> VersionConstraints:
+def _select_constraints_by_reason(made: VersionConstraints, reasons: Sequence[int]) -> VersionConstraints:
     kept = np.isin(made.why, reasons)
     return VersionConstraints._make(column[kept] for column in made)
 
 
-def _concatenate(parts: Sequence[VersionConstraints]) -> VersionConstraints:
+def _concatenate_constraints(parts: Sequence[VersionConstraints]) -> VersionConstraints:
     return VersionConstraints._make(np.concatenate(columns) for columns in zip(*parts, strict=True))
 
 
@@ -285,14 +287,16 @@ def _build_case(
             )
         elif why != FIRST:
             text.append(
-                f"process {transactions.process[one]} {_describe_micro(transactions, before)} (event "
-                f"{transactions.event(one)}), and after that {_describe_micro(transactions, after)} (event "
+                f"process {transactions.process[one]} "
+                f"{_describe_micro_operation(transactions, before)} (event "
+                f"{transactions.event(one)}), and after that "
+                f"{_describe_micro_operation(transactions, after)} (event "
                 f"{transactions.event(other)})"
             )
     return Case(transactions, anomaly, "; ".join(text), tuple(sorted(who)))
 
 
-def _describe_micro(transactions: Transactions, micro: int) -> str:
+def _describe_micro_operation(transactions: Transactions, micro: int) -> str:
     transaction = transactions.transaction_of(micro)
     f, key, value = transactions.micro_operations(transaction)[micro - int(transactions.begin[transaction])]
     if f == "append":

@@ -156,23 +156,29 @@ def _refutation_cases(history: History, family: str, level: int, attempt: witnes
     Return [] if some order causes none. Raises SearchLimitExceeded.
     """
     if len(history.transactions) <= TRANSACTIONS_MAX:
-        return _build_cases(history, _refute_from_guess(attempt.turn, history, family, level))
+        return _build_cases(
+            history, _refute_starting_from_guessed_order(attempt.turn, history, family, level)
+        )
     if attempt.stuck is not None:
         part = history.part(attempt.stuck)
-        if wrong := _refute_from_guess(attempt.turn[np.flatnonzero(attempt.stuck)], part, family, level):
+        if wrong := _refute_starting_from_guessed_order(
+            attempt.turn[np.flatnonzero(attempt.stuck)], part, family, level
+        ):
             return _build_cases(part, wrong)
     raise SearchLimitExceeded(
         f"{UNOBSERVED_ORDER}, and not all orders of more than {TRANSACTIONS_MAX} transactions are tried"
     )
 
 
-def _refute_from_guess(
+def _refute_starting_from_guessed_order(
     turn: NDArray[np.int64], history: History, family: str, level: int
 ) -> tuple[ConditionalCycle, ...]:
-    return refute_all_orders(history.graph(level), family, level, _sort_writes(turn, history))
+    return refute_all_orders(
+        history.graph(level), family, level, _sort_writes_by_guessed_order(turn, history)
+    )
 
 
-def _sort_writes(turn: NDArray[np.int64], history: History) -> list[list[Write]]:
+def _sort_writes_by_guessed_order(turn: NDArray[np.int64], history: History) -> list[list[Write]]:
     """Return, for each key, the writes of unknown order, sorted by the guessed positions of their
     transactions (`turn`)."""
     return [sorted(writes, key=lambda write: turn[write.transaction]) for writes in history.unordered()]
@@ -186,10 +192,10 @@ def refute_all_orders(
     Return the cycles of the proof, or () if some order causes none. `graph` must have no such cycle itself.
     `keys` has each key's writes in the order to try first. Raises SearchLimitExceeded.
     """
-    search = _Search(graph, family, level)
+    search = _WriteOrderSearch(graph, family, level)
     if not search.is_acyclic():
         raise SearchLimitExceeded("the search for cycles was cut short")
-    proof = search.refute(search.known(), search.pairs(keys), 0)
+    proof = search.refute(search.initial_closure(), search.list_order_choices(keys), 0)
     return proof.wrong if proof else ()
 
 
@@ -201,22 +207,26 @@ def find_acyclic_order(
     `turn` has a guessed position for each transaction, and the search tries that order first. Return None if
     there is no such order, or if the search gives up.
     """
-    search = _Search(history.graph(level), family, level)
+    search = _WriteOrderSearch(history.graph(level), family, level)
     if not search.is_acyclic():
         return None
     try:
-        search.refute(search.known(), search.pairs(_sort_writes(turn, history)), 0)
+        search.refute(
+            search.initial_closure(),
+            search.list_order_choices(_sort_writes_by_guessed_order(turn, history)),
+            0,
+        )
     except SearchLimitExceeded:
         return None
     return None if search.explained is None else search.topological_order(search.explained)
 
 
-class _Closure(NamedTuple):
+class _TransitiveClosure(NamedTuple):
     """The transitive closure of an acyclic graph, and the assumptions that were added to it."""
 
     reach: list[int]
     """For each node, a bit set of itself and the nodes that it reaches."""
-    supposed: tuple[AssumedOrder, _Closure] | None
+    supposed: tuple[AssumedOrder, _TransitiveClosure] | None
 
 
 _ForcedOrders = tuple[_Pair, AssumedOrder, Callable[[], ConditionalCycle]]
@@ -226,7 +236,7 @@ _ForcedOrders = tuple[_Pair, AssumedOrder, Callable[[], ConditionalCycle]]
 _EVERY = np.ones(KINDS * (ASSUMED + 1), np.bool_)
 
 
-class _Search:
+class _WriteOrderSearch:
     """A backtracking search for an order of the writes that causes no cycle of one type, such as "G2"."""
 
     def __init__(self, graph: Graph, family: str, level: int) -> None:
@@ -236,7 +246,7 @@ class _Search:
         self._twice = family == "G-nonadjacent"
         """Whether each transaction has a second node, for paths that enter it by an anti-dependency."""
         self._left = WORK_MAX
-        self.explained: _Closure | None = None
+        self.explained: _TransitiveClosure | None = None
         """The closure under a complete set of assumptions without a cycle, once one is found."""
         self._rows = self._adjacency_arrays(graph)
         first, to, how = self._rows
@@ -259,7 +269,7 @@ class _Search:
     def is_acyclic(self) -> bool:
         return _graph.strongly_connected_components(*self._rows, _EVERY)[1] == len(self._out)
 
-    def known(self) -> _Closure:
+    def initial_closure(self) -> _TransitiveClosure:
         """Return the transitive closure of the graph without assumptions."""
         reach = [0] * len(self._out)
         component, _ = _graph.strongly_connected_components(*self._rows, _EVERY)
@@ -267,31 +277,31 @@ class _Search:
             reach[node] = 1 << node
             for target, _ in self._out[node]:
                 reach[node] |= reach[target]
-        return _Closure(reach, None)
+        return _TransitiveClosure(reach, None)
 
-    def pairs(self, keys: Sequence[Sequence[Write]]) -> list[_Pair]:
+    def list_order_choices(self, keys: Sequence[Sequence[Write]]) -> list[_Pair]:
         """Return ("A before B", "B before A") for every two writes A and B of one key. Raises
         SearchLimitExceeded."""
         self._spend_budget(sum(len(writes) ** 2 for writes in keys))
         pairs = (pair for writes in keys for pair in combinations(writes, 2))
         return [(AssumedOrder(one, other), AssumedOrder(other, one)) for one, other in pairs]
 
-    def topological_order(self, known: _Closure) -> list[int]:
+    def topological_order(self, known: _TransitiveClosure) -> list[int]:
         """Return the transactions in topological order, by sorting on the number of nodes that each
         reaches."""
         copies = 2 if self._twice else 1
         leads_to = [known.reach[copies * node].bit_count() for node in range(self._graph.transactions)]
         return sorted(range(self._graph.transactions), key=lambda node: -leads_to[node])
 
-    def refute(self, known: _Closure, undecided: Sequence[_Pair], depth: int) -> _Refutation | None:
+    def refute(self, known: _TransitiveClosure, undecided: Sequence[_Pair], depth: int) -> _Refutation | None:
         """Try to prove that every way of ordering the `undecided` pairs of writes causes a cycle.
 
         Return the proof, or None if some way causes no cycle. Raises SearchLimitExceeded.
         """
         forced: list[_ForcedOrders] = []
-        known, undecided, proof = self._propagate(known, undecided, forced)
+        known, undecided, proof = self._add_forced_orders(known, undecided, forced)
         if proof is None and undecided:
-            proof = self._branch(known, undecided, depth)
+            proof = self._try_both_orders(known, undecided, depth)
         elif proof is None:
             self.explained = known
         for pair, right, opposite in reversed(forced):
@@ -299,9 +309,9 @@ class _Search:
                 proof = proof.combine_branches(_Refutation.of(opposite()), pair)
         return proof
 
-    def _propagate(
-        self, known: _Closure, undecided: Sequence[_Pair], forced: list[_ForcedOrders]
-    ) -> tuple[_Closure, Sequence[_Pair], _Refutation | None]:
+    def _add_forced_orders(
+        self, known: _TransitiveClosure, undecided: Sequence[_Pair], forced: list[_ForcedOrders]
+    ) -> tuple[_TransitiveClosure, Sequence[_Pair], _Refutation | None]:
         """Decide each pair of writes for which one order would close a cycle, by choosing the other (rule 2).
 
         Repeat until no such pair is left, and record the choices in `forced`. Return the new transitive
@@ -337,7 +347,9 @@ class _Search:
             undecided = still
         return known, undecided, None
 
-    def _branch(self, known: _Closure, undecided: Sequence[_Pair], depth: int) -> _Refutation | None:
+    def _try_both_orders(
+        self, known: _TransitiveClosure, undecided: Sequence[_Pair], depth: int
+    ) -> _Refutation | None:
         """Try both orders of the first undecided pair (rule 3). Return a refutation, or None."""
         if depth == DEPTH_MAX:
             raise SearchLimitExceeded(f"{UNOBSERVED_ORDER}, and there are too many to try them all")
@@ -355,37 +367,39 @@ class _Search:
         return proofs[0].combine_branches(proofs[1], pair)
 
     def _find_closed_cycle(
-        self, known: _Closure, supposition: AssumedOrder
+        self, known: _TransitiveClosure, supposition: AssumedOrder
     ) -> Callable[[], ConditionalCycle] | None:
         """Test whether any one edge of the assumed order would close a cycle, and return None if not.
 
         Otherwise return a function that builds the cycle, so that it is built only if it is needed.
         """
         for edge in supposition.edges:
-            for source, target in self._node_edges(edge):
+            for source, target in self._to_search_graph_edges(edge):
                 self._spend_budget(1)
                 if known.reach[target] >> source & 1:
                     return partial(self._build_cycle, known, supposition, edge, source, target)
         return None
 
-    def _add_assumption(self, known: _Closure, supposition: AssumedOrder) -> _Closure | ConditionalCycle:
+    def _add_assumption(
+        self, known: _TransitiveClosure, supposition: AssumedOrder
+    ) -> _TransitiveClosure | ConditionalCycle:
         """Add an assumption to the closure, or return the cycle that it closes. Return `known` if nothing
         changes."""
         after = known
         for edge in supposition.edges:
-            for source, target in self._node_edges(edge):
+            for source, target in self._to_search_graph_edges(edge):
                 if after.reach[target] >> source & 1:
                     return self._build_cycle(after, supposition, edge, source, target)
                 if after.reach[source] >> target & 1:
                     continue
                 new = after.reach[target]
                 self._spend_budget(len(self._out))
-                after = _Closure(
+                after = _TransitiveClosure(
                     [bits | new if bits >> source & 1 else bits for bits in after.reach], (supposition, known)
                 )
         return after
 
-    def _node_edges(self, edge: tuple[int, int, int]) -> tuple[tuple[int, int], ...]:
+    def _to_search_graph_edges(self, edge: tuple[int, int, int]) -> tuple[tuple[int, int], ...]:
         """Translate an edge between transactions to edges between the nodes of the search graph."""
         source, target, kind = edge
         if not self._twice:
@@ -400,17 +414,22 @@ class _Search:
             raise SearchLimitExceeded(f"{UNOBSERVED_ORDER}, and there are too many to try them all")
 
     def _build_cycle(
-        self, known: _Closure, supposition: AssumedOrder, edge: tuple[int, int, int], source: int, target: int
+        self,
+        known: _TransitiveClosure,
+        supposition: AssumedOrder,
+        edge: tuple[int, int, int],
+        source: int,
+        target: int,
     ) -> ConditionalCycle:
         """Return a shortest cycle through the given edge of the assumption."""
         why = {edge: supposition}
         out: dict[int, list[tuple[int, int]]] = {}
-        at = _Closure([], (supposition, known))
+        at = _TransitiveClosure([], (supposition, known))
         while at.supposed is not None:
             one, at = at.supposed
             for other in one.edges:
                 why.setdefault(other, one)
-                for start, goal in self._node_edges(other):
+                for start, goal in self._to_search_graph_edges(other):
                     out.setdefault(start, []).append((goal, other[2] + KINDS * ASSUMED))
         came: dict[int, tuple[int, int]] = {target: (-1, -1)}
         waiting = deque([target])
@@ -427,7 +446,7 @@ class _Search:
             premise, kind = divmod(how, KINDS)
             if kind != LINK:
                 steps.append(Step(at_node // 2 if self._twice else at_node, kind, premise))
-        cycle = cycles.around([Step(edge[0], edge[2], ASSUMED), *reversed(steps)])
+        cycle = cycles.normalize_cycle([Step(edge[0], edge[2], ASSUMED), *reversed(steps)])
         used = {}
         for step, to in zip(cycle, (*cycle[1:], cycle[0]), strict=True):
             if step.premise == ASSUMED:

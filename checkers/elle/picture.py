@@ -64,7 +64,7 @@ def cycle_svg(case: Case) -> str:
     transactions = case.columns
     names = dict(case.names)
     texts = [_box_lines(transactions, names[one], one) for one in case.transactions]
-    boxes = _lay_out(texts)
+    boxes = _lay_out_boxes(texts)
     bottom = max(box.y + box.height for box in boxes) + 2 * _PAD
     reasons = [
         line
@@ -107,7 +107,7 @@ def _box_lines(transactions: Transactions, name: str, transaction: int) -> list[
     return lines + micro
 
 
-def _lay_out(texts: Sequence[list[str]]) -> list[_Box]:
+def _lay_out_boxes(texts: Sequence[list[str]]) -> list[_Box]:
     """Lay out the boxes without overlap: two side by side, and more clockwise on an ellipse."""
     sizes = [(max(map(len, lines)) * _CHARACTER + 2 * _PAD, len(lines) * _LINE + 2 * _PAD) for lines in texts]
     if len(texts) == 2:

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING
 import numpy as np
 from numpy.typing import NDArray
 
-from splitbrain.checkers.elle.transactions import Transactions, from_history, spoken
+from splitbrain.checkers.elle.transactions import Transactions, from_history, strip_keyword_colons
 from splitbrain.harness.history import OK, OPEN, files, formats, roles
 from splitbrain.harness.history.order import order_by_time
 from splitbrain.harness.history.records import ReadOptions
@@ -237,8 +237,10 @@ def _build_transactions(path: Path, tape: ScanState) -> Transactions | None:
         low=tape.low[which],
         high=tape.high[which],
         elements=tape.elements[: int(tape.used[_scan.ELEMENTS])],
-        keys=spoken([atoms[one - _scan.ATOM] if one >= _scan.ATOM else one for one in first.tolist()]),
-        atoms=spoken(atoms),
+        keys=strip_keyword_colons(
+            [atoms[one - _scan.ATOM] if one >= _scan.ATOM else one for one in first.tolist()]
+        ),
+        atoms=strip_keyword_colons(atoms),
         line=partial(_line_number, path, tape.offset[:events].copy()),
         by_time=sorts,
     )

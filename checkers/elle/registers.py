@@ -120,7 +120,7 @@ class RwRegister:
         if not self.infers:
             return None if cycles.is_acyclic(self.graph(level)) else (self, 0)
         inference = Inference(self, level)
-        inference.close(SERIALIZABLE)
+        inference.infer_to_fixed_point(SERIALIZABLE)
         self.guides[level] = inference.graph
         self._record_if_unfinished(inference)
         chosen = np.zeros(len(self.transactions), np.bool_)
@@ -133,7 +133,7 @@ class RwRegister:
                 break
             history = RwRegister.of(self.transactions.take(chosen))
             closer = Inference(history, level)
-            closer.close(SERIALIZABLE)
+            closer.infer_to_fixed_point(SERIALIZABLE)
             if len(cycles.transactions_on_cycles(closer.graph)):
                 return history, 0
         return self, 0 if len(chosen) <= PART_MAX else level
@@ -160,9 +160,9 @@ class RwRegister:
         if not self.infers:
             return with_order_edges(self.known, level, self.transactions, self.happened)
         inference = self.inferences[level] = Inference(self, level)
-        inference.close(CONSISTENT_VIEW)
+        inference.infer_to_fixed_point(CONSISTENT_VIEW)
         if cycles.is_acyclic(inference.graph):
-            inference.close(SERIALIZABLE)
+            inference.infer_to_fixed_point(SERIALIZABLE)
         self._record_if_unfinished(inference)
         return inference.graph
 
@@ -190,7 +190,7 @@ class RwRegister:
         of_others = (self.saw >= 0) & self.happened[writer] & (writer != self.registers.of)
         reads = np.flatnonzero(of_others | (self.saw == NOTHING))
         return ReadsAndWrites(
-            _premise_reads(self, reads), np.zeros_like(reads), self.final_writes(), self.known
+            _build_read_table(self, reads), np.zeros_like(reads), self.final_writes(), self.known
         )
 
     def observed_versions(self) -> ObservedVersions:
@@ -247,11 +247,11 @@ class Inference:
         self.finished = True
         """False if the inference stopped at a limit before it reached a fixed point."""
         self._work = WORK_MAX
-        self._reads = _premise_reads(history, history.reads)
+        self._reads = _build_read_table(history, history.reads)
         self._chains = _build_chains(history, level, self.graph)
         self._writers = _group_writers(history, self._chains)
 
-    def close(self, premise: int) -> None:
+    def infer_to_fixed_point(self, premise: int) -> None:
         """Infer edges until no new one follows. `premise` is the isolation that the inference may assume.
 
         With SERIALIZABLE, any path shows that one transaction precedes another. With CONSISTENT_VIEW, only a
@@ -341,13 +341,16 @@ class Inference:
         self.graph = graph.with_edges(added)
         return True
 
+    # Earlier names.
+    close = infer_to_fixed_point
+
 
 _Sums = dict[tuple[str, int], NDArray[np.int64]]
 _Rule = tuple[Literal["overwriters", "overwritten"], int]
 """A rule of `checkers.elle._inference`, and the kind of edge that it adds."""
 
 
-def _premise_reads(history: RwRegister, reads: NDArray[np.int64]) -> _inference.PremiseReads:
+def _build_read_table(history: RwRegister, reads: NDArray[np.int64]) -> _inference.PremiseReads:
     registers, writes = history.registers, history.saw[reads]
     return _inference.PremiseReads(
         micro=reads,
@@ -403,9 +406,9 @@ class RegisterReasons:
         self._ways: dict[tuple[int, int], _graph.SparseGraph] = {}
 
     def reason(self, names: TransactionNames, level: int, step: Step, to: int) -> Reason:
-        return self._reason(names, level, step, to, NESTED_MAX)
+        return self._explain_edge(names, level, step, to, NESTED_MAX)
 
-    def _reason(self, names: TransactionNames, level: int, step: Step, to: int, depth: int) -> Reason:
+    def _explain_edge(self, names: TransactionNames, level: int, step: Step, to: int, depth: int) -> Reason:
         kind = KIND_NAMES[step.kind]
         if kind in ("process", "realtime"):
             return order_reason(self.transactions, names, step.transaction, to, kind)
@@ -429,7 +432,7 @@ class RegisterReasons:
         An rw edge leads from a reader to a writer that it missed. A ww edge leads from the writer of an older
         value to the writer of a newer one.
         """
-        read, number = self._edge_origin(level, step, to)
+        read, number = self._find_edge_origin(level, step, to)
         registers = self.history.registers
         reader, write = int(registers.of[read]), int(self.history.saw[read])
         key, saw = self._key(read), self._original_value(read)
@@ -455,7 +458,7 @@ class RegisterReasons:
         there = f"{names[step.transaction]}'s {value} was there before {names[reader]}"
         return Reason(f"{read_it}, and {there}, so {saw} is later: {way}", key, value, saw)
 
-    def _edge_origin(self, level: int, step: Step, to: int) -> tuple[int, int]:
+    def _find_edge_origin(self, level: int, step: Step, to: int) -> tuple[int, int]:
         """Return the read from which an inferred edge follows, and the number of the round that added it."""
         inference = self.history.inferences[level]
         graph = inference.graph
@@ -496,7 +499,7 @@ class RegisterReasons:
             kinds = ", ".join(sorted({KIND_NAMES[step.kind] for step in steps}))
             return f"that follows in {len(steps)} steps ({kinds})"
         return ", and ".join(
-            self._reason(names, level, step, to, depth - 1).why
+            self._explain_edge(names, level, step, to, depth - 1).why
             for step, to in zip(steps, around[1:], strict=True)
         )
 

@@ -177,7 +177,7 @@ def from_history(history: History) -> Transactions:
         result if over else argument
         for argument, result, over in zip(arguments, results, completed.tolist(), strict=True)
     ]
-    columns = _Columns(history)
+    columns = _MicroOperationBuilder(history)
     value_event = np.where(completed, operations.complete, operations.invoke)
     counts = [columns.add(event, value) for event, value in zip(value_event.tolist(), values, strict=True)]
     begin = np.concatenate([[0], np.cumsum(counts)]).astype(np.int64)
@@ -228,7 +228,7 @@ def _matches_invocation(began: list[Any], completed: list[Any]) -> bool:
     )
 
 
-class _Columns:
+class _MicroOperationBuilder:
     """Collects micro-operations, such as ["append", "x", 3], into the parallel arrays of `Transactions`."""
 
     def __init__(self, history: History) -> None:
@@ -247,10 +247,10 @@ class _Columns:
     def add(self, event: int, transaction: Any) -> int:
         """Append a transaction's micro-operations, and return their number. Raises NotTransactions."""
         if not isinstance(transaction, list | tuple):
-            raise self._not_a_transaction(event, transaction)
+            raise self._not_a_transaction_error(event, transaction)
         for micro in transaction:
             if not isinstance(micro, list | tuple) or len(micro) != 3 or micro[0] not in NAMES:
-                raise self._not_a_transaction(event, micro)
+                raise self._not_a_transaction_error(event, micro)
             f, key, value = micro
             self.kind.append(FUNCTIONS[f])
             code = self.keys.setdefault(hashable(key), len(self.keys))
@@ -259,16 +259,16 @@ class _Columns:
             self.key.append(code)
             if isinstance(value, list | tuple):
                 self.low.append(len(self.elements))
-                self.elements += map(self._code, value)
+                self.elements += map(self._encode_value, value)
                 self.high.append(len(self.elements))
                 self.value.append(NIL)
             else:
                 self.low.append(-1)
                 self.high.append(-1)
-                self.value.append(self._code(value))
+                self.value.append(self._encode_value(value))
         return len(transaction)
 
-    def _code(self, value: Any) -> int:
+    def _encode_value(self, value: Any) -> int:
         if value is None:
             return NIL
         if isinstance(value, float) and value.is_integer():
@@ -280,7 +280,7 @@ class _Columns:
             self.atom_names.append(value if isinstance(value, str) else json.dumps(value))
         return ATOM + code
 
-    def _not_a_transaction(self, event: int, value: Any) -> NotTransactions:
+    def _not_a_transaction_error(self, event: int, value: Any) -> NotTransactions:
         where = f"{self.history.source}:{self.history.line(event)}"
         return NotTransactions(
             f"{where}: {self.history.ops[event].f} is no transaction: {json.dumps(value)[:60]} is not "

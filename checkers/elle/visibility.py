@@ -101,7 +101,7 @@ class _VisibilityGraphs:
         of, key = self.seen.writers(self.transactions)
         return _inference.group_writers(of, key, len(self.transactions.keys), len(self.transactions), chains)
 
-    def clients(self) -> Chains:
+    def client_chains(self) -> Chains:
         process = intern_values(np.zeros(len(self.transactions), np.int32), self.transactions.process)
         return _inference.process_chains(process, self.happened, int(process.max(initial=-1)) + 1)
 
@@ -120,11 +120,11 @@ def _read_atomic_edges(look: _VisibilityGraphs) -> CommitEdges:
     older = _visibility.reads_from_edges(look.seen.reads, look.writers(look.single_chain()), True)
     if not look.sessions:
         return older
-    chains = look.clients()
-    return _concatenate(older, _visibility.session_edges(look.seen.reads, look.writers(chains), chains))
+    chains = look.client_chains()
+    return _concatenate_edges(older, _visibility.session_edges(look.seen.reads, look.writers(chains), chains))
 
 
-def _concatenate(one: CommitEdges, other: CommitEdges) -> CommitEdges:
+def _concatenate_edges(one: CommitEdges, other: CommitEdges) -> CommitEdges:
     first, second = int(one.used[0]), int(other.used[0])
     return CommitEdges(
         np.concatenate([one.source[:first], other.source[:second]]),
@@ -137,7 +137,7 @@ def _concatenate(one: CommitEdges, other: CommitEdges) -> CommitEdges:
 def _pram_edges(look: _VisibilityGraphs) -> CommitEdges:
     return _edges_from_clocks(
         look,
-        look.clients(),
+        look.client_chains(),
         lambda chains, block, clock: _visibility.fill_session_clocks(look.seen.reads, chains, block, clock),
     )
 
@@ -148,7 +148,7 @@ def _causal_edges(look: _VisibilityGraphs) -> CommitEdges:
     rows = _graph.group_edges_by_source(graph.nodes, graph.source, graph.target, graph.edge)
     component, count = _graph.strongly_connected_components(*rows, every)
     if look.sessions:
-        chains = look.clients()
+        chains = look.client_chains()
     else:
         lonely = np.bincount(component, minlength=count)[component] == 1
         chains = _inference.path_chains(
@@ -204,7 +204,7 @@ def _initial_read_cycles(look: _VisibilityGraphs, older: CommitEdges) -> list[tu
     found = []
     for at in np.flatnonzero(older.target == NOTHING)[:SHOWN_MAX].tolist():
         seen, reader = int(older.source[at]), int(look.seen.reads.reader[older.read[at]])
-        found.append(cycles.around([*_visibility_path(look, seen, reader), Step(reader, RW, SEEN)]))
+        found.append(cycles.normalize_cycle([*_visibility_path(look, seen, reader), Step(reader, RW, SEEN)]))
     return found
 
 
@@ -233,7 +233,7 @@ def _commit_order_cycles(look: _VisibilityGraphs, older: CommitEdges) -> list[tu
             Step(int(searchable.origin[at]), *divmod(int(searchable.how[at]), KINDS)[::-1])
             for at in edges.tolist()
         ]
-        found.append(cycles.around(steps))
+        found.append(cycles.normalize_cycle(steps))
     return found
 
 
@@ -264,9 +264,9 @@ class _VisibilityExplainer:
         saw = columns.micro_operations(reader)[at - int(columns.begin[reader])][2]
         read = f"{names[reader]} read {key} = {value_text(saw)}"
         if step.kind == RW:
-            missed = self._last_write(to, key)
+            missed = self._last_written_value(to, key)
             return Reason(f"{read}, without {names[to]}'s {missed}", key, saw, missed)
-        first = self._last_write(step.transaction, key)
+        first = self._last_written_value(step.transaction, key)
         way = _visibility_path(self.look, step.transaction, reader)
         known = ", and ".join(
             self.explainer.reason(names, level, one, goal).why
@@ -276,9 +276,9 @@ class _VisibilityExplainer:
             f"{read} of {names[to]}, although it had seen {names[step.transaction]}, so {first} was there "
             f"before that ({known})"
         )
-        return Reason(why, key, first, self._last_write(to, key))
+        return Reason(why, key, first, self._last_written_value(to, key))
 
-    def _last_write(self, transaction: int, key: Any) -> Any:
+    def _last_written_value(self, transaction: int, key: Any) -> Any:
         """Return the last value that the transaction wrote to the key."""
         done = self.transactions.micro_operations(transaction)
         return [value for f, of, value in done if f != "r" and of == key][-1]

@@ -80,7 +80,7 @@ def search_acyclic_order(history: History, family: str, level: int, settle: Orde
         circles = _find_cycles(history, turn, family, level)
         if circles is None:
             return OrderAttempt(True, turn)
-        for around, its_turn in circles.neighbourhoods(turn, NEIGHBOURHOOD_RADIUS << number):
+        for around, its_turn in circles.transactions_near_cycles(turn, NEIGHBOURHOOD_RADIUS << number):
             if around.sum() > PART_MAX:
                 return OrderAttempt(False, turn)
             members = np.flatnonzero(around)
@@ -93,7 +93,7 @@ def search_acyclic_order(history: History, family: str, level: int, settle: Orde
     return OrderAttempt(False, turn)
 
 
-def _dependencies(history: History, turn: NDArray[np.int64], level: int) -> Graph:
+def _build_dependency_graph(history: History, turn: NDArray[np.int64], level: int) -> Graph:
     """Return the graph of all dependencies, given that the writes happened in the order `turn`."""
     transactions, seen = history.transactions, history.seen()
     count, reads = len(transactions), seen.reads
@@ -116,9 +116,11 @@ def _dependencies(history: History, turn: NDArray[np.int64], level: int) -> Grap
     return graph.with_edges(Graph(count, graph.nodes, source.astype(np.int32), target.astype(np.int32), edge))
 
 
-def _find_cycles(history: History, turn: NDArray[np.int64], family: str, level: int) -> _Cycles | None:
+def _find_cycles(
+    history: History, turn: NDArray[np.int64], family: str, level: int
+) -> _CyclesOfGuessedOrder | None:
     """Return the cycles that result if the writes happened in the order `turn`, or None if there are none."""
-    graph = _dependencies(history, turn, level)
+    graph = _build_dependency_graph(history, turn, level)
     edges, nodes, copies = (graph.source, graph.target, graph.edge), graph.nodes, 1
     if family == "G-nonadjacent":
         nodes, edges, copies = 2 * nodes, _graph.build_snapshot_isolation_graph(*edges), 2
@@ -129,11 +131,11 @@ def _find_cycles(history: History, turn: NDArray[np.int64], family: str, level: 
         return None
     circle = np.where(np.bincount(component, minlength=number)[component] > 1, component, -1)
     circle = circle.reshape(-1, copies).max(axis=1)
-    return _Cycles(history.seen().reads, history.happened, circle)
+    return _CyclesOfGuessedOrder(history.seen().reads, history.happened, circle)
 
 
 @dataclass(frozen=True, slots=True)
-class _Cycles:
+class _CyclesOfGuessedOrder:
     """The cycles that a guessed order of writes causes."""
 
     reads: PremiseReads
@@ -141,7 +143,7 @@ class _Cycles:
     circle: NDArray[np.int64]
     """The strongly connected component of each node, or -1 if it is on no cycle."""
 
-    def neighbourhoods(
+    def transactions_near_cycles(
         self, turn: NDArray[np.int64], near: int
     ) -> Iterator[tuple[NDArray[np.bool_], NDArray[np.bool_]]]:
         """Yield, for each cycle, the transactions to reorder in order to remove it, as two masks.

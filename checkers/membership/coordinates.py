@@ -68,21 +68,21 @@ class Coordinates:
             return Verdict(
                 checker=self.name, valid="unknown", summary=f"There is nothing to judge: {why}; {bound}."
             )
-        errors = np.array([one.error for one in judged])
+        errors = np.array([one.relative_error for one in judged])
         found = quantiles(errors)
         beyond = [
             f"the {words} of the relative error is {found[q]:.3g}"
             for q, limit, words in (("0.5", self.median, "median"), ("0.95", self.p95, "95th percentile"))
             if limit is not None and found[q] > limit
         ]
-        worst_first = sorted(judged, key=lambda one: -one.error)[:EVIDENCE_MAX]
+        worst_first = sorted(judged, key=lambda one: -one.relative_error)[:EVIDENCE_MAX]
         error = f"{found['0.5']:.3g} in the median, {found['0.95']:.3g} p95"
         summary = f"{len(judged)} estimates: relative error {error}"
         return Verdict(
             checker=self.name,
             valid="invalid" if beyond else "valid",
             summary=(f"Coordinates are off: {', '.join(beyond)}" if beyond else summary) + f"; {bound}.",
-            evidence=[_evidence(one) for one in worst_first] if beyond else [],
+            evidence=[_evidence_of_wrong_estimate(one) for one in worst_first] if beyond else [],
             details={
                 "estimates": len(judged),
                 "left out near faults": len(pairs) - len(judged),
@@ -113,7 +113,7 @@ class _RoundTripEstimate(NamedTuple):
     events: list[int]
 
     @property
-    def error(self) -> float:
+    def relative_error(self) -> float:
         real = max(self.measured, LEAST_SECONDS)
         return abs(self.estimate - real) / real
 
@@ -139,7 +139,7 @@ def _read_estimates(history: History) -> Iterator[_RoundTripEstimate]:
             )  # fmt: skip
 
 
-def _evidence(one: _RoundTripEstimate) -> Evidence:
+def _evidence_of_wrong_estimate(one: _RoundTripEstimate) -> Evidence:
     return Evidence(
         kind="coordinates",
         summary=(
@@ -147,5 +147,10 @@ def _evidence(one: _RoundTripEstimate) -> Evidence:
             f"{one.estimate * 1e3:.3g} ms away; it was {one.measured * 1e3:.3g} ms."
         ),
         operations=one.events,
-        details={"kind": "coordinates", "observer": one.observer, "target": one.target, "error": one.error},
+        details={
+            "kind": "coordinates",
+            "observer": one.observer,
+            "target": one.target,
+            "error": one.relative_error,
+        },
     )

@@ -66,8 +66,8 @@ class Discovery:
         nodes = tuple(self.nodes) or tuple(
             sorted({one.node for one in ran.values()} | {look.node for look in looks})
         )
-        check = _Check(self.bound, Membership.of(history, nodes), ran, looks)
-        check.check_unexpected()
+        check = _DiscoveryCheck(self.bound, Membership.of(history, nodes), ran, looks)
+        check.check_unregistered_instances()
         for stretch, component in check.membership.healthy_intervals():
             if component.issuperset(self.servers):
                 check.check_stable_period(stretch, component)
@@ -120,7 +120,7 @@ def _read_lookups(history: History) -> list[_Lookup]:
 
 
 @dataclass(slots=True)
-class _Check:
+class _DiscoveryCheck:
     """One run of the `Discovery` checker. It collects violations, and measures how long lookups kept
     returning dead instances."""
 
@@ -133,10 +133,10 @@ class _Check:
     evidence: list[Evidence] = field(default_factory=list)
     reported: set[tuple[str, Any]] = field(default_factory=set)
 
-    def check_unexpected(self) -> None:
+    def check_unregistered_instances(self) -> None:
         for look in self.looks:
             for name in sorted(look.found - self.instances.keys(), key=str):
-                self._report(
+                self._record_violation(
                     "unexpected", name, f"found {_name_text(name)}, which no client had registered", look
                 )
 
@@ -172,17 +172,17 @@ class _Check:
                     self.judged += 1
                     if not found:
                         text = f"did not find {_name_text(one.name)}, which runs at {one.node}"
-                        self._report("missing", one.name, text, look, one.begun)
+                        self._record_violation("missing", one.name, text, look, one.begun)
                 elif not there or one.left_ns <= since_ns:
                     self.judged += 1
                     if found:
                         why = "had been deregistered" if there else f"ran at {one.node}, out of reach"
                         text = f"still found {_name_text(one.name)}, which {why}"
-                        self._report("stale" if there else "dead", one.name, text, look, one.begun)
+                        self._record_violation("stale" if there else "dead", one.name, text, look, one.begun)
             if last_ns:
                 self.vanished.append(last_ns / 1e9)
 
-    def _report(self, kind: str, name: Any, description: str, look: _Lookup, *others: Op) -> None:
+    def _record_violation(self, kind: str, name: Any, description: str, look: _Lookup, *others: Op) -> None:
         if (kind, name) in self.reported:
             return
         self.reported.add((kind, name))

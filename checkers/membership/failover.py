@@ -51,9 +51,12 @@ class Datacenter:
     servers: int
     """The number of servers, which come first in `nodes`."""
 
-    def is_reached(self, component: frozenset[str]) -> bool:
+    def has_server_majority_in(self, component: frozenset[str]) -> bool:
         there = sum(node in component for node in self.nodes[: self.servers])
         return 2 * there > self.servers
+
+    # Earlier names.
+    is_reached = has_server_majority_in
 
 
 @dataclass(frozen=True, slots=True)
@@ -74,14 +77,14 @@ class Failover:
 
     def check(self, history: History) -> Verdict:
         nodes = [node for one in self.datacenters.values() for node in one.nodes]
-        check = _Check(self, Membership.of(history, nodes), registered_instances(history))
+        check = _FailoverCheck(self, Membership.of(history, nodes), registered_instances(history))
         answers = [
             (invoke, completion)
             for invoke, completion in history.pairs()
             if invoke.f == "nearest" and completion is not None and completion.type == "ok"
         ]
         for asked, answered in answers:
-            check.check_unexpected(asked, answered)
+            check.check_unregistered_instances(asked, answered)
         for stretch, component in check.membership.healthy_intervals():
             check.measure_outages(answers, stretch, component)
             for asked, answered in answers:
@@ -119,7 +122,7 @@ class Failover:
 
 
 @dataclass(slots=True)
-class _Check:
+class _FailoverCheck:
     checker: Failover
     membership: Membership
     instances: dict[Any, Instance]
@@ -131,10 +134,10 @@ class _Check:
     """The longest time, in seconds, for which a datacenter's clients found no instance."""
     evidence: list[Evidence] = field(default_factory=list)
 
-    def check_unexpected(self, asked: Op, answered: Op) -> None:
+    def check_unregistered_instances(self, asked: Op, answered: Op) -> None:
         for name in answered.value[1]:
             if name not in self.instances:
-                self._report(
+                self._record_violation(
                     "unexpected", f"was sent to {name}, which no client had registered", asked, answered
                 )
 
@@ -147,7 +150,7 @@ class _Check:
         The longest such gap so far is kept in `without`, in seconds.
         """
         for datacenter in self.checker.datacenters.values():
-            if datacenter.is_reached(component):
+            if datacenter.has_server_majority_in(component):
                 found_ns = stretch.begin_ns
                 for asked, answered in answers:
                     inside = stretch.begin_ns <= answered.time <= stretch.end_ns
@@ -163,7 +166,11 @@ class _Check:
             if condition.begin_ns <= at_ns and condition.end_ns >= since_ns:
                 running = frozenset(condition.running((*one.nodes, *other.nodes)))
                 cut = any(link[0] in running and link[1] in running for link in condition.cut)
-                if cut or condition.vague or not (one.is_reached(running) and other.is_reached(running)):
+                if (
+                    cut
+                    or condition.vague
+                    or not (one.has_server_majority_in(running) and other.has_server_majority_in(running))
+                ):
                     return False
         return True
 
@@ -194,14 +201,16 @@ class _Check:
         there = {
             name: _is_any_running(runs, [one for one in of_it if one.node in datacenter.nodes])
             for name, datacenter in datacenters.items()
-            if datacenter.is_reached(component)
+            if datacenter.has_server_majority_in(component)
             and (name == own or self._have_been_connected(datacenters[own], datacenter, asked.time))
         }
         datacenter, names = answered.value
         for name in names:
             one = self.instances.get(name)
             if one is not None and runs(one) is False:
-                self._report("gone", f"was sent to {name} at {one.node}, which is gone", asked, answered, one)
+                self._record_violation(
+                    "gone", f"was sent to {name} at {one.node}, which is gone", asked, answered, one
+                )
         home = there.pop(own, None)
         if home is None:
             return
@@ -213,15 +222,21 @@ class _Check:
             if datacenter != own or strangers:
                 to = strangers[0].node if datacenter == own else datacenter or "nowhere"
                 text = f"was sent to {to}, though {own} has the service"
-                self._report("away", text, asked, answered, *strangers[:1])
+                self._record_violation("away", text, asked, answered, *strangers[:1])
         elif any(there.values()):
             self.elsewhere += 1
-            self.after_a_loss += not all(one.is_reached(component) for one in datacenters.values())
+            self.after_a_loss += not all(
+                one.has_server_majority_in(component) for one in datacenters.values()
+            )
             if not names:
                 others = " and ".join(name for name, has in there.items() if has)
-                self._report("missing", f"found nothing, though {others} has the service", asked, answered)
+                self._record_violation(
+                    "missing", f"found nothing, though {others} has the service", asked, answered
+                )
 
-    def _report(self, kind: str, description: str, asked: Op, answered: Op, *others: Instance) -> None:
+    def _record_violation(
+        self, kind: str, description: str, asked: Op, answered: Op, *others: Instance
+    ) -> None:
         if any(one.details["kind"] == kind for one in self.evidence):
             return  # one example of each kind is enough
         events = sorted({asked.index, answered.index, *(one.begun.index for one in others)})

@@ -88,7 +88,7 @@ class Gossip:
             return Verdict(
                 checker=self.name, valid="unknown", summary=f"No agent's view was ever sampled; {bounds}."
             )
-        found = _Findings()
+        found = _GossipFindings()
         for stretch, component in membership.healthy_intervals():
             self._check_accuracy(membership, stretch, component, found)
             self._check_agreement(membership, stretch, component, found)
@@ -97,7 +97,7 @@ class Gossip:
                 self._check_completeness(membership, stretch, observer, target, found)
             self._check_incarnations(membership, observer, found)
         for departure in membership.departures:
-            self._check_leaving(membership, departure, found)
+            self._check_graceful_leave(membership, departure, found)
         found.evidence.sort(key=lambda one: one.operations)
         converged, doubts = _convergence_seconds(membership, last_heal_ns(history))
         return self._build_verdict(history, membership, found, converged, doubts, bounds)
@@ -105,7 +105,11 @@ class Gossip:
     # --- The rules -----------------------------------------------------------------------------------------
 
     def _check_accuracy(
-        self, membership: Membership, stretch: ConditionInterval, component: frozenset[str], found: _Findings
+        self,
+        membership: Membership,
+        stretch: ConditionInterval,
+        component: frozenset[str],
+        found: _GossipFindings,
     ) -> None:
         """Check that agents see each other as alive once they have all been connected for `converge`
         seconds."""
@@ -134,7 +138,12 @@ class Gossip:
                     )
 
     def _check_completeness(
-        self, membership: Membership, stretch: ConditionInterval, observer: str, target: str, found: _Findings
+        self,
+        membership: Membership,
+        stretch: ConditionInterval,
+        observer: str,
+        target: str,
+        found: _GossipFindings,
     ) -> None:
         """Check that `observer` stops seeing `target` as alive once it has been unreachable for `detect`
         seconds."""
@@ -167,7 +176,11 @@ class Gossip:
             return
 
     def _check_agreement(
-        self, membership: Membership, stretch: ConditionInterval, component: frozenset[str], found: _Findings
+        self,
+        membership: Membership,
+        stretch: ConditionInterval,
+        component: frozenset[str],
+        found: _GossipFindings,
     ) -> None:
         """Check that connected agents agree, within `converge` seconds, on whether a member has left or has
         failed."""
@@ -198,7 +211,9 @@ class Gossip:
                         name,
                     )
 
-    def _check_leaving(self, membership: Membership, departure: GracefulLeave, found: _Findings) -> None:
+    def _check_graceful_leave(
+        self, membership: Membership, departure: GracefulLeave, found: _GossipFindings
+    ) -> None:
         """Check that the agents which were connected to a departing member do not see it as failed."""
         if departure.left_ns is None:
             return
@@ -220,7 +235,7 @@ class Gossip:
                     )
                     break
 
-    def _check_incarnations(self, membership: Membership, observer: str, found: _Findings) -> None:
+    def _check_incarnations(self, membership: Membership, observer: str, found: _GossipFindings) -> None:
         """Check the incarnation numbers in the successive member lists of `observer`.
 
         A member's number must never decrease. A dead member may become alive again only with a greater
@@ -269,7 +284,7 @@ class Gossip:
         self,
         history: History,
         membership: Membership,
-        found: _Findings,
+        found: _GossipFindings,
         converged: float | None,
         doubts: list[str],
         bounds: str,
@@ -347,7 +362,7 @@ def _convergence_seconds(membership: Membership, heal: int | None) -> tuple[floa
 
 
 @dataclass(slots=True)
-class _Findings:
+class _GossipFindings:
     evidence: list[Evidence] = field(default_factory=list)
     detections: list[float] = field(default_factory=list)
     accurate: int = 0

@@ -107,7 +107,7 @@ class _IndexedLookups:
         for mine in sequences.values():
             indexes = [self.index[row] for row in mine]
             for before, after in find_decreases(operations.invoke[mine], operations.complete[mine], indexes):
-                yield self._evidence("back", "The index went back", mine[before], mine[after])
+                yield self._build_evidence("back", "The index went back", mine[before], mine[after])
 
     def check_uniqueness(self) -> Iterator[Evidence]:
         for rows in self.of_index.values():
@@ -115,9 +115,9 @@ class _IndexedLookups:
             first = next(found)
             other = next((row for row, names in zip(rows[1:], found, strict=True) if names != first), None)
             if other is not None:
-                yield self._evidence("two answers", "One index has two answers", rows[0], other)
+                yield self._build_evidence("two answers", "One index has two answers", rows[0], other)
 
-    def _evidence(self, kind: str, what: str, *rows: int) -> Evidence:
+    def _build_evidence(self, kind: str, what: str, *rows: int) -> Evidence:
         key = self.history.keys[int(self.history.operations.key[rows[0]])]
         text = ", and then ".join(
             f"{describe.describe(self.history, row)} at index {self.index[row]}" for row in rows

@@ -69,9 +69,9 @@ class UserEvents:
         nodes = tuple(self.nodes) or tuple(
             sorted({look.node for look in looks} | {one.node for one in fired})
         )
-        check = _Check(self, Membership.of(history, nodes), fired, looks)
+        check = _UserEventCheck(self, Membership.of(history, nodes), fired, looks)
         check.check_deliveries()
-        check.check_spread()
+        check.check_delivery_deadlines()
         validities: list[Validity] = ["valid"]
         if check.evidence:
             validities.append("invalid")
@@ -155,7 +155,7 @@ def _require_node(op: Op) -> str:
 
 
 @dataclass(slots=True)
-class _Check:
+class _UserEventCheck:
     """One run of the `UserEvents` checker. It collects violations, and measures how long events took to be
     delivered."""
 
@@ -178,11 +178,11 @@ class _Check:
                     continue
                 if count > 1:
                     description.add((look.node, name))
-                    self._report("duplicated", f"delivered {_name_text(name)} {count} times", look)
+                    self._record_violation("duplicated", f"delivered {_name_text(name)} {count} times", look)
                 one = begun.get(name)
                 if one is None or one.begin.index > look.end.index:
                     description.add((look.node, name))
-                    self._report(
+                    self._record_violation(
                         "unexpected", f"delivered {_name_text(name)}, which no client had fired", look
                     )
             before = last.get(look.node)
@@ -196,9 +196,9 @@ class _Check:
                     f"had delivered {_name_text(forgotten[0])} at "
                     f"{_format_time(before.end)}, and no longer knows of it"
                 )
-                self._report("forgotten", text, look, before.begin, before.end)
+                self._record_violation("forgotten", text, look, before.begin, before.end)
 
-    def check_spread(self) -> None:
+    def check_delivery_deadlines(self) -> None:
         """Check that every agent which was fully connected to an event's sender delivered the event in
         time."""
         stretches = list(self.membership.healthy_intervals())
@@ -235,9 +235,9 @@ class _Check:
             f"{_format_time(end)}, {after:.1f} s "
             f"before, although the two had been connected without a fault"
         )
-        self._report(kind, text, missed, one.begin, end)
+        self._record_violation(kind, text, missed, one.begin, end)
 
-    def _report(self, kind: str, problem: str, look: _DeliverySample, *others: Op) -> None:
+    def _record_violation(self, kind: str, problem: str, look: _DeliverySample, *others: Op) -> None:
         events = sorted({op.index for op in (look.begin, look.end, *others)})
         details: dict[str, Any] = {"kind": kind, "node": look.node}
         summary = f"At {_format_time(look.end)} {look.node} {problem}."

@@ -23,7 +23,7 @@ class VersionDescriber:
         self.known = known
         self.history = history or known.history
 
-    def value(self, version: int) -> str:
+    def format_value(self, version: int) -> str:
         """Format the value of a version."""
         if version < self.known.registers.keys:
             return "the initial value"
@@ -47,19 +47,19 @@ class VersionDescriber:
     def describe_operation(self, operation: int) -> str:
         return describe.describe(self.history, int(self.known.registers.row[operation]))
 
-    def key(self, version: int) -> int | str | None:
+    def key_of(self, version: int) -> int | str | None:
         return self.history.keys[int(self.known.key[version])]
 
-    def where(self, version: int) -> str:
+    def key_suffix(self, version: int) -> str:
         """Return " on key x" for the version's key, or "" if it has none."""
-        key = self.key(version)
+        key = self.key_of(version)
         return "" if key is None else f" on key {key}"
 
-    def begun(self, operation: int) -> int:
+    def invocation_index(self, operation: int) -> int:
         """Return the index of the operation's invocation."""
         return int(self.history.operations.invoke[self.known.registers.row[operation]])
 
-    def with_writers(self, operations: list[int], accused: int) -> list[int]:
+    def with_observed_writes(self, operations: list[int], accused: int) -> list[int]:
         """Return `operations`, followed by the writes of the values that they read.
 
         The write that the faulty operation `accused` read is not added.
@@ -67,7 +67,7 @@ class VersionDescriber:
         observed = [int(self.known.registers.observed[one]) for one in operations if one not in (-1, accused)]
         return [*operations, *(self.writer(version) for version in observed if version >= 0)]
 
-    def events(self, operations: list[int]) -> list[int]:
+    def event_indices(self, operations: list[int]) -> list[int]:
         """Return the sorted event indices of these operations."""
         rows = [int(self.known.registers.row[one]) for one in dict.fromkeys(operations) if one >= 0]
         return describe.event_indices(self.history, rows)
@@ -94,19 +94,27 @@ class VersionDescriber:
             return "the initial value is the oldest", [self.writer(later)]
         writer = self.writer(later)
         if writer >= 0 and known.registers.observed[writer] == earlier:
-            return f"{self.value(later)} replaced it by a cas: {self.describe_operation(writer)}", [writer]
+            return f"{self.format_value(later)} replaced it by a cas: {self.describe_operation(writer)}", [
+                writer
+            ]
         if known.by[earlier] < known.since[later]:
             witness = self.proving_operation(earlier)
             shown = [self.writer(earlier), witness, writer]
             text = (
-                f"{self.describe_operation(witness)}, before {self.value(later)} was written: "
+                f"{self.describe_operation(witness)}, before {self.format_value(later)} was written: "
                 f"{self.describe_operation(writer)}"
             )
             return text, shown
         if 0 <= numbers[0] < numbers[1]:
-            text = f"{self.value(earlier)} has version {numbers[0]}, and {self.value(later)} has {numbers[1]}"
+            text = (
+                f"{self.format_value(earlier)} has version {numbers[0]}, "
+                f"and {self.format_value(later)} has {numbers[1]}"
+            )
             return text, [self.writer(earlier), writer]
-        return f"{self.value(earlier)} had to come before {self.value(later)}", [self.writer(earlier), writer]
+        return f"{self.format_value(earlier)} had to come before {self.format_value(later)}", [
+            self.writer(earlier),
+            writer,
+        ]
 
     def explain_number_conflict(self, version: int, one: int, other: int) -> tuple[str, list[int]]:
         """Describe two operations whose reported version numbers conflict. Return the text and the
@@ -114,7 +122,7 @@ class VersionDescriber:
         known, columns = self.known, self.known.registers
         if version in (columns.written[other], columns.observed[other]):
             text = (
-                f"the system gave {self.value(version)} two versions, {known.number_of_row[one]} and "
+                f"the system gave {self.format_value(version)} two versions, {known.number_of_row[one]} and "
                 f"{known.number_of_row[other]}: {self.describe_operation(one)}, "
                 f"and {self.describe_operation(other)}"
             )
@@ -143,6 +151,6 @@ class VersionDescriber:
                 steps.append(why)
             else:
                 why, shown = self.explain_older(earlier, later)
-                steps.append(f"{self.value(earlier)} is older than {self.value(later)}: {why}")
+                steps.append(f"{self.format_value(earlier)} is older than {self.format_value(later)}: {why}")
             operations += shown
         return f"no order of the versions fits: {'; '.join(steps)}", operations

@@ -156,7 +156,7 @@ def in_or_between_cycles(source: Column, target: Column, vertices: int) -> NDArr
 
 
 @njit(cache=True, nogil=True)
-def _append_growing(array: Column, count: int, value: int) -> Column:
+def _append_to_growable_array(array: Column, count: int, value: int) -> Column:
     """Store `value` at index `count`, and return the array, which is reallocated if it was full."""
     if count == len(array):
         longer = np.empty(2 * count + 16, np.int64)
@@ -225,27 +225,27 @@ def session_edges(
             behind = depth - 1
             if where[wanted] >= begin:
                 for later in range(where[wanted] + 1, depth):
-                    source = _append_growing(source, count, pushed[later])
-                    target = _append_growing(target, count, wanted)
-                    label = _append_growing(label, count, i)
+                    source = _append_to_growable_array(source, count, pushed[later])
+                    target = _append_to_growable_array(target, count, wanted)
+                    label = _append_to_growable_array(label, count, i)
                     count += 1
                 behind = where[wanted] - 1
             if behind >= begin:
-                source = _append_growing(source, count, moments[behind])
-                target = _append_growing(target, count, wanted)
-                label = _append_growing(label, count, i)
+                source = _append_to_growable_array(source, count, moments[behind])
+                target = _append_to_growable_array(target, count, wanted)
+                label = _append_to_growable_array(label, count, i)
                 count += 1
         given = push[i]
         if given < 0 or (depth > begin and pushed[depth - 1] == given):
             continue
-        source = _append_growing(source, count, given)
-        target = _append_growing(target, count, vertices)
-        label = _append_growing(label, count, i)
+        source = _append_to_growable_array(source, count, given)
+        target = _append_to_growable_array(target, count, vertices)
+        label = _append_to_growable_array(label, count, i)
         count += 1
         if depth > begin:
-            source = _append_growing(source, count, moments[depth - 1])
-            target = _append_growing(target, count, vertices)
-            label = _append_growing(label, count, i)
+            source = _append_to_growable_array(source, count, moments[depth - 1])
+            target = _append_to_growable_array(target, count, vertices)
+            label = _append_to_growable_array(label, count, i)
             count += 1
         where[given], pushed[depth], moments[depth] = depth, given, vertices
         depth += 1
@@ -319,7 +319,9 @@ def causal_edges(
                 author = writer[observed[i]]
                 t = session[author]
                 if causal:
-                    _complete_clock(observed[i], clocks, kept, complete, observed, writer, session, position)
+                    _extend_clock_along_cas_chain(
+                        observed[i], clocks, kept, complete, observed, writer, session, position
+                    )
                     seen = clocks[kept[observed[i]]]
                     for other in range(sessions):
                         if seen[other] > clock[s, other]:
@@ -346,10 +348,10 @@ def causal_edges(
                         continue
                     before = written[place_rows[low - 1]]
                     if before != version and by[before] >= since[version]:
-                        source = _append_growing(source, count, before)
-                        target = _append_growing(target, count, version)
-                        label = _append_growing(label, count, i)
-                        via = _append_growing(via, count, through[s, session_of_place[p]])
+                        source = _append_to_growable_array(source, count, before)
+                        target = _append_to_growable_array(target, count, version)
+                        label = _append_to_growable_array(label, count, i)
+                        via = _append_to_growable_array(via, count, through[s, session_of_place[p]])
                         count += 1
             if is_end and written[i] >= 0:
                 clock[s, s] = position[i] + 1
@@ -357,7 +359,7 @@ def causal_edges(
 
 
 @njit(cache=True, nogil=True)
-def _complete_clock(
+def _extend_clock_along_cas_chain(
     version: int,
     clocks: NDArray[np.int32],
     kept: Column,

@@ -66,14 +66,16 @@ class Servers:
 
     def check(self, history: History) -> Verdict:
         if not (history.operations.outcome == OK).any():
-            return self._unknown("There is nothing to judge: no operation succeeded.")
+            return self._unknown_verdict("There is nothing to judge: no operation succeeded.")
         try:
             known = infer_versions(history, initial=self.initial)
         except NotARegister as error:
-            return self._unknown(f"Not judged: {error}.")
+            return self._unknown_verdict(f"Not judged: {error}.")
         life, names = assign_incarnations(known, self.nodes)
         if not len(names):
-            return self._unknown("There is nothing to judge: no operation says which node it talked to.")
+            return self._unknown_verdict(
+                "There is nothing to judge: no operation says which node it talked to."
+            )
         seen = build_version_facts(life, known)
         earlier, same, judged = find_regressions(seen, known, one_sequence=self.one_sequence)
         back = np.flatnonzero(earlier[_MONOTONIC] >= 0)
@@ -81,10 +83,13 @@ class Servers:
         finding = _EvidenceBuilder(known, [names[one] for one in life.tolist()])
         evidence = [
             *(
-                finding.monotonic_evidence(at, int(earlier[_MONOTONIC, at]), int(same[at]))
+                finding.evidence_of_nonmonotonic_read(at, int(earlier[_MONOTONIC, at]), int(same[at]))
                 for at in back[:EVIDENCE_MAX]
             ),
-            *(finding.prefix_evidence(at, int(earlier[_PREFIX, at])) for at in torn[:EVIDENCE_MAX]),
+            *(
+                finding.evidence_of_inconsistent_prefix(at, int(earlier[_PREFIX, at]))
+                for at in torn[:EVIDENCE_MAX]
+            ),
         ]
         details: dict[str, Any] = {
             "servers": len(set(names)),
@@ -115,7 +120,7 @@ class Servers:
         )
         return note_initial_values(verdict, known.found_out)
 
-    def _unknown(self, summary: str) -> Verdict:
+    def _unknown_verdict(self, summary: str) -> Verdict:
         return Verdict(checker=self.name, valid="unknown", summary=summary)
 
 
@@ -169,7 +174,7 @@ class _EvidenceBuilder:
         self.words = VersionDescriber(known)
         self.nodes = nodes
 
-    def monotonic_evidence(self, at: int, before: int, same: int) -> Evidence:
+    def evidence_of_nonmonotonic_read(self, at: int, before: int, same: int) -> Evidence:
         """Build the evidence for a read that is older than an earlier read of the same key."""
         words, observed = self.words, self.known.registers.observed
         version = int(observed[at])
@@ -179,15 +184,15 @@ class _EvidenceBuilder:
                 f"and then {words.describe_operation(at)}: whichever value is "
                 f"the older, the server went back"
             )
-            return self._evidence("monotonic-reads", at, text, [same, before, at])
+            return self._build_evidence("monotonic-reads", at, text, [same, before, at])
         why, shown = words.explain_older(version, int(observed[before]))
         text = (
             f"{words.describe_operation(before)}, "
             f"and then {words.describe_operation(at)}, which is older: {why}"
         )
-        return self._evidence("monotonic-reads", at, text, [before, at, *shown])
+        return self._build_evidence("monotonic-reads", at, text, [before, at, *shown])
 
-    def prefix_evidence(self, at: int, before: int) -> Evidence:
+    def evidence_of_inconsistent_prefix(self, at: int, before: int) -> Evidence:
         """Build the evidence that a server's reads show no consistent prefix of the writes.
 
         Operation `before` showed some write. The later read `at` returned a value that had been overwritten
@@ -197,33 +202,37 @@ class _EvidenceBuilder:
         version, newer = int(known.registers.observed[at]), int(known.registers.observed[before])
         writer = words.writer(newer)
         text = (
-            f"{words.describe_operation(before)}{words.where(newer)}, "
-            f"and then {words.describe_operation(at)}{words.where(version)}; but "
+            f"{words.describe_operation(before)}{words.key_suffix(newer)}, "
+            f"and then {words.describe_operation(at)}{words.key_suffix(version)}; but "
         )
         if known.over[version] < known.since[newer]:
             successor = int(known.over_by[version])
             witness = words.proving_operation(successor)
             text += (
-                f"{words.value(version)} had been overwritten before {words.value(newer)} was written: "
+                f"{words.format_value(version)} had been overwritten "
+                f"before {words.format_value(newer)} was written: "
                 f"{words.describe_operation(witness)}, and {words.describe_operation(writer)}"
             )
-            return self._evidence("prefix", at, text, [before, at, words.writer(successor), witness, writer])
+            return self._build_evidence(
+                "prefix", at, text, [before, at, words.writer(successor), witness, writer]
+            )
         text += (
-            f"{words.value(version)} was overwritten at version {known.next_number[version]}, and what the "
+            f"{words.format_value(version)} was overwritten at "
+            f"version {known.next_number[version]}, and what the "
             f"server had shown has version {known.number[newer]}"
         )
-        return self._evidence("prefix", at, text, [before, at, writer])
+        return self._build_evidence("prefix", at, text, [before, at, writer])
 
-    def _evidence(self, kind: str, at: int, description: str, operations: list[int]) -> Evidence:
+    def _build_evidence(self, kind: str, at: int, description: str, operations: list[int]) -> Evidence:
         words, node = self.words, self.nodes[at]
         version = int(self.known.registers.observed[at])
-        operations = words.with_writers(operations, at)
+        operations = words.with_observed_writes(operations, at)
         return Evidence(
             kind=describe.slug(kind),
-            summary=f"{node} broke {kind}{words.where(version)}: {description}.",
-            operations=words.events(operations),
-            accused=words.begun(at),
-            key=words.key(version),
+            summary=f"{node} broke {kind}{words.key_suffix(version)}: {description}.",
+            operations=words.event_indices(operations),
+            accused=words.invocation_index(at),
+            key=words.key_of(version),
             details={"kind": kind, "node": node, "operations": words.describe_operations(operations)},
         )
 

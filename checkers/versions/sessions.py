@@ -88,14 +88,14 @@ class Sessions:
 
     def check(self, history: History) -> Verdict:
         if not (history.operations.outcome == OK).any():
-            return self._unknown("There is nothing to judge: no operation succeeded.")
+            return self._unknown_verdict("There is nothing to judge: no operation succeeded.")
         try:
             known = infer_versions(history, self.writes, self.initial)
         except NotARegister as error:
-            return self._unknown(f"Not judged: {error}.")
-        return note_initial_values(_Check(self, known).verdict(), known.found_out)
+            return self._unknown_verdict(f"Not judged: {error}.")
+        return note_initial_values(_SessionCheck(self, known).verdict(), known.found_out)
 
-    def _unknown(self, summary: str) -> Verdict:
+    def _unknown_verdict(self, summary: str) -> Verdict:
         return Verdict(checker=self.name, valid="unknown", summary=summary)
 
 
@@ -112,7 +112,7 @@ class _CausalEdges:
     """The operation through which the session learned of the source, or -1 if it wrote the source itself."""
 
 
-class _Check:
+class _SessionCheck:
     """One run of the `Sessions` checker. It collects the violations of each session guarantee."""
 
     def __init__(self, checker: Sessions, known: Versions) -> None:
@@ -159,15 +159,15 @@ class _Check:
             self._record_cycle("version order", circle)
             return
         open_ = [name for name in self.checker.promised if not self.broken.get(name)]
-        if not self._with_guarantees(text, open_).cycle():
+        if not self._graph_with_guarantees(text, open_).cycle():
             return
         for name in open_:
-            if circle := self._with_guarantees(text, [name]).cycle():
+            if circle := self._graph_with_guarantees(text, [name]).cycle():
                 self._record_cycle(name, circle)
         if not any(map(self.broken.get, open_)):
-            self._record_cycle("guarantees together", self._with_guarantees(text, open_).cycle())
+            self._record_cycle("guarantees together", self._graph_with_guarantees(text, open_).cycle())
 
-    def _with_guarantees(self, base_graph: Graph, names: Sequence[str]) -> Graph:
+    def _graph_with_guarantees(self, base_graph: Graph, names: Sequence[str]) -> Graph:
         """Return a copy of the graph with the edges that the named guarantees require."""
         from splitbrain.checkers.versions._graph import session_edges
 
@@ -247,21 +247,21 @@ class _Check:
             version = int(columns.observed[at])
             writer = words.writer(version)
             if writer < 0:
-                text = f"{words.describe_operation(at)}, but no client wrote {words.value(version)}"
+                text = f"{words.describe_operation(at)}, but no client wrote {words.format_value(version)}"
             else:
                 text = (
                     f"{words.describe_operation(at)} before that value was written: "
                     f"{words.describe_operation(writer)}"
                 )
             kind = "read from nowhere" if writer < 0 else "read from the future"
-            found.append(self._evidence(kind, version, text, [at, writer], at))
-        return found + self._number_conflicts()
+            found.append(self._build_evidence(kind, version, text, [at, writer], at))
+        return found + self._evidence_of_version_number_conflicts()
 
-    def _number_conflicts(self) -> list[Evidence]:
+    def _evidence_of_version_number_conflicts(self) -> list[Evidence]:
         """Return evidence of versions with two numbers, and of numbers with two versions."""
         words = self.words
         return [
-            self._evidence(
+            self._build_evidence(
                 "version numbers",
                 version,
                 *words.explain_number_conflict(version, *operations),
@@ -282,7 +282,7 @@ class _Check:
                 f"and then {words.describe_operation(at)}: whichever value is "
                 f"the older, the session went back"
             )
-            return self._evidence(name, version, text, [same, before, at], before)
+            return self._build_evidence(name, version, text, [same, before, at], before)
         wrote = name in ("read-your-writes", "monotonic-writes")
         past = int(columns.written[before] if wrote else columns.observed[before])
         why, shown = words.explain_older(version, past)
@@ -290,7 +290,7 @@ class _Check:
             f"{words.describe_operation(before)}, "
             f"and then {words.describe_operation(at)}, which is older: {why}"
         )
-        return self._evidence(name, version, text, [before, at, *shown], at)
+        return self._build_evidence(name, version, text, [before, at, *shown], at)
 
     def _causal_evidence(self, name: str, past: _CausalEdges, edge: int) -> Evidence:
         """Build the evidence that an operation went back to an older version than a write that its session
@@ -306,7 +306,7 @@ class _Check:
         )
         why, shown = words.explain_older(target, source)
         text = f"{knew}; and then {words.describe_operation(operation)}, which is older: {why}"
-        return self._evidence(name, target, text, [writer, via, operation, *shown], operation)
+        return self._build_evidence(name, target, text, [writer, via, operation, *shown], operation)
 
     def _record_cycle(self, name: str, circle: list[tuple[int, int]]) -> None:
         """Record a cycle of constraints as a violation of the guarantee `name`."""
@@ -317,7 +317,7 @@ class _Check:
             had = (
                 words.describe_operation(before)
                 if before >= 0
-                else f"with {words.value(version)} in its past"
+                else f"with {words.format_value(version)} in its past"
             )
             return f"{had}, {words.describe_operation(operation)}", [words.writer(version), before, operation]
 
@@ -325,7 +325,7 @@ class _Check:
         self.broken[name] = 1
         demanding = [operation for _, operation in circle if operation >= 0]
         accused = demanding[-1] if demanding else operations[-1]
-        self.evidence[name] = [self._evidence(name, circle[-1][0], text, operations, accused)]
+        self.evidence[name] = [self._build_evidence(name, circle[-1][0], text, operations, accused)]
 
     def _previous_access(self, operation: int, version: int) -> int:
         """Return the session's last earlier operation that wrote or observed the version, or -1."""
@@ -334,17 +334,17 @@ class _Check:
         found = np.flatnonzero(own & ((columns.observed == version) | (columns.written == version)))
         return int(found[-1]) if len(found) else -1
 
-    def _evidence(
+    def _build_evidence(
         self, kind: str, version: int, description: str, operations: list[int], accused: int
     ) -> Evidence:
         words = self.words
-        operations = words.with_writers(operations, accused)
+        operations = words.with_observed_writes(operations, accused)
         return Evidence(
             kind=describe.slug(kind),
-            summary=f"{kind.capitalize()}{words.where(version)}: {description}.",
-            operations=words.events(operations),
-            accused=words.begun(accused),
-            key=words.key(version),
+            summary=f"{kind.capitalize()}{words.key_suffix(version)}: {description}.",
+            operations=words.event_indices(operations),
+            accused=words.invocation_index(accused),
+            key=words.key_of(version),
             details={"kind": kind, "operations": words.describe_operations(operations)},
         )
 
@@ -360,7 +360,7 @@ class _Check:
         empty = [name for name in kept if not judged[name]]
         if empty:
             self.doubts.append(f"no session did anything that {', '.join(empty)} speaks of")
-        dark = self._keys_not_judged()
+        dark = self._count_unchecked_keys()
         if dark:
             self.doubts.append(
                 f"on {dark} of {len(self.known.repeated)} keys a value was written more than once"
@@ -392,16 +392,16 @@ class _Check:
             valid=worst(validities),
             summary=summary,
             evidence=evidence[:EVIDENCE_MAX],
-            details=self._details(judged, len(impossible), dark),
+            details=self._verdict_details(judged, len(impossible), dark),
         )
 
-    def _keys_not_judged(self) -> int:
+    def _count_unchecked_keys(self) -> int:
         known = self.known
         ok = known.registers.finish < known.horizon
         silent = ok & (known.number_of_row < 0) & known.repeated[known.registers.key]
         return len(np.unique(known.registers.key[silent]))
 
-    def _details(self, judged: dict[str, int], impossible: int, dark: int) -> dict[str, Any]:
+    def _verdict_details(self, judged: dict[str, int], impossible: int, dark: int) -> dict[str, Any]:
         return {
             "promised": list(self.checker.promised),
             "sessions": int(self.session.max()) + 1,

@@ -77,7 +77,7 @@ class StaleReads:
         validity: Validity = found.valid
         summary = found.summary
         if not fresh:
-            validity, summary = "allowed", f"{_describe_forced_reads(had)}{found.summary}"
+            validity, summary = "allowed", f"{_describe_forced_stale_reads(had)}{found.summary}"
         elif had.cut and self.seconds is None:
             validity, summary = "unknown", _explain_no_stale_read(had)
         verdict = msgspec.structs.replace(
@@ -90,7 +90,7 @@ class StaleReads:
         return verdict if fresh else note_initial_values(verdict, first)
 
 
-def _describe_forced_reads(had: ForcedStaleReads) -> str:
+def _describe_forced_stale_reads(had: ForcedStaleReads) -> str:
     """Return a sentence with the number of reads that had to be stale, or "" if there were none."""
     count = len(had.reads)
     return f"Reads from isolated servers that had to be stale: {count:,}. " if count else ""

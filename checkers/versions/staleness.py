@@ -59,10 +59,12 @@ class Staleness:
         try:
             known = infer_versions(history, initial=self.initial)
         except NotARegister as error:
-            return self._unknown(f"Not judged: {error}.")
+            return self._unknown_verdict(f"Not judged: {error}.")
         measured = _ReadStaleness.of(known)
         if not len(measured.read):
-            return self._unknown("There is nothing to measure: no read succeeded on a key of unique values.")
+            return self._unknown_verdict(
+                "There is nothing to measure: no read succeeded on a key of unique values."
+            )
         wrong = np.zeros(len(measured.read), np.bool_)
         if self.seconds is not None:
             wrong |= measured.seconds_least > self.seconds
@@ -77,7 +79,8 @@ class Staleness:
             f"versions{self._describe_bounds()}."
         )
         evidence = [
-            _evidence(known, measured, at) for at in worst_first[wrong[worst_first]][:EVIDENCE_MAX].tolist()
+            _evidence_of_stale_read(known, measured, at)
+            for at in worst_first[wrong[worst_first]][:EVIDENCE_MAX].tolist()
         ]
         if evidence:
             summary = (
@@ -89,7 +92,7 @@ class Staleness:
             valid="invalid" if evidence else "valid",
             summary=summary,
             evidence=evidence,
-            details=self._details(known, measured, int(wrong.sum())),
+            details=self._verdict_details(known, measured, int(wrong.sum())),
         )
         return note_initial_values(verdict, known.found_out)
 
@@ -98,7 +101,7 @@ class Staleness:
         bounds += [f"{self.versions} versions"] if self.versions is not None else []
         return f" (bound: {', '.join(bounds)})" if bounds else ""
 
-    def _details(self, known: Versions, measured: _ReadStaleness, wrong: int) -> dict[str, Any]:
+    def _verdict_details(self, known: Versions, measured: _ReadStaleness, wrong: int) -> dict[str, Any]:
         perhaps = np.zeros(len(measured.read), np.bool_)
         if self.seconds is not None:
             perhaps |= measured.seconds_most > self.seconds
@@ -119,7 +122,7 @@ class Staleness:
             "keys not judged": int(known.repeated.sum()),
         }
 
-    def _unknown(self, summary: str) -> Verdict:
+    def _unknown_verdict(self, summary: str) -> Verdict:
         return Verdict(checker=self.name, valid="unknown", summary=summary)
 
 
@@ -153,7 +156,7 @@ class _ReadStaleness:
         return _ReadStaleness(read, least, most, versions_least, versions_most)
 
 
-def _evidence(known: Versions, measured: _ReadStaleness, at: int) -> Evidence:
+def _evidence_of_stale_read(known: Versions, measured: _ReadStaleness, at: int) -> Evidence:
     words, read = VersionDescriber(known), int(measured.read[at])
     version = int(known.registers.observed[read])
     successor = int(known.over_by[version])
@@ -162,13 +165,13 @@ def _evidence(known: Versions, measured: _ReadStaleness, at: int) -> Evidence:
     return Evidence(
         kind="stale-read",
         summary=(
-            f"Stale read{words.where(version)}: {words.describe_operation(read)}, "
+            f"Stale read{words.key_suffix(version)}: {words.describe_operation(read)}, "
             f"at least {seconds:.3f} s and {behind} "
             f"versions after that was overwritten: {words.describe_operation(witness)}."
         ),
-        operations=words.events([words.writer(version), read, words.writer(successor), witness]),
-        accused=words.begun(read),
-        key=words.key(version),
+        operations=words.event_indices([words.writer(version), read, words.writer(successor), witness]),
+        accused=words.invocation_index(read),
+        key=words.key_of(version),
         details={
             "kind": "stale read",
             "seconds": round(seconds, 6),

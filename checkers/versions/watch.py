@@ -76,14 +76,14 @@ class Watch:
 
     def check(self, history: History) -> Verdict:
         try:
-            known = infer_versions(_as_reads(history))
-        except (NotARegister, _NotAWatch) as error:
-            return self._unknown(f"Not judged: {error}.")
-        watches = _Watches.of(history, known)
+            known = infer_versions(_convert_watches_to_reads(history))
+        except (NotARegister, _MalformedWatch) as error:
+            return self._unknown_verdict(f"Not judged: {error}.")
+        watches = _WatchColumns.of(history, known)
         if not (watches.outcome == OK).any():
-            return self._unknown("There is nothing to judge: no watch was answered.")
-        check = _Check(self, history, known, watches)
-        evidence = [*check.index(), *check.check_regressions(), *check.check_delays()]
+            return self._unknown_verdict("There is nothing to judge: no watch was answered.")
+        check = _WatchCheck(self, history, known, watches)
+        evidence = [*check.check_values_and_indices(), *check.check_regressions(), *check.check_delays()]
         blocked = watches.index > 0
         changed = watches.due < np.where(watches.complete >= 0, watches.complete, len(history))
         figures = check.compute_metrics()
@@ -108,28 +108,30 @@ class Watch:
             details={**figures, "violations": len(evidence), "wake bound": self.wake, "settle": self.settle},
         )
 
-    def _unknown(self, summary: str) -> Verdict:
+    def _unknown_verdict(self, summary: str) -> Verdict:
         return Verdict(checker=self.name, valid="unknown", summary=summary)
 
 
-class _NotAWatch(ValueError):
+class _MalformedWatch(ValueError):
     """The argument or the result of a watch is malformed."""
 
 
-def _as_reads(history: History) -> History:
+def _convert_watches_to_reads(history: History) -> History:
     """Return a copy of the history in which each watch is a read of the version that it returned."""
-    return History([_as_read(op) if op.f == "watch" else op for op in history.ops], source=history.source)
+    return History(
+        [_convert_watch_to_read(op) if op.f == "watch" else op for op in history.ops], source=history.source
+    )
 
 
-def _as_read(op: Op) -> Op:
+def _convert_watch_to_read(op: Op) -> Op:
     if op.type != "ok":
         if not _is_map(op.value, "index", "wait"):
-            raise _NotAWatch(
+            raise _MalformedWatch(
                 f'event {op.index}: a watch takes {{"index": ..., "wait": ...}}, not {op.value!r}'[:200]
             )
         return msgspec.structs.replace(op, f="read", value=None)
     if not _is_map(op.value, "index", "value"):
-        raise _NotAWatch(
+        raise _MalformedWatch(
             f'event {op.index}: a watch gives {{"index": ..., "value": ...}}, not {op.value!r}'[:200]
         )
     # For a missing key, the index is that of the whole store, and not a version of the key.
@@ -142,11 +144,11 @@ def _is_map(value: Any, *names: str) -> bool:
 
 
 @dataclass(frozen=True, slots=True)
-class _Watches:
+class _WatchColumns:
     """The watch operations, as columns of equal length in invocation order."""
 
     row: NDArray[np.int64]
-    """The position in `History.operations`, which `_as_reads` does not change."""
+    """The position in `History.operations`, which `_convert_watches_to_reads` does not change."""
     invoke: NDArray[np.int64]
     complete: NDArray[np.int64]
     outcome: NDArray[np.int8]
@@ -161,7 +163,7 @@ class _Watches:
     """The version that had taken effect by the event `due`, or -1."""
 
     @staticmethod
-    def of(history: History, known: Versions) -> _Watches:
+    def of(history: History, known: Versions) -> _WatchColumns:
         operations = history.operations
         row = np.flatnonzero(operations.f == history.fs.index("watch") if "watch" in history.fs else False)
         asked = [history.ops[at].value for at in operations.invoke[row].tolist()]
@@ -173,8 +175,8 @@ class _Watches:
         ]
         index = np.array([one["index"] for one in asked], np.int64)
         shown = np.array([-1 if one is None else one["index"] for one in given], np.int64)
-        due, due_by = _find_due_changes(known, row, operations.key[row], index, shown)
-        return _Watches(
+        due, due_by = _find_changes_that_should_wake(known, row, operations.key[row], index, shown)
+        return _WatchColumns(
             row,
             operations.invoke[row],
             operations.complete[row],
@@ -187,7 +189,7 @@ class _Watches:
         )
 
 
-def _find_due_changes(
+def _find_changes_that_should_wake(
     known: Versions,
     row: NDArray[np.int64],
     key: NDArray[np.int32],
@@ -224,10 +226,10 @@ def _find_due_changes(
     return np.array([event for event, _ in found], np.int64), np.array([by for _, by in found], np.int64)
 
 
-class _Check:
+class _WatchCheck:
     """One run of the `Watch` checker. It finds violations, and measures how long watches took to wake."""
 
-    def __init__(self, checker: Watch, history: History, known: Versions, watches: _Watches) -> None:
+    def __init__(self, checker: Watch, history: History, known: Versions, watches: _WatchColumns) -> None:
         self.checker = checker
         self.history = history
         self.known = known
@@ -247,14 +249,17 @@ class _Check:
         for at in np.flatnonzero(self.watches.outcome != FAIL).tolist():
             began, ended, due = self._watch_times(at)
             wait = float(self.watches.wait[at]) if self.watches.index[at] else 0.0
-            if due is not None and self._healthy_seconds(max(began, due), ended) > self.checker.wake:
-                yield self._wake_up_evidence(at, due)
-            elif self._healthy_seconds(began + int(wait * (1 + JITTER) * 1e9), ended) > self.checker.wake:
+            if due is not None and self._longest_healthy_seconds(max(began, due), ended) > self.checker.wake:
+                yield self._evidence_of_late_wake_up(at, due)
+            elif (
+                self._longest_healthy_seconds(began + int(wait * (1 + JITTER) * 1e9), ended)
+                > self.checker.wake
+            ):
                 seconds = (ended - began) / 1e9
-                text = f"{self._describe(at)}: {seconds:.3f} s, though its wait limit was {wait:g} s"
-                yield self._evidence("overdue", at, text, [])
+                text = f"{self._describe_watch(at)}: {seconds:.3f} s, though its wait limit was {wait:g} s"
+                yield self._build_evidence("overdue", at, text, [])
 
-    def _wake_up_evidence(self, at: int, due: int) -> Evidence:
+    def _evidence_of_late_wake_up(self, at: int, due: int) -> Evidence:
         watches, words = self.watches, self.words
         version = int(watches.due_by[at])
         witness = words.proving_operation(version)
@@ -267,10 +272,10 @@ class _Check:
         else:
             kind, how = "late wake-up", f"was answered only {late:.3f} s later"
         text = (
-            f"{self._describe(at)}: the key changed when {words.describe_operation(witness)}, "
+            f"{self._describe_watch(at)}: the key changed when {words.describe_operation(witness)}, "
             f"and the watch {how}"
         )
-        return self._evidence(kind, at, text, [words.writer(version), witness])
+        return self._build_evidence(kind, at, text, [words.writer(version), witness])
 
     def _watch_times(self, at: int) -> tuple[int, int, int | None]:
         """Return the times in nanoseconds at which a watch began, ended, and was due to wake (or None)."""
@@ -282,7 +287,7 @@ class _Check:
         changes = before_end and watches.index[at] > 0
         return int(time[watches.invoke[at]]), ended, int(time[due]) if changes else None
 
-    def _healthy_seconds(self, begin: int, end: int) -> float:
+    def _longest_healthy_seconds(self, begin: int, end: int) -> float:
         """Return the longest period, in seconds, between `begin` and `end` during which the cluster was
         healthy."""
         return max((min(end, stop) - max(begin, start) for start, stop in self.calm), default=0) / 1e9
@@ -316,7 +321,7 @@ class _Check:
                     )
                 yield self._version_evidence("back", int(columns.observed[at]), text, shown)
 
-    def index(self) -> Iterator[Evidence]:
+    def check_values_and_indices(self) -> Iterator[Evidence]:
         """Yield evidence of wrong values and wrong indices in the responses.
 
         A value is wrong if no client wrote it. Indices are wrong if they do not match values one to one, or
@@ -328,7 +333,7 @@ class _Check:
         strange = (columns.observed >= columns.keys) & (known.writer[columns.observed] < 0)
         for at in np.flatnonzero(strange).tolist():
             version = int(columns.observed[at])
-            text = f"{words.describe_operation(at)}, but no client wrote {words.value(version)}"
+            text = f"{words.describe_operation(at)}, but no client wrote {words.format_value(version)}"
             yield self._version_evidence("read from nowhere", version, text, [at])
         for version, one, other in find_number_conflicts(known):
             text, shown = words.explain_number_conflict(version, one, other)
@@ -340,10 +345,10 @@ class _Check:
 
     # --- Evidence and metrics ----------------------------------------------------------------------------
 
-    def _describe(self, at: int) -> str:
+    def _describe_watch(self, at: int) -> str:
         return describe.describe(self.history, int(self.watches.row[at]))
 
-    def _evidence(self, kind: str, at: int, description: str, operations: list[int]) -> Evidence:
+    def _build_evidence(self, kind: str, at: int, description: str, operations: list[int]) -> Evidence:
         row = int(self.watches.row[at])
         rows = [int(self.known.registers.row[one]) for one in operations if one >= 0]
         key = self.history.keys[int(self.history.operations.key[row])]
@@ -360,9 +365,9 @@ class _Check:
         words = self.words
         return Evidence(
             kind=describe.slug(kind),
-            summary=f"{kind.capitalize()}{words.where(version)}: {description}.",
-            operations=words.events(operations),
-            key=words.key(version),
+            summary=f"{kind.capitalize()}{words.key_suffix(version)}: {description}.",
+            operations=words.event_indices(operations),
+            key=words.key_of(version),
             details={"kind": kind, "operations": words.describe_operations(operations)},
         )
 

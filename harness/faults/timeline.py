@@ -252,9 +252,9 @@ def injected_faults(history: History) -> list[Fault]:
         verb, _, kind = begun.f.partition("-")
         for other, number in list(lasting.items()):
             if other == kind:
-                found[lasting.pop(other)] = _end_fault(found[number], begun, completed)
+                found[lasting.pop(other)] = _with_fault_end(found[number], begun, completed)
             elif condition is not None and not _is_still_active(found[number], condition):
-                found[lasting.pop(other)] = _end_fault(found[number], begun, None)
+                found[lasting.pop(other)] = _with_fault_end(found[number], begun, None)
         if completed is None or completed.error is not None:
             continue
         if verb == "start":
@@ -287,11 +287,13 @@ def effective_faults(history: History) -> list[Fault]:
     """Return the injected faults, without those that affected nothing or were too short to matter."""
     known = conditions(history)
     return [
-        fault for fault in injected_faults(history) if has_effect(fault.value) and _has_mattered(fault, known)
+        fault
+        for fault in injected_faults(history)
+        if has_effect(fault.value) and _has_lasted_long_enough(fault, known)
     ]
 
 
-def _has_mattered(fault: Fault, known: Iterable[Condition]) -> bool:
+def _has_lasted_long_enough(fault: Fault, known: Iterable[Condition]) -> bool:
     effects, length = fault.effects, fault.end_ns - fault.begin_ns
     if effects.kills or effects.restarts != "never" or effects.operator_action:
         return True
@@ -312,7 +314,7 @@ def _read_leader_changes(value: Any) -> Iterator[tuple[int, str | None]]:
                 yield round(seconds * 1e9), node
 
 
-def _end_fault(fault: Fault, begun: Op, stop_completion: Op | None) -> Fault:
+def _with_fault_end(fault: Fault, begun: Op, stop_completion: Op | None) -> Fault:
     """Return a copy of `fault` that ends at the invocation `begun`.
 
     The fields named in STOP_FIELDS are copied from the value of `stop_completion` into the fault's value.

@@ -20,15 +20,15 @@ from splitbrain.harness.worlds.shapes import NEEDS
 Seconds = Annotated[float, msgspec.Meta(ge=0)]
 
 
-class _Links(msgspec.Struct):
+class _PartitionValue(msgspec.Struct):
     cut: list[tuple[str, str]]
 
 
-class _Nodes(msgspec.Struct):
+class _NodeListValue(msgspec.Struct):
     nodes: list[str]
 
 
-class _Traps(_Nodes):
+class _CrashPointValue(_NodeListValue):
     step: CrashStep
     record: str
     boot: Seconds
@@ -50,37 +50,39 @@ class Repeats(msgspec.Struct):
 Links = Literal["all", "one", "leader", "to-one", "from-one", "pair", "half", "between"]
 
 
-class _Shaped(Repeats, kw_only=True):
+class _NetworkFaultValue(Repeats, kw_only=True):
     links: Links | list[tuple[str, str]]
 
 
-class _Clocks(msgspec.Struct):
+class _ClockSkewValue(msgspec.Struct):
     clocks: dict[str, dict[str, float]]
 
 
-class _Damage(_Nodes):
+class _DiskFaultValue(_NodeListValue):
     condition: DiskCondition | Literal["rotten", "misdirected"]
 
 
-class _Change(_Nodes):
+class _MembershipChangeValue(_NodeListValue):
     change: Literal["replace", "restart", "hand-over", "rename", "move", "clone"]
 
 
-class _Work(_Nodes):
+class _MaintenanceValue(_NodeListValue):
     condition: str
 
 
 _WITH_DETAILS: Mapping[str, type[msgspec.Struct]] = {
-    kinds.PARTITION.start: _Links,
-    kinds.NETWORK.start: _Shaped,
-    kinds.CLOCK.start: _Clocks,
-    kinds.DISK.start: _Damage,
-    kinds.CRASH_POINT.start: _Traps,
-    kinds.MEMBERSHIP.start: _Change,
-    kinds.MAINTENANCE.start: _Work,
+    kinds.PARTITION.start: _PartitionValue,
+    kinds.NETWORK.start: _NetworkFaultValue,
+    kinds.CLOCK.start: _ClockSkewValue,
+    kinds.DISK.start: _DiskFaultValue,
+    kinds.CRASH_POINT.start: _CrashPointValue,
+    kinds.MEMBERSHIP.start: _MembershipChangeValue,
+    kinds.MAINTENANCE.start: _MaintenanceValue,
 }
 
-_EXPLICIT_VALUES = {kind.start: _WITH_DETAILS.get(kind.start, _Nodes) for kind in kinds.KINDS.values()}
+_EXPLICIT_VALUES = {
+    kind.start: _WITH_DETAILS.get(kind.start, _NodeListValue) for kind in kinds.KINDS.values()
+}
 """The required fields of each start's explicit value. Others, such as `target` and `note`, are only
 recorded."""
 
@@ -108,9 +110,9 @@ def find_mistake(f: str, value: Any, nodes: Collection[str]) -> str | None:
     except msgspec.ValidationError as error:
         return str(error)
     match order:
-        case _Links():
+        case _PartitionValue():
             return _find_unknown_link(order.cut, nodes)
-        case _Shaped():
+        case _NetworkFaultValue():
             if not isinstance(order.links, str) and (why := _find_unknown_link(order.links, nodes)):
                 return why
             try:
@@ -118,15 +120,15 @@ def find_mistake(f: str, value: Any, nodes: Collection[str]) -> str | None:
             except ValueError as error:
                 return str(error)
             return None
-        case _Clocks():
+        case _ClockSkewValue():
             return _find_unknown_node(order.clocks, nodes) or _find_invalid_fields(
                 Skew, order.clocks.values()
             )
-        case _Traps() if order.leader is not None and order.absence is None:
+        case _CrashPointValue() if order.leader is not None and order.absence is None:
             return "a leader that is killed needs its `absence`, in seconds"
-        case _Traps() if order.leader is not None:
+        case _CrashPointValue() if order.leader is not None:
             return _find_unknown_node([*order.nodes, order.leader], nodes)
-        case _Nodes():
+        case _NodeListValue():
             return _find_unknown_node(order.nodes, nodes)
     raise AssertionError(order)
 
