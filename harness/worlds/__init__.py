@@ -172,7 +172,11 @@ class Cluster(Protocol):
         ...
 
     def python(self, node: str) -> Sequence[str]:
-        """Return the command that runs Python on the node, with splitbrain and the system's `packages`."""
+        """Return the command that runs Python on the node.
+
+        That Python can import splitbrain, and the packages that the system under test lists in its
+        `packages`.
+        """
         ...
 
     async def write(self, node: str, name: str, data: bytes) -> None:
@@ -262,17 +266,19 @@ class Cluster(Protocol):
     async def set_trap(
         self, node: str, step: CrashStep, record: str, sprung: Callable[[], None] | None = None
     ) -> None:
-        """Set a crash point: cut the node's power when it next reaches `step` in persisting a `record`.
+        """Set a crash point: cut the node's power at an exact moment while it writes data to its disk.
 
-        `record` is a kind of record that the system defines, or "any". `sprung` is called after the power
-        was cut. The crash point is removed when the node's current process exits.
+        `step` is the moment, such as "synced" (right after the sync). `record` is the type of data, as the
+        system under test names it, or "any". `sprung` is called after the power was cut. The crash point is
+        removed when the node's current process exits.
         """
         ...
 
     async def clear_traps(self, node: str) -> None: ...
 
     async def shape(self, links: Mapping[Link, Shape]) -> None:
-        """Apply the given `Shape` (loss, delay, ...) to each directed link, and unshape all other links.
+        """Degrade each directed link as its `Shape` says (loss, delay, ...), and return all other links to
+        normal.
 
         Raises InjectionError if the cluster lacks a capability that a shape requires (`Shape.needs`).
         """
@@ -322,16 +328,16 @@ class Cluster(Protocol):
         ...
 
     async def rot(self, node: str, record: str, files: Sequence[str] = ("**",)) -> str | None:
-        """Corrupt a durable record of the kind `record` on the node's disk.
+        """Simulate bit rot: corrupt data that the node has already synced to its disk.
 
-        Returns a description of the damage, or None if there is no such record. `files` has glob patterns,
-        relative to `data`, for worlds that do not know which files hold such records.
+        `record` is the type of data to corrupt, as the system under test names it, or "any". Some worlds do
+        not know which files hold that data. They choose among `files`, which are glob patterns relative to
+        the `data` directory. Returns a description of the damage, or None if there is no such data.
         """
         ...
 
     async def misdirect(self, node: str, record: str, files: Sequence[str] = ("**",)) -> str | None:
-        """Simulate a misdirected write: one sector of durable records overwrites another, and leaves its own
-        place.
+        """Simulate a write that went to the wrong place: move one sector of synced data on top of another.
 
         Returns a description of the damage, or None if there is too little data. `record` and `files` select
         the data, as for `rot`.
@@ -388,14 +394,20 @@ class Enterable(Protocol):
 
 @runtime_checkable
 class Probed(Protocol):
-    """A cluster whose links and processes can be observed, to verify faults (`harness.run.audit`)."""
+    """A cluster that lets the harness verify that an injected fault took effect (`harness.run.audit`).
+
+    It can send test datagrams over its links, and report whether a process is paused.
+    """
 
     async def send_probes(self, token: str, links: Iterable[Link], count: int) -> None:
         """Send `count` datagrams, marked with `token`, over each link. Raises InjectionError on failure."""
         ...
 
     async def receive_probes(self, token: str) -> Mapping[Link, int]:
-        """Return how many probes with the token have arrived since the last call, for links with any."""
+        """Return, per link, how many datagrams marked with `token` have arrived since the last call.
+
+        Links on which none arrived are left out.
+        """
         ...
 
     async def is_paused(self, node: str) -> bool | None:
@@ -534,7 +546,7 @@ class HostDependent(Protocol):
     """A world whose capabilities depend on the hosts or containers that it is given."""
 
     def besides(self) -> frozenset[str]:
-        """Return the capabilities that all configured hosts have in addition to `World.capabilities`.
+        """Return the extra capabilities, beyond `World.capabilities`, that every configured host supports.
 
         The hosts are probed on the first call. Raises SetupError if they are unreachable.
         """
@@ -566,7 +578,10 @@ class PackageInstaller(Protocol):
 
 @runtime_checkable
 class Shaping(Protocol):
-    """A world that shapes links with whichever mechanism its nodes' kernels support."""
+    """A world that can delay or drop packets, and can report which mechanism it uses to do so.
+
+    The mechanism depends on what the nodes' kernels support.
+    """
 
     def shaped_by(self) -> str:
         """Return "netem", or the name of the fallback mechanism and the reason for using it.

@@ -16,7 +16,7 @@ if TYPE_CHECKING:  # history imports third-party packages, which a client's host
 
 
 class Attempt:
-    """One client operation, from its invocation on."""
+    """A handle on one client operation, which records its outcome and runs callbacks if it fails."""
 
     __slots__ = ("completion", "on_fail")
 
@@ -40,14 +40,20 @@ ATTEMPT: ContextVar[Attempt | None] = ContextVar("attempt", default=None)
 
 
 def open_attempt() -> Attempt | None:
-    """Return the current attempt, unless it is complete: a task that a client started may outlive it."""
+    """Return the client operation that the calling code is part of, or None if there is none in progress.
+
+    The operation may already have completed, because a task that a client started can outlive it.
+    """
     attempt = ATTEMPT.get()
     return attempt if attempt is not None and attempt.completion is None else None
 
 
 @contextmanager
 def auxiliary() -> Iterator[None]:
-    """Mark requests that prepare an operation or clean up after it. They may take effect if it fails."""
+    """Treat the requests that are sent in this block as separate from the current client operation.
+
+    Use this for setup and cleanup requests. They are allowed to take effect even if the operation fails.
+    """
     token = ATTEMPT.set(None)
     try:
         yield

@@ -48,12 +48,16 @@ def _check(result: int, call: str) -> None:
 
 
 def unshare(flags: int) -> None:
-    """Move the calling process into new namespaces; with CLONE_NEWPID, its future children."""
+    """Move the calling process into new namespaces. CLONE_NEWPID affects only the children that it creates
+    later."""
     _check(_libc.unshare(flags), "unshare")
 
 
 def setns(fd: int, flag: int) -> None:
-    """Move the calling thread into the namespace that `fd` refers to; with CLONE_NEWPID, future children."""
+    """Move the calling thread into the namespace that `fd` refers to.
+
+    CLONE_NEWPID affects only the children that it creates later.
+    """
     _check(_libc.setns(fd, flag), "setns")
 
 
@@ -77,7 +81,8 @@ def pidfd_open(pid: int) -> int:
 
 
 def spawn_detached(argv: Sequence[str], env: Mapping[str, str], **options: Any) -> int:
-    """Call `os.posix_spawnp` for a process in its own session or, failing that, its own process group."""
+    """Start a program in a new session, and return its pid. If that is unsupported, use a new process
+    group."""
     try:
         return os.posix_spawnp(argv[0], list(argv), env, setsid=True, **options)
     except NotImplementedError:
@@ -91,7 +96,7 @@ def prctl(option: int, value: int) -> None:
 def die_with_parent() -> None:
     """Have the kernel SIGKILL this process when the thread that started it ends.
 
-    Changing credentials (an id map too) clears this, so it is set again after any such change.
+    The kernel forgets this when the process's credentials or id maps change, so call it again afterwards.
     """
     prctl(_PR_SET_PDEATHSIG, int(signal.SIGKILL))
 

@@ -18,7 +18,10 @@ _TAIL_BYTES_MAX = 1 << 20
 
 
 def cut(log: Path) -> None:
-    """Shorten the log in place if it is over the limit. Its writers must append, and may go on meanwhile."""
+    """Remove the middle of the log file, in place, if the file is over the size limit.
+
+    Processes may keep writing meanwhile, provided that they opened the file in append mode.
+    """
     limit = limits.LOG.value
     with suppress(OSError):  # a missing or read-only log is no reason to end the run
         if log.stat().st_size <= limit:
@@ -34,12 +37,18 @@ def cut(log: Path) -> None:
 
 
 def resume_at(log: Path, offset: int) -> int:
-    """Return the offset at which a reader that stopped at `offset` continues, allowing for a cut log."""
+    """Return the offset at which to continue reading the log, after having read up to `offset`.
+
+    This is `offset` itself, unless the log has been shortened to less than that.
+    """
     size = log.stat().st_size if log.exists() else 0
     return offset if offset <= size else min(size, limits.LOG.value // 2)
 
 
 def describe_cuts(run: Path) -> list[str]:
-    """Return a line that names the nodes whose logs were cut in the run's directory, or no line."""
+    """Return a warning that names the nodes whose logs were shortened, as a list of one line.
+
+    `run` is the run's directory. The list is empty if no log was shortened.
+    """
     nodes = ", ".join(sorted(marker.parent.name for marker in run.glob(f"nodes/*/{MARKER}")))
     return [f"the log of {nodes} was cut in the middle; keep more with --limit=log=VALUE"] if nodes else []

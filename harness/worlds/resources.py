@@ -141,7 +141,8 @@ class ResourceLimiter:
         return max(0, round(1000 * (self._due - time.monotonic())))
 
     def tick(self) -> None:
-        """Stop or continue the processes if the current phase of the throttling cycle is over."""
+        """Send SIGSTOP or SIGCONT to the processes if it is time to. Alternating the two limits their CPU
+        use."""
         now = time.monotonic()
         if self._share == 1.0 or self.paused or now < self._due:
             return

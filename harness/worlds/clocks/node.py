@@ -19,10 +19,11 @@ SIGNALS_MAX = 100
 
 
 class Clock:
-    """The wall clock of all processes in the init's pid namespace. Use it only on the init's main thread.
+    """The controller that skews the wall clock of all processes on a node.
 
-    While the clock is skewed, single-threaded processes are traced. When one of them or of their children
-    executes a program, it is stopped and patched before the first instruction.
+    Use it only on the main thread of the node's init process. While the clock is skewed, single-threaded
+    processes and their children are traced with ptrace. If one of them calls exec, the new program's clock
+    functions are patched before its first instruction.
     """
 
     def __init__(self) -> None:
@@ -44,7 +45,7 @@ class Clock:
         return round(TICK_SECONDS * 1000) if self.is_skewed else None
 
     def set(self, skew: Skew) -> None:
-        """Apply `skew` to the wall clock of all processes. Raises vdso.Unfit."""
+        """Apply `skew` to the wall clock of all processes. Raises vdso.ClockUnsupported."""
         for process in list(self._traced):
             self._detach(process)
         self._skew, self._since_ns = skew, time.time_ns()
@@ -57,7 +58,11 @@ class Clock:
             self._unpatch_all()
 
     def tick(self) -> None:
-        """Patch processes that are new or have executed a program untraced, and time out overdue waits."""
+        """Do the periodic work that keeps the clock skewed.
+
+        This patches the processes that are new, or that lost their patch in an exec. It also wakes the
+        threads whose timeout has expired according to the skewed clock.
+        """
         if self.is_skewed:
             there = _list_processes()
             for process in there - self._traced.keys():
@@ -89,8 +94,7 @@ class Clock:
 
     @contextmanager
     def _detached(self, process: int) -> Iterator[None]:
-        """Detach from the process for the duration of the block, since `ptrace.stop_thread` must attach to it
-        anew."""
+        """Stop tracing the process during the block, so that `ptrace.stop_thread` can attach to it."""
         signals = self._traced.get(process)
         if signals is not None:
             self._detach(process)
@@ -104,8 +108,10 @@ class Clock:
             self._trace(process)
 
     def _unpatch_all(self) -> None:
-        """Unpatch all processes. The scan repeats because a process that is still patched may fork
-        meanwhile."""
+        """Restore the original clock functions of all processes.
+
+        The processes are scanned repeatedly, because one that is still patched may fork meanwhile.
+        """
         right: set[int] = set()
         found = True
         while found:
@@ -161,7 +167,7 @@ class Clock:
         self._traced.pop(thread, None)
 
     def _update_and_resume(self, process: int) -> None:
-        """Bring a process that has just executed or forked in line with the current skew, and resume it."""
+        """Apply the current clock skew to a process that is stopped after an exec or fork, and resume it."""
         with suppress(OSError, vdso.ClockUnsupported):
             if self.is_skewed:
                 vdso.write_patch(process, process, self._skew, self._since_ns)

@@ -50,10 +50,10 @@ def trace_me() -> None:
 
 
 def seize_child(child: int, options: int) -> None:
-    """`seize` a child that called `trace_me`, leaving it stopped before the first instruction of its program.
+    """Reattach with PTRACE_SEIZE to a child that called `trace_me`.
 
-    PTRACE_TRACEME alone would not allow interrupting or pausing it. Raises ProcessLookupError if it has
-    exited.
+    The child stays stopped before the first instruction of its program. PTRACE_TRACEME alone would not allow
+    interrupting or pausing it. Raises ProcessLookupError if it has exited.
     """
     if await_stop(child) is None:
         raise ProcessLookupError(child)
@@ -67,9 +67,10 @@ def seize_child(child: int, options: int) -> None:
 
 
 def seize(thread: int, options: int = 0) -> None:
-    """Attach to the thread, so that its signals and events stop it until `detach`.
+    """Start tracing the thread with PTRACE_SEIZE. Until `detach`, it stops at each signal and ptrace event.
 
-    Raises ProcessLookupError if it has exited or is already attached, as the child of a traced process is.
+    Raises ProcessLookupError if it has exited, or if this process already traces it. The children of a traced
+    process are traced automatically.
     """
     try:
         _ptrace(_SEIZE, thread, 0, options)
@@ -98,7 +99,8 @@ def resume(thread: int, number: int = 0) -> None:
 
 
 def listen(thread: int) -> None:
-    """Leave the thread in its group-stop (PTRACE_LISTEN). It reports another stop when it gets SIGCONT."""
+    """Let a traced thread stay paused by SIGSTOP (PTRACE_LISTEN). The tracer is notified when it gets
+    SIGCONT."""
     _ptrace(_LISTEN, thread)
 
 

@@ -76,7 +76,7 @@ class _Layout(NamedTuple):
 
 @cache
 def _read_layout() -> _Layout:
-    """Return the layout of this kernel's vDSO. Raises Unfit if it cannot be patched."""
+    """Return the layout of this kernel's vDSO. Raises ClockUnsupported if it cannot be patched."""
     if platform.machine() != "x86_64":
         raise ClockUnsupported(f"clock faults need x86-64, and this machine is {platform.machine()}")
     with open("/proc/self/maps") as maps:
@@ -203,9 +203,9 @@ def is_patched(process: int) -> bool:
 def patch(process: int, skew: Skew, since_ns: int) -> None:
     """Stop the process and skew its wall clock, as if `skew` had been applied at `since_ns`.
 
-    Raises Unfit, or ProcessLookupError if the process has exited.
+    Raises ClockUnsupported, or ProcessLookupError if the process has exited.
     """
-    _read_layout()  # raise Unfit before touching the process
+    _read_layout()  # raise ClockUnsupported before touching the process
     try:
         with ptrace.stop_process(process) as threads:
             for thread in threads:
@@ -219,8 +219,10 @@ def patch(process: int, skew: Skew, since_ns: int) -> None:
 
 
 def _is_inside_patch(thread: int, process: int) -> bool:
-    """Return whether the thread is stopped inside the bytes to be overwritten, or while reading the
-    variables."""
+    """Return whether the thread has stopped at an instruction where patching the vDSO is unsafe.
+
+    It is unsafe in the bytes that the patch overwrites, and in the code that reads the skew's parameters.
+    """
     place = ptrace.get_registers(thread)[RIP] - _find_vdso(process)
     code = _read_layout().room + VARIABLES.size
     return any(
@@ -262,9 +264,9 @@ def write_original(process: int, thread: int) -> None:
 
 
 def read_time(process: int) -> tuple[int, int]:
-    """Return the process's wall clock and this process's, in nanoseconds.
+    """Return two wall-clock readings in nanoseconds: that of `process`, and that of the calling process.
 
-    The process's main thread is made to call clock_gettime. It does so on a temporary stack, because the
+    The main thread of `process` is made to call clock_gettime. It does so on a temporary stack, because the
     stacks of some languages have no spare room. Raises ProcessLookupError if the process has exited.
     """
     base, layout = _find_vdso(process), _read_layout()

@@ -22,7 +22,10 @@ _TIMESPEC = struct.Struct("qq")
 
 
 def find_overdue(process: int, now_ns: int) -> list[int]:
-    """Return the threads that wait for a deadline before `now_ns`. Raises ProcessLookupError."""
+    """Return the threads that are still in a futex wait whose deadline is earlier than `now_ns`.
+
+    Raises ProcessLookupError if the process has exited.
+    """
     return [thread for thread in ptrace.list_threads(process) if _is_overdue(thread, now_ns)]
 
 

@@ -15,7 +15,7 @@ from splitbrain.harness.worlds.conformance.suite import ALL_LINKS, PROBE_PORT, P
 
 
 class BlockingClient:
-    """A blocking client of the probe, which dials the given address as most client libraries do."""
+    """A test client with blocking sockets. Like most client libraries, it opens its own connection."""
 
     def __init__(self, address: str) -> None:
         self._socket = socket.create_connection((address, PROBE_PORT), timeout=suite.PATIENCE_SECONDS)
@@ -41,7 +41,7 @@ class BlockingClient:
 
 
 class AsyncClient:
-    """An async client of the probe."""
+    """A test client that uses asyncio to query the test program on a node."""
 
     def __init__(self, address: str) -> None:
         self._address = address

@@ -73,7 +73,10 @@ async def a_trap_cuts_the_power_exactly_at_its_step(probes: Probes) -> None:
 
 
 async def _crash_during_sync(probes: Probes, step: CrashStep) -> str:
-    """Append "y" and sync it with a crash point at `step`. Return what is left of the "y" after a restart."""
+    """Append "y" to n1's file, and cut the power at `step` of the sync.
+
+    Restart n1, and return the part of the appended text that survived.
+    """
     sprung = asyncio.Event()
     await probes.ask("n1", "append", "x")
     assert await probes.ask("n1", "sync") is None, "a crash point must trigger only once"

@@ -261,7 +261,7 @@ async def kill_catches_up_with_processes_that_keep_forking(probes: Probes) -> No
 
 
 async def _count_forks(probes: Probes) -> int:
-    """Return how many times the runaway process on n1 has forked so far."""
+    """Return how many times the test process on n1, which forks endlessly, has forked so far."""
     try:
         return len(await probes.cluster.read("n1", "data/hops"))
     except FileNotFoundError:

@@ -245,7 +245,8 @@ def check(*needs: str) -> Callable[[Callable[[Probes], Awaitable[None]]], None]:
 
 
 class Probes:
-    """A client that starts the probe on a cluster's nodes and sends it requests."""
+    """A client that starts the suite's test program (the probe) on a cluster's nodes, and sends it
+    requests."""
 
     def __init__(self, cluster: Cluster, probe: Sequence[str] | None = None) -> None:
         self.cluster = cluster
@@ -315,7 +316,8 @@ class Probes:
     async def links_that_pass(self, at_least: Collection[Link]) -> set[Link]:
         """Send datagrams over every link, and return the links on which they arrive.
 
-        Waits up to `PATIENCE_SECONDS` for the links in `at_least`, and then `SILENCE_SECONDS` for any others.
+        `at_least` has the links that are expected to work. This waits up to `PATIENCE_SECONDS` for their
+        datagrams, and then `SILENCE_SECONDS` longer in case others arrive too.
         """
         self._rounds += 1
         tag = f"round {self._rounds} from "

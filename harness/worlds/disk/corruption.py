@@ -35,8 +35,10 @@ def rot(path: str, size: int) -> str | None:
 
 
 def misdirect(path: str, size: int) -> str | None:
-    """Move one sector in the first `size` bytes over another, and zero its place. Return a description, or
-    None."""
+    """Copy one random sector of the file over another, and fill the source sector with zeros.
+
+    Both lie in the first `size` bytes. Returns a description of the damage, or None if the file is too short.
+    """
     sectors = (size - TAIL_BYTES) // SECTOR_BYTES
     if sectors < 2:
         return None

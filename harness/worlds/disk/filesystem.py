@@ -140,8 +140,10 @@ class FileSystem:
         self._forget_nodes()
 
     def sync(self, node: int, until: float) -> None:
-        """Make durable the file's writes up to the time `until`, and the directory operations that affected
-        it."""
+        """Make the file's writes up to the time `until` durable, as fsync does.
+
+        Directory operations on the file, such as its creation or renaming, become durable too.
+        """
         file = self._get_file(node)
         file.content.sync(until)
         self._names.sync(file.last)
@@ -237,8 +239,10 @@ class FileSystem:
     def _hide_link(
         self, directory: _File, name: str, path: str
     ) -> tuple[Callable[[], object], Callable[[], object]]:
-        """Move a link to `REMOVED_DIRECTORY`. Return one function that restores it, and one that deletes it
-        for good."""
+        """Remove a directory entry in a way that can be undone, by moving it to a hidden directory.
+
+        Returns two functions. The first restores the entry, and the second deletes it permanently.
+        """
         file, _ = self._find_entry(directory, name)
         inode = os.lstat(path).st_ino
         with suppress(FileExistsError):

@@ -97,7 +97,7 @@ class Request(NamedTuple):
 
 
 class DelayedResponse(NamedTuple):
-    """A response that is delayed by `seconds`."""
+    """A response to a FUSE request that is sent only after `seconds`, to simulate a slow disk."""
 
     seconds: float
     finish: Callable[[], bytes]

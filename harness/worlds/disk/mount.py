@@ -114,16 +114,22 @@ class Disk:
         self._condition = condition
 
     def set_trap(self, step: CrashStep, cut: Callable[[], None]) -> None:
-        """Set a crash point: call `cut`, on the disk's thread, at `step` of the next fsync."""
+        """Arrange for a power cut during the next fsync.
+
+        When that fsync reaches `step`, the callback `cut` is called on the disk's thread.
+        """
         self._call_on_thread(lambda: self._arm(_CrashPoint(step, cut)))
 
     def clear_trap(self) -> None:
-        """Remove the crash point. It may already have triggered (`has_no_power`)."""
+        """Cancel the power cut that `set_trap` scheduled. If it has already happened, `has_no_power` is
+        true."""
         self._call_on_thread(lambda: self._arm(None))
 
     def _unmount(self) -> None:
-        """Unmount the disk. This writes back dirty mapped pages, so the disk's thread must be free to
-        serve."""
+        """Unmount the disk.
+
+        The kernel then writes back modified mmap pages, so the disk's thread must not be blocked.
+        """
         if self._mounted:
             self._mounted = False
             linux.unmount(self._path)

@@ -87,7 +87,10 @@ class UnsyncedWrites:
             self._commit_oldest()
 
     def _commit_oldest(self) -> None:
-        """Make the oldest change durable, and forget the dropped changes that it overlaps."""
+        """Make the oldest unsynced change durable.
+
+        If it overlaps writes that a failed fsync lost, a power cut will not undo those writes either.
+        """
         change = self._changes.popleft()
         end = change.offset + max(change.length, len(change.before))
         self._dropped = [
@@ -95,7 +98,7 @@ class UnsyncedWrites:
         ]
 
     def drop(self) -> None:
-        """Mark all unsynced changes as dropped, after a failed fsync."""
+        """Record that an fsync failed: the unsynced changes stay readable, but a power cut will undo them."""
         self._write_back(time.monotonic())
         self._dropped += self._changes
         self._changes.clear()
@@ -104,8 +107,10 @@ class UnsyncedWrites:
         return bool(self._changes or self._dropped)
 
     def lose(self, file: int, random: Random, some: bool = True) -> None:
-        """Roll the file back to a state that a power cut could leave. Unless `some`, no unsynced change
-        survives."""
+        """Roll the file back to a state that a power cut could leave.
+
+        If `some` is true, a random part of the unsynced changes survives. Otherwise all of them are lost.
+        """
         self._write_back(time.monotonic())
         survivors = random.randrange(len(self._changes) + 1) if some else 0
         while len(self._changes) > survivors:
@@ -124,7 +129,10 @@ class UnsyncedWrites:
 
 
 def _tear(file: int, change: _Change, written: bytes, random: Random) -> None:
-    """Reapply a random part of an undone write: a prefix of an append, or some sectors of an overwrite."""
+    """Simulate a torn write, by writing only a random part of the bytes `written` to the file.
+
+    An append keeps a prefix of its bytes. An overwrite keeps a random subset of its sectors.
+    """
     if change.offset + len(written) > change.size:
         _write(file, written[: random.randrange(len(written) + 1)], change.offset)
         return
@@ -178,8 +186,10 @@ class DirectoryJournal:
             self._commit_oldest()
 
     def lose(self, random: Random, some: bool = True) -> None:
-        """Undo a random suffix of the unsynced operations, as a power cut does. Unless `some`, undo them
-        all."""
+        """Undo unsynced directory operations, newest first, as a power cut does.
+
+        If `some` is true, a random number of them is undone. Otherwise all of them are.
+        """
         self._write_back(time.monotonic())
         survivors = random.randrange(len(self._steps) + 1) if some else 0
         while len(self._steps) > survivors:

@@ -38,7 +38,7 @@ _POLL_SECONDS = 0.1
 
 @dataclass(frozen=True)
 class ContainerInfo:
-    """The description of an adopted container, taken at the start of the run."""
+    """The description of an existing container that serves as a node, taken at the start of the run."""
 
     id: str
     name: str
@@ -108,10 +108,10 @@ class AdoptedCluster(ContainerCluster):
         return path if kind == "unix" else _USUAL_SOCKET
 
     def _check_exclusive(self) -> None:
-        """Raise SetupError if another run has adopted one of these containers.
+        """Raise SetupError if another run is using one of these containers.
 
-        Each run creates its hub before it checks, so two simultaneous runs may both fail, but never both
-        proceed.
+        Each run creates its helper container (the hub) first, and then looks for those of other runs. Two
+        simultaneous runs may therefore both fail, but never both proceed.
         """
         with self._engine.translate_errors("list containers"):
             hubs = self._engine.api.containers(all=True, filters={"label": ADOPTED})
@@ -155,8 +155,10 @@ class AdoptedCluster(ContainerCluster):
             self._engine.close()
 
     def _await_restoration(self) -> None:
-        """Wait until the hub has undone all faults, verify that the containers are running, and remove the
-        hub."""
+        """Wait until the helper container (the hub) has undone all faults.
+
+        Then verify that the nodes' containers are running, and remove the hub.
+        """
         for address in self._addresses.values():
             dial_guard.release(f"{address}.")
         for attached in self._attached.values():
@@ -240,7 +242,10 @@ class AdoptedCluster(ContainerCluster):
                 await self._locate(node)
 
     async def _locate(self, node: str) -> None:
-        """Look up the node's current address, and tell the hub to apply the faults to its current ports."""
+        """Look up the container's IP address and bridge ports, which may change when it restarts.
+
+        The active network faults are then applied to the new ports.
+        """
         container = await run_on_thread(self._inspect, node)
         if address := container["NetworkSettings"]["Networks"][self._found[node].networks[self._network]][
             "IPAddress"
@@ -321,7 +326,10 @@ class AdoptedCluster(ContainerCluster):
 
 
 def _disconnect_clients(starting: asyncio.Task[Any], node: str) -> None:
-    """Fail the clients that shared the network of a node that has stopped."""
+    """Make all calls fail on the clients that used the network of `node`, whose container has stopped.
+
+    `starting` is the finished task that started the process in which those clients run.
+    """
     if not starting.cancelled() and starting.exception() is None:
         starting.result().disconnect(f"{node} has ended, and the network of its container with it")
 

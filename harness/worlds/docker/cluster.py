@@ -39,7 +39,7 @@ _NETWORK_ATTEMPTS = 20
 
 
 class _ProbeResult(NamedTuple):
-    """The result of testing which of the world's features an engine's host supports."""
+    """The result of testing which faults the machine that runs the Docker engine supports."""
 
     shaped_by: str
     clocks_missing: str | None
@@ -156,8 +156,10 @@ class Docker:
             return _probed[engine.url]
 
     def _run_probe(self, engine: Engine, what: str, rights: Mapping[str, Sequence[str]]) -> Any:
-        """Run the hub's probe `what` in a temporary container with the given privileges, and return its
-        result."""
+        """Test which faults the engine's host supports, in a temporary container, and return the result.
+
+        `what` selects the test: "probe" or "disks". `rights` are the container's privileges.
+        """
         own = images.build_default(engine, self.tell)
         command, host = own.module_command("hub", what), {"network_mode": "none", **rights}
         hub = engine.start(uuid.uuid4().hex[:8], HUB, own.name, command, host=host)

@@ -19,7 +19,10 @@ _TOKEN = re.compile(r"\*\*/?|\\.|\[(?:\\.|[^\]\\])+\]|.")
 
 
 def list_context_files(dockerfile: Path) -> Iterator[str]:
-    """Yield the context's files and directories, relative to it. Raises SetupError for a bad pattern."""
+    """Yield the files and directories of the Docker build context that .dockerignore does not exclude.
+
+    The paths are relative to the Dockerfile's directory. Raises SetupError for a bad pattern.
+    """
     rules = _read_rules(dockerfile)
     context = dockerfile.parent
 
@@ -44,7 +47,11 @@ def _is_either_prefix(one: str, other: str) -> bool:
 
 
 def _read_rules(dockerfile: Path) -> list[tuple[re.Pattern[str], str | None]]:
-    """Return each pattern, and for an exception the literal text that it starts with."""
+    """Parse the .dockerignore file into a list of (regular expression, prefix) pairs.
+
+    The prefix is None for an ordinary pattern. For a `!` pattern, it is the text before the first wildcard:
+    `!src/*.py` has "src/".
+    """
     candidates = (dockerfile.with_name(name) for name in (f"{dockerfile.name}.dockerignore", ".dockerignore"))
     if (file := next((one for one in candidates if one.is_file()), None)) is None:
         return []

@@ -40,10 +40,10 @@ _CONFLICT = 409
 
 
 class Engine:
-    """A client of the engine that DOCKER_HOST names, or else of the `docker` command's current context.
+    """A client of the Docker engine.
 
-    The constructor raises SetupError if the engine is unusable, and so do most methods if it refuses a
-    request.
+    It connects to DOCKER_HOST if that is set, and otherwise uses the `docker` command's current context. The
+    constructor raises SetupError if the engine is unusable. Most methods do so if it refuses a request.
     """
 
     def __init__(self) -> None:
@@ -77,8 +77,10 @@ class Engine:
         self.api.close()
 
     def _check_platform(self) -> None:
-        """Raise SetupError unless the engine has this machine's OS and architecture, which the bundle
-        requires."""
+        """Raise SetupError unless the engine has this machine's OS and architecture.
+
+        They must match because this machine's programs are copied into the containers.
+        """
         with self.translate_errors("report its version"):
             there = self.api.version()
         here = {"x86_64": "amd64", "aarch64": "arm64"}.get(platform.machine(), platform.machine())

@@ -22,13 +22,15 @@ one."""
 
 
 def decode_note(noted: bytes) -> str:
-    """Decode the contents of a note's file."""
+    """Return the container start time that is stored in the contents of a `FaultNote` file, or ""."""
     return noted.decode().rstrip()
 
 
 class FaultNote:
-    """The fault record of one container. Opening it takes an exclusive lock, and waits for any other
-    holder."""
+    """A file which records that a container was killed or paused, so that this can be undone later.
+
+    It holds the container's start time. The constructor blocks until it has an exclusive lock on the file.
+    """
 
     def __init__(self, container: str) -> None:
         self._file = os.open(f"{DIRECTORY}/{container}", os.O_RDWR | os.O_CREAT)
@@ -51,9 +53,11 @@ class FaultNote:
 
 
 def undo(engine: Any, container: str, started: str) -> bool:
-    """Unpause or start the container if its start time is still `started`. Return whether that was needed.
+    """Unpause or start a container that a fault has paused or killed. Return whether anything was done.
 
-    `engine` is the SDK's client or a `local.LocalEngine`, whose exceptions propagate.
+    `started` is the container's start time before the fault. If that has changed, the container was restarted
+    since, and is left alone. `engine` is the SDK's client or a `local.LocalEngine`, whose exceptions
+    propagate.
     """
     state = engine.inspect_container(container)["State"]
     if state["StartedAt"] != started:

@@ -140,7 +140,10 @@ def _is_port(interface: str) -> bool:
 
 
 def _serve_adopted(control: socket.socket, name: str, switch: Switch | None = None) -> None:
-    """Serve the harness, then restore the adopted containers and remove the hub's own container."""
+    """Handle the harness's requests for a run on existing containers, and clean up when it disconnects.
+
+    The cleanup restarts or unpauses those containers, and then removes this process's own container, `name`.
+    """
     serve(control, switch)
     engine = LocalEngine()
     for attempt in range(_ATTEMPTS):
@@ -167,8 +170,11 @@ def _undo(engine: LocalEngine, container: str) -> bool:
 
 
 def sweep() -> None:
-    """Print the runs that have rules here as a line of JSON, then read a line of runs whose rules to
-    remove."""
+    """Remove the firewall rules and netem queues that dead runs have left on this host.
+
+    First prints a JSON list of all runs that have rules. Then reads from stdin a JSON list of the runs to
+    clean up.
+    """
     nft = Nftables()
     runs = re.findall(rf"^table bridge {_TABLE}(\w+)$", nft.run("list tables"), re.MULTILINE)
     sys.stdout.write(json.dumps(runs) + "\n")

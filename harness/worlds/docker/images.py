@@ -39,7 +39,7 @@ LOADER_LABEL = "splitbrain.loading"
 
 @dataclass(frozen=True)
 class Image:
-    """A built image, and how to run the bundled Python in it."""
+    """A built Docker image, with the commands that run the copy of Python that splitbrain put into it."""
 
     name: str
     prefix: str
@@ -72,8 +72,10 @@ class Image:
 
 
 def build_default(engine: Engine, report: Callable[[str], None]) -> Image:
-    """Return the default image, which has only this machine's files and this project's agent. Builds it if
-    needed."""
+    """Return the default Docker image, and build it first if needed.
+
+    It has no base image. It consists of files from this machine: Python, basic tools and splitbrain.
+    """
     try:
         sources, programs = bundle.list_sources(), bundle.list_programs()
         name = f"{_OWN}:{bundle.fingerprint([*programs, *sources])}"
@@ -115,9 +117,10 @@ def add_packages(engine: Engine, base: Image, names: Sequence[str], report: Call
 
 
 def extend_foreign(engine: Engine, base: Image, wanted: str, report: Callable[[str], None]) -> Image:
-    """Return a third-party image with the files of the default image `base` added under `bundle.PREFIX`.
+    """Return a copy of the user's image `wanted`, with Python and splitbrain added to it.
 
-    `wanted` is an image name, or the path of a Dockerfile or its directory.
+    `wanted` is an image name, or the path of a Dockerfile or its directory. The added files are copied from
+    the default image `base` to the directory `bundle.PREFIX`.
     """
     path = Path(wanted)
     if path.is_dir() and (path / "Dockerfile").exists():

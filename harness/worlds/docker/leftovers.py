@@ -69,8 +69,10 @@ def _remove_cuts(engine: Engine) -> Iterator[str]:
 
 
 def _undo_faults(engine: Engine, hub: str) -> Iterator[str]:
-    """Restart or unpause the adopted containers that a dead hub's notes list (`faults`), and yield a line for
-    each."""
+    """Restart or unpause the user's containers that a killed run left stopped. Yield a description of each.
+
+    `hub` is that run's helper container, whose files record the affected containers.
+    """
     try:
         archive = engine.get_archive(hub, faults.DIRECTORY)
     except Exception as error:

@@ -37,7 +37,8 @@ class ContainerCluster(DiskFaultCluster):
     def __init__(
         self, engine: Engine, own: images.Image, run_name: str, nodes: Sequence[str], directory: Path
     ) -> None:
-        """`own` is the image for the hub and the clients."""
+        """Set up the cluster's state. `own` is the image for the helper container (the hub) and the
+        clients."""
         super().__init__(nodes, directory)
         self.run_name = run_name
         self._engine = engine
@@ -65,8 +66,10 @@ class ContainerCluster(DiskFaultCluster):
             raise SetupError(f"logs cannot be written to {self._directory}: {error}") from error
 
     async def _open_hub(self, *arguments: str, labels: Mapping[str, str] | None = None, **host: Any) -> None:
-        """Start the hub. It must be the first container, because `clean` takes a run without a hub for
-        dead."""
+        """Start the hub, the helper container that injects network faults.
+
+        It must be the run's first container, because `clean` assumes that a run without a hub is dead.
+        """
         host = {"network_mode": "host", "cap_add": ["NET_ADMIN", "NET_RAW"], **host}
         command = self._own.module_command("hub", *arguments)
         end, self._hub_network = await run_on_thread(
@@ -88,7 +91,8 @@ class ContainerCluster(DiskFaultCluster):
     def _start(
         self, role: str, image: str, command: Sequence[str], **settings: Any
     ) -> tuple[HarnessEnd, Any]:
-        """Start one of the run's containers, and return the harness's end of its stream and its greeting."""
+        """Start one of the run's containers. Return the connection to it, and the first message that it
+        sent."""
         return self._await_greeting(self._attach(role, image, command, **settings), self._name(role))
 
     def _await_greeting(self, attached: AttachedStreams, name: str) -> tuple[HarnessEnd, Any]:
@@ -205,8 +209,10 @@ class ContainerCluster(DiskFaultCluster):
         return {}
 
     def _start_clients(self, at: str | None) -> AttachedStreams:
-        """Start a client host container. It mounts this machine's libraries, since a client may import any of
-        them."""
+        """Start the container in which clients run.
+
+        It mounts this machine's libraries, since a client may import any of them.
+        """
         role = "clients" if at is None else f"clients-at-{at}"
         if role in self._attached:  # an earlier one has exited; its name is free once it is removed
             self._engine.await_removal(self._attached[role].container)

@@ -33,8 +33,11 @@ Shapes = Sequence[tuple[Mapping[str, Any], Sequence[Link]]]
 
 
 def describe_shaper() -> str:
-    """Return "netem", or the fallback and the reason for it. Call this only in a private network
-    namespace."""
+    """Return the name of the mechanism that delays and drops packets here.
+
+    This is "netem" if that works. Otherwise the text names the user-space switch, and says why netem is
+    unavailable. Call this only in a private network namespace.
+    """
     missing = netem.why_unavailable()
     return "netem" if missing is None else f"splitbrain's own switch, since {missing}"
 
@@ -48,7 +51,7 @@ class Port(NamedTuple):
 
 
 class Bridge:
-    """The fault state of the links on a bridge. Nodes are identified by number."""
+    """The injector of network faults between the nodes on a Linux bridge. Nodes are identified by number."""
 
     def __init__(self, table: str, ports: Sequence[Sequence[Port]], switch: Switch | None = None) -> None:
         """`ports` lists the ports of each node. Without `switch`, one is created on demand.
@@ -98,10 +101,10 @@ class Bridge:
             self._update_switch()
 
     def shape(self, shapes: Shapes) -> None:
-        """Apply `shapes`, and unshape all other links.
+        """Apply loss, delay and the like to the links in `shapes`, and return all other links to normal.
 
-        During the change packets may be duplicated, and only queued ones are lost. Raises NftablesError or
-        OSError, after which the state of the links is unknown.
+        During the change, packets may be duplicated, and packets that are waiting in a queue may be lost.
+        Raises NftablesError or OSError, after which the state of the links is unknown.
         """
         self._queues = self._install_queues(shapes)
         self._shapes = shapes
@@ -112,7 +115,10 @@ class Bridge:
             self._switch.configure([])
 
     def expect_restart(self, node: int) -> None:
-        """Announce that the node is about to start with new ports, which are blocked until `set_ports`."""
+        """Prepare for a restart of the node, which gives it new bridge ports.
+
+        The new ports are blocked until they are registered with `set_ports`.
+        """
         if not self._expected:
             self._known = {name for _, name in socket.if_nameindex()}
         self._expected.add(node)
@@ -162,7 +168,7 @@ class Bridge:
         return chosen
 
     def _update_switch(self) -> None:
-        """Have the switch forward the links that are shaped and not cut."""
+        """Tell the user-space switch which links to delay or degrade. Links that are cut are left out."""
         if self._switch is None:
             self._switch = Switch()
         cut = set(self._cut)

@@ -57,12 +57,15 @@ def is_supported_on(interface: str) -> bool:
 
 
 def handle_for(name: str) -> str:
-    """Return the qdisc handle that is derived from `name`. It identifies the queues for later removal."""
+    """Hash `name` to a qdisc handle for `tc`.
+
+    The same name always gives the same handle, so that the queues can be found and removed later.
+    """
     return f"{zlib.crc32(name.encode()) % 0x7FFF + 1:x}"
 
 
 def default_class(handle: str) -> str:
-    """Return the class id of the default queue, which does not shape."""
+    """Return the `tc` class id of the default queue, which passes packets without loss or delay."""
     return f"{handle}:1"
 
 
@@ -161,7 +164,7 @@ def _netem_arguments(shape: Shape) -> str:
 
 
 def _table_name(late: float) -> str:
-    """Return the name of the delay table in which the fraction `late` of packets has a uniform delay."""
+    """Return the file name of the netem distribution table that delays the fraction `late` of all packets."""
     return f"late{round(late * _TABLE_ENTRIES)}"
 
 

@@ -64,7 +64,10 @@ _ETH_P_IP, _ETH_P_IPV6 = b"\x08\x00", b"\x86\xdd"
 
 
 class Switch:
-    """A handle on the switch process. The constructor forks, so call it before starting any threads."""
+    """A handle on the child process that delays and drops packets when the kernel has no netem.
+
+    The constructor forks, so call it before starting any threads.
+    """
 
     def __init__(self) -> None:
         ours, theirs = socket.socketpair()
@@ -218,7 +221,10 @@ def _corrupt_frame(frame: bytes) -> bytes | None:
 
 @contextmanager
 def _ignore_missing_port() -> Iterator[None]:
-    """Suppress ENODEV: a port disappears with its node's network, and then needs no forwarding."""
+    """Suppress ENODEV errors in the block.
+
+    A bridge port disappears when its node's network is destroyed, and then has no packets to forward.
+    """
     try:
         yield
     except OSError as error:

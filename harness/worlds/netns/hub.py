@@ -58,7 +58,7 @@ PREFIX_LENGTH = 24
 
 
 class NodeSpec(TypedDict):
-    """The description of one node in the boot request."""
+    """The settings with which the harness asks this process to create one node."""
 
     name: str
     directory: str
@@ -123,9 +123,10 @@ def _probe() -> NoReturn:
 
 
 def boot(parent: int, nodes: Sequence[NodeSpec], hosts: str | None = None) -> Hub:
-    """Create the world, and return in its pid 1. The calling process waits outside and never returns.
+    """Create the namespaces and the nodes, and return the `Hub` that connects them.
 
-    Raises Impossible in either process.
+    This forks, and returns only in the child, which is pid 1 of the new pid namespace. The parent waits for
+    the child and then exits. Either process may raise UnsupportedError.
     """
     linux.die_with_parent()
     if os.getppid() != parent:
@@ -156,9 +157,9 @@ def boot(parent: int, nodes: Sequence[NodeSpec], hosts: str | None = None) -> Hu
 def _enter_user_namespace() -> None:
     """Become root of a new user namespace.
 
-    Root maps all ids, to keep its access to other users' files. Any other user, or a root without that
-    privilege, maps only its own id. The privilege is needed in the parent namespace, so a child process that
-    stays there writes the maps.
+    If the caller is root, all user ids are mapped into the namespace, so that it keeps its access to other
+    users' files. If it is not, or the kernel refuses, only the caller's own id is mapped. Mapping ids needs a
+    privilege in the parent namespace, so a child process stays there to write the maps.
     """
     alone = IdMaps(f"0 {os.geteuid()} 1", f"0 {os.getegid()} 1", "deny")
     choices = [_map_all_ids(), alone] if os.geteuid() == 0 else [alone]
@@ -203,7 +204,7 @@ def _map_all_ids() -> IdMaps:
 
 
 def _write_id_maps(process: Path, choices: Sequence[IdMaps]) -> None:
-    """Write the first of `choices` that the kernel permits."""
+    """Set the process's uid and gid maps. Try each of `choices` in order, until the kernel accepts one."""
     for maps in choices:
         try:
             if maps.setgroups is not None:
@@ -217,8 +218,10 @@ def _write_id_maps(process: Path, choices: Sequence[IdMaps]) -> None:
 
 
 def _fork_node(node: NodeSpec) -> tuple[int, int]:
-    """Fork the node's init. Return its pid, and a pipe that yields null when it is ready, or [errno,
-    message]."""
+    """Fork the node's init process, and return its pid and the read end of a pipe.
+
+    The init writes JSON to the pipe: null when it is ready, or [errno, message] if it failed.
+    """
     ready_read, ready_write = os.pipe()
     own = os.open("/proc/self/ns/pid", os.O_RDONLY)
     with _explain_refusal("make a pid namespace for a node"):
@@ -318,7 +321,10 @@ def _open_bridge(nodes: int) -> Bridge:
 
 
 class Hub:
-    """The bridge that connects the nodes, and the server of the hub's requests. Runs in the world's pid 1."""
+    """The central process of a `netns` cluster, which owns the bridge between the nodes.
+
+    It handles the harness's requests, such as cutting links. It is pid 1 of the outermost pid namespace.
+    """
 
     def __init__(self, nodes: Sequence[NodeSpec]) -> None:
         started = [_fork_node(node) for node in nodes]
@@ -334,8 +340,10 @@ class Hub:
     def start_clients(
         self, at: int | None, argv: Sequence[str], env: Mapping[str, str], fds: Sequence[int]
     ) -> None:
-        """Start a client host outside every node's pid namespace, so that kills and pauses do not affect
-        it."""
+        """Start the process in which clients run.
+
+        It is outside every node's pid namespace, so that killing or pausing a node does not affect it.
+        """
         sock, log = fds
         actions = [
             (os.POSIX_SPAWN_DUP2, log, 1),
@@ -408,7 +416,10 @@ def _mac_address(node: int) -> str:
 
 @contextmanager
 def _explain_refusal(action: str) -> Iterator[None]:
-    """Convert an OSError in a boot step into Impossible, with a remedy. `action` describes the step."""
+    """Convert an OSError in the block into an UnsupportedError that suggests a remedy.
+
+    `action` says what was attempted, such as "make a user namespace".
+    """
     try:
         yield
     except OSError as error:

@@ -134,7 +134,10 @@ class _Clients:
         return [name for name in dir(kind) if name[0] != "_" and callable(getattr(kind, name))]
 
     async def _release_slot(self, thread: _WorkerThread, made: asyncio.Future[Any]) -> None:
-        """Release a construction slot once the client is created or its constructor blocks on I/O."""
+        """Let the next client be constructed, once this one's constructor has finished or is blocked on I/O.
+
+        A semaphore limits how many constructors use the CPU at a time.
+        """
         ran, before = thread.cpu_seconds(), -1.0
         while not made.done() and ran > before:
             await asyncio.wait([made], timeout=_IDLE_SECONDS)
@@ -169,7 +172,8 @@ class _Clients:
 
 
 def _discard(thread: _WorkerThread, made: asyncio.Future[Any]) -> None:
-    """Close a client whose creation was cancelled, if it was created after all, and stop its thread."""
+    """Clean up after a client's creation was cancelled: stop its thread, and close the client if it
+    exists."""
     if not made.cancelled() and made.exception() is None:
         _close_on_thread(thread, made.result())
     thread.stop()

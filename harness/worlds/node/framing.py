@@ -59,9 +59,10 @@ class Stream(Protocol):
 
 
 class HarnessEnd:
-    """A relay between a `Stream` and `socket`, which `real.control` uses.
+    """The harness's end of a tunnel that carries control messages to a node over a byte stream.
 
-    Its two threads exit when either side closes.
+    The harness sends and receives the messages on the attribute `socket`. Two threads relay them to and from
+    the stream, and exit when either side closes.
     """
 
     def __init__(self, stream: Stream) -> None:

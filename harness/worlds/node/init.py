@@ -76,14 +76,19 @@ SpawnAs = Callable[[str, list[str], dict[str, str], list[int]], int]
 
 
 class FaultHandler(Protocol):
-    """A handler for the additional fault requests of a particular world."""
+    """A plug-in for a node's init process that handles the faults specific to one world, such as power
+    cuts."""
 
     has_disk: bool
     """Whether the init serves the node's FUSE file system. If so, it must not block while a program loads."""
 
     @property
     def has_no_power(self) -> bool:
-        """Whether a crash point has cut the power. Exits count as expected until the "lose" request."""
+        """Whether a crash point has cut the node's power.
+
+        If so, process exits are not reported as crashes, until the "lose" request has completed the power
+        cut.
+        """
         ...
 
     def handle_request(self, request: dict[str, Any]) -> object:
@@ -100,7 +105,10 @@ class Refused(Exception):
 
 
 def enter(name: str, directory: str) -> None:
-    """Make the calling process (already pid 1 of its namespace) the init of the node. Raises OSError."""
+    """Give the calling process the node's own namespaces, host name and working directory.
+
+    The process must already be pid 1 of a new pid namespace. Raises OSError.
+    """
     linux.unshare(linux.CLONE_NEWNET | linux.CLONE_NEWNS | linux.CLONE_NEWUTS | linux.CLONE_NEWIPC)
     linux.mount("proc", "/proc", "proc")
     socket.sethostname(name)
@@ -293,7 +301,8 @@ class _Node:
         return next((pid for pid, known in self._ids.items() if known == process_id), None)
 
     def _list_background_processes(self) -> list[str]:
-        """Return the names of background processes: those that were not spawned by a request."""
+        """Return the names of the node's processes that the harness did not start directly, such as
+        daemons."""
         spawned = {str(pid) for pid in self._ids}
         names: dict[str, str] = {}
         for pid, thread, state in _list_threads():

@@ -15,7 +15,10 @@ _DATAGRAM_BYTES_MAX = 256
 
 
 class LinkProbe:
-    """One UDP socket on a port that the kernel chooses. Raises OSError if it cannot be opened."""
+    """A UDP socket that sends and counts test datagrams, to check which links between nodes work.
+
+    The kernel chooses its port. Raises OSError if it cannot be opened.
+    """
 
     def __init__(self) -> None:
         self._socket = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)

@@ -44,10 +44,10 @@ class PowerAndDisk:
     has_disk = True
 
     def __init__(self, directory: str, silence: Callable[[bool], None] | None = None) -> None:
-        """`directory` is the directory that the disk covers.
+        """Prepare a faulty disk that will be mounted over `directory`.
 
-        `silence(True)` disconnects the node, and `silence(False)` reconnects it. By default, they set its
-        network interface down and up.
+        `silence(True)` must disconnect the node from the network, and `silence(False)` must reconnect it. The
+        default sets its network interface down and up.
         """
         self._disk = Disk(directory)
         self._silence = silence or _set_interface_down

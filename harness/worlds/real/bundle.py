@@ -56,7 +56,8 @@ def python_path() -> str:
 
 
 def list_sources(*packages: str) -> list[str]:
-    """Return the source files of the given splitbrain packages, by default of all that nodes need."""
+    """Return the source files of the given splitbrain packages. The default is every package that nodes
+    need."""
     return sorted(
         file for package in packages or _PACKAGES for file in _list_files(str(ROOT / "splitbrain" / package))
     )
@@ -64,7 +65,10 @@ def list_sources(*packages: str) -> list[str]:
 
 @cache
 def list_programs() -> tuple[str, ...]:
-    """Return the files of Python and the tools, without the shared libraries that they need."""
+    """Return the paths of the files to copy to nodes: Python, its standard library, a shell and basic tools.
+
+    The shared libraries that they need are not included.
+    """
     found = [path for name in _PROGRAMS if (path := shutil.which(name))]
     if shutil.which("sh") is None:
         raise MissingFileError("there is no sh on this machine")
@@ -152,7 +156,7 @@ def _is_binary(path: str) -> bool:
 
 
 def _find_libnftables() -> str:
-    """Return the path of libnftables. Raises Lacking if it is not installed."""
+    """Return the path of libnftables. Raises MissingFileError if it is not installed."""
     try:
         ctypes.CDLL("libnftables.so.1")
     except OSError as error:

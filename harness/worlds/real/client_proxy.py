@@ -31,7 +31,10 @@ _OUTCOMES = {
 
 
 class ClientHost:
-    """The harness's connection to one client host process. It is bound to the event loop that created it."""
+    """The harness's connection to a process that runs clients inside the cluster's network.
+
+    Use it only on the event loop that created it.
+    """
 
     def __init__(
         self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, log: Path, path: Sequence[str]

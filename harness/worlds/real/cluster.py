@@ -30,7 +30,10 @@ _LOG_CHECK_SECONDS = 0.1
 
 
 class RealCluster(ABC):
-    """The base class of clusters that control each node through its init. Bound to one event loop."""
+    """The base class of clusters of real processes.
+
+    Each node has an init process (pid 1) that executes the cluster's requests. Use it on one event loop only.
+    """
 
     capabilities: frozenset[str]
 
@@ -66,7 +69,10 @@ class RealCluster(ABC):
             self._limit_logs()
 
     def _limit_logs(self) -> None:
-        """Cut oversized logs, periodically while any node runs. Processes write to them directly."""
+        """Shorten the logs that are over the size limit, and schedule the next check if any node is running.
+
+        Polling is necessary because the processes write to their logs directly.
+        """
         running = [node for node, host in self._hosts.items() if host.running]
         for node in running:
             node_logs.cut(self.log(node))
@@ -106,7 +112,10 @@ class RealCluster(ABC):
         return await self._hosts[node].read_clock_offset()
 
     async def _kill_nodes(self) -> None:
-        """Kill all processes and close the channels. Pending output reaches the logs before the responses."""
+        """Kill the processes on all nodes, and close the control connections.
+
+        A node responds to the kill only after its remaining output has reached the log.
+        """
         with suppress(TimeoutError):
             async with asyncio.timeout(_SHUTDOWN_SECONDS):
                 kills = (host.request({"op": "kill"}) for host in self._hosts.values())
@@ -180,8 +189,11 @@ class RealCluster(ABC):
     async def _reset_connections(
         self, node: str, peers: Sequence[str], spared: Sequence[int]
     ) -> Sequence[Connection]:
-        """Have the node's init reset the connections. On a slow host, a new process would outlast the
-        fault."""
+        """Reset the node's TCP connections to `peers`, except those on the `spared` ports, and return them.
+
+        The node's init does this itself, because on a slow host starting a process takes longer than the
+        fault lasts.
+        """
         return await self._hosts[node].reset(peers, spared)
 
     def _all_addresses(self, node: str) -> set[str]:

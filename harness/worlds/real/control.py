@@ -33,7 +33,11 @@ class RequestTimeout(InjectionError):
 
 
 class Channel:
-    """An ordered request-response channel that also receives notices. It owns `sock`, a SEQPACKET socket."""
+    """A control connection on which the harness sends requests, and gets their responses in order.
+
+    The peer may also send unsolicited notices, such as that a process has exited. The channel owns `sock`, a
+    SEQPACKET socket.
+    """
 
     def __init__(
         self,
@@ -294,7 +298,10 @@ class NodeHandle:
         return ended
 
     def _kill_abandoned(self, process: int) -> None:
-        """Kill a process whose spawn request timed out. Requests are ordered, so this covers a late start."""
+        """Kill a process whose spawn request timed out.
+
+        The node handles requests in order, so the kill also works if the process has yet to start.
+        """
         killing = asyncio.create_task(self._channel.request({"op": "kill", "id": process}))
         self._killings.add(killing)
         killing.add_done_callback(self._killings.discard)
@@ -341,7 +348,10 @@ def number_links(links: Iterable[Link], numbers: Mapping[str, int]) -> list[tupl
 def encode_shapes(
     links: Mapping[Link, Shape], numbers: Mapping[str, int]
 ) -> list[tuple[dict[str, float], list[tuple[int, int]]]]:
-    """Encode shaped links for the hub: the fields of each shape, with its links as pairs of node numbers."""
+    """Convert per-link network faults to a JSON-compatible list, with one entry for each distinct `Shape`.
+
+    An entry has the shape's fields, and the links that have this shape as pairs of node numbers.
+    """
     number_links(links, numbers)
     found: dict[Shape, list[tuple[int, int]]] = {}
     for (sender, receiver), shape in links.items():

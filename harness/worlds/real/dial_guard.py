@@ -17,7 +17,8 @@ from splitbrain.harness.worlds import SetupError
 
 
 class InsideSocket(socket.socket):
-    """A socket that was created inside the cluster's network, and is therefore exempt from the guard."""
+    """A socket that was created in the cluster's network, and so may connect to addresses that `guard`
+    forbids."""
 
 
 _DIALLING = ("socket.connect", "socket.sendto", "socket.sendmsg")

@@ -27,8 +27,11 @@ async def run_on_thread(
 async def create_on_thread(
     make: Callable[..., _Result], *arguments: Any, undo: Callable[[_Result], None], threads: Executor
 ) -> _Result:
-    """Run a slow constructor on a thread. On cancellation, return at once and pass a late result to
-    `undo`."""
+    """Call the slow function `make` on a thread, and return the resource that it creates.
+
+    If the caller is cancelled, this does not wait for the thread. Should `make` still succeed, its result is
+    passed to `undo`, which releases it.
+    """
     call = threads.submit(make, *arguments)
 
     def undo_result(made: Future[_Result]) -> None:

@@ -41,9 +41,10 @@ class Sim:
     def __init__(
         self, departures: Mapping[tuple[str, int], Departure] | None = None, *, tells: bool = True
     ) -> None:
-        """`departures` lists the deviations to replay, instead of drawing them at random.
+        """Create the simulated world.
 
-        `tells` enables recording the nodes' protocol steps.
+        `departures` lists the lost, duplicated and delayed events to replay. By default they are drawn at
+        random. If `tells` is true, a trace of the nodes' protocol steps is recorded.
         """
         self.cluster: SimCluster | None = None
         """The most recently opened cluster."""

@@ -25,7 +25,7 @@ PPB = 1_000_000_000
 
 
 class Clock:
-    """One node's clock, and the clock port of its processes."""
+    """The simulated monotonic and wall clocks of one node, which its processes use for time and timers."""
 
     def __init__(self, loop: SimulatedLoop, started_ns: int) -> None:
         """`started_ns` is the initial reading of the monotonic clock."""

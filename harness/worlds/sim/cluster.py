@@ -93,7 +93,11 @@ class SimCluster:
         departures: Departures,
         tells: bool,
     ) -> None:
-        """`tells` enables recording the processes' protocol steps, if their watch supports that."""
+        """Create the simulated nodes.
+
+        If `tells` is true, a trace of their protocol steps is recorded, provided that the program supports
+        it.
+        """
         self.nodes = tuple(nodes)
         self.capabilities = SIM_CAPABILITIES
         self.exits: list[Exit] = []
@@ -279,7 +283,10 @@ class SimCluster:
         self._end_process(at.host.name, status, expected=True)
 
     def _end_process(self, node: str, status: str, *, expected: bool) -> None:
-        """Kill the node's process, if any, then clean up and report the exit in the harness's context."""
+        """Kill the node's process, if there is one, then clean up after it and report its exit.
+
+        The cleanup runs as harness code, even if the dying process made this call.
+        """
         at = self._nodes[node]
         process = at.process
         if process is None:
@@ -358,7 +365,8 @@ class SimCluster:
         return None
 
     def _files_with(self, node: str, record: str) -> list[str]:
-        """Return the names of the node's files that hold records of the kind `record`."""
+        """Return the names of the node's files that hold data of the type `record`. "any" selects all
+        files."""
         at = self._nodes[node]
         return [
             name
@@ -379,7 +387,7 @@ class SimCluster:
         self._disarm(self._nodes[node])
 
     def _handle_disk_step(self, node: str, step: CrashStep, file: str, data: bytes) -> None:
-        """Trigger the crash points that match the step which the node's disk has just reached."""
+        """Cut the node's power if a crash point is set for this `step` of writing `data` to `file`."""
         at = self._nodes[node]
         records = frozenset() if at.watch is None else at.watch.records(node, file, data)
         reached = [trap for trap in at.traps if trap[1] in ("any", *records)]
@@ -434,7 +442,10 @@ class SimCluster:
     # --- Invariant checks and error reports
 
     def _get_watch(self, program: Any) -> Watch | None:
-        """Return the watch that all programs of this type share, or None if the program has none."""
+        """Return the program's invariant checker, or None if it has none.
+
+        All programs of the same class share one checker, which is created on first use.
+        """
         make = getattr(program, "watch", None)
         if make is None:
             return None

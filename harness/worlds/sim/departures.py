@@ -26,7 +26,10 @@ MILLISECOND = 1_000_000
 
 @dataclass(frozen=True, slots=True)
 class Departure:
-    """The deviation of one event: it is lost, duplicated after `delay_ns`, or delayed by `delay_ns`."""
+    """A fault that affects a single event, such as one datagram or one disk sync.
+
+    The event is lost, duplicated after `delay_ns`, or delayed by `delay_ns`.
+    """
 
     kind: Kind
     delay_ns: int = 0
@@ -34,8 +37,10 @@ class Departure:
 
 @dataclass
 class Departures:
-    """The source and record of a run's departures. They are either drawn from the seed or replayed from a
-    list."""
+    """The component that decides which events of a simulation are lost, duplicated or delayed.
+
+    It draws the decisions from the seed, or replays them from a list. It records those that it has made.
+    """
 
     seed: int
     listed: Mapping[tuple[str, int], Departure] | None = None
@@ -44,7 +49,12 @@ class Departures:
     _streams: dict[str, RandomStream] = field(default_factory=dict)
 
     def at(self, place: str, number: int, shape: Shape) -> Departure | None:
-        """Return and record the departure of event `number` at `place`, or None if the event is normal."""
+        """Decide whether one event is lost, duplicated or delayed, and record that. Return None if it is
+        normal.
+
+        For example, `place` "n1>n2 datagram" with `number` 17 means datagram number 17 from n1 to n2. `shape`
+        gives the probabilities.
+        """
         if self.listed is not None:
             departure = self.listed.get((place, number))
         elif shape is ORDINARY:

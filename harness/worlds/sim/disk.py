@@ -85,7 +85,8 @@ class _File:
             self.content = _apply_change(self.content, change)
 
     def make_durable(self, upto: int) -> None:
-        """Make the file's first `upto` changes durable, counted from its creation."""
+        """Make the first `upto` changes in the file's history durable. The count includes those already
+        synced."""
         count = max(0, upto - self.synced)
         for change in self.changes[:count]:
             self.durable = _apply_change(self.durable, change)
@@ -94,8 +95,8 @@ class _File:
 
 
 class Disk:
-    """One node's disk, which outlives the node's processes. `port_for` returns the disk port for a
-    process."""
+    """One node's simulated disk, which outlives the node's processes. A process accesses it through
+    `port_for`."""
 
     def __init__(self, node: str, loop: SimulatedLoop, seed: int, departures: Departures) -> None:
         self.condition: DiskCondition = "ordinary"
@@ -198,8 +199,10 @@ class Disk:
         await asyncio.sleep(duration_ns / 1e9)
 
     def _drop_writes(self, file: _File, count: int) -> None:
-        """Zero random sectors in the durable version of the first `count` unsynced changes, after a failed
-        sync."""
+        """Simulate the data loss of a failed sync: zero random sectors of the first `count` unsynced changes.
+
+        Readers see the original data for now. Only what reaches the disk is damaged.
+        """
         offset = 0 if file.durable is None else len(file.durable)
         for number, change in enumerate(file.changes[: max(0, count)]):
             if change.kind == "append":
@@ -209,8 +212,10 @@ class Disk:
     # --- What a nemesis does
 
     def process_died(self) -> None:
-        """Finish or abandon each interrupted `replace` at random, without syncing it. Other writes are
-        kept."""
+        """Decide the outcome of the file replacements that were in progress when the node's process died.
+
+        Each one either takes effect, unsynced, or is discarded, at random. All other writes are kept.
+        """
         for name, change in self._replacing.items():
             if self._draw(2):
                 self._files.setdefault(name, _File()).apply(change)
@@ -298,8 +303,10 @@ class Disk:
         return bytes(left)
 
     def _draw(self, limit: int) -> int:
-        """Draw an integer below `limit`. It is keyed by the current instant, so earlier draws do not affect
-        it."""
+        """Return a random integer below `limit`.
+
+        It depends on the current virtual time, and not on how many numbers were drawn at earlier times.
+        """
         moment, draws = self._moment
         draws = draws + 1 if moment == self._loop.now_ns else 0
         self._moment = (self._loop.now_ns, draws)
@@ -336,7 +343,7 @@ def _os_error(number: int, name: str) -> OSError:
 
 
 class ProcessDisk:
-    """The disk port of one process. After the process has died, its writes have no effect."""
+    """One process's access to its node's disk. After the process has died, its writes have no effect."""
 
     def __init__(self, disk: Disk, process: Process) -> None:
         self._disk = disk

@@ -86,8 +86,10 @@ class Endpoints(asyncio.BaseEventLoop):
         return [(socket.AF_INET, kind, proto, "", (network.resolve(name), int(port or 0)))]
 
     def _get_network(self, call: str, options: dict[str, Any]) -> ProcessNetwork:
-        """Return the calling process's network port. Raises NotSimulated for the harness or an unsupported
-        option."""
+        """Return the network interface of the calling simulated process.
+
+        Raises NotSimulated if the caller is the harness, or if one of the `options` is not supported.
+        """
         process = current_process()
         if process is None or process.network is None:
             raise self.refuse(call, "Cluster.connect, from outside of the processes")

@@ -32,16 +32,19 @@ INVARIANT = "Failed Operations Have No Effect"
 
 @runtime_checkable
 class Audited(Protocol):
-    """A `Watch` that can report requests and their effects."""
+    """An invariant checker (`Watch`) that also reports to a `Ledger` which writes are requested and
+    applied."""
 
     def report_to(self, ledger: Ledger) -> None:
-        """Report to the ledger for all processes that start from now on."""
+        """Start reporting requested and applied writes to `ledger`. This covers processes that start from now
+        on."""
         ...
 
 
 @dataclass(slots=True)
 class _Account:
-    """The requests and effects of one change."""
+    """The record of how often one particular write was requested, by which operations, and how often
+    applied."""
 
     requests: int = 0
     attempts: list[Attempt] = field(default_factory=list)
@@ -50,7 +53,10 @@ class _Account:
 
 
 class Ledger:
-    """The requests and effects of one cluster."""
+    """A record of the writes that were requested and applied in a simulated cluster.
+
+    It reports a violation if an operation that was recorded as `fail` took effect.
+    """
 
     def __init__(self, on_violation: Callable[[str], None]) -> None:
         self._on_violation = on_violation
@@ -69,7 +75,11 @@ class Ledger:
         self._accounts[change].requests += 1
 
     def note_effect(self, change: Hashable, effect: Hashable, description: str) -> None:
-        """Record that a change was applied. `effect` is equal on all nodes that apply the same request."""
+        """Record that a node applied `change`.
+
+        `effect` identifies this application, so that it counts only once. All nodes that apply the same
+        request must pass equal values.
+        """
         account = self._accounts.get(change)
         if account is not None and effect not in account.effects:
             account.effects[effect] = description

@@ -254,7 +254,11 @@ class SimulatedLoop(Endpoints):
             raise failure
 
     def _advance(self, ready: Any) -> None:
-        """Run the next idle callback, or else advance time to the next timers and make them ready."""
+        """Fill the empty `ready` queue.
+
+        A callback of `call_when_idle` goes first, if there is one. Otherwise time jumps to the earliest
+        timers, which become ready.
+        """
         if self._when_idle:
             self.call_soon(self._when_idle.popleft(), context=harness_context())
             return
@@ -604,10 +608,11 @@ def _describe_stack(task: Task[Any]) -> str:
 
 @contextmanager
 def disable_automatic_gc() -> Iterator[None]:
-    """Disable automatic garbage collection during the block, and freeze older objects so that it skips them.
+    """Disable automatic garbage collection during the block.
 
-    Garbage from earlier simulations would be frozen too. A caller that runs many simulations should therefore
-    run and inspect them all inside one block.
+    Objects that already exist are frozen (`gc.freeze`), so that explicit collections skip them. That includes
+    the garbage of earlier simulations. A caller that runs many simulations should therefore run and inspect
+    them all inside one block.
     """
     if not gc.isenabled():
         try:

@@ -56,7 +56,7 @@ lost."""
 
 
 class Network:
-    """All simulated hosts and the wires between them, with their cuts and shapes."""
+    """The simulated network: all hosts, the links between them, and the faults on those links."""
 
     def __init__(self, loop: SimulatedLoop, seed: int, departures: Departures) -> None:
         self.loop = loop
@@ -127,7 +127,8 @@ class Network:
     def probe(self, link: Link, count: int) -> int:
         """Return how many of `count` datagrams would cross the link, on average.
 
-        Nothing is sent: that would renumber the link's datagrams, and with them a scenario's departures.
+        Nothing is sent. A replayed scenario identifies lost and delayed datagrams by their sequence numbers,
+        which extra datagrams would shift.
         """
         wire = self.hosts[link[0]].wires.get(self.hosts[link[1]])
         passes = link not in self._cut if wire is None else wire.is_open()
@@ -170,7 +171,8 @@ class Network:
     # --- Connecting
 
     def host_at(self, address: str, local: Host) -> Host:
-        """Return the host that has the address, as seen from `local`. Raises OSError if there is none."""
+        """Return the host that a packet from the host `local` to `address` reaches. Raises OSError if there
+        is none."""
         host = self._by_address.get(address)
         if host is None:
             if address in (LOCAL_ADDRESS, ANY_ADDRESS):
@@ -228,7 +230,8 @@ class Network:
 
 
 class ProcessNetwork:
-    """The network port of one process."""
+    """One simulated process's interface to the network, through which it listens, connects and resolves
+    names."""
 
     def __init__(self, network: Network, host: Host, process: Process) -> None:
         self._network = network

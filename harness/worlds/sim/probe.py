@@ -32,7 +32,7 @@ def program(arguments: Sequence[str]) -> Probe:
 
 
 class Probe(asyncio.DatagramProtocol):
-    """The probe program for one simulated process."""
+    """The test program that the conformance suite runs on each simulated node."""
 
     def __init__(self, stubborn: bool, environment: dict[str, str]) -> None:
         self._stubborn = stubborn

@@ -80,8 +80,11 @@ class Process:
         self.ended(f"exit status {code & 0xFF}")
 
     async def halt_if_dead(self) -> None:
-        """Block forever if the process is dead. Ports call this to stop a process that died within a
-        callback."""
+        """Block forever if the process is dead.
+
+        A process can be killed in the middle of its own callback, such as by a crash point. Simulated I/O
+        calls this to keep it from running any further.
+        """
         if not self.alive:
             await asyncio.get_running_loop().create_future()
 

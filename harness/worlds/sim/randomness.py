@@ -12,7 +12,10 @@ _MASK = (1 << 64) - 1
 
 
 class RandomStream:
-    """A random-access sequence of random numbers for one seed and purpose."""
+    """A deterministic sequence of random numbers, in which any position can be read directly.
+
+    The sequence depends only on the seed and on `purpose`, a label such as "n1>n2 datagram".
+    """
 
     __slots__ = ("_key",)
 
@@ -21,8 +24,11 @@ class RandomStream:
         self._key = int.from_bytes(digest)
 
     def bits(self, position: int, draw: int = 0) -> int:
-        """Return 64 random bits. `draw`, from 0 to 7, selects one of a position's values. (SplitMix64: Steele
-        et al. 2014.)"""
+        """Return the 64 random bits at `position`.
+
+        Each position has eight independent values, and `draw` (0 to 7) selects one. The algorithm is
+        SplitMix64 (Steele et al. 2014).
+        """
         x = (self._key + 0x9E3779B97F4A7C15 * (position * 8 + draw + 1)) & _MASK
         x = ((x ^ (x >> 30)) * 0xBF58476D1CE4E5B9) & _MASK
         x = ((x ^ (x >> 27)) * 0x94D049BB133111EB) & _MASK

@@ -67,8 +67,11 @@ def _lower_recursion_limit() -> Iterator[None]:
 
 @contextmanager
 def _ignore_unraisable() -> Iterator[None]:
-    """Suppress reports of unraisable exceptions. stderr is unset too, since the hook cannot run at the
-    limit."""
+    """Suppress Python's "Exception ignored in" messages during the block.
+
+    `sys.stderr` is set to None too, because a replacement `sys.unraisablehook` cannot run at the recursion
+    limit.
+    """
     hook, stderr = sys.unraisablehook, sys.stderr
     sys.unraisablehook, sys.stderr = _ignore, None
     try:

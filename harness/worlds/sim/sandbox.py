@@ -170,19 +170,28 @@ def _set_time_zone(zone: str | None) -> str | None:
 
 
 def _running_process() -> Process | None:
-    """Return the calling process, or None. A module may keep a replaced function beyond the simulation."""
+    """Return the simulated process whose code is running, or None.
+
+    The result is also None outside a simulation, since a module may keep a reference to a sandboxed function.
+    """
     return None if _sandboxed_loop is None else _sandboxed_loop.calling_process()
 
 
 def _calling_process() -> Process | None:
-    """Return the calling process, or None if the harness calls, or Python itself, as during an import."""
+    """Return the simulated process that made the current call.
+
+    Returns None if the call comes from the harness, or from Python's own machinery, such as an import.
+    """
     process = _running_process()
     return None if process is None or _is_internal_call() else process
 
 
 def _find_generator() -> random.Random | None:
-    """Return the generator of the calling process or of the module being imported, or None for real
-    randomness."""
+    """Return the random number generator for the calling code, or None if it should get real randomness.
+
+    A simulated process has its own generator. While it imports a module, it uses one that is seeded with the
+    module's name instead. The harness, and imports of the standard library, get None.
+    """
     process = _running_process()
     if process is None:
         return None

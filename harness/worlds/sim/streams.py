@@ -294,7 +294,11 @@ class ConnectionEnd(asyncio.Transport):
             loop.at(again_ns, self._retransmit, context=_KERNEL)
 
     def _check_acknowledged(self) -> None:
-        """Break the connection if the return wire has stayed cut since the first blocked acknowledgement."""
+        """Time out the connection if the peer's acknowledgements have been blocked for too long.
+
+        They are blocked while the link from the peer is cut. If that link was healed and cut again, the
+        timeout restarts.
+        """
         since_ns, self._unacknowledged_since_ns = self._unacknowledged_since_ns, None
         back = self.wire.back
         if self._gone or since_ns is None:

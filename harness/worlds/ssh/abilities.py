@@ -25,7 +25,11 @@ class Limitations(NamedTuple):
 
 
 def find_limitations(own_clock_: bool) -> Limitations:
-    """Test this host. `own_clock_` selects setting the host's clock, instead of skewing single processes."""
+    """Test which faults this host supports, and return the reasons why the others are unavailable.
+
+    If `own_clock_` is true, test whether the system clock can be set. Otherwise test whether the clocks of
+    single processes can be skewed.
+    """
     clocks = own_clock.why_unavailable() if own_clock_ else vdso.why_unavailable()
     return Limitations(
         list(shaping.why_unavailable()), clocks, fuse.why_unavailable(), reset.why_unavailable()

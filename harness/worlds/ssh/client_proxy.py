@@ -21,9 +21,10 @@ _CHUNK_BYTES = 1 << 16
 
 
 def as_socket(program: RemoteProgram, kind: Mapping[str, Any], log: Path) -> socket.socket:
-    """Return a socket for `ClientHost` that is relayed to `program`.
+    """Return a local socket that is relayed to `program`, the remote process in which clients run.
 
-    `kind` is the host's platform, as `boot` reports it. The clients' stderr is appended to `log`.
+    `kind` describes the host's platform, so that matching Python packages can be uploaded. The clients'
+    stderr is appended to `log`.
     """
     ours, theirs = socket.socketpair()
     program.channel.settimeout(None)

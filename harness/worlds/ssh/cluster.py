@@ -226,7 +226,10 @@ class _HostInfo:
 
     @cached_property
     def agent(self) -> Sequence[upload.Directory]:
-        """The directories with this project's agent and the system's packages, for this host's platform."""
+        """The directories to upload before Python programs can run on this host.
+
+        They hold splitbrain's reference system, and the packages that the system under test needs.
+        """
         return upload.agent_directory(), upload.libraries_directory(self.wanted, self.kind)
 
 
@@ -373,9 +376,10 @@ class SshCluster(DiskFaultCluster):
             self._tell(f"{remote}: it cannot be recorded for `splitbrain clean --machines`: {error}")
 
     def _test_direct_route(self, remote: Remote, greeting: Mapping[str, Any]) -> str | None:
-        """Test a direct connection to the host, and return its source address, or None if it fails.
+        """Test whether this machine can reach the host over plain TCP, without an SSH tunnel.
 
-        The host's random token proves that the connection reached that very host.
+        Returns this machine's address on that connection, or None if it fails. The host must respond with the
+        random token from `greeting`, which proves that no other machine answered.
         """
         if remote.peer is None or remote.peer not in greeting["addresses"]:
             return None
@@ -419,7 +423,10 @@ class SshCluster(DiskFaultCluster):
     # --- Addresses and files
 
     def _unique_addresses(self, node: str) -> set[str]:
-        """Return the addresses that no other host has. Duplicates belong to host-local networks."""
+        """Return the node's IP addresses that no other node has.
+
+        An address that several hosts have belongs to a network within each host, such as Docker's bridge.
+        """
         others = {one for other in self.nodes if other != node for one in self._reported_addresses(other)}
         return set(self._reported_addresses(node)) - others
 
@@ -444,8 +451,10 @@ class SshCluster(DiskFaultCluster):
         return own[0]
 
     def _all_addresses(self, node: str) -> set[str]:
-        """Return the host's unique addresses and its configured one, which in a cloud may not be on any
-        interface."""
+        """Return every address at which other nodes may reach the node.
+
+        This includes the configured address, which in a cloud may not be on any of the host's interfaces.
+        """
         return self._unique_addresses(node) | {self.address(node)}
 
     def address(self, node: str) -> str:
@@ -496,7 +505,10 @@ class SshCluster(DiskFaultCluster):
         return found
 
     async def _ensure_agent(self, node: str, argv: Sequence[str]) -> None:
-        """Upload the agent and its packages if `argv` runs the node's Python and they are not there yet."""
+        """Upload the reference system and the required packages, if the command `argv` needs them.
+
+        It needs them if it runs the node's Python. They are uploaded only once.
+        """
         if list(argv[:2]) != list(self.python(node)[:2]):
             return
         uploading = self._agents.get(node)
@@ -526,7 +538,7 @@ class SshCluster(DiskFaultCluster):
                 raise one
 
     async def _drop_incoming(self, node: str, cut: Set[Link]) -> None:
-        """Have the node's host drop the packets of the nodes whose links to it are in `cut`."""
+        """Have the node's firewall drop packets from every sender for which `(sender, node)` is in `cut`."""
         senders = sorted({one for sender, to in cut if to == node for one in self._all_addresses(sender)})
         try:
             await self._hosts[node].request({"op": "cut", "from": senders})

@@ -108,7 +108,8 @@ class Remote:
     def transport(self) -> Any:
         """Return the paramiko transport, reconnecting if necessary.
 
-        Raises SetupError if authentication or the host key check fails, and Lost if the host is unreachable.
+        Raises SetupError if authentication or the host key check fails, and ConnectionLost if the host is
+        unreachable.
         """
         with self._lock:
             if self._closed:

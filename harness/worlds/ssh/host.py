@@ -38,11 +38,11 @@ class Host:
         return f"[{self.hostname}]:{self.port}" if ":" in self.hostname else f"{self.hostname}:{self.port}"
 
     def describe(self) -> str:
-        """Return the host's line in `splitbrain hosts`."""
+        """Return the line that the command `splitbrain hosts` prints for this host."""
         return f"{self.name} {self.user}@{self.endpoint}"
 
     def ssh(self, *options: str) -> list[str]:
-        """Return the ssh command that takes the same route as the harness."""
+        """Return an ssh command line that connects to this host in the same way as the harness does."""
         words = ["ssh", *options, "-p", str(self.port)]
         for key in self.keys:
             words += ["-i", key]

@@ -67,7 +67,8 @@ def read(value: str) -> tuple[Host, ...]:
 def load(value: str, *, may_query_dns: bool = True) -> HostList:
     """Return the hosts that `--hosts=value` names, with notes for the user. Raises SetupError.
 
-    ssh queries DNS for `CanonicalizeHostname`. A run needs that, to reach the machines that ssh reaches.
+    If `may_query_dns` is false, ssh's `CanonicalizeHostname` option is turned off. A real run must leave it
+    true, or it might connect to other machines than ssh would.
     """
     notes: list[str] = []
     try:
@@ -78,7 +79,7 @@ def load(value: str, *, may_query_dns: bool = True) -> HostList:
 
 
 class _Reader:
-    """The state of one call of `load`."""
+    """The parser of one `--hosts` value, which turns it into a list of hosts."""
 
     def __init__(self, where: str, resolver: openssh.Resolver, notes: list[str]) -> None:
         self._where = where
@@ -160,7 +161,11 @@ class _Reader:
         return hosts
 
     def _select(self, groups: Mapping[str, Collection[str]], selection: Sequence[str]) -> list[str]:
-        """Return the hosts whose name or group matches a plain pattern, all with `&`, and none with `!`."""
+        """Return the hosts that an Ansible-style `selection` picks, such as `["db", "&prod", "!db3"]`.
+
+        A pattern matches a host by its name or by one of its `groups`. A host must match at least one plain
+        pattern, if there are any. It must also match every `&` pattern, and no `!` pattern.
+        """
         chosen = set() if any(one[0] not in "!&" for one in selection) else set(groups)
         for pattern in sorted(selection, key=lambda one: one[0] in "!&"):
             matching = {
@@ -177,14 +182,20 @@ class _Reader:
         return [name for name in groups if name in chosen]
 
     def _find_bastions(self, unselected: Iterable[str], find: Callable[[str], Candidate | None]) -> None:
-        """Resolve the hosts that are not selected, because their bastions may be."""
+        """Discover the jump hosts of the hosts that the user did not select.
+
+        Such a jump host may itself be selected, and must then be recognized as a bastion.
+        """
         for name in sorted(unselected):
             with suppress(SetupError):  # a selection is the remedy for hosts that cannot be resolved
                 if candidate := find(name):
                     self._resolver.resolve(name, candidate.target, candidate.where)
 
     def _resolve(self, candidates: Sequence[Candidate], named: Collection[str]) -> list[Host]:
-        """Resolve the candidates, and remove the bastions that the command line has not `named`."""
+        """Return the connection settings of each candidate, leaving out the bastions (jump hosts).
+
+        A bastion is kept if it is in `named`, the hosts that the command line names explicitly.
+        """
         resolved: list[tuple[Candidate, Host]] = []
         for candidate in candidates:
             try:
@@ -247,7 +258,10 @@ def _to_address(name: str) -> IPv4Address | IPv6Address | None:
 
 
 def _is_in_other_network(host: Host, bastion: Host) -> bool:
-    """Return whether a host has a bastion's private address, but is behind an unrelated jump host."""
+    """Return whether `host` is a different machine from `bastion`, although they have the same address.
+
+    That is the case if the address is private, and `host` is reached through unrelated jump hosts.
+    """
     address = _to_address(host.hostname)
     if address is None or host.jump is None or bastion.command is not None:
         return False

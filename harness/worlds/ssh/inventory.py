@@ -22,7 +22,7 @@ _PATTERN_LENGTH_MAX = 512
 
 @dataclass(frozen=True)
 class Variable:
-    """A value and the place that sets it."""
+    """The value of an Ansible variable, with the location in the inventory that sets it."""
 
     value: object
     where: str
@@ -114,7 +114,11 @@ class Inventory:
     def variables_of(
         self, host: str, ranked: list[str], load: Callable[[str, str], Mapping[str, Variable]]
     ) -> Variables:
-        """Merge the host's variables. `load("group_vars", name)` returns those of the files of that name."""
+        """Return the host's variables, merged from its groups and its own entry with Ansible's precedence.
+
+        `ranked` lists all groups, lowest precedence first. `load` reads variable files: `load("group_vars",
+        "db")` returns the variables in group_vars/db.
+        """
         own = self.groups_of(host)
         groups = [name for name in ranked if name in own]
         layers = [

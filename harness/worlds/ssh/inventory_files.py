@@ -214,7 +214,10 @@ def _to_value(text: str) -> object:
 
 
 class _Loader(yaml.SafeLoader):  # type: ignore[misc]
-    """A safe loader with Ansible's tags, which records duplicate keys and bounds its work."""
+    """A safe YAML loader that understands Ansible's tags.
+
+    It records duplicate keys, and rejects documents that are too large or too deeply nested.
+    """
 
     def __init__(self, text: str) -> None:
         super().__init__(text)
@@ -227,7 +230,8 @@ class _Loader(yaml.SafeLoader):  # type: ignore[misc]
         super().fetch_flow_collection_start(token)
 
     def scan_to_next_token(self) -> None:
-        """Skip tabs that are no indentation, as libyaml does, which Ansible uses."""
+        """Skip whitespace, including tabs outside of indentation. Ansible's parser, libyaml, accepts those
+        too."""
         super().scan_to_next_token()
         while self.peek() == "\t" and (self.flow_level or not self.allow_simple_key):
             self.forward()
@@ -324,7 +328,10 @@ def _to_mapping(value: object, where: str) -> dict[object, object]:
 
 
 def _to_names(value: object, where: str) -> dict[object, object]:
-    """Return a `hosts` or `children` section. Ansible accepts a single name without its colon."""
+    """Convert the value of a `hosts:` or `children:` key to a mapping by name.
+
+    As in Ansible, a bare string is accepted: "db1" becomes `{"db1": None}`.
+    """
     return {value: None} if isinstance(value, str) else _to_mapping(value, where)
 
 

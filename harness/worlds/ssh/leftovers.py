@@ -22,8 +22,10 @@ from splitbrain.harness.worlds.ssh.program import LaunchPlan
 
 
 def _records_directory() -> Path:
-    """Return the directory of known hosts. It has one file per host, because several runs may write at
-    once."""
+    """Return the local directory that records the hosts which runs have used.
+
+    It has one file per host, because several runs may write at once.
+    """
     return Path(os.environ.get("XDG_STATE_HOME") or Path.home() / ".local/state", "splitbrain/hosts")
 
 

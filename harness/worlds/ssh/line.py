@@ -35,9 +35,10 @@ class WatchdogStream:
         open_relay: Callable[[], RemoteProgram],
         note: Callable[[str], None],
     ) -> None:
-        """`program` is the first relay to the watchdog. `open_relay` opens a new one, or raises Over.
+        """Start the stream over `program`, a remote process that relays it to the host's watchdog.
 
-        `note` receives messages about connection problems.
+        After a lost connection, `open_relay` is called to start a new such process. It raises RunEnded if the
+        run is over on the host. `note` receives messages about connection problems.
         """
         self._remote = remote
         self._open_relay = open_relay
@@ -127,7 +128,7 @@ class WatchdogStream:
                 close(self._channel)  # a partial frame may have been sent; the reader reconnects
 
     def _reconnect(self) -> None:
-        """Try to reconnect until the watchdog must have given up.
+        """Try to reconnect, for as long as the host's watchdog waits before it ends the run (`GONE_SECONDS`).
 
         SetupError is retried too, because a connection that breaks during the handshake can look like a
         refusal.

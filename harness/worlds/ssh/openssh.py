@@ -44,7 +44,10 @@ _DESTINATION = re.compile(
 
 
 class JumpLoop(SetupError):
-    """A host's ProxyJump names the host itself, as happens to a bastion under `Host *`."""
+    """An error raised when a host is configured as its own jump host.
+
+    This happens to a bastion if ProxyJump is set under `Host *`.
+    """
 
 
 @dataclass(frozen=True)
@@ -116,8 +119,10 @@ def parse_arguments(words: Sequence[str]) -> tuple[list[str], Path | None, list[
 
 
 class Resolver(ExitStack):
-    """A resolver of targets to hosts, which records the bastions on their routes. Use it in a `with`
-    statement."""
+    """A resolver that works out where and how ssh would connect for given command-line arguments.
+
+    It also records the jump hosts (bastions) that it comes across. Use it in a `with` statement.
+    """
 
     def __init__(self, notes: list[str], *, may_query_dns: bool) -> None:
         super().__init__()
@@ -239,7 +244,10 @@ class Resolver(ExitStack):
             raise kind(f"{where}: ssh rejects the settings: {why}") from error
 
     def _without_lookups(self, target: Target, where: str) -> Target:
-        """Turn off the options with which even `ssh -G` queries DNS, and add a note for each."""
+        """Return `target` with extra options that keep `ssh -G` from querying DNS.
+
+        A note for the user is added for each configuration line that is overridden.
+        """
         if target.config not in self._lookups:
             files = [target.config] if target.config else [Path(os.path.expanduser(one)) for one in _CONFIGS]
             self._lookups[target.config] = []
@@ -261,7 +269,11 @@ class Resolver(ExitStack):
         return replace(target, options=(*sorted(options), *target.options))
 
     def _cached_settings(self, config: Path | None) -> dict[Target, Settings]:
-        """Return what ssh has printed for this content of `config`. A run loads its hosts several times."""
+        """Return the cache of `ssh -G` results for the configuration file `config`.
+
+        Resolvers share the cache while the file's content is unchanged, because a run loads its hosts several
+        times.
+        """
         if config not in self._caches:
             path = config or Path(os.path.expanduser("~/.ssh/config"))
             try:
@@ -333,7 +345,10 @@ def _dump(*arguments: str) -> Settings:
 
 @functools.lru_cache(maxsize=8)
 def _shared_cache(content: object, environment: object) -> dict[Target, Settings]:
-    """Return the same dictionary for the same configuration, with its includes, and environment."""
+    """Return the process-wide cache of `ssh -G` results for one SSH configuration and environment.
+
+    The arguments serve only as the key: equal arguments return the same dictionary.
+    """
     return {}
 
 
@@ -363,7 +378,8 @@ def _to_host(name: str, destination: str, settings: Settings) -> Host:
 
 
 def _expand(text: str, host: Host, destination: str) -> str:
-    """Replace the tokens of ssh_config(5) that `ssh -G` leaves in place."""
+    """Expand ssh_config(5) tokens such as `%h` in `text`. `ssh -G` prints some options with them
+    unexpanded."""
     if "%" not in text:
         return text
     local = socket.gethostname()
@@ -374,7 +390,8 @@ def _expand(text: str, host: Host, destination: str) -> str:
 
 
 def _shell_words(command: str) -> Iterator[str]:
-    """Split a command into words, and also the script of a `sh -c`."""
+    """Yield the words of a shell command. If it has the form `sh -c SCRIPT`, split the script into words
+    too."""
     try:
         words = shlex.split(command, comments=True)
     except ValueError:

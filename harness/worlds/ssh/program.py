@@ -46,8 +46,10 @@ class RemoteProgram:
     """A remote process on an SSH channel. It speaks JSON lines at first, and then its own protocol."""
 
     def __init__(self, remote: Remote, timeout: float | None = None) -> None:
-        """Start Python on the host, ready for `boot`. `timeout` is the response timeout. Raises Lost or
-        SetupError."""
+        """Start Python on the host, where it waits for the source of the bootstrap program.
+
+        `timeout` limits the wait for each response. Raises ConnectionLost or SetupError.
+        """
         import paramiko
 
         self._remote = remote
@@ -75,14 +77,18 @@ class RemoteProgram:
         return json.loads(self._read_line())
 
     def read_greeting(self) -> Any:
-        """Read and decode `boot`'s first line, skipping any output of a login shell."""
+        """Read the description of the host that the bootstrap program prints first.
+
+        Any output of a login shell before it is skipped.
+        """
         mark = boot.MARK.encode()
         while not (line := self._read_line()).startswith(mark):
             pass
         return json.loads(line.removeprefix(mark))
 
     def _read_line(self) -> bytes:
-        """Read one line. Raises Lost, or SetupError with the program's error message if it has exited."""
+        """Read one line. Raises ConnectionLost, or SetupError with the program's error message if it has
+        exited."""
         while b"\n" not in self._unread:
             try:
                 data = self.channel.recv(_CHUNK_BYTES)
@@ -138,7 +144,10 @@ def start(
     report: Callable[[str], None],
     timeout: float | None = None,
 ) -> RemoteProgram:
-    """Start a program on the host. `plan` gets `boot`'s description of the host, and returns what to run."""
+    """Upload a program to the host, and start it.
+
+    `plan` is called with a description of the host's platform. It returns what to upload and what to run.
+    """
     program = RemoteProgram(remote, timeout)
     try:
         program.write(repr(Path(boot.__file__).read_text()).encode() + b"\n")
@@ -159,8 +168,10 @@ def start(
 
 
 def retry(remote: Remote, attempt: Callable[[], _Result]) -> _Result:
-    """Call `attempt`, and retry it after a lost connection. Raises SetupError once the watchdog would give
-    up."""
+    """Call `attempt`, and call it again whenever it raises ConnectionLost.
+
+    Raises SetupError after `watchdog.GONE_SECONDS`, since by then the host has ended the run.
+    """
     deadline = time.monotonic() + watchdog.GONE_SECONDS
     while True:
         try:

@@ -48,7 +48,8 @@ class ResumableStream:
         return len(self._unacknowledged)
 
     def connect(self) -> None:
-        """Reset the framing for a new connection, and queue the received count."""
+        """Start using a new connection. The first output tells the peer how many bytes have arrived so
+        far."""
         self._unread = b""
         self._greeted = False
         self._out = bytearray(self._received.to_bytes(COUNT_BYTES, "big"))

@@ -30,9 +30,10 @@ Shapes = Sequence[tuple[Mapping[str, Any], Sequence[Sequence[str]]]]
 
 
 def why_unavailable() -> Sequence[str]:
-    """Return why netem is unavailable and, if so, why netfilter queues are. The list is empty if netem works.
+    """Return the reasons why this host's mechanisms for delaying and dropping packets do not work.
 
-    The test runs in a child process with a private network namespace.
+    The list is empty if netem works. It has one reason if only the fallback, netfilter queues, works, and two
+    if neither does. The test runs in a child process with a private network namespace.
     """
     read, write = os.pipe()
     child = os.fork()

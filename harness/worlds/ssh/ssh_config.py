@@ -98,7 +98,10 @@ def _included_files(include: Directive) -> Iterator[Path]:
 
 
 def declared_names(directives: Sequence[Directive], notes: list[str]) -> dict[str, list[Directive]]:
-    """Return each name without wildcards, in order, with the `Host` lines that declare it."""
+    """Map each host name in the configuration's `Host` lines to the lines that declare it.
+
+    Patterns with wildcards are skipped. The names are in order of appearance.
+    """
     names: dict[str, list[Directive]] = {}
     for line in directives:
         if line.keyword != "host":
@@ -120,7 +123,10 @@ def declared_names(directives: Sequence[Directive], notes: list[str]) -> dict[st
 
 
 def matched_names(directives: Sequence[Directive]) -> Iterator[tuple[str, str]]:
-    """Yield each name without wildcards that a `Match` line tests and no `HostName` sets, with its place."""
+    """Yield (name, location) for each host name in a line such as `Match host db1`.
+
+    Patterns with wildcards are skipped, and so are names that are the value of a `HostName` line.
+    """
     addresses = {word for line in directives if line.keyword == "hostname" for word in line.words}
     for line in directives:
         words = " ".join(line.words).replace("=", " ").split() if line.keyword == "match" else []
@@ -131,7 +137,8 @@ def matched_names(directives: Sequence[Directive]) -> Iterator[tuple[str, str]]:
 
 
 def refuse_commands(directives: Sequence[Directive]) -> None:
-    """Raise SetupError if evaluating the configuration would run a command that is not the user's own."""
+    """Raise SetupError if a file outside ~/.ssh and /etc/ssh has a `Match exec` line, which runs a
+    command."""
     own = os.path.expanduser("~/.ssh") + os.sep
     for line in directives:
         if (

@@ -62,7 +62,7 @@ def harness_directory() -> Directory:
 
 
 def agent_directory() -> Directory:
-    """Return the directory with this project's agent, without its dependencies."""
+    """Return the directory with splitbrain's reference system (`impl`), without its dependencies."""
     return _package_directory("impl")
 
 
@@ -78,14 +78,21 @@ def _from_files(kind: str, files: Sequence[tuple[str, str]]) -> Directory:
 
 
 def libraries_directory(wanted: Sequence[packages.Package], kind: Mapping[str, Any]) -> Directory:
-    """Return the packages with their dependencies, for a host of this kind, as `boot` reports it."""
+    """Return a directory to upload that has the `wanted` packages and their dependencies.
+
+    `kind` describes the host's platform, such as its Python version. The packages are chosen to run on it.
+    """
     if _is_compatible(kind):
         return _from_files(f"libraries.{kind['implementation']}", packages.files_with_dependencies(wanted))
     return _from_wheels("libraries", wanted, kind)
 
 
 def client_directory(name: str, kind: Mapping[str, Any]) -> Directory | None:
-    """Return the module's package for a host of this kind; None if it is missing or part of Python."""
+    """Return a directory to upload that has the package `name`, which a client on the host wants to import.
+
+    `kind` describes the host's platform. Returns None if the package is not installed on this machine, or is
+    in the standard library.
+    """
     if (package := packages.find(name)) is None:
         return None
     if package.distribution is None:
@@ -96,7 +103,11 @@ def client_directory(name: str, kind: Mapping[str, Any]) -> Directory | None:
 
 
 def _from_wheels(name: str, wanted: Sequence[packages.Package], kind: Mapping[str, Any]) -> Directory:
-    """Return the packages as wheels for another kind of host. Packing raises SetupError if there are none."""
+    """Return a directory to upload that has the packages built for another platform, which `kind` describes.
+
+    Their wheels are downloaded only when the directory's archive is created. That raises SetupError if there
+    are no matching wheels.
+    """
     pins = {
         one.name: f"{one.distribution.name}=={one.distribution.version}" for one in wanted if one.distribution
     }
@@ -114,10 +125,11 @@ def _from_wheels(name: str, wanted: Sequence[packages.Package], kind: Mapping[st
 
 
 def _get_available_wheels(kind: Mapping[str, Any], pins: Mapping[str, str], directory: str) -> None:
-    """Unpack the wheel for each import name in `pins`. Raises SetupError if pip finds none at all.
+    """Download and unpack those packages in `pins` that have a wheel for the platform `kind`.
 
-    An agent may import a package only for some feature, and google-re2 has no wheel for musl. So a package
-    without a wheel becomes a module that raises an ImportError with the reason.
+    `pins` maps import names to requirements. A package without a wheel is replaced by a module that raises an
+    ImportError with the reason. The system may not need it: google-re2 serves one feature only, and has no
+    wheel for musl. Raises SetupError if no package has a wheel.
     """
     try:
         _get_wheels(kind, list(pins.values()), directory)
@@ -136,7 +148,8 @@ def _get_available_wheels(kind: Mapping[str, Any], pins: Mapping[str, str], dire
 
 
 def _is_compatible(kind: Mapping[str, Any]) -> bool:
-    """Return whether packages that are installed on this machine run on a host of this kind."""
+    """Return whether packages that are installed on this machine also run on the platform that `kind`
+    describes."""
     libc, version = platform.libc_ver()
     return (
         kind["implementation"] == sys.implementation.cache_tag

@@ -74,7 +74,10 @@ class Refused(SystemExit):
 
 
 def exit_with_watchdog() -> None:
-    """Make this process exit when the watchdog does. It might never learn that its own connection is lost."""
+    """Make this process exit when the watchdog does.
+
+    Otherwise it could stay forever, because it may never notice that its SSH connection is lost.
+    """
 
     def watch() -> None:
         fcntl.flock(os.open(_LOCK, os.O_RDONLY), fcntl.LOCK_SH)
@@ -164,9 +167,10 @@ def _start_watchdog(order: dict[str, Any]) -> dict[str, Any]:
 
 
 def take_over(run: str) -> int:
-    """Acquire the host's lock and return its descriptor, after an abandoned run has ended if there is one.
+    """Acquire the lock that reserves this host for one run, and return its file descriptor.
 
-    Raises Refused if a live run holds the lock, or if the abandoned one does not end in time.
+    If a run whose harness is gone holds the lock, wait for that run to end. Raises Refused if a live run
+    holds the lock, or if the wait times out.
     """
     os.makedirs(RUN_DIRECTORY, exist_ok=True)
     deadline = time.monotonic() + _TAKE_OVER_SECONDS
@@ -184,7 +188,10 @@ def take_over(run: str) -> int:
 
 
 def _request_host(run: str) -> None:
-    """Ask the current watchdog to yield the host. Raises Refused if it declines; otherwise retry the lock."""
+    """Ask the watchdog of the run that is using this host to release it.
+
+    Raises Refused if it declines. Otherwise the caller should try to acquire the host's lock again.
+    """
     with socket.socket(socket.AF_UNIX) as sock:
         try:
             sock.connect(SOCKET)
@@ -390,10 +397,10 @@ class _Watchdog:
                 return
 
     def shut_down(self, ending: threading.Thread) -> None:
-        """Close the init's stream, and keep sending heartbeats while the thread `ending` cleans up.
+        """End the run on this host. `ending` is a thread, not yet started, that does the cleanup.
 
-        Then end the harness's stream, with the init's stderr as the reason, and wait for the harness to hang
-        up.
+        The init is told to exit, and heartbeats continue during the cleanup. Then the init's stderr is sent
+        to the harness as the reason for the end. Finally, this waits for the harness to disconnect.
         """
         self._close_init_stream()
         ending.start()
@@ -492,8 +499,11 @@ class _Watchdog:
         self._line.connect()
 
     def _choose_response(self, name: str) -> bytes:
-        """Return the response to a client that sent `name`: this run reconnecting, or a new run asking for
-        the host."""
+        """Decide whether to accept a new connection to the watchdog, and return the response code.
+
+        If `name` is this run's name, its harness is reconnecting, and is accepted. A new run that asks for
+        the host is refused, or told to try again if this run may end soon.
+        """
         if name == self._run:
             return _WELCOME
         if name == f"{_NEXT}{self._run}":
