@@ -81,8 +81,10 @@ def pidfd_open(pid: int) -> int:
 
 
 def spawn_detached(argv: Sequence[str], env: Mapping[str, str], **options: Any) -> int:
-    """Start a program in a new session, and return its pid. If that is unsupported, use a new process
-    group."""
+    """Start a program in a new session, and return its pid.
+
+    If this Python cannot do that, the program gets a new process group instead.
+    """
     try:
         return os.posix_spawnp(argv[0], list(argv), env, setsid=True, **options)
     except NotImplementedError:

@@ -71,6 +71,7 @@ async def a_client_with_sockets_of_its_own_reaches_every_node(probes: Probes) ->
 
 @check("clients", "cut")
 async def a_client_is_cut_off_with_the_node_behind_which_it_stands_and_else_never(probes: Probes) -> None:
+    """Check that a partition of a node affects a client that was created `at` it, and no other client."""
     await probes.start()
     there = probes.cluster.address("n2")
     behind = await probes.cluster.client(AsyncClient, there, at="n1")
@@ -90,6 +91,7 @@ async def a_client_is_cut_off_with_the_node_behind_which_it_stands_and_else_neve
 
 @check("clients", "kill")
 async def a_client_behind_a_node_outlives_its_processes(probes: Probes) -> None:
+    """Check that a client that was created `at` a node still works after that node's process is killed."""
     await probes.start()
     client = await probes.cluster.client(AsyncClient, probes.cluster.address("n2"), at="n1")
     await probes.cluster.kill("n1")
@@ -98,6 +100,7 @@ async def a_client_behind_a_node_outlives_its_processes(probes: Probes) -> None:
 
 @check("clients")
 async def outcomes_arrive_as_they_are_and_bugs_with_their_place(probes: Probes) -> None:
+    """Check that a client's Refused and Indeterminate reach the caller, and other errors name their line."""
     await probes.start("n1")
     client = await probes.cluster.client(BlockingClient, probes.cluster.address("n1"))
     await assert_raises(Refused, client.refuse())
@@ -113,6 +116,7 @@ async def outcomes_arrive_as_they_are_and_bugs_with_their_place(probes: Probes) 
 
 @check("clients")
 async def a_client_that_hangs_holds_nobody_up(probes: Probes) -> None:
+    """Check that a client that is stuck in a call blocks neither other clients nor its own `close`."""
     await probes.start("n1")
     address = probes.cluster.address("n1")
     hanging, other = [await probes.cluster.client(BlockingClient, address) for _ in range(2)]

@@ -136,6 +136,7 @@ async def late_datagrams_come_later_and_none_is_lost(probes: Probes) -> None:
 
 @check("delay")
 async def ten_milliseconds_are_ten_and_links_that_are_not_shaped_pay_nothing(probes: Probes) -> None:
+    """Check that 10 ms of injected latency add 10 ms to that link's round trip, and none to other links."""
     await probes.start()
     for name in ("n2", "n3"):
         assert await probes.dials("n1", name, name)
@@ -272,6 +273,7 @@ async def jitter_makes_times_differ_and_lets_nothing_overtake(probes: Probes) ->
 
 @check("bandwidth")
 async def a_slow_link_takes_as_long_as_it_must_one_way(probes: Probes) -> None:
+    """Check that a bandwidth limit slows a transfer down to that rate, until it is removed."""
     await probes.start("n1", "n2")
     assert await probes.dials("n1", "s", "n2")
     await probes.cluster.shape({("n1", "n2"): Shape(rate_kbit=1000.0)})
@@ -291,6 +293,7 @@ async def a_slow_link_takes_as_long_as_it_must_one_way(probes: Probes) -> None:
 
 @check("protocols")
 async def datagrams_or_streams_alone_may_be_lost(probes: Probes) -> None:
+    """Check that packet loss can be limited to UDP, or to TCP."""
     await probes.start()
     assert await probes.dials("n1", "s", "n2")
     await probes.cluster.shape({("n1", "n2"): Shape(lost=1.0, protocol="udp")})
@@ -305,6 +308,7 @@ async def datagrams_or_streams_alone_may_be_lost(probes: Probes) -> None:
 
 @check("resets")
 async def a_reset_ends_the_streams_that_stand_and_no_others(probes: Probes) -> None:
+    """Check that `reset` breaks the existing TCP connections between the given nodes, and no others."""
     await probes.start()
     for name, node in (("n2", "n2"), ("another", "n2"), ("n3", "n3")):
         assert await probes.dials("n1", name, node)

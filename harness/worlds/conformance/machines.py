@@ -98,6 +98,7 @@ async def _crash_during_sync(probes: Probes, step: CrashStep) -> str:
 
 @check("flush trap")
 async def a_trap_silences_its_node_before_anybody_hears_it_end(probes: Probes) -> None:
+    """Check that a power cut at a crash point makes the node silent, without closing its connections."""
     sprung = asyncio.Event()
     await probes.start("n1")
     await probes.ask("n1", "append", "x")
@@ -114,6 +115,7 @@ async def a_trap_silences_its_node_before_anybody_hears_it_end(probes: Probes) -
 
 @check("flush trap")
 async def a_trap_goes_when_it_is_cleared_and_with_its_process(probes: Probes) -> None:
+    """Check that a crash point is removed by `clear_traps`, and also when the node's process exits."""
     sprung: list[str] = []
     await assert_raises(InjectionError, probes.cluster.set_trap("n1", "written", "any"))
     await probes.start("n1", "n2")
@@ -175,6 +177,7 @@ async def a_monotonic_clock_goes_as_fast_as_it_is_set_and_never_back(probes: Pro
 
 @check("clock offset")
 async def a_clock_stays_as_it_is_when_its_process_is_another(probes: Probes) -> None:
+    """Check that a clock skew still applies after the node's process is killed and restarted."""
     await probes.start("n1", "n2")
     await probes.cluster.set_clock("n1", Skew(100.0))
     await probes.cluster.kill("n1")
@@ -202,6 +205,7 @@ async def _read_clocks(probes: Probes) -> list[list[float]]:
 
 @check("clock strobe")
 async def a_strobe_has_a_clock_jump_there_and_back(probes: Probes) -> None:
+    """Check that a strobe makes the wall clock alternate between the true and the shifted time."""
     await probes.start("n1", "n2")
     await probes.cluster.set_clock("n1", Skew(strobe=100.0, period=0.01))
     seen: set[int] = set()
@@ -214,6 +218,7 @@ async def a_strobe_has_a_clock_jump_there_and_back(probes: Probes) -> None:
 
 @check("clock reading", "clock offset")
 async def a_clock_is_read_as_the_node_has_it(probes: Probes) -> None:
+    """Check that `read_clock` returns the offset that `set_clock` applied."""
     await probes.start("n1")
     cluster = probes.cluster
     assert await cluster.read_clock("n2") is None
@@ -282,6 +287,7 @@ async def a_slow_disk_takes_its_time_now_and_then(probes: Probes) -> None:
 
 @check("rotten disk")
 async def rot_changes_what_is_safe_on_the_disk_and_says_what(probes: Probes) -> None:
+    """Check that `rot` corrupts synced data, and returns a description of the damage."""
     await probes.start("n1")
     assert await probes.cluster.rot("n1", "any") is None, "an empty disk has nothing to corrupt"
     text = "0123456789" * 10

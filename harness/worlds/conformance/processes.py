@@ -80,6 +80,7 @@ async def a_program_runs_as_the_user_that_was_named_and_owns_its_home(probes: Pr
 
 @check("commands")
 async def a_program_that_goes_into_the_background_is_told_as_such(probes: Probes) -> None:
+    """Check that the exit status says so if a program exits and leaves a background process running."""
     exits: asyncio.Queue[Exit] = asyncio.Queue()
     probes.cluster.on_exit(exits.put_nowait)
     await probes.cluster.start("n1", ["sh", "-c", "sleep 1000 & exit 0"], {})
@@ -125,6 +126,7 @@ async def stop_kills_what_does_not_end_itself(probes: Probes) -> None:
 
 @check()
 async def an_end_that_nobody_asked_for_is_reported_at_once(probes: Probes) -> None:
+    """Check that a crash of a node's process is reported as an unexpected exit, with its status."""
     exits: asyncio.Queue[Exit] = asyncio.Queue()
     probes.cluster.on_exit(exits.put_nowait)
     await probes.start("n1", "n2")
@@ -358,6 +360,7 @@ async def pausing_a_node_where_nothing_runs_is_an_error(probes: Probes) -> None:
 
 @check("few descriptors", "little memory")
 async def who_may_have_no_more_is_refused_it_until_there_is_plenty(probes: Probes) -> None:
+    """Check that limits on memory and file descriptors make allocations and opens fail, until removed."""
     await probes.start("n1")
     async with probes.stream("n1") as stream:
         assert await exchange(*stream, "allocate", 200)
@@ -371,6 +374,7 @@ async def who_may_have_no_more_is_refused_it_until_there_is_plenty(probes: Probe
 
 @check("little processor", "pause")
 async def who_has_little_of_the_processor_is_stopped_again_and_again(probes: Probes) -> None:
+    """Check that a CPU limit stops and continues the process repeatedly, until it is removed."""
     await probes.start()
     await probes.cluster.starve("n1", ResourceLimits(processor=0.5))
     await _await_throttling(probes)
@@ -384,6 +388,7 @@ async def who_has_little_of_the_processor_is_stopped_again_and_again(probes: Pro
 
 @check("little processor", "pause", "kill")
 async def who_starts_after_a_kill_in_a_pause_can_have_little_of_the_processor(probes: Probes) -> None:
+    """Check that a CPU limit still works on a node that was paused, killed and restarted."""
     await probes.start("n1")
     await probes.cluster.pause("n1")
     await probes.cluster.kill("n1")

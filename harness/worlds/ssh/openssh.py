@@ -378,8 +378,7 @@ def _to_host(name: str, destination: str, settings: Settings) -> Host:
 
 
 def _expand(text: str, host: Host, destination: str) -> str:
-    """Expand ssh_config(5) tokens such as `%h` in `text`. `ssh -G` prints some options with them
-    unexpanded."""
+    """Expand the ssh_config(5) tokens in `text`, such as `%h` for the host name."""
     if "%" not in text:
         return text
     local = socket.gethostname()
