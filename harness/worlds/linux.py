@@ -41,7 +41,7 @@ _SYS_PIDFD_OPEN = 434  # on every architecture but Alpha and MIPS
 _libc = ctypes.CDLL(None, use_errno=True)
 
 
-def _check(result: int, call: str) -> None:
+def _raise_on_error(result: int, call: str) -> None:
     if result < 0:
         errno = ctypes.get_errno()
         raise OSError(errno, f"{call}: {os.strerror(errno)}")
@@ -50,7 +50,7 @@ def _check(result: int, call: str) -> None:
 def unshare(flags: int) -> None:
     """Move the calling process into new namespaces. CLONE_NEWPID affects only the children that it creates
     later."""
-    _check(_libc.unshare(flags), "unshare")
+    _raise_on_error(_libc.unshare(flags), "unshare")
 
 
 def setns(fd: int, flag: int) -> None:
@@ -58,25 +58,25 @@ def setns(fd: int, flag: int) -> None:
 
     CLONE_NEWPID affects only the children that it creates later.
     """
-    _check(_libc.setns(fd, flag), "setns")
+    _raise_on_error(_libc.setns(fd, flag), "setns")
 
 
 def mount(source: str, target: str, kind: str | None, flags: int = 0, options: str | None = None) -> None:
     kind_bytes, options_bytes = (None if text is None else text.encode() for text in (kind, options))
     call = _libc.mount(source.encode(), os.fsencode(target), kind_bytes, flags, options_bytes)
-    _check(call, f"mount {target}")
+    _raise_on_error(call, f"mount {target}")
 
 
 def unmount(target: str) -> None:
     """Unmount `target` lazily: processes that are using the file system keep it until they are done."""
-    _check(_libc.umount2(os.fsencode(target), _MNT_DETACH), f"unmount {target}")
+    _raise_on_error(_libc.umount2(os.fsencode(target), _MNT_DETACH), f"unmount {target}")
 
 
 def pidfd_open(pid: int) -> int:
     """Return a close-on-exec descriptor that becomes readable when the process exits."""
     # glibc has a wrapper only since 2.36.
     fd: int = _libc.syscall(ctypes.c_long(_SYS_PIDFD_OPEN), ctypes.c_long(pid), ctypes.c_long(0))
-    _check(fd, "pidfd_open")
+    _raise_on_error(fd, "pidfd_open")
     return fd
 
 
@@ -92,7 +92,7 @@ def spawn_detached(argv: Sequence[str], env: Mapping[str, str], **options: Any) 
 
 
 def prctl(option: int, value: int) -> None:
-    _check(_libc.prctl(option, value, 0, 0, 0), "prctl")
+    _raise_on_error(_libc.prctl(option, value, 0, 0, 0), "prctl")
 
 
 def die_with_parent() -> None:

@@ -81,19 +81,19 @@ class Clock:
             return
         for process in self._known:
             with suppress(OSError):  # it has exited, or `read_time` will report the error
-                for thread in waits.find_overdue(process, now_ns):
-                    with self._detached(process):
+                for thread in waits.find_overdue_threads(process, now_ns):
+                    with self._suspend_tracing(process):
                         waits.time_out(thread, now_ns)
 
     def read_time(self, process: int) -> tuple[int, int] | None:
         """Return the process's wall clock and the true time, in nanoseconds, or None if it has exited or is
         paused."""
-        with suppress(ProcessLookupError), self._detached(process):
+        with suppress(ProcessLookupError), self._suspend_tracing(process):
             return vdso.read_time(process)
         return None
 
     @contextmanager
-    def _detached(self, process: int) -> Iterator[None]:
+    def _suspend_tracing(self, process: int) -> Iterator[None]:
         """Stop tracing the process during the block, so that `ptrace.stop_thread` can attach to it."""
         signals = self._traced.get(process)
         if signals is not None:

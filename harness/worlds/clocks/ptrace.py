@@ -75,12 +75,12 @@ def seize(thread: int, options: int = 0) -> None:
     try:
         _ptrace(_SEIZE, thread, 0, options)
     except PermissionError:
-        if _is_dead_or_ours(thread):
+        if _is_dead_or_already_traced(thread):
             raise ProcessLookupError(thread) from None
         raise
 
 
-def _is_dead_or_ours(thread: int) -> bool:
+def _is_dead_or_already_traced(thread: int) -> bool:
     try:
         with open(f"/proc/{thread}/status") as file:
             status = dict(line.split(":\t", 1) for line in file if ":\t" in line)

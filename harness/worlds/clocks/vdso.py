@@ -87,7 +87,7 @@ def _read_layout() -> _Layout:
         )
     first, last = (int(address, 16) for address in areas[0])
     image = ptrace.read(os.getpid(), first, last - first)
-    places, end = _parse(image)
+    places, end = _parse_elf_symbols(image)
     room = (end + 15) & ~15
     if missing := _ENTRIES.keys() - places.keys():
         raise ClockUnsupported(f"the kernel's vDSO has no {', '.join(sorted(missing))}")
@@ -96,7 +96,7 @@ def _read_layout() -> _Layout:
     return _Layout(image, places, room, image.index(_SYSCALL, min(places.values())))
 
 
-def _parse(image: bytes) -> tuple[dict[str, int], int]:
+def _parse_elf_symbols(image: bytes) -> tuple[dict[str, int], int]:
     """Return the symbol offsets of an ELF image in memory, and the offset at which its contents end."""
     (headers,) = struct.unpack_from("<Q", image, 0x20)
     (count,) = struct.unpack_from("<H", image, 0x38)

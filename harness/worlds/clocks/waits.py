@@ -21,24 +21,24 @@ _INTERRUPTED = -516 & ptrace.MINUS_ONE
 _TIMESPEC = struct.Struct("qq")
 
 
-def find_overdue(process: int, now_ns: int) -> list[int]:
+def find_overdue_threads(process: int, now_ns: int) -> list[int]:
     """Return the threads that are still in a futex wait whose deadline is earlier than `now_ns`.
 
     Raises ProcessLookupError if the process has exited.
     """
-    return [thread for thread in ptrace.list_threads(process) if _is_overdue(thread, now_ns)]
+    return [thread for thread in ptrace.list_threads(process) if _is_wait_overdue(thread, now_ns)]
 
 
 def time_out(thread: int, now_ns: int) -> None:
     """Make the thread's wait return ETIMEDOUT, if it is still overdue. The thread must not be traced."""
     with suppress(ProcessLookupError), ptrace.stop_thread(thread):
         registers = ptrace.get_registers(thread)
-        if registers[ptrace.RAX] == _INTERRUPTED and _is_overdue(thread, now_ns):
+        if registers[ptrace.RAX] == _INTERRUPTED and _is_wait_overdue(thread, now_ns):
             registers[ptrace.RAX] = -errno.ETIMEDOUT & ptrace.MINUS_ONE
             ptrace.set_registers(thread, registers)
 
 
-def _is_overdue(thread: int, now_ns: int) -> bool:
+def _is_wait_overdue(thread: int, now_ns: int) -> bool:
     with suppress(OSError, ValueError, struct.error):  # it has exited, or is not in a system call
         words = Path(f"/proc/{thread}/syscall").read_text().split()
         call, _, operation, _, until, _, bitset = (int(word, 0) for word in words[:7])

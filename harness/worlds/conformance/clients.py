@@ -58,13 +58,15 @@ class AsyncClient:
 async def a_client_with_sockets_of_its_own_reaches_every_node(probes: Probes) -> None:
     await probes.start()
 
-    async def visit(factory: type[BlockingClient | AsyncClient], node: str) -> None:
+    async def query_node(factory: type[BlockingClient | AsyncClient], node: str) -> None:
         client = await probes.cluster.client(factory, probes.cluster.address(node))
         assert await client.ask("environment", "PROBE_OF") == node
         await client.close()
 
     visits = [
-        visit(factory, node) for node in probes.cluster.nodes for factory in (BlockingClient, AsyncClient)
+        query_node(factory, node)
+        for node in probes.cluster.nodes
+        for factory in (BlockingClient, AsyncClient)
     ]
     await asyncio.gather(*visits)
 

@@ -84,7 +84,7 @@ class FileSystem:
         self._numbers = fuse.ROOT
         self._listings: dict[int, list[tuple[str, int, int]]] = {}
         """The entries of each open directory, by handle."""
-        self._forget_nodes()
+        self._invalidate_node_ids()
         self.handlers: fuse.Handlers = {
             fuse.LOOKUP: self._look_up,
             fuse.GETATTR: lambda request: self._get_file(request.node).attributes(),
@@ -129,7 +129,7 @@ class FileSystem:
                 with self._backing_file(file) as handle:
                     file.content.lose(handle, random, some)
         self._names.lose(random, some)
-        self._forget_nodes()
+        self._invalidate_node_ids()
 
     def settle(self) -> None:
         """Make all changes durable and forget all inodes, so that other programs may modify the directory.
@@ -137,7 +137,7 @@ class FileSystem:
         No file may be open.
         """
         self._names.sync(self._names.number)
-        self._forget_nodes()
+        self._invalidate_node_ids()
 
     def sync(self, node: int, until: float) -> None:
         """Make the file's writes up to the time `until` durable, as fsync does.
@@ -158,7 +158,7 @@ class FileSystem:
         except KeyError:
             raise OSError(errno.ESTALE, "the file was deleted") from None
 
-    def _forget_nodes(self) -> None:
+    def _invalidate_node_ids(self) -> None:
         """Invalidate all FUSE node ids except the root's."""
         self._files = {fuse.ROOT: _File(fuse.ROOT)}
         self._known.clear()
@@ -232,11 +232,11 @@ class FileSystem:
 
     def _remove(self, request: Request) -> bytes:
         directory, name, path = self._parse_entry(request)
-        undo, commit = self._hide_link(directory, name, path)
+        undo, commit = self._unlink_undoably(directory, name, path)
         self._record_operation(undo, directory, commit=commit)
         return b""
 
-    def _hide_link(
+    def _unlink_undoably(
         self, directory: _File, name: str, path: str
     ) -> tuple[Callable[[], object], Callable[[], object]]:
         """Remove a directory entry in a way that can be undone, by moving it to a hidden directory.
@@ -297,7 +297,7 @@ class FileSystem:
             if stat.S_ISDIR(os.lstat(there).st_mode):
                 back = self._rmdir_undoably(there)
             else:
-                back, commit = self._hide_link(target, new, there)
+                back, commit = self._unlink_undoably(target, new, there)
         os.rename(path, there)
         moved.names.remove((directory, name))
         moved.names.insert(0, (target, new))

@@ -74,7 +74,7 @@ class Disk:
         self._mounted = False
         self._filesystem = FileSystem()
         self._handlers = {
-            **{kind: self._with_faults(kind) for kind in self._filesystem.handlers},
+            **{kind: self._make_faulty_handler(kind) for kind in self._filesystem.handlers},
             fuse.STATFS: lambda request: fuse.encode_statfs(os.statvfs("."), free=self._condition != "full"),
         }
         self._session: fuse.Session | None = None
@@ -93,13 +93,13 @@ class Disk:
 
     def cut_power(self) -> None:
         """Fail all pending and future operations, and unmount the disk."""
-        self._call_on_thread(self._abort)
+        self._call_on_thread(self._abort_session)
         self._unmount()
 
     def lose(self) -> None:
         """Discard a random part of the unsynced changes. The disk must be unmounted, and no process
         running."""
-        self._call_on_thread(self._lose)
+        self._call_on_thread(self._discard_unsynced)
 
     def settle(self) -> None:
         """Unmount the disk and make all changes durable, leaving a plain directory until the next `boot`.
@@ -107,7 +107,7 @@ class Disk:
         No process may be running on the node.
         """
         self._unmount()
-        self._call_on_thread(self._settle)
+        self._call_on_thread(self._make_all_durable)
 
     def set_condition(self, condition: str) -> None:
         self._room = self._random.randrange(LEFT_BYTES)
@@ -118,12 +118,12 @@ class Disk:
 
         When that fsync reaches `step`, the callback `cut` is called on the disk's thread.
         """
-        self._call_on_thread(lambda: self._arm(_CrashPoint(step, cut)))
+        self._call_on_thread(lambda: self._set_crash_point(_CrashPoint(step, cut)))
 
     def clear_trap(self) -> None:
         """Cancel the power cut that `set_trap` scheduled. If it has already happened, `has_no_power` is
         true."""
-        self._call_on_thread(lambda: self._arm(None))
+        self._call_on_thread(lambda: self._set_crash_point(None))
 
     def _unmount(self) -> None:
         """Unmount the disk.
@@ -167,43 +167,43 @@ class Disk:
                 else:
                     done.put(None)
             elif ready and self._session is not None and not self._session.serve():
-                self._abort()
+                self._abort_session()
             left = None if self._session is None else self._session.run_due_callbacks()
             if self.has_no_power:
-                self._abort()
+                self._abort_session()
 
     def _mount(self) -> None:
-        self._abort()
+        self._abort_session()
         self._trap = None
         os.chdir(self._path)  # before mounting, so that this thread sees the backing directory
         self._session = fuse.Session(self._path, self._handlers)
         self._poll.register(self._session.device, select.POLLIN)
 
-    def _abort(self) -> None:
+    def _abort_session(self) -> None:
         if self._session is not None:
             self._poll.unregister(self._session.device)
             self._session.close()
             self._session = None
             self._filesystem.close()
 
-    def _lose(self) -> None:
+    def _discard_unsynced(self) -> None:
         self._filesystem.lose(self._random)
         self.has_no_power = False
 
-    def _settle(self) -> None:
-        self._abort()
+    def _make_all_durable(self) -> None:
+        self._abort_session()
         self._filesystem.settle()
 
-    def _arm(self, trap: _CrashPoint | None) -> None:
+    def _set_crash_point(self, trap: _CrashPoint | None) -> None:
         self._trap = trap
 
-    def _trigger(self, trap: _CrashPoint) -> None:
+    def _trigger_crash_point(self, trap: _CrashPoint) -> None:
         """Trigger the crash point, unless it has already triggered or was cleared."""
         if self._trap is trap:
             self._trap = None
             trap.cut()
 
-    def _with_faults(self, kind: int) -> Callable[[Request], bytes | DelayedResponse]:
+    def _make_faulty_handler(self, kind: int) -> Callable[[Request], bytes | DelayedResponse]:
         """Return the handler for an opcode, wrapped so that it applies the disk's current fault."""
         handler = self._filesystem.handlers[kind]
         special = {
@@ -255,14 +255,14 @@ class Disk:
 
         def finish() -> bytes:
             if trap is not None and trap.step == "written":
-                self._trigger(trap)
+                self._trigger_crash_point(trap)
             if self.has_no_power:
                 return b""  # the process is already dead
             self._filesystem.sync(request.node, began)
             if trap is not None and trap.step == "synced":
-                self._trigger(trap)
+                self._trigger_crash_point(trap)
             elif trap is not None and self._session is not None:
-                self._session.call_later(SENT_SECONDS, lambda: self._trigger(trap))
+                self._session.call_later(SENT_SECONDS, lambda: self._trigger_crash_point(trap))
             return b""
 
         return DelayedResponse(seconds, finish) if seconds else finish()

@@ -33,7 +33,7 @@ WRITTEN_BACK_SECONDS = 30.0
 """The default of Linux's vm.dirty_expire_centisecs, in seconds."""
 
 
-class _Change(NamedTuple):
+class _WriteUndoRecord(NamedTuple):
     """The undo record of one write or truncation."""
 
     at: float
@@ -52,8 +52,8 @@ class UnsyncedWrites:
     __slots__ = ("_changes", "_dropped")
 
     def __init__(self) -> None:
-        self._changes: deque[_Change] = deque()
-        self._dropped: list[_Change] = []
+        self._changes: deque[_WriteUndoRecord] = deque()
+        self._dropped: list[_WriteUndoRecord] = []
         """The changes that a failed fsync has dropped."""
 
     def write(self, file: int, offset: int, length: int) -> None:
@@ -74,10 +74,10 @@ class UnsyncedWrites:
 
     def _add(self, offset: int, length: int, before: bytes, size: int) -> None:
         now = time.monotonic()
-        self._write_back(now)
-        self._changes.append(_Change(now, offset, length, before, size))
+        self._commit_expired(now)
+        self._changes.append(_WriteUndoRecord(now, offset, length, before, size))
 
-    def _write_back(self, now: float) -> None:
+    def _commit_expired(self, now: float) -> None:
         while self._changes and now - self._changes[0].at > WRITTEN_BACK_SECONDS:
             self._commit_oldest()
 
@@ -99,7 +99,7 @@ class UnsyncedWrites:
 
     def drop(self) -> None:
         """Record that an fsync failed: the unsynced changes stay readable, but a power cut will undo them."""
-        self._write_back(time.monotonic())
+        self._commit_expired(time.monotonic())
         self._dropped += self._changes
         self._changes.clear()
 
@@ -111,7 +111,7 @@ class UnsyncedWrites:
 
         If `some` is true, a random part of the unsynced changes survives. Otherwise all of them are lost.
         """
-        self._write_back(time.monotonic())
+        self._commit_expired(time.monotonic())
         survivors = random.randrange(len(self._changes) + 1) if some else 0
         while len(self._changes) > survivors:
             change = self._changes.pop()
@@ -119,7 +119,7 @@ class UnsyncedWrites:
             os.ftruncate(file, change.size)
             _write(file, change.before, change.offset)
             if some and len(self._changes) == survivors and random.random() < 0.5:
-                _tear(file, change, written, random)
+                _apply_torn_write(file, change, written, random)
         self.sync(float("inf"))  # the survivors are durable
         for change in reversed(self._dropped):
             # Later writes stay, and so does the length that they gave the file.
@@ -128,7 +128,7 @@ class UnsyncedWrites:
         self._dropped.clear()
 
 
-def _tear(file: int, change: _Change, written: bytes, random: Random) -> None:
+def _apply_torn_write(file: int, change: _WriteUndoRecord, written: bytes, random: Random) -> None:
     """Simulate a torn write, by writing only a random part of the bytes `written` to the file.
 
     An append keeps a prefix of its bytes. An overwrite keeps a random subset of its sectors.
@@ -150,7 +150,7 @@ def _write(file: int, data: bytes, offset: int) -> None:
         data, offset = data[written:], offset + written
 
 
-class _Operation(NamedTuple):
+class _DirectoryUndoRecord(NamedTuple):
     """The undo record of one directory operation."""
 
     at: float
@@ -164,19 +164,19 @@ class DirectoryJournal:
     """The journal of unsynced directory operations in a directory tree."""
 
     def __init__(self) -> None:
-        self._steps: deque[_Operation] = deque()
+        self._steps: deque[_DirectoryUndoRecord] = deque()
         self.number = 0
         """The sequence number of the latest operation."""
 
     def add(self, undo: Callable[[], object], commit: Callable[[], object] | None = None) -> int:
         """Record a directory operation, and return its sequence number for `sync`."""
         now = time.monotonic()
-        self._write_back(now)
+        self._commit_expired(now)
         self.number += 1
-        self._steps.append(_Operation(now, self.number, undo, commit))
+        self._steps.append(_DirectoryUndoRecord(now, self.number, undo, commit))
         return self.number
 
-    def _write_back(self, now: float) -> None:
+    def _commit_expired(self, now: float) -> None:
         while self._steps and now - self._steps[0].at > WRITTEN_BACK_SECONDS:
             self._commit_oldest()
 
@@ -190,7 +190,7 @@ class DirectoryJournal:
 
         If `some` is true, a random number of them is undone. Otherwise all of them are.
         """
-        self._write_back(time.monotonic())
+        self._commit_expired(time.monotonic())
         survivors = random.randrange(len(self._steps) + 1) if some else 0
         while len(self._steps) > survivors:
             self._steps.pop().undo()

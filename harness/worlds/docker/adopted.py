@@ -99,15 +99,15 @@ class AdoptedCluster(ContainerCluster):
                 f"the Docker engine at {self._engine.url} has no socket at {self._socket_path()} on its "
                 "machine. Adopting containers needs that socket, to restart them if the harness is killed"
             ) from error
-        await run_on_thread(self._check_exclusive)
-        await self._make_rules([[] for _ in self.nodes])
+        await run_on_thread(self._check_not_used_by_other_run)
+        await self._create_firewall_rules([[] for _ in self.nodes])
         await asyncio.gather(*map(self._adopt, self.nodes))
 
     def _socket_path(self) -> str:
         kind, _, path = self._engine.url.partition("://")
         return path if kind == "unix" else _USUAL_SOCKET
 
-    def _check_exclusive(self) -> None:
+    def _check_not_used_by_other_run(self) -> None:
         """Raise SetupError if another run is using one of these containers.
 
         Each run creates its helper container (the hub) first, and then looks for those of other runs. Two
@@ -130,7 +130,7 @@ class AdoptedCluster(ContainerCluster):
         end = await run_on_thread(self._start_supervisor, node)
         self._hosts[node] = NodeHandle(node, end.socket, self._handle_exit)
         await self._start_process(node, [self._found[node].name], {})
-        await self._locate(node)
+        await self._refresh_address(node)
 
     def _start_supervisor(self, node: str) -> HarnessEnd:
         command = self._own.module_command("supervisor", self._found[node].id)
@@ -215,17 +215,17 @@ class AdoptedCluster(ContainerCluster):
         return await run_on_thread(self._read_file, node, os.path.join(self.home(node), name))
 
     async def write(self, node: str, name: str, data: bytes) -> None:
-        self._refuse(node, f"{name} is not written")
+        self._raise_unsupported(node, f"{name} is not written")
 
     def python(self, node: str) -> Sequence[str]:
-        self._refuse(node, "there is no Python of this project")
+        self._raise_unsupported(node, "there is no Python of this project")
 
     async def start(
         self, node: str, argv: Sequence[str], env: Mapping[str, str], user: str | None = None
     ) -> None:
-        self._refuse(node, f"{argv[0]} is not started")
+        self._raise_unsupported(node, f"{argv[0]} is not started")
 
-    def _refuse(self, node: str, what: str) -> NoReturn:
+    def _raise_unsupported(self, node: str, what: str) -> NoReturn:
         raise SetupError(
             f"{node} is the container {self._found[node].name}, which was adopted and is left as it was "
             f"found: {what} there"
@@ -239,9 +239,9 @@ class AdoptedCluster(ContainerCluster):
             try:
                 await self._start_process(node, [self._found[node].name], {})
             finally:
-                await self._locate(node)
+                await self._refresh_address(node)
 
-    async def _locate(self, node: str) -> None:
+    async def _refresh_address(self, node: str) -> None:
         """Look up the container's IP address and bridge ports, which may change when it restarts.
 
         The active network faults are then applied to the new ports.
@@ -287,7 +287,7 @@ class AdoptedCluster(ContainerCluster):
                 await asyncio.sleep(_POLL_SECONDS)
             async with self._starts[node]:
                 if not self.running(node):
-                    await self._locate(node)
+                    await self._refresh_address(node)
         except (SetupError, InjectionError):
             # The crash is already reported, and the node counts as dead. If it stayed expected, the bridge
             # rules would keep blocking all new containers on this engine.
@@ -303,10 +303,10 @@ class AdoptedCluster(ContainerCluster):
     async def connect(
         self, factory: Callable[[], asyncio.Protocol], node: str, port: int
     ) -> tuple[asyncio.Transport, asyncio.Protocol]:
-        self._check_located(node)
+        self._check_has_address(node)
         return await super().connect(factory, node, port)
 
-    def _check_located(self, node: str) -> None:
+    def _check_has_address(self, node: str) -> None:
         if node not in self._located:
             raise ConnectionRefusedError(
                 errno.ECONNREFUSED,
@@ -316,12 +316,12 @@ class AdoptedCluster(ContainerCluster):
     async def client(self, factory: Callable[..., Any], *arguments: Any, at: str | None = None) -> Any:
         """Create a client in the cluster's network. A client `at` a node ends when that node is killed."""
         if at is not None:
-            self._check_located(at)
+            self._check_has_address(at)
         try:
             return await super().client(factory, *arguments, at=at)
         except SetupError:
             if at is not None:
-                self._check_located(at)  # the node may have stopped meanwhile
+                self._check_has_address(at)  # the node may have stopped meanwhile
             raise
 
 

@@ -21,14 +21,15 @@ _UNAVAILABLE = {
 """What the command prints if it cannot use BuildKit, and the reason for the user."""
 
 
-class Unavailable(Exception):
+class BuildKitUnavailable(Exception):
     """BuildKit cannot be used on this machine. The message says why."""
 
 
 def build(engine: Engine, name: str, dockerfile: Path, report: Callable[[str], None]) -> None:
-    """Build the image in the Dockerfile's directory. Raises Unavailable, or SetupError if the build fails."""
+    """Build the image in the Dockerfile's directory. Raises BuildKitUnavailable, or SetupError if the build
+    fails."""
     if (docker := shutil.which("docker")) is None:
-        raise Unavailable("there is no docker command")
+        raise BuildKitUnavailable("there is no docker command")
     environment = {**os.environ, "DOCKER_BUILDKIT": "1"}
     environment.pop("BUILDX_BUILDER", None)  # another builder would not leave the image in this engine
     if "DOCKER_HOST" in environment or engine.url.startswith("unix://"):
@@ -55,7 +56,7 @@ def build(engine: Engine, name: str, dockerfile: Path, report: Callable[[str], N
     has_begun = re.search(r"^#\d+ ", output, re.MULTILINE)
     for sign, reason in _UNAVAILABLE.items():
         if sign in output and not has_begun:
-            raise Unavailable(reason)
+            raise BuildKitUnavailable(reason)
     if "no space left on device" in output:
         raise SetupError(engine.describe_refusal(f"build the image {name}", output))
     raise SetupError(f"{dockerfile} cannot be built:\n{output}")

@@ -38,7 +38,7 @@ NODES_MAX = 126
 _NETWORK_ATTEMPTS = 20
 
 
-class _ProbeResult(NamedTuple):
+class _SupportedFeatures(NamedTuple):
     """The result of testing which faults the machine that runs the Docker engine supports."""
 
     shaped_by: str
@@ -48,7 +48,7 @@ class _ProbeResult(NamedTuple):
     """Why connection resets are unavailable, or None."""
 
 
-_probed: dict[str, _ProbeResult] = {}
+_probed: dict[str, _SupportedFeatures] = {}
 """A cache of probe results, by engine URL."""
 _disks_missing: dict[str, str | None] = {}
 """A cache of why disk faults are unavailable (None if they work), by engine URL."""
@@ -106,7 +106,7 @@ class Docker:
         return containers
 
     def shaped_by(self) -> str:
-        return self._probe().shaped_by
+        return self._detect_features().shaped_by
 
     def besides(self) -> frozenset[str]:
         return (
@@ -118,7 +118,7 @@ class Docker:
         ) - self.forbidden().keys()
 
     def forbidden(self) -> Mapping[str, str]:
-        probed = self._probe()
+        probed = self._detect_features()
         missing = [(RESET_CAPABILITIES, probed.resets_missing)]
         if self.adopts:
             whose = "containers that are adopted keep"
@@ -147,10 +147,10 @@ class Docker:
                     _disks_missing[engine.url] = str(error)
             return _disks_missing[engine.url]
 
-    def _probe(self) -> _ProbeResult:
+    def _detect_features(self) -> _SupportedFeatures:
         with closing(Engine()) as engine:
             if engine.url not in _probed:
-                _probed[engine.url] = _ProbeResult(
+                _probed[engine.url] = _SupportedFeatures(
                     *self._run_probe(engine, "probe", {"cap_add": ["NET_ADMIN"]})
                 )
             return _probed[engine.url]
@@ -160,7 +160,7 @@ class Docker:
 
         `what` selects the test: "probe" or "disks". `rights` are the container's privileges.
         """
-        own = images.build_default(engine, self.tell)
+        own = images.build_default_image(engine, self.tell)
         command, host = own.module_command("hub", what), {"network_mode": "none", **rights}
         hub = engine.start(uuid.uuid4().hex[:8], HUB, own.name, command, host=host)
         try:
@@ -192,9 +192,9 @@ class Docker:
         containers = self.places()
         engine = await run_on_thread(Engine)
         try:
-            own = image = await run_on_thread(images.build_default, engine, self.tell)
+            own = image = await run_on_thread(images.build_default_image, engine, self.tell)
             if (named := self.options["image"]) is not None:
-                image = await run_on_thread(images.extend_foreign, engine, own, named, self.tell)
+                image = await run_on_thread(images.extend_user_image, engine, own, named, self.tell)
             elif containers is None:
                 image = await run_on_thread(images.add_packages, engine, own, self.packages, self.tell)
         except BaseException:
@@ -266,7 +266,7 @@ class DockerCluster(ContainerCluster):
                 ports.append([port])
         if failed is not None:
             raise failed
-        await self._make_rules(ports)
+        await self._create_firewall_rules(ports)
 
     def _make_network(self) -> None:
         """Create the run's network on a random free /24 of the block that RFC 2544 reserves for

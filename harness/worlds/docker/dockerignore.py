@@ -35,14 +35,16 @@ def list_context_files(dockerfile: Path) -> Iterator[str]:
                 yield path
             # An ignored directory may be huge or unreadable: enter it only for an exception below it.
             exceptions = (start for _, start in rules[last:] if start is not None)
-            may_matter = not is_ignored or any(_is_either_prefix(start, f"{path}/") for start in exceptions)
+            may_matter = not is_ignored or any(
+                _is_one_prefix_of_other(start, f"{path}/") for start in exceptions
+            )
             if may_matter and (context / path).is_dir() and not (context / path).is_symlink():
                 yield from walk(path)
 
     return walk("")
 
 
-def _is_either_prefix(one: str, other: str) -> bool:
+def _is_one_prefix_of_other(one: str, other: str) -> bool:
     return one.startswith(other) or other.startswith(one)
 
 
@@ -63,7 +65,7 @@ def _read_rules(dockerfile: Path) -> list[tuple[re.Pattern[str], str | None]]:
         try:
             if line == "!":
                 raise re.error("an exception needs a pattern")
-            compiled = re.compile(_translate(pattern) + "(/.*)?", re.DOTALL)
+            compiled = re.compile(_pattern_to_regex(pattern) + "(/.*)?", re.DOTALL)
         except re.error as error:
             raise SetupError(
                 f"{file}, line {number}: {line!r} is not a valid pattern: {error.msg}"
@@ -72,7 +74,7 @@ def _read_rules(dockerfile: Path) -> list[tuple[re.Pattern[str], str | None]]:
     return rules
 
 
-def _translate(pattern: str) -> str:
+def _pattern_to_regex(pattern: str) -> str:
     """Return the regular expression for a pattern. Raises re.error."""
     parts = []
     for match in _TOKEN.finditer(pattern):

@@ -21,12 +21,12 @@ _WIDTH = 40
 one."""
 
 
-def decode_note(noted: bytes) -> str:
-    """Return the container start time that is stored in the contents of a `FaultNote` file, or ""."""
+def decode_start_time(noted: bytes) -> str:
+    """Return the container start time that is stored in the contents of a `FaultRecordFile` file, or ""."""
     return noted.decode().rstrip()
 
 
-class FaultNote:
+class FaultRecordFile:
     """A file which records that a container was killed or paused, so that this can be undone later.
 
     It holds the container's start time. The constructor blocks until it has an exclusive lock on the file.
@@ -37,7 +37,7 @@ class FaultNote:
         fcntl.flock(self._file, fcntl.LOCK_EX)
 
     def read(self) -> str:
-        return decode_note(os.pread(self._file, 100, 0))
+        return decode_start_time(os.pread(self._file, 100, 0))
 
     def write(self, started: str) -> None:
         """Record the start time durably and atomically, even across a power cut."""

@@ -131,11 +131,11 @@ def _find_ports(pid: int) -> list[Port]:
     return [
         Port(name, here[number])
         for number, name in socket.if_nameindex()
-        if number in here and _is_port(name)
+        if number in here and _is_bridge_port(name)
     ]
 
 
-def _is_port(interface: str) -> bool:
+def _is_bridge_port(interface: str) -> bool:
     return os.path.exists(f"/sys/class/net/{interface}/brport")
 
 
@@ -148,16 +148,20 @@ def _serve_adopted(control: socket.socket, name: str, switch: Switch | None = No
     engine = LocalEngine()
     for attempt in range(_ATTEMPTS):
         time.sleep(_PAUSE_SECONDS * bool(attempt))
-        failed = [container for container in os.listdir(faults.DIRECTORY) if not _undo(engine, container)]
+        failed = [
+            container
+            for container in os.listdir(faults.DIRECTORY)
+            if not _undo_container_fault(engine, container)
+        ]
         if not failed:
             engine.remove_container(name)  # this kills the current process
     sys.exit(1)
 
 
-def _undo(engine: LocalEngine, container: str) -> bool:
+def _undo_container_fault(engine: LocalEngine, container: str) -> bool:
     """Undo the container's recorded fault. Return whether that succeeded or the container no longer
     exists."""
-    note = faults.FaultNote(container)
+    note = faults.FaultRecordFile(container)
     try:
         if started := note.read():
             faults.undo(engine, container, started)

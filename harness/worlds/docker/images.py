@@ -71,7 +71,7 @@ class Image:
         return [*loading, "-I", "-S", "-c", code]
 
 
-def build_default(engine: Engine, report: Callable[[str], None]) -> Image:
+def build_default_image(engine: Engine, report: Callable[[str], None]) -> Image:
     """Return the default Docker image, and build it first if needed.
 
     It has no base image. It consists of files from this machine: Python, basic tools and splitbrain.
@@ -116,7 +116,7 @@ def add_packages(engine: Engine, base: Image, names: Sequence[str], report: Call
     return replace(base, name=name)
 
 
-def extend_foreign(engine: Engine, base: Image, wanted: str, report: Callable[[str], None]) -> Image:
+def extend_user_image(engine: Engine, base: Image, wanted: str, report: Callable[[str], None]) -> Image:
     """Return a copy of the user's image `wanted`, with Python and splitbrain added to it.
 
     `wanted` is an image name, or the path of a Dockerfile or its directory. The added files are copied from
@@ -150,7 +150,7 @@ def _build_dockerfile(engine: Engine, dockerfile: Path, report: Callable[[str], 
     try:
         report(f"building {dockerfile}")
         buildkit.build(engine, name, dockerfile, _throttle(_PROGRESS_SECONDS, report))
-    except buildkit.Unavailable as reason:
+    except buildkit.BuildKitUnavailable as reason:
         _build_without_buildkit(engine, name, dockerfile, report, str(reason))
     return name
 

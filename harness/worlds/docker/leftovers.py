@@ -56,7 +56,7 @@ def clean(engine: Engine) -> Iterator[str]:
 
 
 def _remove_cuts(engine: Engine) -> Iterator[str]:
-    own = images.build_default(engine, lambda line: None)
+    own = images.build_default_image(engine, lambda line: None)
     host = {"network_mode": "host", "cap_add": ["NET_ADMIN"]}
     sweeper = engine.start(uuid.uuid4().hex[:8], HUB, own.name, own.module_command("hub", "sweep"), host=host)
     found = json.loads(sweeper.read_line())
@@ -81,7 +81,7 @@ def _undo_faults(engine: Engine, hub: str) -> Iterator[str]:
         raise
     with archive:
         for file in filter(tarfile.TarInfo.isfile, archive):
-            started = faults.decode_note(archive.extractfile(file).read())  # type: ignore[union-attr]
+            started = faults.decode_start_time(archive.extractfile(file).read())  # type: ignore[union-attr]
             container = os.path.basename(file.name)
             try:
                 if started and faults.undo(engine.api, container, started):

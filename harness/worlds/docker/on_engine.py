@@ -77,7 +77,7 @@ class ContainerCluster(DiskFaultCluster):
         )
         self._hub = Channel(end.socket, "the hub of the docker world", lambda notice: None, lambda: None)
 
-    async def _make_rules(self, ports: Sequence[Sequence[tuple[int, str]]]) -> None:
+    async def _create_firewall_rules(self, ports: Sequence[Sequence[tuple[int, str]]]) -> None:
         """Have the hub create its nftables rules. `ports` lists each node's (bridge port index, MAC address)
         pairs."""
         try:
@@ -93,7 +93,9 @@ class ContainerCluster(DiskFaultCluster):
     ) -> tuple[HarnessEnd, Any]:
         """Start one of the run's containers. Return the connection to it, and the first message that it
         sent."""
-        return self._await_greeting(self._attach(role, image, command, **settings), self._name(role))
+        return self._await_greeting(
+            self._start_and_attach(role, image, command, **settings), self._name(role)
+        )
 
     def _await_greeting(self, attached: AttachedStreams, name: str) -> tuple[HarnessEnd, Any]:
         try:
@@ -104,7 +106,9 @@ class ContainerCluster(DiskFaultCluster):
             raise SetupError(f"the container {name} ended at once: {stderr}") from None
         return HarnessEnd(attached), json.loads(greeting)
 
-    def _attach(self, role: str, image: str, command: Sequence[str], **settings: Any) -> AttachedStreams:
+    def _start_and_attach(
+        self, role: str, image: str, command: Sequence[str], **settings: Any
+    ) -> AttachedStreams:
         attached = self._engine.start(self.run_name, role, image, command, **settings)
         attached.log = self._directory / "docker.log"
         self._attached[role] = attached
@@ -154,7 +158,7 @@ class ContainerCluster(DiskFaultCluster):
         command = self._own.module_command("reset", order, package="splitbrain.harness.worlds.links")
         host = {"network_mode": f"container:{self.container(node)}", "cap_add": ["NET_ADMIN"]}
         role = f"reset-{node}"
-        attached = self._attach(role, self._own.name, command, host=host)
+        attached = self._start_and_attach(role, self._own.name, command, host=host)
         try:
             found: Sequence[Connection] = json.loads(attached.read_line())
             return found
@@ -180,9 +184,9 @@ class ContainerCluster(DiskFaultCluster):
         if self._hub_network != hub.network_id():
             sock = await run_on_thread(self._open_relay, self.address(node), port)
         else:
-            sock = dial_guard.InsideSocket(socket.AF_INET, socket.SOCK_STREAM)
+            sock = dial_guard.ClusterNetworkSocket(socket.AF_INET, socket.SOCK_STREAM)
         try:
-            if isinstance(sock, dial_guard.InsideSocket):
+            if isinstance(sock, dial_guard.ClusterNetworkSocket):
                 sock.setblocking(False)
                 await loop.sock_connect(sock, (self.address(node), port))
             return await loop.create_connection(factory, sock=sock)
@@ -226,7 +230,7 @@ class ContainerCluster(DiskFaultCluster):
             for path in [*bundle.list_library_directories(), str(self._directory)]
         ]
         try:
-            attached = self._attach(
+            attached = self._start_and_attach(
                 role,
                 self._own.name,
                 [sys.executable, "-P", "-m", "splitbrain.harness.worlds.docker.relay", "clients"],

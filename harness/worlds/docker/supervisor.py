@@ -27,7 +27,7 @@ import time
 from collections.abc import Callable, Iterator
 from typing import Any, NoReturn
 
-from splitbrain.harness.worlds.docker.faults import FaultNote
+from splitbrain.harness.worlds.docker.faults import FaultRecordFile
 from splitbrain.harness.worlds.docker.local import EngineError, LocalEngine
 from splitbrain.harness.worlds.node import framing
 
@@ -46,11 +46,11 @@ class Refused(Exception):
 
 def main() -> None:
     container = sys.argv[1]
-    note = FaultNote(container)
-    framing.serve(None, lambda control: serve(control, _Container(container, note, control)))
+    note = FaultRecordFile(container)
+    framing.serve(None, lambda control: serve(control, _ContainerSupervisor(container, note, control)))
 
 
-def serve(control: socket.socket, container: _Container) -> NoReturn:
+def serve(control: socket.socket, container: _ContainerSupervisor) -> NoReturn:
     """Handle requests until the harness disconnects, then exit."""
     while True:
         message, fds, _, _ = socket.recv_fds(control, framing.MESSAGE_BYTES_MAX, 2, socket.MSG_CMSG_CLOEXEC)
@@ -67,8 +67,8 @@ def serve(control: socket.socket, container: _Container) -> NoReturn:
                 os.close(fd)
 
 
-class _Container:
-    def __init__(self, name: str, note: FaultNote, control: socket.socket) -> None:
+class _ContainerSupervisor:
+    def __init__(self, name: str, note: FaultRecordFile, control: socket.socket) -> None:
         self._name = name
         self._note = note
         self._control = control
@@ -133,7 +133,7 @@ class _Container:
         self._asked = False
         container, end = self._engine.inspect_container(self._name), self._engine.watch(self._name)
         life = (number, os.dup(log), container, end)
-        self._follower = threading.Thread(target=self._follow, args=life, daemon=True)
+        self._follower = threading.Thread(target=self._copy_logs_until_exit, args=life, daemon=True)
         self._follower.start()
 
     def _send_signal(self, signal_name: str) -> None:
@@ -149,7 +149,7 @@ class _Container:
                 raise
             self._asked = False  # it has just exited by itself
 
-    def _follow(self, number: int, log: int, container: Any, end: Callable[[], int]) -> None:
+    def _copy_logs_until_exit(self, number: int, log: int, container: Any, end: Callable[[], int]) -> None:
         try:
             terminal = container["Config"]["Tty"]
             for data in self._engine.logs(self._name, terminal=terminal, since=self._ended_at):

@@ -97,12 +97,12 @@ class Queues:
         """
         remove_queues(self.handle)
         try:
-            _run_tc([*self._commands(), *filters])
+            _run_tc([*self._tc_commands(), *filters])
         except OSError:
             remove_queues(self.handle)
             raise
 
-    def _commands(self) -> Iterator[str]:
+    def _tc_commands(self) -> Iterator[str]:
         for interface, shapes in self.interfaces.items():
             if len(shapes) > SHAPES_MAX:
                 raise OSError(f"{interface} can have {SHAPES_MAX} shapes at a time, and not {len(shapes)}")
@@ -146,9 +146,8 @@ def _netem_arguments(shape: Shape) -> str:
     if late:
         # netem accepts a distribution table only with a nonzero delay.
         deviation = shape.delay_ms_max / _DEVIATIONS
-        arguments += (
-            f" delay {max(shape.latency_ms, 0.001):.3f}ms {deviation:.3f}ms distribution {_table_name(late)}"
-        )
+        arguments += f" delay {max(shape.latency_ms, 0.001):.3f}ms {deviation:.3f}ms"
+        arguments += f" distribution {_delay_table_name(late)}"
     elif shape.jitter_ms:
         half = shape.jitter_ms / 2  # without a table, the delay is uniform within +/- half
         arguments += f" delay {shape.latency_ms + half:.3f}ms {half:.3f}ms"
@@ -163,7 +162,7 @@ def _netem_arguments(shape: Shape) -> str:
     return f"limit {limit} {arguments}"
 
 
-def _table_name(late: float) -> str:
+def _delay_table_name(late: float) -> str:
     """Return the file name of the netem distribution table that delays the fraction `late` of all packets."""
     return f"late{round(late * _TABLE_ENTRIES)}"
 

@@ -59,7 +59,11 @@ def reset(peers: Collection[str], spared: Collection[int] = ()) -> list[Connecti
             for socket_id in list(_list_connections(kernel, family)):
                 ports = struct.unpack_from("!HH", socket_id)
                 here, there = (_to_ipv6_form(family, socket_id[start : start + 16]) for start in (4, 20))
-                if there in wanted and spared_ports.isdisjoint(ports) and _destroy(kernel, family, socket_id):
+                if (
+                    there in wanted
+                    and spared_ports.isdisjoint(ports)
+                    and _destroy_socket(kernel, family, socket_id)
+                ):
                     one, other = sorted(zip(map(_format_address, (here, there)), ports, strict=True))
                     found.append((one, other))
     return found
@@ -69,7 +73,7 @@ def why_unavailable() -> str | None:
     """Return why connections cannot be reset here, or None if they can. The test resets nothing."""
     try:
         with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, _NETLINK_SOCK_DIAG) as kernel:
-            _destroy(kernel, socket.AF_INET, bytes(48))
+            _destroy_socket(kernel, socket.AF_INET, bytes(48))
     except OSError as error:
         return error.strerror
     return None
@@ -90,7 +94,7 @@ def _list_connections(kernel: socket.socket, family: int) -> Iterator[bytes]:
             response = response[length + 3 & ~3 :]
 
 
-def _destroy(kernel: socket.socket, family: int, socket_id: bytes) -> bool:
+def _destroy_socket(kernel: socket.socket, family: int, socket_id: bytes) -> bool:
     """Destroy the socket with this id, and return whether it still existed."""
     _send_request(kernel, _DESTROY, _ACKNOWLEDGE, family, socket_id)
     try:

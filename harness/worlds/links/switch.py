@@ -74,7 +74,7 @@ class Switch:
         if os.fork() == 0:
             ours.close()
             linux.die_with_parent()
-            _run(theirs)
+            _run_switch(theirs)
         theirs.close()
         self._control = ours.makefile("rw")
         ours.close()
@@ -91,11 +91,13 @@ class Switch:
             raise OSError(answer.strip() or "the switch for shaped links has ended")
 
 
-def _run(control: socket.socket) -> NoReturn:
+def _run_switch(control: socket.socket) -> NoReturn:
     linux.minimize_timer_slack()
-    forwarder, messages = _Forwarder(), control.makefile("rw")
+    forwarder, messages = _PacketForwarder(), control.makefile("rw")
     while True:
-        ready, _, _ = select.select([control, *forwarder.senders], [], [], forwarder.seconds_left())
+        ready, _, _ = select.select(
+            [control, *forwarder.senders], [], [], forwarder.seconds_until_next_packet()
+        )
         if control in ready:
             message = messages.readline()
             if not message:
@@ -120,7 +122,7 @@ class _Link(NamedTuple):
     receiver: bytes
 
 
-class _Forwarder:
+class _PacketForwarder:
     def __init__(self) -> None:
         self.senders: dict[socket.socket, str] = {}
         """The port on which each capturing socket listens."""
@@ -154,14 +156,14 @@ class _Forwarder:
                 unwanted.append(sock)
         for port, addresses in wanted.items():
             with _ignore_missing_port():
-                self.senders[_listen(port, addresses)] = port
+                self.senders[_open_capture_socket(port, addresses)] = port
         ends = {receiver for _, receiver in self._models.values()}
         unwanted += [self._receivers.pop(port) for port in self._receivers.keys() - ends]
         for port in ends - self._receivers.keys():
             with _ignore_missing_port():
-                self._receivers[port] = _open(port, 0)
+                self._receivers[port] = _open_packet_socket(port, 0)
         # Closing a packet socket takes 20 ms, which must not delay packets or a heal.
-        threading.Thread(target=_close, args=(unwanted,), daemon=True).start()
+        threading.Thread(target=_close_sockets, args=(unwanted,), daemon=True).start()
 
     def receive(self, sock: socket.socket) -> None:
         port, now = self.senders[sock], time.monotonic()
@@ -181,7 +183,7 @@ class _Forwarder:
                 if carried is not None:
                     heapq.heappush(self._waiting, (due, next(self._numbers), link, carried))
 
-    def seconds_left(self) -> float | None:
+    def seconds_until_next_packet(self) -> float | None:
         return max(0.0, self._waiting[0][0] - time.monotonic()) if self._waiting else None
 
     def deliver(self) -> None:
@@ -232,12 +234,12 @@ def _ignore_missing_port() -> Iterator[None]:
             raise
 
 
-def _close(socks: Sequence[socket.socket]) -> None:
+def _close_sockets(socks: Sequence[socket.socket]) -> None:
     for sock in socks:
         sock.close()
 
 
-def _open(port: str, protocol: int) -> socket.socket:
+def _open_packet_socket(port: str, protocol: int) -> socket.socket:
     """Open a packet socket on the port that receives `protocol`, or nothing if that is 0."""
     sock = socket.socket(socket.AF_PACKET, socket.SOCK_RAW, 0)
     sock.setblocking(False)
@@ -246,9 +248,9 @@ def _open(port: str, protocol: int) -> socket.socket:
     return sock
 
 
-def _listen(port: str, addresses: Iterable[bytes]) -> socket.socket:
+def _open_capture_socket(port: str, addresses: Iterable[bytes]) -> socket.socket:
     """Open a socket that captures the packets which enter through `port` for the given MAC addresses."""
-    sock = _open(port, 0)
+    sock = _open_packet_socket(port, 0)
     sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, BUFFER_BYTES)
     sock.setsockopt(_SOL_PACKET, _PACKET_IGNORE_OUTGOING, 1)
     _attach_filter(sock, addresses)

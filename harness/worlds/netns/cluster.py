@@ -75,7 +75,7 @@ class Netns:
     def missing(self) -> str | None:
         """Return why this machine cannot run the world, with the remedy, or None. Tries it in a
         subprocess."""
-        return _probe().missing
+        return _detect_features().missing
 
     def shaped_by(self) -> str:
         return _require_support().shaped_by
@@ -122,7 +122,7 @@ class Netns:
         return cluster
 
 
-class _ProbeResult(NamedTuple):
+class _SupportedFeatures(NamedTuple):
     """The result of testing which of the world's features this machine supports."""
 
     missing: str | None
@@ -136,18 +136,18 @@ class _ProbeResult(NamedTuple):
     """Why connection resets are unavailable, or None."""
 
 
-def _require_support() -> _ProbeResult:
+def _require_support() -> _SupportedFeatures:
     """Return this machine's supported features. Raises SetupError if it cannot run the world at all."""
-    found = _probe()
+    found = _detect_features()
     if found.missing is not None:
         raise SetupError(found.missing)
     return found
 
 
 @cache
-def _probe() -> _ProbeResult:
+def _detect_features() -> _SupportedFeatures:
     if sys.platform != "linux":
-        return _ProbeResult(
+        return _SupportedFeatures(
             _unsupported_message(f"it is made of Linux's namespaces, and this is {sys.platform}")
         )
     probe = subprocess.run(
@@ -159,8 +159,8 @@ def _probe() -> _ProbeResult:
         check=False,
     )
     if probe.returncode == 0:
-        return _ProbeResult(None, *json.loads(probe.stdout))
-    return _ProbeResult(_unsupported_message(probe.stdout or probe.stderr))
+        return _SupportedFeatures(None, *json.loads(probe.stdout))
+    return _SupportedFeatures(_unsupported_message(probe.stdout or probe.stderr))
 
 
 def _unsupported_message(why: str) -> str:
@@ -296,7 +296,7 @@ class NetnsCluster(DiskFaultCluster):
     ) -> tuple[asyncio.Transport, asyncio.Protocol]:
         loop = asyncio.get_running_loop()
         (fd,) = await self._request_hub({"op": "socket"})
-        sock = dial_guard.InsideSocket(fileno=fd)
+        sock = dial_guard.ClusterNetworkSocket(fileno=fd)
         try:
             sock.setblocking(False)
             await loop.sock_connect(sock, (self.address(node), port))

@@ -77,7 +77,7 @@ class UnsupportedError(Exception):
 def main() -> None:
     """Run the hub. The argument is the descriptor of its control socket, or `probe` to test this machine."""
     if sys.argv[1:] == ["probe"]:
-        _probe()
+        _report_supported_features()
     control = socket.socket(fileno=int(sys.argv[1]))
     request = json.loads(control.recv(init.MESSAGE_BYTES_MAX))
     try:
@@ -89,7 +89,7 @@ def main() -> None:
     hub.serve(control)
 
 
-def _probe() -> NoReturn:
+def _report_supported_features() -> NoReturn:
     """Test this machine by creating a two-node world and cutting a link, then exit.
 
     On failure, prints the reason. On success, prints a JSON list: the shaping mechanism, and why clock
@@ -135,7 +135,7 @@ def boot(parent: int, nodes: Sequence[NodeSpec], hosts: str | None = None) -> Hu
     flags = (
         linux.CLONE_NEWNET | linux.CLONE_NEWNS | linux.CLONE_NEWPID | linux.CLONE_NEWUTS | linux.CLONE_NEWIPC
     )
-    with _explain_refusal("make network, mount, pid, uts and ipc namespaces"):
+    with _convert_os_errors("make network, mount, pid, uts and ipc namespaces"):
         linux.unshare(flags)
     linux.die_with_parent()  # writing the id maps cleared the death signal
     child = os.fork()
@@ -145,11 +145,11 @@ def boot(parent: int, nodes: Sequence[NodeSpec], hosts: str | None = None) -> Hu
         os._exit(os.waitstatus_to_exitcode(status) & 0xFF)
     linux.die_with_parent()
     signal.signal(signal.SIGCHLD, signal.SIG_IGN)  # the kernel reaps
-    with _explain_refusal("mount /proc for a pid namespace"):
+    with _convert_os_errors("mount /proc for a pid namespace"):
         linux.mount("none", "/", None, linux.MS_REC | linux.MS_PRIVATE)
         linux.mount("proc", "/proc", "proc")
     if hosts is not None and os.path.exists("/etc/hosts"):
-        with _explain_refusal("mount a file of host names"):
+        with _convert_os_errors("mount a file of host names"):
             linux.mount(hosts, "/etc/hosts", None, linux.MS_BIND)
     return Hub(nodes)
 
@@ -174,13 +174,13 @@ def _enter_user_namespace() -> None:
         except OSError as error:
             os._exit(error.errno or 1)
         os._exit(0)
-    with _explain_refusal("make a user namespace"):
+    with _convert_os_errors("make a user namespace"):
         linux.unshare(linux.CLONE_NEWUSER)
     os.write(gate_write, b".")
     os.close(gate_read)
     os.close(gate_write)
     _, status = os.waitpid(mapper, 0)
-    with _explain_refusal("map user ids into a user namespace"):
+    with _convert_os_errors("map user ids into a user namespace"):
         if code := os.waitstatus_to_exitcode(status):
             raise OSError(code, os.strerror(code))
 
@@ -224,7 +224,7 @@ def _fork_node(node: NodeSpec) -> tuple[int, int]:
     """
     ready_read, ready_write = os.pipe()
     own = os.open("/proc/self/ns/pid", os.O_RDONLY)
-    with _explain_refusal("make a pid namespace for a node"):
+    with _convert_os_errors("make a pid namespace for a node"):
         linux.unshare(linux.CLONE_NEWPID)
     pid = os.fork()
     if pid == 0:
@@ -277,7 +277,7 @@ def _connect_nodes(pids: Sequence[int], addresses: Sequence[str]) -> None:
                 peer = {"ifname": "eth0", "net_ns_fd": there}
                 hub.link("add", ifname=_port_name(i), kind="veth", master=bridge, state="up", peer=peer)
                 os.close(there)
-                with _in_network(f"/proc/{pid}/ns/net"), IPRoute() as node:
+                with _enter_network_namespace(f"/proc/{pid}/ns/net"), IPRoute() as node:
                     eth0 = socket.if_nametoindex("eth0")
                     node.addr("add", index=eth0, address=address, prefixlen=PREFIX_LENGTH)
                     node.link("set", index=eth0, address=_mac_address(i), state="up")
@@ -290,7 +290,7 @@ def _connect_nodes(pids: Sequence[int], addresses: Sequence[str]) -> None:
 
 
 @contextmanager
-def _in_network(path: str) -> Iterator[None]:
+def _enter_network_namespace(path: str) -> Iterator[None]:
     """Enter the network namespace at `path` for the duration of the block."""
     here, there = (os.open(name, os.O_RDONLY) for name in ("/proc/self/ns/net", path))
     try:
@@ -329,7 +329,7 @@ class Hub:
     def __init__(self, nodes: Sequence[NodeSpec]) -> None:
         started = [_fork_node(node) for node in nodes]
         for _, ready_read in started:
-            with _explain_refusal("make the namespaces of a node"):
+            with _convert_os_errors("make the namespaces of a node"):
                 if error := json.loads(os.read(ready_read, 4096)):
                     raise OSError(*error)
             os.close(ready_read)
@@ -350,7 +350,7 @@ class Hub:
             (os.POSIX_SPAWN_DUP2, log, 2),
             (os.POSIX_SPAWN_DUP2, sock, 3),
         ]
-        with _in_network("/proc/self/ns/net" if at is None else self._networks[at]):
+        with _enter_network_namespace("/proc/self/ns/net" if at is None else self._networks[at]):
             linux.spawn_detached(
                 [*argv, "3"],
                 env,
@@ -415,7 +415,7 @@ def _mac_address(node: int) -> str:
 
 
 @contextmanager
-def _explain_refusal(action: str) -> Iterator[None]:
+def _convert_os_errors(action: str) -> Iterator[None]:
     """Convert an OSError in the block into an UnsupportedError that suggests a remedy.
 
     `action` says what was attempted, such as "make a user namespace".
@@ -436,9 +436,9 @@ def _suggest_remedy(error: int | None) -> str:
             "A limit on their number is reached; `sysctl user` shows them all. "
             "Raise them: sudo sysctl user.max_user_namespaces=10000 user.max_net_namespaces=10000"
         )
-    if _has_value("/proc/sys/kernel/unprivileged_userns_clone", "0"):
+    if _file_has_value("/proc/sys/kernel/unprivileged_userns_clone", "0"):
         return "Allow it to ordinary users: sudo sysctl kernel.unprivileged_userns_clone=1. Or run as root."
-    if os.geteuid() != 0 and _has_value("/proc/sys/kernel/apparmor_restrict_unprivileged_userns", "1"):
+    if os.geteuid() != 0 and _file_has_value("/proc/sys/kernel/apparmor_restrict_unprivileged_userns", "1"):
         return (
             "AppArmor restricts user namespaces to programs with a profile. Allow them to all: "
             "sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0. Or run as root."
@@ -452,7 +452,7 @@ def _suggest_remedy(error: int | None) -> str:
     return "Try as root; in a container, start it with --privileged."
 
 
-def _has_value(path: str, value: str) -> bool:
+def _file_has_value(path: str, value: str) -> bool:
     try:
         return Path(path).read_text().strip() == value
     except FileNotFoundError:

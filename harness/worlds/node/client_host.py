@@ -56,7 +56,7 @@ def main() -> None:
 async def _serve(fd: int) -> None:
     reader, writer = await asyncio.open_connection(sock=socket.socket(fileno=fd))
     sys.path[:] = await _receive(reader) or sys.path
-    clients = _Clients(writer)
+    clients = _ClientRegistry(writer)
     try:
         while True:
             clients.dispatch(await _receive(reader))
@@ -69,7 +69,7 @@ async def _receive(reader: asyncio.StreamReader) -> Any:
     return pickle.loads(await reader.readexactly(length))
 
 
-class _Clients:
+class _ClientRegistry:
     """All clients of this process, by number."""
 
     def __init__(self, writer: asyncio.StreamWriter) -> None:
@@ -120,20 +120,20 @@ class _Clients:
             await self._slots.acquire()
             thread = _WorkerThread()
             made = thread.submit(partial(factory, *arguments))
-            watch = asyncio.create_task(self._release_slot(thread, made))
+            watch = asyncio.create_task(self._release_constructor_slot(thread, made))
             self._watched.add(watch)
             watch.add_done_callback(self._watched.discard)
             try:
                 client = await asyncio.shield(made)
             except BaseException:  # the call was cancelled, or the factory raised
-                made.add_done_callback(partial(_discard, thread))
+                made.add_done_callback(partial(_close_cancelled_client, thread))
                 raise
             self._threads[number] = thread
         self._clients[number] = client
         kind = type(client)
         return [name for name in dir(kind) if name[0] != "_" and callable(getattr(kind, name))]
 
-    async def _release_slot(self, thread: _WorkerThread, made: asyncio.Future[Any]) -> None:
+    async def _release_constructor_slot(self, thread: _WorkerThread, made: asyncio.Future[Any]) -> None:
         """Let the next client be constructed, once this one's constructor has finished or is blocked on I/O.
 
         A semaphore limits how many constructors use the CPU at a time.
@@ -171,7 +171,7 @@ class _Clients:
                 thread.stop()
 
 
-def _discard(thread: _WorkerThread, made: asyncio.Future[Any]) -> None:
+def _close_cancelled_client(thread: _WorkerThread, made: asyncio.Future[Any]) -> None:
     """Clean up after a client's creation was cancelled: stop its thread, and close the client if it
     exists."""
     if not made.cancelled() and made.exception() is None:

@@ -215,19 +215,19 @@ class _Node:
                 self._signal_all(signal.SIGSTOP)
                 # State D is an uninterruptible wait (a slow disk, or vfork waiting for a stopped child). With
                 # the signal pending, such a thread stops before it returns to user space.
-                _await_threads("stopped", lambda state: state in "TtZXD")
+                _await_thread_states("stopped", lambda state: state in "TtZXD")
             case "resume":
                 self._signal_all(signal.SIGCONT)
-                _await_threads("running", lambda state: state not in "T")
+                _await_thread_states("running", lambda state: state not in "T")
                 self._limiter.paused = False
             case "starve":
                 self._limiter.set(resources.ResourceLimits(**request["scarcity"]))
             case "clock":
                 skew = Skew(**request["skew"])
-                self._call_clock(lambda clock: clock.set(skew))
+                self._call_with_clock(lambda clock: clock.set(skew))
             case "time":
                 main = self._find_pid(request["id"])
-                return None if main is None else self._call_clock(lambda clock: clock.read_time(main))
+                return None if main is None else self._call_with_clock(lambda clock: clock.read_time(main))
             case "reset":
                 return reset.reset(request["peers"], request["spared"])
             case "is paused":
@@ -257,7 +257,7 @@ class _Node:
         states = {state for process, _, state in _list_threads() if process == str(pid)} - {*"tZXD"}
         return states == {"T"} if states else None
 
-    def _call_clock(self, do: Callable[[Clock], _Result]) -> _Result:
+    def _call_with_clock(self, do: Callable[[Clock], _Result]) -> _Result:
         from splitbrain.harness.worlds.clocks import node, vdso  # imported late: few nodes need it
 
         if self._clock is None:
@@ -383,7 +383,7 @@ def _spawn_as(user: str, argv: list[str], env: dict[str, str], fds: list[int]) -
     except KeyError:
         raise Refused(f"there is no user {user!r} on this machine") from None
 
-    def become() -> None:
+    def switch_user() -> None:
         uid, gid = os.geteuid(), os.getegid()
         linux.unshare(linux.CLONE_NEWUSER)
         for name, content in (
@@ -393,10 +393,10 @@ def _spawn_as(user: str, argv: list[str], env: dict[str, str], fds: list[int]) -
         ):
             Path("/proc/self", name).write_text(content)
 
-    return spawn_forked(argv, {**env, **_user_environment(ids)}, fds, preexec_fn=become)
+    return spawn_forked(argv, {**env, **_user_environment(ids)}, fds, preexec_fn=switch_user)
 
 
-def spawn_as_with_root(user: str, argv: list[str], env: dict[str, str], fds: list[int]) -> int:
+def spawn_as_user_using_root(user: str, argv: list[str], env: dict[str, str], fds: list[int]) -> int:
     """Start a program as `user`, after giving the node's files to that user. Requires real root."""
     import pwd
 
@@ -423,7 +423,7 @@ def _user_environment(ids: struct_passwd) -> dict[str, str]:
     return {"HOME": ids.pw_dir, "USER": ids.pw_name, "LOGNAME": ids.pw_name}
 
 
-def _await_threads(what: str, done: Callable[[str], bool]) -> None:
+def _await_thread_states(what: str, done: Callable[[str], bool]) -> None:
     deadline = time.monotonic() + STOP_TIMEOUT_SECONDS
     while waiting := [(thread, state) for _, thread, state in _list_threads() if not done(state)]:
         if time.monotonic() > deadline:

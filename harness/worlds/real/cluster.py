@@ -66,9 +66,9 @@ class RealCluster(ABC):
         finally:
             os.close(log)
         if self._log_timer is None:
-            self._limit_logs()
+            self._shorten_oversized_logs()
 
-    def _limit_logs(self) -> None:
+    def _shorten_oversized_logs(self) -> None:
         """Shorten the logs that are over the size limit, and schedule the next check if any node is running.
 
         Polling is necessary because the processes write to their logs directly.
@@ -77,7 +77,9 @@ class RealCluster(ABC):
         for node in running:
             node_logs.cut(self.log(node))
         loop = asyncio.get_running_loop()
-        self._log_timer = loop.call_later(_LOG_CHECK_SECONDS, self._limit_logs) if running else None
+        self._log_timer = (
+            loop.call_later(_LOG_CHECK_SECONDS, self._shorten_oversized_logs) if running else None
+        )
 
     def running(self, node: str) -> bool:
         return self._hosts[node].running

@@ -292,12 +292,12 @@ class NodeHandle:
         except InjectionError as error:
             self._running.pop(process, None)
             if isinstance(error, RequestTimeout):
-                self._kill_abandoned(process)
+                self._kill_after_spawn_timeout(process)
             remedy = ". Is it installed, and in PATH?" if "[Errno 2]" in str(error) else ""
             raise SetupError(f"cannot start {argv[0]} on {self._node}: {error}{remedy}") from error
         return ended
 
-    def _kill_abandoned(self, process: int) -> None:
+    def _kill_after_spawn_timeout(self, process: int) -> None:
         """Kill a process whose spawn request timed out.
 
         The node handles requests in order, so the kill also works if the process has yet to start.

@@ -16,7 +16,7 @@ from typing import Any
 from splitbrain.harness.worlds import SetupError
 
 
-class InsideSocket(socket.socket):
+class ClusterNetworkSocket(socket.socket):
     """A socket that was created in the cluster's network, and so may connect to addresses that `guard`
     forbids."""
 
@@ -41,11 +41,11 @@ def release(prefix: str) -> None:
 @cache
 def _install_hook() -> None:
     """Install the audit hook, once. Audit hooks cannot be removed."""
-    sys.addaudithook(_check_dial)
+    sys.addaudithook(_check_destination)
 
 
-def _check_dial(event: str, arguments: tuple[Any, ...]) -> None:
-    if event not in _DIALLING or isinstance(arguments[0], InsideSocket):
+def _check_destination(event: str, arguments: tuple[Any, ...]) -> None:
+    if event not in _DIALLING or isinstance(arguments[0], ClusterNetworkSocket):
         return
     host = arguments[1][0] if isinstance(arguments[1], tuple) else ""
     if not isinstance(host, str):

@@ -198,12 +198,12 @@ class SimCluster:
             self._log_crash(process, error)
             process.exit(_exit_code(error))
             return
-        at.watch = self._get_watch(program)
+        at.watch = self._get_invariant_checker(program)
         if at.watch is not None:
             at.watch.started(node, program)
-            process.observer = self._make_observer(node, at.watch)
+            process.observer = self._make_invariant_callback(node, at.watch)
         assert process.network is not None
-        ports = Ports(at.clock, at.disk.port_for(process), process.network, process.random)
+        ports = Ports(at.clock, at.disk.view_for_process(process), process.network, process.random)
         self._loop.start(process, self._run_program(process, program, ports))
         if self.violation is not None:
             self._loop.pause(process)
@@ -299,8 +299,8 @@ class SimCluster:
     def _clean_up_process(self, at: _Node, process: Process, record: Exit) -> None:
         if at.host.up:
             self._network.close_sockets_of(at.host, process)
-            at.disk.process_died()
-        self._disarm(at)
+            at.disk.handle_process_death()
+        self._clear_crash_points(at)
         if at.watch is not None:
             at.watch.stopped(record.node)
         assert at.log is not None
@@ -352,19 +352,19 @@ class SimCluster:
 
     async def rot(self, node: str, record: str, files: Sequence[str] = ("**",)) -> str | None:
         disk = self._nodes[node].disk
-        for name in self._files_with(node, record):
+        for name in self._files_with_record(node, record):
             if (where := disk.rot(name)) is not None:
                 return f"byte {where} of {name}"
         return None
 
     async def misdirect(self, node: str, record: str, files: Sequence[str] = ("**",)) -> str | None:
         disk = self._nodes[node].disk
-        for name in self._files_with(node, record):
+        for name in self._files_with_record(node, record):
             if (moved := disk.misdirect(name)) is not None:
                 return f"the sector of byte {moved[0]} of {name} is at byte {moved[1]}"
         return None
 
-    def _files_with(self, node: str, record: str) -> list[str]:
+    def _files_with_record(self, node: str, record: str) -> list[str]:
         """Return the names of the node's files that hold data of the type `record`. "any" selects all
         files."""
         at = self._nodes[node]
@@ -384,23 +384,23 @@ class SimCluster:
         at.disk.on_step = partial(self._handle_disk_step, node)
 
     async def clear_traps(self, node: str) -> None:
-        self._disarm(self._nodes[node])
+        self._clear_crash_points(self._nodes[node])
 
     def _handle_disk_step(self, node: str, step: CrashStep, file: str, data: bytes) -> None:
         """Cut the node's power if a crash point is set for this `step` of writing `data` to `file`."""
         at = self._nodes[node]
         records = frozenset() if at.watch is None else at.watch.records(node, file, data)
         reached = [trap for trap in at.traps if trap[1] in ("any", *records)]
-        self._trigger(at, [trap for trap in reached if trap[0] == step])
+        self._trigger_crash_points(at, [trap for trap in reached if trap[0] == step])
         if step == "synced" and any(trap[0] == "sent" for trap in reached):
             # The process reacts to the sync within this callback, so the next one runs after its sends.
             with self._loop.as_harness():
                 harness_context().run(self._loop.call_soon, self._trigger_after_send, at, reached)
 
     def _trigger_after_send(self, at: _Node, reached: Sequence[_CrashPoint]) -> None:
-        self._trigger(at, [trap for trap in reached if trap[0] == "sent" and trap in at.traps])
+        self._trigger_crash_points(at, [trap for trap in reached if trap[0] == "sent" and trap in at.traps])
 
-    def _trigger(self, at: _Node, traps: Sequence[_CrashPoint]) -> None:
+    def _trigger_crash_points(self, at: _Node, traps: Sequence[_CrashPoint]) -> None:
         if traps:
             self._power_off(at, f"power cut when {traps[0][1]} was {traps[0][0]}")
         for _, _, sprung in traps:
@@ -408,7 +408,7 @@ class SimCluster:
                 with self._loop.as_harness():
                     harness_context().run(sprung)
 
-    def _disarm(self, at: _Node) -> None:
+    def _clear_crash_points(self, at: _Node) -> None:
         at.traps.clear()
         at.disk.on_step = None
 
@@ -441,7 +441,7 @@ class SimCluster:
 
     # --- Invariant checks and error reports
 
-    def _get_watch(self, program: Any) -> Watch | None:
+    def _get_invariant_checker(self, program: Any) -> Watch | None:
         """Return the program's invariant checker, or None if it has none.
 
         All programs of the same class share one checker, which is created on first use.
@@ -458,7 +458,7 @@ class SimCluster:
                 watch.report_to(Ledger(self._report_violation_soon))
         return self.watches[kind]
 
-    def _make_observer(self, node: str, watch: Watch) -> Callable[[], None]:
+    def _make_invariant_callback(self, node: str, watch: Watch) -> Callable[[], None]:
         observe = watch.observe
 
         def check_invariants() -> None:

@@ -96,7 +96,7 @@ class _File:
 
 class Disk:
     """One node's simulated disk, which outlives the node's processes. A process accesses it through
-    `port_for`."""
+    `view_for_process`."""
 
     def __init__(self, node: str, loop: SimulatedLoop, seed: int, departures: Departures) -> None:
         self.condition: DiskCondition = "ordinary"
@@ -113,7 +113,7 @@ class Disk:
         self._replacing: dict[str, _Change] = {}
         """The replacements in progress, by file name. Each may or may not have taken effect."""
 
-    def port_for(self, process: Process) -> ProcessDisk:
+    def view_for_process(self, process: Process) -> ProcessDisk:
         return ProcessDisk(self, process)
 
     # --- What processes do
@@ -130,7 +130,7 @@ class Disk:
         self._check_writable(name)
         file = self._files.setdefault(_check_name(name), _File())
         if self.condition == "full" and data:
-            file.apply(_Change("append", bytes(data[: self._draw(len(data))])))
+            file.apply(_Change("append", bytes(data[: self._random_below(len(data))])))
             raise _os_error(errno.ENOSPC, name)
         file.apply(_Change("append", bytes(data)))
 
@@ -149,13 +149,13 @@ class Disk:
         file = self._files[name]
         upto = file.synced + len(file.changes)
         written = list(file.changes)
-        self._report_step("written", name, written)
+        self._report_write_step("written", name, written)
         await self._await_latency()
         if self.condition == "failing":
             self._drop_writes(file, upto - file.synced)
             raise _os_error(errno.EIO, name)
         file.make_durable(upto)
-        self._report_step("synced", name, written)
+        self._report_write_step("synced", name, written)
 
     async def replace(self, name: str, data: bytes) -> None:
         self._check_writable(name)
@@ -163,17 +163,17 @@ class Disk:
             raise _os_error(errno.ENOSPC, _check_name(name))
         change = _Change("replace", bytes(data))
         self._replacing[_check_name(name)] = change
-        self._report_step("written", name, [change])
+        self._report_write_step("written", name, [change])
         await self._await_latency()
         del self._replacing[name]
         if self.condition == "failing":
-            if self._draw(2):  # it was the directory's flush that failed
+            if self._random_below(2):  # it was the directory's flush that failed
                 self._files.setdefault(name, _File()).apply(change)
             raise _os_error(errno.EIO, name)
         file = self._files.setdefault(name, _File())
         file.apply(change)
         file.make_durable(file.synced + len(file.changes))
-        self._report_step("synced", name, [change])
+        self._report_write_step("synced", name, [change])
 
     def _check_writable(self, name: str) -> None:
         if self.condition == "read-only":
@@ -185,7 +185,7 @@ class Disk:
             raise _os_error(errno.ENOENT, name)
         return file.content
 
-    def _report_step(self, step: CrashStep, name: str, changes: list[_Change]) -> None:
+    def _report_write_step(self, step: CrashStep, name: str, changes: list[_Change]) -> None:
         if self.on_step is not None:
             self.on_step(step, name, b"".join(change.data for change in changes))
 
@@ -211,13 +211,13 @@ class Disk:
 
     # --- What a nemesis does
 
-    def process_died(self) -> None:
+    def handle_process_death(self) -> None:
         """Decide the outcome of the file replacements that were in progress when the node's process died.
 
         Each one either takes effect, unsynced, or is discarded, at random. All other writes are kept.
         """
         for name, change in self._replacing.items():
-            if self._draw(2):
+            if self._random_below(2):
                 self._files.setdefault(name, _File()).apply(change)
         self._replacing.clear()
 
@@ -235,7 +235,7 @@ class Disk:
             self._files.setdefault(name, _File()).apply(change)
         self._replacing.clear()
         for name, file in list(self._files.items()):
-            left = self._draw_survivor(file)
+            left = self._draw_contents_after_power_cut(file)
             if left is None:
                 del self._files[name]
             else:
@@ -247,8 +247,8 @@ class Disk:
         file = self._files.get(name)
         if file is None or not file.durable:
             return None
-        at = self._draw(len(file.durable))
-        file.durable[at] ^= 1 << self._draw(8)
+        at = self._random_below(len(file.durable))
+        file.durable[at] ^= 1 << self._random_below(8)
         file.rebuild_content()
         return at
 
@@ -263,8 +263,8 @@ class Disk:
         )
         if file is None or file.durable is None or sectors < 2:
             return None
-        source = self._draw(sectors)
-        target = (source + 1 + self._draw(sectors - 1)) % sectors
+        source = self._random_below(sectors)
+        target = (source + 1 + self._random_below(sectors - 1)) % sectors
         source_at, target_at = source * SECTOR_BYTES, target * SECTOR_BYTES
         file.durable[target_at : target_at + SECTOR_BYTES] = file.durable[
             source_at : source_at + SECTOR_BYTES
@@ -273,22 +273,22 @@ class Disk:
         file.rebuild_content()
         return source_at, target_at
 
-    def _draw_survivor(self, file: _File) -> bytearray | None:
+    def _draw_contents_after_power_cut(self, file: _File) -> bytearray | None:
         """Draw the contents that the file has after a power cut, or None if it is gone."""
-        survivors = self._draw(len(file.changes) + 1)
+        survivors = self._random_below(len(file.changes) + 1)
         left = file.durable
         for change in file.changes[:survivors]:
             left = _apply_change(left, change)
         if survivors < len(file.changes):
             change = file.changes[survivors]
-            if change.kind == "append" and self._draw(2):
+            if change.kind == "append" and self._random_below(2):
                 left = bytearray() if left is None else left
-                left += self._tear(change.data, len(left))
+                left += self._draw_torn_write(change.data, len(left))
         return left
 
-    def _tear(self, data: bytes, offset: int) -> bytes:
-        if self._draw(2):
-            return data[: self._draw(len(data) + 1)]
+    def _draw_torn_write(self, data: bytes, offset: int) -> bytes:
+        if self._random_below(2):
+            return data[: self._random_below(len(data) + 1)]
         return self._zero_sectors(data, offset)
 
     def _zero_sectors(self, data: bytes, offset: int) -> bytes:
@@ -297,12 +297,12 @@ class Disk:
         begin = 0
         while begin < len(data):
             end = min(len(data), begin + SECTOR_BYTES - (offset + begin) % SECTOR_BYTES)
-            if self._draw(2):
+            if self._random_below(2):
                 left[begin:end] = bytes(end - begin)
             begin = end
         return bytes(left)
 
-    def _draw(self, limit: int) -> int:
+    def _random_below(self, limit: int) -> int:
         """Return a random integer below `limit`.
 
         It depends on the current virtual time, and not on how many numbers were drawn at earlier times.

@@ -42,7 +42,7 @@ class Audited(Protocol):
 
 
 @dataclass(slots=True)
-class _Account:
+class _ChangeRecord:
     """The record of how often one particular write was requested, by which operations, and how often
     applied."""
 
@@ -60,7 +60,7 @@ class Ledger:
 
     def __init__(self, on_violation: Callable[[str], None]) -> None:
         self._on_violation = on_violation
-        self._accounts: defaultdict[Hashable, _Account] = defaultdict(_Account)
+        self._accounts: defaultdict[Hashable, _ChangeRecord] = defaultdict(_ChangeRecord)
 
     def note_request(self, change: Hashable) -> None:
         """Record a request. Call this in the context of the connection that the request came from."""
@@ -68,7 +68,7 @@ class Ledger:
         account.requests += 1
         if (attempt := ATTEMPT.get()) is not None:
             account.attempts.append(attempt)
-            attempt.on_fail.append(partial(self._check, account))
+            attempt.on_fail.append(partial(self._check_failed_not_applied, account))
 
     def note_own_request(self, change: Hashable) -> None:
         """Record a request that the system makes by itself, on behalf of no client operation."""
@@ -83,9 +83,9 @@ class Ledger:
         account = self._accounts.get(change)
         if account is not None and effect not in account.effects:
             account.effects[effect] = description
-            self._check(account)
+            self._check_failed_not_applied(account)
 
-    def _check(self, account: _Account) -> None:
+    def _check_failed_not_applied(self, account: _ChangeRecord) -> None:
         if not account.effects:
             return
         failed = [one.completion for one in account.attempts if one.has_failed and one.completion]

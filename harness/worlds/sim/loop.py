@@ -114,7 +114,7 @@ class Task(asyncio.Task[_Result]):
     """A task that knows its process, and has a deterministic hash."""
 
     def __init__(self, coro: Any, *, loop: SimulatedLoop, name: str | None = None, **options: Any) -> None:
-        self.number = loop.next_number()
+        self.number = loop.next_sequence_number()
         context = options.get("context")
         self.process = current_process() if context is None else context.get(CURRENT)
         # asyncio's default name counts all tasks of the interpreter, so it would differ between runs.
@@ -134,7 +134,7 @@ class Future(asyncio.Future[_Result]):
         if not self._number:
             loop = self.get_loop()
             assert isinstance(loop, SimulatedLoop)
-            self._number = loop.next_number()
+            self._number = loop.next_sequence_number()
         return self._number
 
 
@@ -164,7 +164,7 @@ class SimulatedLoop(Endpoints):
         """Tasks and asynchronous generators of dead processes."""
         self._over = False
         self._harness_signals: dict[int, Any] = {}
-        self.set_exception_handler(self._handle_unhandled)
+        self.set_exception_handler(self._report_unhandled_exception)
 
     # --- Running
 
@@ -224,7 +224,7 @@ class SimulatedLoop(Endpoints):
         ready = self._ready  # type: ignore[attr-defined]
         while not self._stopping:
             if not ready:
-                self._advance(ready)
+                self._refill_ready_queue(ready)
             callback = ready.popleft()
             function = callback.function
             if function is None:
@@ -253,7 +253,7 @@ class SimulatedLoop(Endpoints):
             failure, self._failure = self._failure, None
             raise failure
 
-    def _advance(self, ready: Any) -> None:
+    def _refill_ready_queue(self, ready: Any) -> None:
         """Fill the empty `ready` queue.
 
         A callback of `call_when_idle` goes first, if there is one. Otherwise time jumps to the earliest
@@ -302,7 +302,7 @@ class SimulatedLoop(Endpoints):
         what = getattr(callback.function, "__qualname__", "a callback")
         self.call_exception_handler({"message": f"Exception in callback {what}", "exception": error})
 
-    def _handle_unhandled(self, loop: asyncio.AbstractEventLoop, context: ExceptionContext) -> None:
+    def _report_unhandled_exception(self, loop: asyncio.AbstractEventLoop, context: ExceptionContext) -> None:
         error = context.get("exception")
         process = self.running
         task = context.get("task", context.get("future"))
@@ -421,7 +421,7 @@ class SimulatedLoop(Endpoints):
         self._numbers += 1
         heapq.heappush(self._queue, (callback.when_ns, self._numbers, callback))
         if len(self._queue) > self._compact_at:
-            self._compact()
+            self._drop_cancelled_timers()
 
     def reschedule(self, callbacks: Iterable[Callback]) -> None:
         """Requeue callbacks whose due times have changed. They count as newly scheduled, in the given
@@ -436,7 +436,7 @@ class SimulatedLoop(Endpoints):
         """Return the pending timers, in the order in which they will fire."""
         return [callback for _, _, callback in sorted(self._queue) if not callback.cancelled()]
 
-    def _compact(self) -> None:
+    def _drop_cancelled_timers(self) -> None:
         """Drop cancelled timers."""
         self._queue = [entry for entry in self._queue if not entry[2].cancelled()]
         heapq.heapify(self._queue)
@@ -486,7 +486,7 @@ class SimulatedLoop(Endpoints):
             self._dead.append(task)
         return task
 
-    def next_number(self) -> int:
+    def next_sequence_number(self) -> int:
         """Return a sequence number that is unique in this simulation."""
         self._numbers += 1
         return self._numbers

@@ -166,7 +166,7 @@ class Network:
                 del host.sockets[port]
         for end in list(host.ends):
             if end.process is process:
-                end.close_orphaned()
+                end.close_after_process_death()
 
     # --- Connecting
 
@@ -220,7 +220,7 @@ class Network:
             protocol = factory()
             ours.attach_protocol(protocol)
         except BaseException:  # cancelled or failed after the peer had accepted
-            ours.close_orphaned()
+            ours.close_after_process_death()
             raise
         return ours, protocol
 
@@ -369,12 +369,12 @@ class DatagramSocket(asyncio.DatagramTransport):
                 return
             later_ns = arrival_ns + departure.delay_ns
             if departure.kind == "twice":
-                loop.at(later_ns, self._arrive, wire, (host, port), data, context=_KERNEL)
+                loop.at(later_ns, self._handle_arrival, wire, (host, port), data, context=_KERNEL)
             else:
                 arrival_ns = later_ns
-        loop.schedule(Callback(arrival_ns, self._arrive, (wire, (host, port), data), _KERNEL, None))
+        loop.schedule(Callback(arrival_ns, self._handle_arrival, (wire, (host, port), data), _KERNEL, None))
 
-    def _arrive(self, wire: Wire, address: Address, data: bytes) -> None:
+    def _handle_arrival(self, wire: Wire, address: Address, data: bytes) -> None:
         socket = wire.target.find_socket(*address)
         if socket is not None and wire.is_open():
             local = address[0] if wire.source is wire.target else wire.source.address

@@ -58,13 +58,13 @@ class LogFile:
         self._unchecked += len(text)
         if self._unchecked > self._check_every:
             self._file.flush()
-            self._cut()
+            self._shorten()
 
     def close(self) -> None:
         self._file.close()
-        self._cut()
+        self._shorten()
 
-    def _cut(self) -> None:
+    def _shorten(self) -> None:
         self._unchecked = 0
         with self._loop.as_harness():  # the sandbox would refuse these files to the writing process
             harness_context().run(node_logs.cut, self._path)

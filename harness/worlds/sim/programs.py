@@ -55,7 +55,7 @@ from splitbrain.harness.worlds.sim.clock import Clock
 from splitbrain.harness.worlds.sim.disk import ProcessDisk
 from splitbrain.harness.worlds.sim.network import ProcessNetwork
 from splitbrain.harness.worlds.sim.process import Process, current_process
-from splitbrain.harness.worlds.sim.sandbox import RunCalled
+from splitbrain.harness.worlds.sim.sandbox import AsyncioRunCalled
 
 NOTHING_RUN_EXIT_CODE = 64
 """The exit code of a script that never calls `asyncio.run` (sysexits.h: EX_USAGE)."""
@@ -159,7 +159,7 @@ class Script:
                 else nullcontext()
             ):
                 exec(self._code, module.__dict__)
-        except RunCalled as started:
+        except AsyncioRunCalled as started:
             return started.main
         finally:
             process.starting = False

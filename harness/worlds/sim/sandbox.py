@@ -125,7 +125,7 @@ _imported: dict[str, random.Random] = {}
 """The random generator of each module that was imported during this simulation."""
 
 
-class RunCalled(BaseException):
+class AsyncioRunCalled(BaseException):
     """An exception that unwinds a starting script's stack when it reaches `asyncio.run(main)`."""
 
     def __init__(self, main: Coroutine[Any, Any, Any]) -> None:
@@ -140,7 +140,7 @@ def isolate(loop: SimulatedLoop) -> Iterator[None]:
     if _sandboxed_loop is not None:
         raise RuntimeError("one simulation at a time")
     if not _hooked:
-        sys.addaudithook(_audit)
+        sys.addaudithook(_audit_hook)
         _hooked = True
     zone = _set_time_zone("UTC")
     replaced = [
@@ -186,7 +186,7 @@ def _calling_process() -> Process | None:
     return None if process is None or _is_internal_call() else process
 
 
-def _find_generator() -> random.Random | None:
+def _find_random_generator() -> random.Random | None:
     """Return the random number generator for the calling code, or None if it should get real randomness.
 
     A simulated process has its own generator. While it imports a module, it uses one that is seeded with the
@@ -205,7 +205,7 @@ def _find_generator() -> random.Random | None:
     return _imported[module]
 
 
-def _refuse(call: str, use: str) -> BaseException:
+def _not_simulated_error(call: str, use: str) -> BaseException:
     assert _sandboxed_loop is not None
     return _sandboxed_loop.refuse(call, use)
 
@@ -215,61 +215,65 @@ def _replacements() -> Iterator[tuple[Any, str, Any]]:
     for use, (holder, names) in REFUSED.items():
         for name in names:
             if hasattr(holder, name):
-                yield holder, name, _make_refusing(holder, name, use)
+                yield holder, name, _make_refusing_wrapper(holder, name, use)
     for name in CLOCKS:
         yield time, name, _make_clock(name, 1e9)
         yield time, f"{name}_ns", _make_clock(f"{name}_ns", 1)
     for name, arguments_max in DEFAULT_TO_NOW.items():
-        yield time, name, _make_default_to_now(name, arguments_max)
+        yield time, name, _make_time_conversion_wrapper(name, arguments_max)
     for name in RANDOM_FUNCTIONS:
         if hasattr(random, name):
-            yield random, name, _make_seeded(random, name, partial(_call_generator, name))
+            yield random, name, _make_seeded_wrapper(random, name, partial(_call_random_method, name))
     yield random.Random, "seed", _make_seed_method(random.Random.seed)
     for holder, name in ((os, "urandom"), (os, "getrandom"), (random, "_urandom")):
         if hasattr(holder, name):
-            yield holder, name, _make_seeded(holder, name, _random_bytes)
-    yield os, "getpid", _make_simulated(os, "getpid", lambda process: process.number)
-    yield os, "getppid", _make_simulated(os, "getppid", lambda process: 1)
-    yield socket, "gethostname", _make_simulated(socket, "gethostname", lambda process: process.name)
-    yield asyncio, "all_tasks", _make_simulated(asyncio, "all_tasks", partial(_own_tasks, asyncio.all_tasks))
-    yield os, "_exit", _make_simulated(os, "_exit", _exit)
-    yield os, "abort", _make_simulated(os, "abort", _abort)
-    yield asyncio, "run", _make_simulated(asyncio, "run", _run)
-    yield os, "environ", _Environment(os.environ)
-    yield sys, "argv", _Arguments(sys.argv)
+            yield holder, name, _make_seeded_wrapper(holder, name, _random_bytes)
+    yield os, "getpid", _make_simulating_wrapper(os, "getpid", lambda process: process.number)
+    yield os, "getppid", _make_simulating_wrapper(os, "getppid", lambda process: 1)
+    yield socket, "gethostname", _make_simulating_wrapper(socket, "gethostname", lambda process: process.name)
+    yield (
+        asyncio,
+        "all_tasks",
+        _make_simulating_wrapper(asyncio, "all_tasks", partial(_list_process_tasks, asyncio.all_tasks)),
+    )
+    yield os, "_exit", _make_simulating_wrapper(os, "_exit", _exit)
+    yield os, "abort", _make_simulating_wrapper(os, "abort", _abort)
+    yield asyncio, "run", _make_simulating_wrapper(asyncio, "run", _intercept_asyncio_run)
+    yield os, "environ", _PerProcessEnviron(os.environ)
+    yield sys, "argv", _PerProcessArgv(sys.argv)
 
 
-def _make_refusing(holder: Any, name: str, use: str) -> Callable[..., Any]:
+def _make_refusing_wrapper(holder: Any, name: str, use: str) -> Callable[..., Any]:
     real = getattr(holder, name)
     shown = f"{getattr(holder, '__qualname__', holder.__name__)}.{name}"
 
-    def refuse_or_call(*args: Any, **kwargs: Any) -> Any:
+    def refused_or_real(*args: Any, **kwargs: Any) -> Any:
         process = _calling_process()
         if process is None or (process.starting and use == _FILES):
             return real(*args, **kwargs)
-        raise _refuse(f"{shown}()", use)
+        raise _not_simulated_error(f"{shown}()", use)
 
-    return refuse_or_call
+    return refused_or_real
 
 
-def _make_simulated(holder: Any, name: str, simulate: Callable[..., Any]) -> Callable[..., Any]:
+def _make_simulating_wrapper(holder: Any, name: str, simulate: Callable[..., Any]) -> Callable[..., Any]:
     real = getattr(holder, name)
 
-    def simulate_or_call(*args: Any, **kwargs: Any) -> Any:
+    def simulated_or_real(*args: Any, **kwargs: Any) -> Any:
         process = _calling_process()
         return real(*args, **kwargs) if process is None else simulate(process, *args, **kwargs)
 
-    return simulate_or_call
+    return simulated_or_real
 
 
-def _make_seeded(holder: Any, name: str, draw: Callable[..., Any]) -> Callable[..., Any]:
+def _make_seeded_wrapper(holder: Any, name: str, draw: Callable[..., Any]) -> Callable[..., Any]:
     real = getattr(holder, name)
 
-    def draw_or_call(*args: Any, **kwargs: Any) -> Any:
-        generator = _find_generator()
+    def seeded_or_real(*args: Any, **kwargs: Any) -> Any:
+        generator = _find_random_generator()
         return real(*args, **kwargs) if generator is None else draw(generator, *args, **kwargs)
 
-    return draw_or_call
+    return seeded_or_real
 
 
 def _make_clock(name: str, unit: float) -> Callable[[], float]:
@@ -287,12 +291,12 @@ def _make_clock(name: str, unit: float) -> Callable[[], float]:
     return now
 
 
-def _make_default_to_now(name: str, arguments_max: int) -> Callable[..., Any]:
+def _make_time_conversion_wrapper(name: str, arguments_max: int) -> Callable[..., Any]:
     real = getattr(time, name)
 
     of_tuple = name in ("asctime", "strftime")
 
-    def default_to_now(*args: Any) -> Any:
+    def convert_time(*args: Any) -> Any:
         process = _calling_process()
         # Functions that take seconds also treat None as the current time.
         given = len(args) > arguments_max and (of_tuple or args[arguments_max] is not None)
@@ -301,10 +305,10 @@ def _make_default_to_now(name: str, arguments_max: int) -> Callable[..., Any]:
         seconds = process.wall_ns() // 1_000_000_000
         return real(*args[:arguments_max], time.localtime(seconds) if of_tuple else seconds)
 
-    return default_to_now
+    return convert_time
 
 
-def _call_generator(name: str, generator: random.Random, *args: Any, **kwargs: Any) -> Any:
+def _call_random_method(name: str, generator: random.Random, *args: Any, **kwargs: Any) -> Any:
     return getattr(generator, name)(*args, **kwargs)
 
 
@@ -316,14 +320,14 @@ def _make_seed_method(real: Callable[..., None]) -> Callable[..., None]:
     """Wrap `Random.seed`, so that an unseeded `random.Random()` is seeded from the process's generator."""
 
     def seed(self: random.Random, a: Any = None, version: int = 2) -> None:
-        if a is None and (generator := _find_generator()) is not None:
+        if a is None and (generator := _find_random_generator()) is not None:
             a = generator.getrandbits(64)
         real(self, a, version)
 
     return seed
 
 
-def _own_tasks(real: Callable[..., set[Any]], process: Process, loop: Any = None) -> set[Any]:
+def _list_process_tasks(real: Callable[..., set[Any]], process: Process, loop: Any = None) -> set[Any]:
     """Return only the process's own tasks, so that cancelling all tasks does not affect other nodes."""
     return {task for task in real(loop) if isinstance(task, Task) and task.process is process}
 
@@ -338,14 +342,14 @@ def _abort(process: Process) -> None:
     raise Exited
 
 
-def _run(process: Process, main: Coroutine[Any, Any, Any], **options: Any) -> None:
+def _intercept_asyncio_run(process: Process, main: Coroutine[Any, Any, Any], **options: Any) -> None:
     if not process.starting:
         main.close()
         raise RuntimeError("asyncio.run() cannot be called from a running event loop")
-    raise RunCalled(main)
+    raise AsyncioRunCalled(main)
 
 
-class _Arguments(Sequence[str]):
+class _PerProcessArgv(Sequence[str]):
     """A replacement for `sys.argv` that shows the calling process's arguments, or else the harness's."""
 
     def __init__(self, real: list[str]) -> None:
@@ -365,7 +369,7 @@ class _Arguments(Sequence[str]):
         return repr(self._current())
 
 
-class _Environment(MutableMapping[str, str]):
+class _PerProcessEnviron(MutableMapping[str, str]):
     """A replacement for `os.environ` that shows the calling process's environment, or else the harness's."""
 
     def __init__(self, real: MutableMapping[str, str]) -> None:
@@ -400,12 +404,12 @@ class _Environment(MutableMapping[str, str]):
     def __ror__(self, other: Any) -> Any:
         return dict(other) | dict(self._current()) if isinstance(other, Mapping) else NotImplemented
 
-    def __ior__(self, other: Any) -> _Environment:
+    def __ior__(self, other: Any) -> _PerProcessEnviron:
         self.update(other)
         return self
 
 
-def _audit(event: str, args: tuple[Any, ...]) -> None:
+def _audit_hook(event: str, args: tuple[Any, ...]) -> None:
     if event not in _AUDITED:
         return
     process = _calling_process()
@@ -415,7 +419,7 @@ def _audit(event: str, args: tuple[Any, ...]) -> None:
     if process.starting and (opens or event in _READING):
         return
     if not (opens and process.home and str(args[0]).startswith(f"{process.home}/")):
-        raise _refuse(f"{event}{args[:1]!r}", _AUDITED[event])
+        raise _not_simulated_error(f"{event}{args[:1]!r}", _AUDITED[event])
 
 
 def _importing_module() -> str | None:

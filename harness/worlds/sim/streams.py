@@ -223,7 +223,7 @@ class ConnectionEnd(asyncio.Transport):
                 arrival_ns += self._draw_delay_ns(wire)
             # Segments never overtake each other.
             self._last_arrival_ns = arrival_ns = max(arrival_ns, self._last_arrival_ns)
-            loop.schedule(Callback(arrival_ns, self._arrive, (number,), _KERNEL, None))
+            loop.schedule(Callback(arrival_ns, self._handle_segment_arrival, (number,), _KERNEL, None))
         if self._flight_bytes > SEND_BUFFER_BYTES:
             self._update_flow_control()
 
@@ -237,19 +237,19 @@ class ConnectionEnd(asyncio.Transport):
             self._lost = self._sent
         return RETRANSMIT_NS_MIN
 
-    def _arrive(self, number: int) -> None:
+    def _handle_segment_arrival(self, number: int) -> None:
         """Pass the segments up to `number` to the peer's host, or start retransmitting if the wire is
         blocked."""
         while self._arrived < number and self._flight and not self._stuck:
             if self.wire.is_open():
-                self._pass_segment()
+                self._transfer_next_segment()
             else:
                 self._stuck = True
                 self._stuck_since_ns = self._loop.now_ns
                 self._retransmit_ns = RETRANSMIT_NS_MIN
                 self._loop.at(self._loop.now_ns + RETRANSMIT_NS_MIN, self._retransmit, context=_KERNEL)
 
-    def _pass_segment(self) -> None:
+    def _transfer_next_segment(self) -> None:
         """Hand the first segment in flight to the peer, and process its acknowledgement."""
         kind, data = self._flight.popleft()
         self._flight_bytes -= len(data)
@@ -259,12 +259,12 @@ class ConnectionEnd(asyncio.Transport):
         loop, peer = self._loop, self.peer
         if not self.wire.back.cut:
             if peer._gone:
-                self._break(connection_error(errno.ECONNRESET))
+                self._fail_connection(connection_error(errno.ECONNRESET))
                 return
             self._heard_ns = loop.now_ns
         elif self._unacknowledged_since_ns is None:
             self._unacknowledged_since_ns = loop.now_ns
-            loop.at(loop.now_ns + UNACKNOWLEDGED_NS_MAX, self._check_acknowledged, context=_KERNEL)
+            loop.at(loop.now_ns + UNACKNOWLEDGED_NS_MAX, self._check_ack_timeout, context=_KERNEL)
         if peer._gone:
             return
         peer._heard_ns = loop.now_ns
@@ -272,8 +272,8 @@ class ConnectionEnd(asyncio.Transport):
         if kind == FIN:
             self._end_arrived = True
             if peer._end_arrived:  # closed in both directions
-                self._forget()
-                peer._forget()
+                self._remove_from_host()
+                peer._remove_from_host()
 
     def _retransmit(self) -> None:
         if not self._stuck or self._gone:
@@ -282,18 +282,18 @@ class ConnectionEnd(asyncio.Transport):
         if self.wire.is_open_both_ways():
             self._stuck = False
             while self._flight:
-                self._pass_segment()
+                self._transfer_next_segment()
         elif loop.now_ns - self._stuck_since_ns >= UNACKNOWLEDGED_NS_MAX:
-            self._break(connection_error(errno.ETIMEDOUT))
+            self._fail_connection(connection_error(errno.ETIMEDOUT))
         else:
             # Only the first segment is retransmitted. It may arrive even though its acknowledgement cannot.
             if self._flight and self._unacknowledged_since_ns is None and self.wire.is_open():
-                self._pass_segment()
+                self._transfer_next_segment()
             self._retransmit_ns *= 2
             again_ns = min(loop.now_ns + self._retransmit_ns, self._stuck_since_ns + UNACKNOWLEDGED_NS_MAX)
             loop.at(again_ns, self._retransmit, context=_KERNEL)
 
-    def _check_acknowledged(self) -> None:
+    def _check_ack_timeout(self) -> None:
         """Time out the connection if the peer's acknowledgements have been blocked for too long.
 
         They are blocked while the link from the peer is cut. If that link was healed and cut again, the
@@ -305,13 +305,13 @@ class ConnectionEnd(asyncio.Transport):
             return
         if not back.cut:
             if self.peer._gone:
-                self._break(connection_error(errno.ECONNRESET))
+                self._fail_connection(connection_error(errno.ECONNRESET))
         elif back.cut_since_ns <= since_ns:
-            self._break(connection_error(errno.ETIMEDOUT))
+            self._fail_connection(connection_error(errno.ETIMEDOUT))
         else:  # healed and cut again, so the timeout restarts from the new cut
             self._unacknowledged_since_ns = back.cut_since_ns
             again_ns = back.cut_since_ns + UNACKNOWLEDGED_NS_MAX
-            self._loop.at(again_ns, self._check_acknowledged, context=_KERNEL)
+            self._loop.at(again_ns, self._check_ack_timeout, context=_KERNEL)
 
     def _update_flow_control(self) -> None:
         """Pause or resume the protocol's writing when the write buffer crosses its limits."""
@@ -344,7 +344,7 @@ class ConnectionEnd(asyncio.Transport):
         elif not self.wire.is_open_both_ways():
             loop.at(loop.now_ns + IDLE_NS_MAX, self._expire_keep_alive, self._heard_ns, context=_KERNEL)
         elif self.peer._gone:
-            self._break(connection_error(errno.ECONNRESET))
+            self._fail_connection(connection_error(errno.ECONNRESET))
         else:
             self._keep_alive_pending = False
 
@@ -354,7 +354,7 @@ class ConnectionEnd(asyncio.Transport):
         if not self._gone:
             self._keep_alive_pending = False
             if self._heard_ns == heard_ns:
-                self._break(connection_error(errno.ETIMEDOUT))
+                self._fail_connection(connection_error(errno.ETIMEDOUT))
             else:
                 self.start_keep_alive()
 
@@ -400,7 +400,7 @@ class ConnectionEnd(asyncio.Transport):
         else:
             self._send_fin()
 
-    def close_orphaned(self) -> None:
+    def close_after_process_death(self) -> None:
         """Close the connection after its process has died, discarding data that the kernel has not
         accepted."""
         self._drop_unsent()
@@ -428,7 +428,7 @@ class ConnectionEnd(asyncio.Transport):
         self._closing = self._closed = True
         self._drop_unsent()
         flight = self._flight
-        self._forget()
+        self._remove_from_host()
         if not self._stuck:
             before_lost = self._lost - self._arrived - 1 if self._lost > self._arrived else None
             self._flight = deque(islice(flight, before_lost))
@@ -437,30 +437,30 @@ class ConnectionEnd(asyncio.Transport):
     def _reset(self) -> None:
         """Forget the connection, and send a reset to the peer."""
         if not self._gone:
-            self._forget()
+            self._remove_from_host()
             arrival_ns = max(self._last_arrival_ns, self._loop.now_ns + self.wire.latency_ns)
             self._loop.at(arrival_ns, self._deliver_reset, context=_KERNEL)
 
     def _deliver_reset(self) -> None:
         if self.wire.is_open():
-            self.peer._break(connection_error(errno.ECONNRESET))
+            self.peer._fail_connection(connection_error(errno.ECONNRESET))
         else:
             self.peer.start_keep_alive()
 
     def reset(self) -> None:
         """Break the connection at both ends with ECONNRESET, as the reset fault does."""
         for end in (self, self.peer):
-            end._break(connection_error(errno.ECONNRESET))
+            end._fail_connection(connection_error(errno.ECONNRESET))
 
-    def _break(self, why: OSError) -> None:
+    def _fail_connection(self, why: OSError) -> None:
         """Forget the connection, and report `why` to the protocol's `connection_lost`."""
         if not self._gone:
-            self._forget()
+            self._remove_from_host()
             self.peer.start_keep_alive()
             self._closing = True
             self._notify_lost(why)
 
-    def _forget(self) -> None:
+    def _remove_from_host(self) -> None:
         self._gone = True
         self._flight = deque()
         self._flight_bytes = 0

@@ -99,13 +99,13 @@ class Ssh:
         return [host.name for host in self._hosts()]
 
     def besides(self) -> frozenset[str]:
-        return _extra_capabilities(self._limitations(), self._own_clocks)
+        return _extra_capabilities(self._limitations(), self._sets_host_clocks)
 
     def _limitations(self) -> Sequence[Limitations]:
-        return _probe_hosts(tuple(self._hosts()), self._own_clocks)
+        return _probe_hosts(tuple(self._hosts()), self._sets_host_clocks)
 
     @property
-    def _own_clocks(self) -> bool:
+    def _sets_host_clocks(self) -> bool:
         if (reported := self.options["clocks"]) not in (None, "hosts"):
             raise SetupError(
                 f"--clocks={reported}: the only value is `hosts`, which sets the hosts' own clocks"
@@ -162,7 +162,7 @@ class Ssh:
         disks = bool(self.needed & DISK_CAPABILITIES)
         wanted = await run_on_thread(packages.require, self.packages)
         cluster = SshCluster(
-            remotes, directory, self.tell, disks=disks, own_clocks=self._own_clocks, wanted=wanted
+            remotes, directory, self.tell, disks=disks, own_clocks=self._sets_host_clocks, wanted=wanted
         )
         try:
             await cluster._boot()
@@ -257,7 +257,7 @@ class SshCluster(DiskFaultCluster):
         self._remotes = remotes
         self._disks = disks
         self._tell = tell
-        self._own_clocks = own_clocks
+        self._sets_host_clocks = own_clocks
         self._wanted = wanted
         self._machines: dict[str, _HostInfo] = {}
         self._addresses: dict[str, str] = {}
@@ -291,7 +291,7 @@ class SshCluster(DiskFaultCluster):
         for node, host in self._machines.items():
             if host.source_address in known:  # the harness runs on a node's host, so cuts would affect it
                 self._machines[node] = replace(host, direct=None)
-        able = CAPABILITIES | _extra_capabilities(map(self._limitations, self.nodes), self._own_clocks)
+        able = CAPABILITIES | _extra_capabilities(map(self._limitations, self.nodes), self._sets_host_clocks)
         self.capabilities = able if self._disks else able - DISK_CAPABILITIES
         await asyncio.gather(*map(self._check_reachability, self.nodes))
 
@@ -324,7 +324,11 @@ class SshCluster(DiskFaultCluster):
                 self._record_host(remote)
                 ports = sorted({host["port"], *(one.host.port for one in self._remotes.values())})
                 order = {"run": self.run_name, "again": again, "home": self.home(node), "ports": ports}
-                order |= {"gone": watchdog.GONE_SECONDS, "disk": self._disks, "own clock": self._own_clocks}
+                order |= {
+                    "gone": watchdog.GONE_SECONDS,
+                    "disk": self._disks,
+                    "own clock": self._sets_host_clocks,
+                }
                 return LaunchPlan(
                     [upload.harness_directory()], "splitbrain.harness.worlds.ssh.watchdog", order
                 )
@@ -371,7 +375,7 @@ class SshCluster(DiskFaultCluster):
 
     def _record_host(self, remote: Remote) -> None:
         try:
-            leftovers.remember(remote.host)
+            leftovers.record_host(remote.host)
         except OSError as error:
             self._tell(f"{remote}: it cannot be recorded for `splitbrain clean --machines`: {error}")
 
@@ -546,7 +550,7 @@ class SshCluster(DiskFaultCluster):
             raise InjectionError(f"{self._remotes[node]}: {self._lines[node].why or error}") from error
 
     async def shape(self, links: Mapping[Link, Shape]) -> None:
-        if lacking := self._describe_unshapeable():
+        if lacking := self._describe_hosts_without_shaping():
             raise InjectionError(f"these hosts cannot shape links: {'; '.join(lacking)}")
         number_links(links, self._index)  # raises for an unknown link
 
@@ -571,7 +575,7 @@ class SshCluster(DiskFaultCluster):
         own = {machine.port for machine in self._machines.values()}
         return sorted(own | {one.host.port for one in self._remotes.values()})
 
-    def _describe_unshapeable(self) -> list[str]:
+    def _describe_hosts_without_shaping(self) -> list[str]:
         """Describe each host that cannot shape links, with the reasons."""
         lacking = {node: self._limitations(node).links for node in self.nodes}
         return [
@@ -581,7 +585,7 @@ class SshCluster(DiskFaultCluster):
         ]
 
     async def set_clock(self, node: str, skew: Skew) -> None:
-        if not self._own_clocks:
+        if not self._sets_host_clocks:
             await super().set_clock(node, skew)
         elif lacking := skew.needs - self.capabilities:
             raise unsupported_error(self, *sorted(lacking))

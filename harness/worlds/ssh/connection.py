@@ -162,9 +162,9 @@ class Remote:
                 transport_factory=check.make_transport,
             )
         except _UntrustedKey as error:
-            self._refuse(client, str(error))
+            self._close_and_fail(client, str(error))
         except paramiko.AuthenticationException as error:
-            self._refuse(
+            self._close_and_fail(
                 client,
                 f"{where} accepts none of your keys for the user {host.user} ({error}): ssh-copy-id -p "
                 f"{host.port} {host.user}@{host.hostname}",
@@ -183,7 +183,7 @@ class Remote:
             raise ConnectionLost(f"no SSH server answers at {where}: {error.strerror or error}") from error
         return client
 
-    def _refuse(self, client: Any, why: str) -> NoReturn:
+    def _close_and_fail(self, client: Any, why: str) -> NoReturn:
         client.close()
         self.fail(why)
 

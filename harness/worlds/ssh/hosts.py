@@ -73,12 +73,12 @@ def load(value: str, *, may_query_dns: bool = True) -> HostList:
     notes: list[str] = []
     try:
         with openssh.Resolver(notes, may_query_dns=may_query_dns) as resolver:
-            return _Reader(f"--hosts={value}", resolver, notes).read(value)
+            return _HostsOptionParser(f"--hosts={value}", resolver, notes).read(value)
     except OSError as error:
         raise SetupError(f"{error.filename or value}: it cannot be read: {error.strerror}") from error
 
 
-class _Reader:
+class _HostsOptionParser:
     """The parser of one `--hosts` value, which turns it into a list of hosts."""
 
     def __init__(self, where: str, resolver: openssh.Resolver, notes: list[str]) -> None:
@@ -95,7 +95,7 @@ class _Reader:
         elif "/" in value.replace("ssh://", "") or file.endswith(_FILE_SUFFIXES):
             raise SetupError(f"{self._where}: there is no such file")
         else:
-            hosts = self._read_names(_split(value))
+            hosts = self._read_names(_split_at_commas(value))
         if not hosts:
             raise SetupError(": ".join([self._where, "there are no hosts in it", *self._notes[-1:]]))
         first: dict[object, Host] = {}
@@ -129,14 +129,14 @@ class _Reader:
     def _read_ssh_config(self, path: Path, text: str, selection: Sequence[str]) -> list[Host]:
         self._resolver.add_config(path, text)
         directives = ssh_config.parse(path, text)
-        declared = ssh_config.declared_names(directives, self._notes)
+        declared = ssh_config.names_in_host_lines(directives, self._notes)
         patterns = [line.words for line in directives if line.keyword == "host" and line.words != ["*"]]
         patterns += [["*"] for line in directives if line.keyword == "match"]
         for name in selection:  # a name that the file has only as a pattern
             if not set(name) & set("*?!&") and any(ssh_config.has_match(name, one) for one in patterns):
                 declared.setdefault(name, [])
         check_count(len(declared), str(path))
-        for name, where in ssh_config.matched_names(directives):
+        for name, where in ssh_config.names_in_match_lines(directives):
             if name not in declared:
                 self._notes.append(f"{where}: {quote(name)} is not a node: add a Host line for it")
         names = self._select(dict.fromkeys(declared, ()), selection)
@@ -200,7 +200,7 @@ class _Reader:
         for candidate in candidates:
             try:
                 host = self._resolver.resolve(candidate.name, candidate.target, candidate.where)
-            except openssh.JumpLoop:
+            except openssh.JumpHostLoopError:
                 # Ansible's options do not reach the jump host's own ssh, so only the bastion has this loop.
                 if candidate.target.config is not None or candidate.name in named:
                     raise
@@ -238,15 +238,15 @@ class _Reader:
         return hosts
 
 
-def _split(words: str) -> list[str]:
+def _split_at_commas(words: str) -> list[str]:
     return [word.strip() for word in words.split(",") if word.strip()]
 
 
 def _split_selection(selection: str) -> list[str]:
     """Split at commas and, as Ansible does, at the colons outside of IPv6 addresses."""
     patterns = []
-    for word in _split(selection):
-        patterns += [word] if _to_address(word.lstrip("!&")) else _split(word.replace(":", ","))
+    for word in _split_at_commas(selection):
+        patterns += [word] if _to_address(word.lstrip("!&")) else _split_at_commas(word.replace(":", ","))
     return patterns
 
 

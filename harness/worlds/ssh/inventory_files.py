@@ -144,7 +144,7 @@ def _parse_ini(inventory: Inventory, path: Path, text: str) -> None:
             name, equals, value = line.partition("=")
             if not equals:
                 raise SetupError(f"{where}: expected name=value, found {quote(line)}")
-            inventory.groups[group].variables[name.strip()] = Variable(_to_value(value.strip()), where)
+            inventory.groups[group].variables[name.strip()] = Variable(_parse_ini_value(value.strip()), where)
         elif kind == "children":
             child = re.split("[#;]", line)[0].strip()
             inventory.add_group(child).parents.add(group)
@@ -182,7 +182,7 @@ def _parse_host_line(inventory: Inventory, line: str, group: str, where: str, *,
                     f"{where}: {quote(word)} is none of {'=, '.join(OPTIONS)}=. If it is a variable for "
                     "Ansible, start the file with the line [all]"
                 )
-            variables[name] = Variable(value if name in OPTIONS else _to_value(value), where)
+            variables[name] = Variable(value if name in OPTIONS else _parse_ini_value(value), where)
     except ValueError as error:
         raise SetupError(f"{where}: a quotation is not closed") from error
     if "=" in pattern:
@@ -200,7 +200,7 @@ def _parse_host_line(inventory: Inventory, line: str, group: str, where: str, *,
     return len(entries)
 
 
-def _to_value(text: str) -> object:
+def _parse_ini_value(text: str) -> object:
     """Interpret an INI value as Ansible does: as a Python literal if it is one, else as a string."""
     try:
         with warnings.catch_warnings(action="ignore"):
@@ -213,7 +213,7 @@ def _to_value(text: str) -> object:
 # --- YAML
 
 
-class _Loader(yaml.SafeLoader):  # type: ignore[misc]
+class _AnsibleYamlLoader(yaml.SafeLoader):  # type: ignore[misc]
     """A safe YAML loader that understands Ansible's tags.
 
     It records duplicate keys, and rejects documents that are too large or too deeply nested.
@@ -262,17 +262,17 @@ class _Loader(yaml.SafeLoader):  # type: ignore[misc]
         return node.value if len(node.value) > 20 else self.construct_yaml_int(node)
 
 
-_Loader.add_constructor("!vault", lambda loader, node: ENCRYPTED)
-_Loader.add_constructor("!vault-encrypted", lambda loader, node: ENCRYPTED)
-_Loader.add_constructor("!unsafe", lambda loader, node: node.value)
-_Loader.add_constructor("tag:yaml.org,2002:int", _Loader.construct_integer)
+_AnsibleYamlLoader.add_constructor("!vault", lambda loader, node: ENCRYPTED)
+_AnsibleYamlLoader.add_constructor("!vault-encrypted", lambda loader, node: ENCRYPTED)
+_AnsibleYamlLoader.add_constructor("!unsafe", lambda loader, node: node.value)
+_AnsibleYamlLoader.add_constructor("tag:yaml.org,2002:int", _AnsibleYamlLoader.construct_integer)
 
 
 def _load_yaml(path: Path, text: str, notes: list[str]) -> object:
     try:
         if "\t" in text and text.lstrip().startswith("{"):  # JSON may be indented with tabs, YAML may not
             return json.loads(text)
-        loader = _Loader(text.encode(errors="replace").decode())
+        loader = _AnsibleYamlLoader(text.encode(errors="replace").decode())
         document = loader.get_single_data()
     except RecursionError as error:
         raise SetupError(f"{path}: it is nested too deeply") from error
@@ -306,7 +306,7 @@ def _parse_yaml(inventory: Inventory, path: Path, text: str) -> None:
             inventory.notes.append(f"{where}: {quote(key)} is ignored: it is not hosts, children or vars")
         variables = _to_variables(sections.get("vars"), where)
         group.variables |= variables
-        for pattern, values in _to_names(sections.get("hosts"), f"{where}: hosts").items():
+        for pattern, values in _to_name_mapping(sections.get("hosts"), f"{where}: hosts").items():
             if not isinstance(pattern, str):
                 raise SetupError(f"{where}: a host's name is {quote(pattern)}: put it in quotes")
             place = f"{path}: host {quote(pattern)}"
@@ -315,7 +315,7 @@ def _parse_yaml(inventory: Inventory, path: Path, text: str) -> None:
                 entry.variables |= own
                 if (items := items + 1 + len(own)) > _ITEMS_MAX:
                     raise SetupError(f"{where}: more entries than the limit of {_ITEMS_MAX:,}")
-        children = _to_names(sections.get("children"), f"{where}: children")
+        children = _to_name_mapping(sections.get("children"), f"{where}: children")
         left += [(*item, name) for item in reversed(children.items())]
         if (items := items + 1 + len(children) + len(sections) + len(variables)) > _ITEMS_MAX:
             raise SetupError(f"{where}: it contains itself, or more entries than the limit of {_ITEMS_MAX:,}")
@@ -327,7 +327,7 @@ def _to_mapping(value: object, where: str) -> dict[object, object]:
     return value or {}
 
 
-def _to_names(value: object, where: str) -> dict[object, object]:
+def _to_name_mapping(value: object, where: str) -> dict[object, object]:
     """Convert the value of a `hosts:` or `children:` key to a mapping by name.
 
     As in Ansible, a bare string is accepted: "db1" becomes `{"db1": None}`.

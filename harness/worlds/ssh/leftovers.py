@@ -33,7 +33,7 @@ def _record_path(host: Host) -> Path:
     return _records_directory() / f"{quote(f'{host.user}@{host.hostname}:{host.port}', safe='@:')}.json"
 
 
-def remember(host: Host) -> None:
+def record_host(host: Host) -> None:
     """Record a host. Call this after it has responded, and before changing anything on it. Raises OSError."""
     record = _record_path(host)
     record.parent.mkdir(parents=True, exist_ok=True)
@@ -60,7 +60,7 @@ def clean(chosen: Sequence[Host] | None, tell: Callable[[str], None]) -> Iterato
         remote = Remote(host.name, host)
         tell(f"looking at {host.name} ({host.user}@{host.hostname}:{host.port})")
         try:
-            for removed in program.start(remote, _plan_sweep, lambda line: None).read_json():
+            for removed in program.start(remote, _make_cleanup_plan, lambda line: None).read_json():
                 yield f"{removed} of {host.name}"
             record.unlink(missing_ok=True)
         except (SetupError, ConnectionLost) as error:
@@ -73,5 +73,5 @@ def clean(chosen: Sequence[Host] | None, tell: Callable[[str], None]) -> Iterato
         )
 
 
-def _plan_sweep(there: Mapping[str, Any]) -> LaunchPlan:
+def _make_cleanup_plan(there: Mapping[str, Any]) -> LaunchPlan:
     return LaunchPlan([upload.harness_directory()], "splitbrain.harness.worlds.ssh.sweep")

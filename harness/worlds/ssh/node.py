@@ -46,7 +46,7 @@ def run_init(run: str, home: str, ports: list[int], disk: bool) -> NoReturn:
     linux.mount("proc", "/proc", "proc")
     os.chdir(home)
     faults = _HostFaults(run, ports, disk)
-    framing.serve(None, lambda control: init.serve(control, init.spawn_as_with_root, faults))
+    framing.serve(None, lambda control: init.serve(control, init.spawn_as_user_using_root, faults))
     sys.exit("the node's init does not return")
 
 

@@ -43,7 +43,7 @@ _DESTINATION = re.compile(
 """The syntax `[user@]name[:port]`. An IPv6 address needs brackets if a port follows."""
 
 
-class JumpLoop(SetupError):
+class JumpHostLoopError(SetupError):
     """An error raised when a host is configured as its own jump host.
 
     This happens to a bastion if ProxyJump is set under `Host *`.
@@ -148,8 +148,8 @@ class Resolver(ExitStack):
         """Return the host that ssh would connect to. Raises SetupError."""
         self._hops = self._hops + 1 if depth else 0
         if depth > NESTING_MAX or self._hops > _HOPS_MAX:
-            raise JumpLoop(f"{where}: the jump hosts of {quote(name)} form a loop")
-        settings = self._evaluate(target, where)
+            raise JumpHostLoopError(f"{where}: the jump hosts of {quote(name)} form a loop")
+        settings = self._evaluate_config(target, where)
         host = _to_host(name, target.destination, settings)
         for value in (host.name, host.hostname):
             _check_name(value, where)
@@ -162,7 +162,7 @@ class Resolver(ExitStack):
 
     def _resolve_jumps(self, hops: str, host: Host, target: Target, where: str, depth: int) -> Host | None:
         jump = None
-        for word in _expand(hops.partition("#")[0].strip(), host, target.destination).split(","):
+        for word in _expand_tokens(hops.partition("#")[0].strip(), host, target.destination).split(","):
             hop = replace(parse_destination(word, where), config=target.config)
             if jump is not None:  # ssh reaches a later hop through the earlier one, whatever its own settings
                 hop = replace(hop, options=(*hop.options, "ProxyCommand=none"))
@@ -193,7 +193,7 @@ class Resolver(ExitStack):
             for start in starts:
                 options, own_config, rest = parse_arguments(words[start + 1 :])
                 options += parse_arguments(rest[1:])[0]  # ssh accepts options after the destination, too
-                hop = parse_destination(_expand(rest[0], host, host.name), where)
+                hop = parse_destination(_expand_tokens(rest[0], host, host.name), where)
                 if start and hop.destination in (host.name, host.hostname):
                     continue  # another program's subcommand, as in `tsh proxy ssh %r@%h:%p`
                 # An ssh without -F does not read the file, but its author means the hosts declared there.
@@ -211,7 +211,7 @@ class Resolver(ExitStack):
                 elif port and (name, int(port)) != (host.hostname, host.port):
                     self.bastions.add((name, int(port)))
 
-    def _evaluate(self, target: Target, where: str) -> Settings:
+    def _evaluate_config(self, target: Target, where: str) -> Settings:
         if target not in self._settings:
             _check_name(target.destination, where)
             for option in target.options:
@@ -222,14 +222,14 @@ class Resolver(ExitStack):
         return self._settings[target]
 
     def _run_ssh(self, target: Target, where: str) -> Settings:
-        copy = self._copy(target.config)
+        copy = self._copy_config(target.config)
         if not self._may_query_dns:
-            target = self._without_lookups(target, where)
+            target = self._without_dns_lookups(target, where)
         arguments = [*(["-F", copy] if copy else []), *(f"-o{option}" for option in target.options)]
         cached = self._cached_settings(target.config)
         try:
             if target not in cached:
-                cached[target] = _dump(*arguments, "--", target.destination)
+                cached[target] = _query_ssh_settings(*arguments, "--", target.destination)
             return cached[target]
         except (OSError, subprocess.TimeoutExpired) as error:
             why = error.strerror if isinstance(error, OSError) else f"no result in {_TIMEOUT_SECONDS} s"
@@ -237,13 +237,13 @@ class Resolver(ExitStack):
         except subprocess.CalledProcessError as error:
             why = error.stderr.strip().split("\n")[0].strip()
             why = why.replace(copy, str(target.config)) if copy else why
-            kind = JumpLoop if "jumphost loop" in why else SetupError
+            kind = JumpHostLoopError if "jumphost loop" in why else SetupError
             why = ascii(why[:300])[1:-1]
             if unknown := re.search(r"Bad configuration option: (\w+)", why):
                 why += f". Correct it, or start the file with the line: IgnoreUnknown {unknown[1]}"
             raise kind(f"{where}: ssh rejects the settings: {why}") from error
 
-    def _without_lookups(self, target: Target, where: str) -> Target:
+    def _without_dns_lookups(self, target: Target, where: str) -> Target:
         """Return `target` with extra options that keep `ssh -G` from querying DNS.
 
         A note for the user is added for each configuration line that is overridden.
@@ -253,7 +253,7 @@ class Resolver(ExitStack):
             self._lookups[target.config] = []
             for file in files:
                 with suppress(SetupError):  # a default file may be missing
-                    lines = ssh_config.parse(file, self._read(file))
+                    lines = ssh_config.parse(file, self._read_config(file))
                     self._lookups[target.config] += [line for line in lines if line.keyword in _NO_LOOKUPS]
         options = {"canonicalizehostname=no"}
         for line in (
@@ -277,7 +277,9 @@ class Resolver(ExitStack):
         if config not in self._caches:
             path = config or Path(os.path.expanduser("~/.ssh/config"))
             try:
-                lines = ssh_config.parse(path, self._read(path)) if config or os.path.exists(path) else []
+                lines = (
+                    ssh_config.parse(path, self._read_config(path)) if config or os.path.exists(path) else []
+                )
             except SetupError:  # ssh may still understand the user's own file
                 self._caches[config] = {}
             else:
@@ -285,13 +287,13 @@ class Resolver(ExitStack):
                 self._caches[config] = _shared_cache(content, frozenset(os.environ.items()))
         return self._caches[config]
 
-    def _copy(self, config: Path | None) -> str:
+    def _copy_config(self, config: Path | None) -> str:
         """Return the path of a copy of `config` that ssh can read, or "" for ssh's default files."""
         if config not in self._copies:
             if config is not None:
-                text = self._read(config)
-                ssh_config.refuse_commands(ssh_config.parse(config, text))
-            elif _is_home_in_passwd():
+                text = self._read_config(config)
+                ssh_config.reject_untrusted_match_exec(ssh_config.parse(config, text))
+            elif _is_home_same_as_in_passwd():
                 return ""
             else:  # ssh ignores $HOME when it looks for its configuration
                 text = f'Include "{os.path.expanduser("~/.ssh/config")}" /etc/ssh/ssh_config\n'
@@ -301,7 +303,7 @@ class Resolver(ExitStack):
             self._copies[config] = file.name
         return self._copies[config]
 
-    def _read(self, config: Path) -> str:
+    def _read_config(self, config: Path) -> str:
         if config not in self._texts:
             self._texts[config] = read_text(config)
         return self._texts[config]
@@ -311,7 +313,7 @@ class Resolver(ExitStack):
         path = target.config or Path(os.path.expanduser("~/.ssh/config"))
         lines = ssh_config.parse(Path(where), "\n".join(target.options))
         if target.config is not None or os.path.isfile(path):
-            lines += ssh_config.parse(path, self._read(path))
+            lines += ssh_config.parse(path, self._read_config(path))
         settings: dict[str, list[str]] = {}
         for line in lines:
             if line.keyword == "match":
@@ -327,7 +329,7 @@ class Resolver(ExitStack):
         return {"user": [getpass.getuser()], **settings, "hostname": [hostname.lower()]}
 
 
-def _dump(*arguments: str) -> Settings:
+def _query_ssh_settings(*arguments: str) -> Settings:
     done = subprocess.run(
         ["ssh", "-G", "-T", *arguments],
         stdin=subprocess.DEVNULL,
@@ -353,31 +355,31 @@ def _shared_cache(content: object, environment: object) -> dict[Target, Settings
 
 
 @functools.cache
-def _defaults() -> Settings:
-    return _dump("-F", os.devnull, "default") if shutil.which("ssh") else {}
+def _default_settings() -> Settings:
+    return _query_ssh_settings("-F", os.devnull, "default") if shutil.which("ssh") else {}
 
 
 def _to_host(name: str, destination: str, settings: Settings) -> Host:
-    def configured(keyword: str) -> list[str]:
+    def configured_values(keyword: str) -> list[str]:
         values = settings.get(keyword, [])
-        return [] if values in (_defaults().get(keyword), ["none"]) else values
+        return [] if values in (_default_settings().get(keyword), ["none"]) else values
 
     host = Host(name, settings["hostname"][0], int(settings["port"][0]), settings["user"][0])
-    known = configured("userknownhostsfile")[:1] or list(host.known)
-    known += configured("globalknownhostsfile")[:1]
+    known = configured_values("userknownhostsfile")[:1] or list(host.known)
+    known += configured_values("globalknownhostsfile")[:1]
     checking = settings.get("stricthostkeychecking", ["ask"])[0].lower()
-    command = configured("proxycommand")
+    command = configured_values("proxycommand")
     return replace(
         host,
-        keys=tuple(_expand(key, host, destination) for key in configured("identityfile")),
+        keys=tuple(_expand_tokens(key, host, destination) for key in configured_values("identityfile")),
         known=tuple(" ".join(known).split()),
         strict=checking not in ("false", "no", "off", "accept-new"),
-        command=_expand(command[0], host, destination) if command else None,
-        key_alias=next(iter(configured("hostkeyalias")), None),
+        command=_expand_tokens(command[0], host, destination) if command else None,
+        key_alias=next(iter(configured_values("hostkeyalias")), None),
     )
 
 
-def _expand(text: str, host: Host, destination: str) -> str:
+def _expand_tokens(text: str, host: Host, destination: str) -> str:
     """Expand the ssh_config(5) tokens in `text`, such as `%h` for the host name."""
     if "%" not in text:
         return text
@@ -409,7 +411,7 @@ def _is_address(name: str) -> bool:
     return name == "localhost" or bool(re.fullmatch(r"[0-9.]+|.*:.*", name))
 
 
-def _is_home_in_passwd() -> bool:
+def _is_home_same_as_in_passwd() -> bool:
     try:
         return os.path.expanduser("~") == pwd.getpwuid(os.getuid()).pw_dir
     except KeyError:

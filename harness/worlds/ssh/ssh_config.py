@@ -97,7 +97,7 @@ def _included_files(include: Directive) -> Iterator[Path]:
         yield from (Path(file) for file in sorted(glob(pattern)) if os.path.isfile(file))
 
 
-def declared_names(directives: Sequence[Directive], notes: list[str]) -> dict[str, list[Directive]]:
+def names_in_host_lines(directives: Sequence[Directive], notes: list[str]) -> dict[str, list[Directive]]:
     """Map each host name in the configuration's `Host` lines to the lines that declare it.
 
     Patterns with wildcards are skipped. The names are in order of appearance.
@@ -122,7 +122,7 @@ def declared_names(directives: Sequence[Directive], notes: list[str]) -> dict[st
     return names
 
 
-def matched_names(directives: Sequence[Directive]) -> Iterator[tuple[str, str]]:
+def names_in_match_lines(directives: Sequence[Directive]) -> Iterator[tuple[str, str]]:
     """Yield (name, location) for each host name in a line such as `Match host db1`.
 
     Patterns with wildcards are skipped, and so are names that are the value of a `HostName` line.
@@ -136,7 +136,7 @@ def matched_names(directives: Sequence[Directive]) -> Iterator[tuple[str, str]]:
                     yield name, line.where
 
 
-def refuse_commands(directives: Sequence[Directive]) -> None:
+def reject_untrusted_match_exec(directives: Sequence[Directive]) -> None:
     """Raise SetupError if a file outside ~/.ssh and /etc/ssh has a `Match exec` line, which runs a
     command."""
     own = os.path.expanduser("~/.ssh") + os.sep

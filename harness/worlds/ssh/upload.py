@@ -82,7 +82,7 @@ def libraries_directory(wanted: Sequence[packages.Package], kind: Mapping[str, A
 
     `kind` describes the host's platform, such as its Python version. The packages are chosen to run on it.
     """
-    if _is_compatible(kind):
+    if _is_compatible_platform(kind):
         return _from_files(f"libraries.{kind['implementation']}", packages.files_with_dependencies(wanted))
     return _from_wheels("libraries", wanted, kind)
 
@@ -97,7 +97,7 @@ def client_directory(name: str, kind: Mapping[str, Any]) -> Directory | None:
         return None
     if package.distribution is None:
         return _from_files(f"client.{name}", package.files)
-    if _is_compatible(kind):
+    if _is_compatible_platform(kind):
         return _from_files(f"client.{package.distribution.name}.{kind['implementation']}", package.files)
     return _from_wheels(f"client.{package.distribution.name}", [package], kind)
 
@@ -147,7 +147,7 @@ def _get_available_wheels(kind: Mapping[str, Any], pins: Mapping[str, str], dire
             raise
 
 
-def _is_compatible(kind: Mapping[str, Any]) -> bool:
+def _is_compatible_platform(kind: Mapping[str, Any]) -> bool:
     """Return whether packages that are installed on this machine also run on the platform that `kind`
     describes."""
     libc, version = platform.libc_ver()

@@ -143,7 +143,7 @@ def _start_watchdog(order: dict[str, Any]) -> dict[str, Any]:
     lock = take_over(order["run"])
     for run in firewall.list_runs():
         node.heal(run)  # left by a run whose watchdog and init were both killed
-    boot.remove_unused()
+    boot.remove_unused_directories()
     listener = socket.socket(socket.AF_UNIX)
     Path(SOCKET).unlink(missing_ok=True)
     listener.bind(SOCKET)
@@ -181,13 +181,13 @@ def take_over(run: str) -> int:
             if os.path.exists(_LOCK) and os.path.samestat(os.fstat(lock), os.stat(_LOCK)):
                 return lock  # `sweep` has not deleted the file meanwhile
         except BlockingIOError:
-            _request_host(run)
+            _request_host_release(run)
         os.close(lock)
         time.sleep(0.05)
     raise Refused(f"the previous run does not end: see {RUN_DIRECTORY}/log there")
 
 
-def _request_host(run: str) -> None:
+def _request_host_release(run: str) -> None:
     """Ask the watchdog of the run that is using this host to release it.
 
     Raises Refused if it declines. Otherwise the caller should try to acquire the host's lock again.
@@ -211,7 +211,7 @@ def _make_greeting(own_clock: bool) -> dict[str, Any]:
     lacking = abilities.find_limitations(own_clock)
     server = socket.create_server(("", 0))
     token = os.urandom(8).hex()
-    threading.Thread(target=_serve_reachability, args=(server, token), daemon=True).start()
+    threading.Thread(target=_answer_reachability_tests, args=(server, token), daemon=True).start()
     return {
         "addresses": node.list_addresses(),
         "lacking": lacking,
@@ -222,7 +222,7 @@ def _make_greeting(own_clock: bool) -> dict[str, Any]:
     }
 
 
-def _serve_reachability(server: socket.socket, token: str) -> None:
+def _answer_reachability_tests(server: socket.socket, token: str) -> None:
     """Send the token to every connection on the reachability port, until the port has been idle for a
     while."""
     server.settimeout(_REACHABILITY_SECONDS)
@@ -392,7 +392,7 @@ class _Watchdog:
         """Relay until the harness or the init is gone, or a new run takes over."""
         while self._line.ended is None and self._stream is not None and not self._wanted:
             self._poll_once(HEARTBEAT_SECONDS)
-            if self._silent_seconds() > self._gone:
+            if self._seconds_since_last_receive() > self._gone:
                 self._hang_up()
                 return
 
@@ -413,12 +413,12 @@ class _Watchdog:
         while (self._harness is not None or not self._has_connected) and time.monotonic() < deadline:
             self._poll_once(_ENDING_SECONDS)
 
-    def _silent_seconds(self) -> float:
+    def _seconds_since_last_receive(self) -> float:
         return time.monotonic() - self._received_at
 
     def _poll_once(self, seconds: float) -> None:
         """Run one iteration of the event loop, waiting up to `seconds` for I/O."""
-        ready = self._await_any(seconds)
+        ready = self._await_io(seconds)
         if self._init_stderr in ready:
             self._read_init_stderr()
         if self._stream is not None and self._stream.fileno() in ready:
@@ -427,11 +427,11 @@ class _Watchdog:
             self._read_harness(self._harness)
         if self._listener.fileno() in ready:
             self._accept()
-        if self._silent_seconds() > SILENT_SECONDS:
+        if self._seconds_since_last_receive() > SILENT_SECONDS:
             self._hang_up()
         self._write_harness()
 
-    def _await_any(self, seconds: float) -> set[int]:
+    def _await_io(self, seconds: float) -> set[int]:
         poll = select.poll()
         poll.register(self._listener, select.POLLIN)
         if self._stream is not None:
@@ -514,7 +514,7 @@ class _Watchdog:
             return _RETRY  # this run is ending
         if self._harness is not None:
             return _BUSY
-        self._wanted = self._silent_seconds() > SILENT_SECONDS
+        self._wanted = self._seconds_since_last_receive() > SILENT_SECONDS
         return _RETRY
 
     def _read_harness(self, harness: socket.socket) -> None:

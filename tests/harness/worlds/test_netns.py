@@ -348,9 +348,11 @@ def test_it_names_the_setting_that_forbids_user_namespaces(
     monkeypatch: pytest.MonkeyPatch, setting: str, value: str, remedy: str
 ) -> None:
     # The settings exist only on kernels of Debian and Ubuntu, and only a real root may change them.
-    monkeypatch.setattr(hub, "_has_value", lambda path, wanted: path.endswith(setting) and wanted == value)
+    monkeypatch.setattr(
+        hub, "_file_has_value", lambda path, wanted: path.endswith(setting) and wanted == value
+    )
     monkeypatch.setattr(os, "geteuid", lambda: 1000)
-    with pytest.raises(hub.UnsupportedError, match=remedy), hub._explain_refusal("make a user namespace"):
+    with pytest.raises(hub.UnsupportedError, match=remedy), hub._convert_os_errors("make a user namespace"):
         raise PermissionError(errno.EPERM, "Operation not permitted")
 
 

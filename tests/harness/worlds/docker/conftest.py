@@ -54,7 +54,7 @@ def image(engine: PrivateEngine) -> str:
     """One with a Python, for programs of somebody else's."""
     made = Engine()
     try:
-        return images.build_default(made, lambda line: None).name
+        return images.build_default_image(made, lambda line: None).name
     finally:
         made.close()
 

@@ -37,7 +37,7 @@ def kills_instead_of_cutting_the_power(cluster: SimCluster) -> None:
 
 def loses_nothing_at_a_power_cut(cluster: SimCluster) -> None:
     for at in cluster._nodes.values():
-        at.disk.cut_power = at.disk.process_died  # type: ignore[method-assign]
+        at.disk.cut_power = at.disk.handle_process_death  # type: ignore[method-assign]
 
 
 def loses_all_at_a_power_cut(cluster: SimCluster) -> None:
@@ -47,22 +47,22 @@ def loses_all_at_a_power_cut(cluster: SimCluster) -> None:
 
 def springs_traps_at_any_step(cluster: SimCluster) -> None:
     for at in cluster._nodes.values():
-        tell = at.disk._report_step
-        at.disk._report_step = lambda step, *rest, tell=tell: tell("written", *rest)  # type: ignore[method-assign]
+        tell = at.disk._report_write_step
+        at.disk._report_write_step = lambda step, *rest, tell=tell: tell("written", *rest)  # type: ignore[method-assign]
 
 
 def springs_traps_too_early(cluster: SimCluster) -> None:
     for at in cluster._nodes.values():
-        tell = at.disk._report_step
+        tell = at.disk._report_write_step
 
         def wrong(step: Any, name: str, changes: Any, tell: Any = tell) -> None:
             tell("synced" if step == "written" else "written", name, changes)
 
-        at.disk._report_step = wrong  # type: ignore[method-assign]
+        at.disk._report_write_step = wrong  # type: ignore[method-assign]
 
 
 def keeps_traps_for_the_next_process(cluster: SimCluster) -> None:
-    cluster._disarm = lambda at: None  # type: ignore[method-assign]
+    cluster._clear_crash_points = lambda at: None  # type: ignore[method-assign]
 
 
 def shapes_nothing(cluster: SimCluster) -> None:

@@ -38,7 +38,7 @@ class Machine:
 
     def boot(self) -> None:
         self.process = Process("n1", 1)
-        self.port = self.disk.port_for(self.process)
+        self.port = self.disk.view_for_process(self.process)
 
     def begin(self, work: Work) -> asyncio.Task[Any]:
         """Have the process do this."""
@@ -46,7 +46,7 @@ class Machine:
 
     def kill(self) -> None:
         self.loop.kill(self.process)
-        self.disk.process_died()
+        self.disk.handle_process_death()
         self.boot()
 
     def cut_power(self) -> None:

@@ -14,8 +14,10 @@ def test_ssh_runs_again_only_after_a_change(tmp_path, monkeypatch):
     config.write_text(f"Host db1\n Include {included}\n")
     included.write_text("Port 2201\n")
     included.chmod(0o600)
-    destinations, dump = [], openssh._dump
-    monkeypatch.setattr(openssh, "_dump", lambda *words: destinations.append(words[-1]) or dump(*words))
+    destinations, dump = [], openssh._query_ssh_settings
+    monkeypatch.setattr(
+        openssh, "_query_ssh_settings", lambda *words: destinations.append(words[-1]) or dump(*words)
+    )
     assert [hosts.read(str(config))[0].port for _ in range(3)] == [2201] * 3
     assert destinations.count("db1") == 1
     included.write_text("Port 2202\n")

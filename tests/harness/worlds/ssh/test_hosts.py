@@ -374,9 +374,9 @@ def test_only_a_run_lets_ssh_canonicalize_names(tmp_path, monkeypatch) -> None:
         used.append((settings["canonicalizehostname"], settings["canonicalizePermittedcnames"]))
         return settings
 
-    real = openssh._dump
-    openssh._defaults()
-    monkeypatch.setattr(openssh, "_dump", dump)
+    real = openssh._query_ssh_settings
+    openssh._default_settings()
+    monkeypatch.setattr(openssh, "_query_ssh_settings", dump)
     # ssh looks up no address, so this test sends no query.
     file = write(tmp_path, "CanonicalizeHostname yes\nCanonicalizePermittedCNAMEs a:b\nHost 127.0.0.1")
     assert "not canonicalized" in hosts.load(file, may_query_dns=False).notes[0]
