@@ -105,7 +105,7 @@ class HttpConfig:
 
 @dataclass(frozen=True, kw_only=True)
 class RateLimitConfig:
-    """Rates are requests a second. A negative rate means no limit."""
+    """The agent's rate limits, in requests per second. A negative rate means no limit."""
 
     rpc_rate: float = -1
     rpc_max_burst: int = 1000
@@ -251,8 +251,10 @@ class AgentConfig:
     dev: bool = False
 
     def apply_reload(self, written: AgentConfig) -> tuple[AgentConfig, list[str]]:
-        """Return this configuration with the reloadable settings of `written`, and the changed keys that need
-        a restart."""
+        """Return a copy of this configuration that takes its reloadable settings from `written`.
+
+        Also returns the keys that differ in `written` but take effect only after a restart.
+        """
         taken = replace(self, **{name: getattr(written, name) for name in RELOADED})
         tokens = replace(written.acl.tokens, initial_management=self.acl.tokens.initial_management)
         taken = replace(taken, acl=replace(self.acl, tokens=tokens))

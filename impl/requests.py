@@ -79,7 +79,10 @@ class SessionObservers(Protocol):
 
 
 class Replica(Protocol):
-    """A server's Raft member and its state, as requests use them. `impl.server.driver` has the details."""
+    """The interface through which requests use a server's Raft log and state machine.
+
+    `impl.server.driver.Driver` implements it.
+    """
 
     machine: StateMachine
     session_renewals: dict[str, int]
@@ -104,7 +107,7 @@ class Replica(Protocol):
 
 
 class GossipPool(Protocol):
-    """A gossip pool, as requests use it. `impl.server.pool` has the details."""
+    """The interface through which requests use a gossip pool. `impl.server.pool.Pool` implements it."""
 
     name: str
 
@@ -112,7 +115,7 @@ class GossipPool(Protocol):
 
 
 class ServerContext(Protocol):
-    """The interface through which inquiries and orders access the server that answers them."""
+    """The interface through which a `ServerRequest` or `LeaderRequest` uses the server that handles it."""
 
     @property
     def core(self) -> Raft: ...
@@ -165,7 +168,7 @@ class ServerRequest(msgspec.Struct, Generic[Result_co], frozen=True, tag_field="
 
     @property
     def has_effect(self) -> bool:
-        """Whether answering it changes anything. Such an inquiry is never sent twice."""
+        """Whether handling the request changes anything. If so, it is never sent twice."""
         return False
 
     async def answer(self, server: ServerContext) -> Result_co:

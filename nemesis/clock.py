@@ -40,11 +40,10 @@ _TARGETS = ("one", "majority", "all")
 
 
 class Clock:
-    """The nemesis for clock faults. `start-clock` skews the target's clocks, and `stop-clock` resets all
-    clocks.
+    """The nemesis for clock faults. Each run needs its own instance.
 
-    The value of a start is a target, or [target, one of `KINDS`]. `check-offsets` measures every clock that
-    was ever skewed, so an instance serves one run.
+    `start-clock` skews the target's clocks. Its value is a target, or [target, one of `KINDS`]. `stop-clock`
+    resets all clocks. `check-offsets` measures every clock that was skewed during the run.
     """
 
     fs = frozenset({"start-clock", "stop-clock", CHECK_OFFSETS})

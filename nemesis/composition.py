@@ -25,15 +25,17 @@ RUN_CAPABILITIES = {
 
 
 def draw(name: str, factory: Factory, nodes: int, timing: Timing, seed: int, able: frozenset[str]) -> Package:
-    """Return the package that the seed draws for one nemesis. Raises UnknownTarget."""
+    """Build the package of the nemesis `name`, with a random schedule from `seed`. Raises UnknownTarget."""
     return with_spare_faults(
         lambda own, random: factory(nodes, own, random, able), timing, f"{seed}/nemesis/{name}"
     )
 
 
 def describe_missing_capabilities(lacking: frozenset[str], forbidden: Mapping[str, str]) -> str:
-    """Return a message that names the missing capabilities, with the remedies that `forbidden` has for
-    them."""
+    """Return a message that names the capabilities in `lacking`.
+
+    `forbidden` has advice on how to enable some capabilities. The advice that applies is appended.
+    """
     both = (("the world", CAPABILITIES), ("the system's adapter", ABILITIES), ("this run", RUN_CAPABILITIES))
     parts = [
         f"{who} cannot {' or '.join(can[name] for name in sorted(lacking & can.keys()))}"

@@ -41,9 +41,9 @@ ABSENCE_SECONDS = (1.5, 4.0)
 
 
 class CrashPoint:
-    """The nemesis for crash points. The value of `start-crash-point` is [target, step, record].
+    """The nemesis that cuts a node's power at one step of writing a record. Each run needs its own instance.
 
-    An instance remembers the crash points that are set, so it serves one run.
+    The value of `start-crash-point` is [target, step, record], such as ["all", "written", "vote"].
     """
 
     fs = frozenset({"start-crash-point", "stop-crash-point"})
@@ -129,8 +129,10 @@ class CrashPoint:
 
 
 async def _find_witnesses(environment: Environment, plan: Mapping[str, Any]) -> list[str]:
-    """Return the nodes that know what the crashed nodes may have lost: the new leader, or all other
-    servers."""
+    """Return the nodes that may be the only ones to know of a record that the crashed nodes have lost.
+
+    That is the current leader. If the plan's record is "any", it is every server that the plan does not hit.
+    """
     away = [node for node in (*plan["nodes"], plan.get("leader")) if node is not None]
     home = environment.options.home(away[0]) if away else environment.options
     if plan["record"] != "any":
@@ -140,7 +142,11 @@ async def _find_witnesses(environment: Environment, plan: Mapping[str, Any]) -> 
 
 
 async def _draw_plan(environment: Environment, given: Any) -> dict[str, Any]:
-    """Return all parameters of a crash point fault. They are drawn, unless `given` has them already."""
+    """Choose the nodes and delays of a crash point fault at random, and return them with its other
+    parameters.
+
+    `given` is [target, step, record], or a recorded plan, which is returned as it is.
+    """
     if isinstance(given, Mapping):
         return dict(given)
     target, step, record = given

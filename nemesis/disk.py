@@ -28,7 +28,7 @@ class Disk:
     have exited. It also restarts the nodes with a damaged log, because a running process may never read what
     it wrote.
 
-    An instance remembers the affected nodes, so it serves one run.
+    Each run needs its own instance, which remembers the affected nodes.
     """
 
     fs = frozenset({"start-disk", "stop-disk"})
@@ -74,11 +74,10 @@ class Disk:
         return {"target": targets.name(target), "nodes": nodes, "condition": condition, **note}
 
     def _limit_to_minority(self, environment: Environment, nodes: Sequence[str]) -> list[str]:
-        """Return those of `nodes` whose log may be damaged: over the whole run a minority, or one of two
-        servers.
+        """Return those of `nodes` whose log may be damaged without costing the cluster its majority.
 
-        A node that finds damage may never start again. Without this limit, two faults could leave no
-        majority, and the run would show nothing.
+        A node that finds damage may never start again, and a run without a majority shows nothing. So the
+        damaged servers of the whole run must stay a minority, although one server may always be damaged.
         """
         damaged_nodes = set(self._ever_damaged)
         for node in nodes:

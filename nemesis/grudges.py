@@ -55,12 +55,12 @@ def bridge(nodes: Sequence[str]) -> Grudge:
 
 
 def majorities_ring(nodes: Sequence[str], random: Random) -> Grudge:
-    """Return a grudge that leaves each node connected to a majority; with 3 to 5 nodes, each to a different
-    one.
+    """Return the links to cut so that each node still reaches a majority, but the majorities overlap.
 
-    4 or 5 nodes form a ring in random order, in which each reaches its two neighbours. Any other number of
-    nodes is connected at random, the least connected first, until each has a majority (Jepsen's
-    `majorities-ring-perfect` and `-stochastic`).
+    With 4 or 5 nodes, the nodes form a ring in random order, and each reaches its two neighbours. With any
+    other number, links are added at random, to the least connected node first, until each node reaches a
+    majority. With 3 to 5 nodes, no two reach the same majority. These are Jepsen's `majorities-ring-perfect`
+    and `-stochastic`.
     """
     count = len(nodes)
     if count < 3:

@@ -64,6 +64,6 @@ def schedule_kills(
 
 
 def list_targets(nodes: int, able: frozenset[str]) -> list[str]:
-    """Return the targets that a fault of processes can have in this cluster."""
+    """Return the targets, such as "leader" and "minority", that a kill or pause can have in this cluster."""
     several = [targets.DATACENTER] if SEVERAL_DATACENTERS in able else []
     return [*targets.filter_possible(nodes, *targets.PROCESS_TARGETS), *several]

@@ -26,10 +26,13 @@ restart while `stop-maintenance` waits."""
 
 
 class Maintenance:
-    """The nemesis: `start-maintenance` takes [target, operation]. A refusal is recorded as such.
+    """The nemesis that runs the system's maintenance operations, such as a compaction.
 
-    If other faults come too, the start returns at once and records `"background": true`, so that they can hit
-    a node while it works. `stop-maintenance` then waits for the work, and records which nodes have `done` it.
+    The value of `start-maintenance` is [target, operation]. Nodes that refuse the operation are recorded.
+
+    In a run with other faults, the operation runs in the background, so that those faults can hit a node
+    during it. The start then records `"background": true`. `stop-maintenance` waits for the operation, and
+    records under `done` the nodes that completed it.
     """
 
     fs = frozenset({"start-maintenance", "stop-maintenance"})
@@ -70,7 +73,10 @@ class Maintenance:
 async def _operate(
     environment: Environment, nodes: Sequence[str], work: str, timeout: float | None = None
 ) -> tuple[list[str], dict[str, Any]]:
-    """Return the nodes that completed the work, and the field `refused` if any did not."""
+    """Run the maintenance operation `work` on the nodes concurrently, and return those that completed it.
+
+    The second result is for the history: {"refused": {node: error}} if any node failed, and otherwise {}.
+    """
     system: Any = environment.system  # it is `Operated`, or the run would lack the capability
 
     async def operate(node: str) -> None:
@@ -88,7 +94,7 @@ async def _operate(
 
 
 def maintenance(nodes: int, timing: Timing, random: Random, able: frozenset[str]) -> Package:
-    """Return the package that runs each of the adapter's operations."""
+    """Return the package that runs the maintenance operations which the system's adapter offers."""
     works = sorted(one.removeprefix(OPERATION) for one in able if one.startswith(OPERATION))
     specifications = [[target, work] for work in works or ("none",) for target in ("leader", "one", "all")]
     return Package(

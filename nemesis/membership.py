@@ -38,8 +38,8 @@ LOSES_A_DISK = frozenset({"replace", "clone"})
 class Membership:
     """The nemesis for membership changes. The value of `start-membership` is [target, change].
 
-    A change is complete when its start is. `stop-membership` only replaces a clone, and finishes a change
-    that failed half-way.
+    `start-membership` performs the whole change. `stop-membership` only cleans up: it replaces a node that
+    was cloned from another, and finishes a change that failed half-way.
     """
 
     fs = frozenset({"start-membership", "stop-membership"})
@@ -90,7 +90,10 @@ class Membership:
         return {"target": target_name, "change": change, "nodes": nodes, "waited": waited, **note}
 
     def _choose_nodes(self, environment: Environment, nodes: list[str], change: str) -> list[str]:
-        """Return the nodes to change, given the target's nodes: all of them, one, or a pair."""
+        """Return the nodes that `change` applies to, preferring the target's `nodes`.
+
+        A restart takes all of them. Any other change takes one node, or two if it is in `OF_TWO`.
+        """
         if change == "restart":
             return nodes
         cluster = environment.cluster

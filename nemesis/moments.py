@@ -58,7 +58,10 @@ _ACTION_SECONDS = 0.1
 
 
 def parse_moment(text: str) -> tuple[str, float]:
-    """Split a value of `--moment` into the moment and its longest delay in seconds. Raises NemesisError."""
+    """Split a value of `--moment` into the awaited event and the longest delay after it, in seconds.
+
+    For example, "log+0.05:TEXT" gives ("log:TEXT", 0.05). Raises NemesisError.
+    """
     head, colon, line = text.partition(":")
     name, plus, delay = head.partition("+")
     moment = name + colon + line
@@ -72,7 +75,10 @@ def parse_moment(text: str) -> tuple[str, float]:
 
 
 def at_moment(moment: str, whole: Package, parts: Sequence[Package]) -> Package:
-    """Return the package that is composed of these parts, with faults that wait for the moment."""
+    """Return the package `whole`, changed so that each fault waits for the event that `--moment` names.
+
+    `parts` are the packages that `whole` was composed of.
+    """
     actions = [part for part in parts if all(kind_of(name).operator_action for name in part.kinds)]
     faults = [part for part in parts if part not in actions and part.generator is not None]
     name, _ = parse_moment(moment)
@@ -95,7 +101,7 @@ def at_moment(moment: str, whole: Package, parts: Sequence[Package]) -> Package:
 
 
 class ActionsAndFaults(msgspec.Struct, frozen=True):
-    """Two schedules: operators' actions, which keep their times, and faults, which wait for a line in a log.
+    """A generator that runs operators' actions on schedule, while each fault waits for the `--moment` event.
 
     The nemesis does one operation at a time. So a fault waits in `await-moment` operations, each of which
     ends before the next action is due.
@@ -143,10 +149,13 @@ def _time_of(step: Step) -> float:
 
 
 class AtMoment:
-    """A nemesis that starts the faults of another nemesis at a moment, except for the `exempt` functions."""
+    """A wrapper that delays each fault of a nemesis until the event that `--moment` names.
+
+    Operations whose `f` is in `exempt` are not delayed.
+    """
 
     def __init__(self, nemesis: Nemesis, moment: str, exempt: frozenset[str] = frozenset()) -> None:
-        """Raises NemesisError."""
+        """Wrap `nemesis`. Raises NemesisError if `moment` is invalid."""
         self.fs = nemesis.fs
         self._nemesis = nemesis
         self._moment, self._delay_max = parse_moment(moment)
@@ -220,7 +229,10 @@ class AtMoment:
 
 
 async def _cause_election(environment: Environment, note: dict[str, Any]) -> None:
-    """Depose the leader, and return as soon as another node leads. Adds `deposed` to the note."""
+    """Depose the leader, and return as soon as another node leads.
+
+    The details are stored in `note["deposed"]`, so that a replay can repeat the election.
+    """
     system, cluster = environment.system, environment.cluster
     loop = asyncio.get_running_loop()
     began = loop.time()
@@ -240,7 +252,7 @@ async def _cause_election(environment: Environment, note: dict[str, Any]) -> Non
 
 
 async def _repeat_election(environment: Environment, recorded: Mapping[str, Any]) -> None:
-    """Depose the leader as the recorded fault did, and wait as long as it did."""
+    """Replay an election from a recorded run: depose the same leader, and wait for the recorded time."""
     loop = asyncio.get_running_loop()
     deposed, due = recorded["deposed"], loop.time() + recorded["waited"]
     with suppress(TimeoutError):

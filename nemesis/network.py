@@ -106,9 +106,10 @@ class Network:
         self._repeating.append(asyncio.get_running_loop().create_task(repeat()))
 
     async def _stop_repeating(self) -> dict[str, Any]:
-        """Stop flapping and resetting, and return the fields for the stop's value.
+        """Cancel the background tasks that flap links and reset connections.
 
-        Raises InjectionError if a repetition has failed.
+        Returns {"reset": count} for the history, or {} if nothing was reset. Raises InjectionError if a task
+        has failed.
         """
         repeating, self._repeating = self._repeating, []
         fields, self._resets = {"reset": self._resets} if self._resets else {}, 0
@@ -168,9 +169,9 @@ async def _resolve_links(environment: Environment, specification: Any) -> tuple[
 def network(nodes: int, timing: Timing, random: Random, able: frozenset[str]) -> Package:
     """Return the package of network faults.
 
-    With short reigns, it only adds one latency to all links. Otherwise messages would be so fast that every
-    leader finishes its work before it is hit. The latency is uniform, so a scenario has nothing to shrink in
-    it.
+    With `timing.short_reigns`, the only fault is a constant delay on all links. Without that delay, every
+    leader would finish its work before it is hit. All links get the same delay, so that shrinking a failing
+    scenario has nothing to simplify in it.
     """
     mixtures = [
         {"links": "all", "lost": 0.05, "late": 0.1, "twice": 0.02},
@@ -200,8 +201,10 @@ def network(nodes: int, timing: Timing, random: Random, able: frozenset[str]) ->
 
 
 def _restrict_to_world(specification: Mapping[str, Any], able: frozenset[str]) -> Mapping[str, Any] | None:
-    """Return the part of a specification that the world supports, or None. Only a mixture can be done in
-    part."""
+    """Remove the effects that this world cannot inject from a network fault. Return None if none remains.
+
+    A fault that has a `target` name is kept whole or not at all.
+    """
     if "target" in specification:
         return specification if values.network_needs(specification) <= able else None
     kept = {

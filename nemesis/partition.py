@@ -50,7 +50,7 @@ class Partition:
     """The nemesis for partitions. The value of `start-partition` is a target, or `{"cut": [[sender,
     receiver], ...]}`.
 
-    An instance remembers the nodes that a succession has cut off, so it serves one run.
+    Each run needs its own instance, which remembers the nodes that a succession has cut off.
     """
 
     fs = frozenset({"start-partition", "stop-partition"})
@@ -73,7 +73,11 @@ class Partition:
     async def _draw_succession(
         self, environment: Environment, *, first: bool
     ) -> tuple[Grudge, dict[str, Any]]:
-        """Cut the present leader off, with a minority that was not cut off before."""
+        """Return the links to cut to isolate the current leader with a minority, and fields for the history.
+
+        Unless this is the `first` partition of the pair, the nodes that the previous one isolated join the
+        majority.
+        """
         environment = targets.fix_datacenter(
             environment if first else replace(environment, where=self._where)
         )
@@ -160,7 +164,10 @@ def partition(nodes: int, timing: Timing, random: Random, able: frozenset[str]) 
 
 
 def _add_successors(schedule: Sequence[Operation], reign: float) -> list[Operation]:
-    """Return the schedule with a second half added to each succession that is long enough for two leaders."""
+    """Add a second partition, which isolates the next leader, halfway through each `succession` fault.
+
+    A fault that is shorter than twice `reign` seconds is left as it is.
+    """
     found: list[Operation] = []
     for start, stop in zip(schedule[::2], schedule[1::2], strict=True):
         assert start.time is not None

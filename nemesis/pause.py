@@ -18,7 +18,7 @@ class Pause:
     """The nemesis for pauses. The value of `start-pause` is a target, and `stop-pause` resumes all paused
     nodes.
 
-    An instance remembers the paused nodes, so it serves one run.
+    Each run needs its own instance, which remembers the paused nodes.
     """
 
     fs = frozenset({"start-pause", "stop-pause"})

@@ -77,7 +77,10 @@ def _has_started_nodes(completed: Op) -> bool:
 
 
 def with_spare_faults(make: Callable[[Timing, Random], Package], timing: Timing, stream: str) -> Package:
-    """Make a package that can draw its faults again. `stream` names its source of randomness."""
+    """Build a package with `make`, and add spare schedules for retrying a kind of fault that had no effect.
+
+    `stream` is the seed of the random choices.
+    """
     package = make(timing, Random(stream))
     if timing.duration and isinstance(package.generator, list):
         package = replace(package, generator=LengthPreserving(gen.lift(package.generator)))

@@ -42,7 +42,7 @@ class Resources:
     """The nemesis for one resource limit. A stop lifts the limit, and restarts the nodes that exited under
     it.
 
-    An instance remembers the limited nodes, so it serves one run.
+    Each run needs its own instance, which remembers the limited nodes.
     """
 
     def __init__(self, name: str, limits: ResourceLimits) -> None:

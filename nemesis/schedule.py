@@ -84,7 +84,7 @@ class UnknownTarget(Exception):
 
 
 class Postponed(Wrapper, frozen=True):
-    """A schedule that begins late, and stands still while a fault waits for its moment."""
+    """A schedule that is delayed by `late` nanoseconds, plus the time that its faults wait for `--moment`."""
 
     late: int = 0
     """Nanoseconds."""
@@ -101,7 +101,7 @@ class Postponed(Wrapper, frozen=True):
 
 
 class LengthPreserving(Wrapper, frozen=True):
-    """A schedule that is postponed whenever a fault starts late, so that the fault still gets its length.
+    """A schedule that is delayed whenever a fault starts late, so that the fault lasts as long as planned.
 
     The nemesis does one operation at a time, and one may take seconds. Without this, the operations that
     became due meanwhile would follow at once, and their faults would end as soon as they began.
@@ -145,15 +145,17 @@ def postpone_step(source: Generator, context: Context, late: int) -> Step:
 
 
 def shortest_turn(fault_seconds: float) -> float:
-    """Return the seconds of the shortest turn that has room for a fault of this length."""
+    """Return the least time, in seconds, to reserve for a fault of this length and the quiet period after
+    it."""
     return fault_seconds / (_LATEST_STOP - _LATEST_START)
 
 
 def vary_timing(timing: Timing, random: Random) -> Timing:
-    """Return a random variation of the timing, for the simulator. One in four has short reigns.
+    """Return `timing` with a random time between faults, for the simulator.
 
-    Its faults need not outlast an election, because some bugs need a fault that ends first. The longer
-    periods cover the other bugs.
+    One result in four sets `short_reigns`, which hits each leader soon after its election. Faults may also
+    end before an election does, because some bugs need that. The runs with longer periods cover the other
+    bugs.
     """
     period = random.choice(PERIODS)
     short_reigns = not timing.long_fault_seconds and random.random() < SHORT_REIGNS and not timing.interval
@@ -170,11 +172,11 @@ def faults(
     always: Any = LEADER,
     always_seconds: float = 0.0,
 ) -> list[Operation]:
-    """Return alternating `start-<name>` and `stop-<name>` operations up to the time limit, each start with a
-    target.
+    """Return a random schedule of alternating `start-<name>` and `stop-<name>` operations, up to the time
+    limit.
 
-    The target `always` is certain to be used, and lasts `always_seconds` if its turn is long enough. Raises
-    UnknownTarget.
+    The value of each start is one of `targets`. The target `always` is used at least once, and its fault
+    lasts `always_seconds` if there is time. Raises UnknownTarget.
     """
     targets = select_targets(targets, timing.targets)
     lead_in = min(LEAD_IN, timing.time_limit / 10)
@@ -223,7 +225,7 @@ def select_targets(targets: Sequence[Any], names: Sequence[str]) -> Sequence[Any
 
 
 def _list_target_names(target: Any) -> Sequence[str]:
-    """Return the names that select a target: that of its nodes, and that of its action if it has one."""
+    """Return the names by which `--nemesis` can select a target. ["leader", "full"] has both as its names."""
     if isinstance(target, Mapping):
         return [str(target.get("target", target["links"]))]
     return [target] if isinstance(target, str) else [*dict.fromkeys(map(str, target))]
@@ -232,8 +234,10 @@ def _list_target_names(target: Any) -> Sequence[str]:
 def schedule_short_reigns(
     name: str, timing: Timing, random: Random, *, starts_again: bool = False
 ) -> list[Operation]:
-    """Return a schedule that hits one leader after another. With `starts_again`, a stop comes between two
-    starts."""
+    """Return a schedule that hits each new leader soon after its election.
+
+    With `starts_again`, each fault is stopped before the next one starts.
+    """
     at = min(LEAD_IN, timing.time_limit / 10)
     schedule = [Operation(f"start-{name}", LEADER, time=nanoseconds(at))]
     while (next_at := at + random.uniform(0.5, 1.0) * _SHORT_REIGN) < timing.time_limit:

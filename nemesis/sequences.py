@@ -38,7 +38,10 @@ _Step = tuple[str | None, float]
 
 
 def is_sequence(timing: Timing) -> bool:
-    """Return whether the targets name a sequence. Raises UnknownTarget if they name more than that."""
+    """Return whether `timing.targets` names a sequence of faults, such as `rolling`.
+
+    Raises UnknownTarget if a sequence is combined with another target.
+    """
     named = [target for target in timing.targets if target in SEQUENCES]
     if named and len(set(timing.targets)) > 1:
         raise UnknownTarget(f"{named[0]} cannot be combined with other targets")
@@ -60,7 +63,7 @@ def schedule_sequence(kind: str, nodes: int, timing: Timing, random: Random) -> 
 
 
 class _Steps:
-    """Draws the endless steps of each sequence."""
+    """A source of random, endless steps for the `rolling`, `relapse` and `successive` sequences."""
 
     def __init__(self, kind: str, nodes: int, timing: Timing, random: Random) -> None:
         self._kind = kind
@@ -102,5 +105,8 @@ class _Steps:
         return self._random.uniform(0.5, 1.5) * self._duration
 
     def _draw_gap(self) -> float:
-        """Draw the time from a stop to the next start, log-uniformly up to the quiet part of an interval."""
+        """Return a random number of seconds between the end of one fault and the start of the next.
+
+        It is log-uniform, and at most the fault interval minus the fault duration.
+        """
         return float(self._quiet / _GAP_RANGE ** self._random.random())

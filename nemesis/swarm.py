@@ -38,8 +38,10 @@ def swarm(
     forbidden: Mapping[str, str],
     moment: str = "",
 ) -> Package:
-    """Return the mixture that the seed draws from the world's faults. `forbidden`: as in
-    `nemesis.package`."""
+    """Return a package with a random subset of the faults that the world supports, chosen by `seed`.
+
+    `forbidden` has advice on how to enable missing capabilities, for the error message.
+    """
     random = Random(f"{seed}/swarm")
     lacking = {
         name: factory(nodes, timing, Random(0), capabilities).capabilities - capabilities

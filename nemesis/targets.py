@@ -41,7 +41,8 @@ time that a message takes on fast and on slow links."""
 
 
 def choose_datacenter(environment: Environment) -> Options:
-    """Return the datacenter whose servers a fault hits. It is drawn, unless the environment has one."""
+    """Return the datacenter whose servers a fault hits: `environment.where` if it is set, else a random
+    one."""
     if environment.where is not None:
         return environment.where
     apart = environment.options.apart()
@@ -61,9 +62,10 @@ def servers(environment: Environment) -> Sequence[str]:
 
 
 async def leader(environment: Environment, target: str = LEADER) -> tuple[str, dict[str, Any]]:
-    """Return the node that `leader` or `next-leader` means, and any further fields for the history.
+    """Wait for a leader, and return it with further fields for the history.
 
-    `next-leader` means a leader soon after its election, or the present leader if it does not step down.
+    If `target` is `next-leader`, return a leader soon after its election, or the current leader if it does
+    not step down.
     """
     environment = fix_datacenter(environment)
     if target != LEADER:
@@ -76,7 +78,7 @@ async def leader(environment: Environment, target: str = LEADER) -> tuple[str, d
 
 
 def one(environment: Environment) -> str:
-    """Return the node that the target `one` means for a fault of links: a running one, if there is any."""
+    """Choose the node for a network fault whose target is `one`. A running node is preferred."""
     cluster, random = environment.cluster, environment.random
     node = environment.one or random.choice(cluster.nodes)
     running = [other for other in cluster.nodes if cluster.running(other)]
@@ -84,7 +86,10 @@ def one(environment: Environment) -> str:
 
 
 def find_at_position(environment: Environment, target: str) -> str:
-    """Return the server that a target such as `node-2` means, unless a moment has chosen another node."""
+    """Return the server that a target such as `node-2` means: here, the second one.
+
+    If `--moment` has chosen a node (`environment.one`), return that node instead.
+    """
     possible = servers(environment)
     return environment.one or possible[(int(target.removeprefix(POSITION)) - 1) % len(possible)]
 
@@ -139,8 +144,10 @@ async def ask_for_leader(environment: Environment) -> str | None:
 
 
 async def find_unwritten(environment: Environment, nodes: Sequence[str]) -> dict[str, Any]:
-    """Return the history's field for those of the nodes that never wrote to their disks, and can lose
-    nothing."""
+    """Return {"unwritten": [...]} with the nodes that never wrote to disk, or {} if there are none.
+
+    The history records this, because such a node has no data to lose.
+    """
     found = [node for node in nodes if not await environment.cluster.has_written(node)]
     return {"unwritten": found} if found else {}
 

@@ -13,12 +13,14 @@ def has_fresh_reads(test: Test) -> bool:
 
 
 def has_ordered_servers(test: Test) -> bool:
-    """Whether the reads sent to one server must move forward. They need not if the server forwards them to a
-    leader that may be deposed."""
+    """Return whether successive reads at one server must never show an older state.
+
+    They may show one if the server forwards them to a leader that may have been deposed.
+    """
     return test.fresh or test.options.reads != "default"
 
 
 def ordered_servers(test: Test) -> Sequence[str]:
-    """Return the servers whose reads must move forward, for a checker's `nodes`."""
+    """Return the servers at which reads must never go back to an older state, for a checker's `nodes`."""
     # Checkers take an empty sequence for all nodes, so the empty name stands for none.
     return test.nodes[: test.options.servers] if has_ordered_servers(test) else ("",)

@@ -50,14 +50,14 @@ def models(promise: Promise | None) -> tuple[str, ...]:
 
 
 def operations(write: Write) -> Operations:
-    """Return the generator in its initial state."""
+    """Return a new generator of random transactions."""
     return Operations(
         write, tuple(_ActiveKey(f"t{number}") for number in range(KEYS_AT_A_TIME)), KEYS_AT_A_TIME
     )
 
 
 class _ActiveKey(msgspec.Struct, frozen=True):
-    """An active key."""
+    """A key that transactions currently use, with the number of writes to it so far."""
 
     key: str
     writes: int = 0

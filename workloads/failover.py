@@ -83,7 +83,10 @@ class FailoverClient(ServicesClient):
 
 
 def _find_owner_threads(test: Test) -> Iterator[tuple[str, int]]:
-    """Yield each datacenter with the thread that registers its instance: the first one on its last node."""
+    """Yield each datacenter's name with the client thread that registers the service there.
+
+    That is the first thread that connects to the datacenter's last node.
+    """
     for one in test.options.apart():
         threads = [thread for thread in range(test.concurrency) if test.node(thread) == one.nodes[-1]]
         if not threads:

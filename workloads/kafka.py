@@ -59,7 +59,8 @@ def _operations(random: Random) -> Iterator[Operation]:
 
 
 class KafkaClient:
-    """Implements `harness.run.interpreter.Client`. `checkers.offsets` describes its results."""
+    """The workload's client, which remembers its position in each log. See `checkers.offsets` for its
+    results."""
 
     def __init__(self, client: Any) -> None:
         self._client: Streaming = client

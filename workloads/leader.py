@@ -59,7 +59,7 @@ class Leader(Workload):
 
 @dataclass(frozen=True, slots=True)
 class _StaleTolerantLocks:
-    """The checker where reads may be stale: showing an earlier leader is `allowed`."""
+    """The lock checker for runs with stale reads, in which a client may observe an earlier leader."""
 
     locks: Locks
 

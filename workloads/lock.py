@@ -50,8 +50,10 @@ class Lock(Workload):
         return Operations()
 
     def final_generator(self, test: Test) -> Source:
-        """Return operations by which each client holds and uses a lock once, which faults may have
-        prevented."""
+        """Return operations in which each client acquires and uses a lock of its own once.
+
+        Faults may have kept a client from doing so earlier in the run.
+        """
         own = [gen.limit(TRIES, Operations(own=f"last{thread}")) for thread in range(test.final_threads)]
         return gen.any_of(*(gen.on_threads(partial(eq, thread), one) for thread, one in enumerate(own)))
 

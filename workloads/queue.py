@@ -93,7 +93,7 @@ class Emptying(msgspec.Struct, frozen=True):
 
 
 class QueueClient:
-    """Implements `harness.run.interpreter.Client`."""
+    """The workload's client, which translates operations into calls of the system's client."""
 
     def __init__(self, client: Any) -> None:
         self._client: Queueing = client

@@ -111,7 +111,7 @@ class RegisterClient:
 
 
 class _ActiveKey(msgspec.Struct, frozen=True):
-    """An active key."""
+    """A key that clients currently use, with its operation counts and the latest values seen in it."""
 
     key: str
     begun: int = 0
@@ -151,8 +151,10 @@ class _ActiveKey(msgspec.Struct, frozen=True):
 
 
 def first_keys(homes: Sequence[str] = ("",) * KEYS_AT_A_TIME) -> tuple[_ActiveKey, ...]:
-    """Return an initial key for each prefix in `homes`. The last one, and each of its successors, is
-    deletable."""
+    """Return the keys that a run starts with, one for each prefix in `homes`.
+
+    Clients may delete only the last of them, and the keys that later replace it.
+    """
     last = len(homes) - 1
     return tuple(_ActiveKey(f"{home}r{n}", is_deletable=n == last, home=home) for n, home in enumerate(homes))
 

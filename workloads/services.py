@@ -187,8 +187,10 @@ def _get_watched_service(thread: int) -> str:
 
 
 def bound(test: Test) -> float:
-    """Return the seconds without a change after which queries must be exact. Raises SetupError if there are
-    none."""
+    """Return how many seconds after a change the system promises that service queries are correct.
+
+    Raises SetupError if it makes no such promise.
+    """
     bounds = test.system.membership_bounds(test.options)
     if bounds is None or not bounds.discover:
         raise SetupError(

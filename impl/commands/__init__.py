@@ -31,7 +31,7 @@ from splitbrain.impl.commands._base import (
 
 
 def load_commands(word: str = "") -> dict[str, Command]:
-    """Return the commands whose first word is `word`, or all commands, by name."""
+    """Import the commands and return them by name. With `word`, such as "acl", load only that group."""
     stem = word.replace("-", "_")
     modules = (one.name for one in pkgutil.iter_modules(__path__) if not one.name.startswith("_"))
     found: Iterable[Command] = (

@@ -111,8 +111,10 @@ def read_text_argument(source: str) -> str:
 
 
 def parse_links(client: Client, kind: str, given: Arguments, prefix: str = "") -> list[AclObject]:
-    """Return the links that the flags `-KIND-id` and `-KIND-name` give. Raises CommandFailed for an unknown
-    id."""
+    """Return references to the policies or roles that flags such as `-policy-id` and `-role-name` select.
+
+    `kind` is "policy" or "role". Raises CommandFailed for an unknown id.
+    """
     links = [{"Name": name} for name in given[f"{prefix}{kind}-name"]]
     for part in given[f"{prefix}{kind}-id"]:
         try:

@@ -92,8 +92,10 @@ class Arguments:
         return bool(self.flags["format"] == "json")
 
     def require_positional(self, least: int = 0, most: int | None = None) -> Sequence[str]:
-        """Return the positional arguments. Raises InvalidUsage unless there are `least`, or `least` to
-        `most`."""
+        """Return the positional arguments, after checking their number.
+
+        Raises InvalidUsage if there are fewer than `least` or more than `most`, which defaults to `least`.
+        """
         most = least if most is None else most
         if len(self.words) < least:
             raise InvalidUsage(f"Missing arguments: expected {least}, got {len(self.words)}")

@@ -39,7 +39,8 @@ def _print_usage(given: Arguments) -> None:
 def _print_table(
     title: str, columns: tuple[str, ...], rows: Sequence[tuple[str, ...]], everywhere: bool
 ) -> None:
-    """Print a titled table. For all datacenters, include the datacenter column and a row of totals."""
+    """Print a table under a title. With `everywhere`, also print the datacenter column and a row of
+    totals."""
     shown = [columns, *rows]
     if everywhere:
         sums = [

@@ -218,7 +218,8 @@ class _Lookup:
         self._datacenter = agent.config.datacenter
 
     def _choose_domain(self, name: Name) -> Name:
-        """Return the alternate domain if `name` is only under that, and otherwise the main domain."""
+        """Return the configured domain that `name` belongs to: `alt_domain` if only that matches, else
+        `domain`."""
         domain = dns.name.from_text(self._config.domain)
         if self._config.alt_domain and not name.is_subdomain(domain):
             other = dns.name.from_text(self._config.alt_domain)
@@ -277,8 +278,11 @@ class _Lookup:
         return ()
 
     def _select_datacenter(self, datacenter: Sequence[str]) -> None:
-        """Select the datacenter from the labels after the kind: DATACENTER or DATACENTER.dc. Raises
-        NoSuchName."""
+        """Set the datacenter to query from the name's labels, such as `dc2` in `web.service.dc2.consul`.
+
+        The form `dc2.dc` is accepted too, and no labels mean the local datacenter. Raises NoSuchName for any
+        other form.
+        """
         if len(datacenter) > 2 or (len(datacenter) == 2 and datacenter[1] != "dc"):
             raise NoSuchName
         if datacenter:
@@ -297,7 +301,8 @@ class _Lookup:
             raise
 
     def _qualified_name(self, name: str, kind: str) -> Name | None:
-        """Return the name NAME.KIND.DATACENTER.DOMAIN, or None if it is not a valid DNS name."""
+        """Return a full name such as `n1.node.dc1.consul`, where `kind` is "node". Return None if it is
+        invalid."""
         return _to_name(f"{name.lower()}.{kind}.{self._datacenter}", self._domain)
 
     # --- Services
@@ -427,7 +432,11 @@ class _Lookup:
 
 
 def _parse_service_and_tag(labels: Sequence[str]) -> tuple[str, str]:
-    """Parse `tag.web`, where the tag may have dots, or `_web._tag` (RFC 2782), where `_tcp` means no tag."""
+    """Return the service and the tag that the labels of a DNS name give.
+
+    `v1.web` and `_web._v1` (RFC 2782) both give ("web", "v1"). In the first form the tag may contain dots.
+    `_web._tcp` has no tag.
+    """
     if len(labels) == 2 and labels[0].startswith("_") and labels[1].startswith("_"):
         tag = labels[1][1:]
         return labels[0][1:], "" if tag == "tcp" else tag
@@ -474,8 +483,10 @@ def _address_data(ip: ipaddress.IPv4Address | ipaddress.IPv6Address) -> Rdata:
 
 
 def _txt_records(node: Node) -> Iterable[TXT]:
-    """Yield a TXT record for each node metadata pair (RFC 1464). A key with `rfc1035-` gives only its
-    value."""
+    """Yield a TXT record `key=value` for each of the node's metadata pairs (RFC 1464).
+
+    If a key starts with `rfc1035-`, its record holds only the value.
+    """
     for key, value in node.meta.items():
         if key.lower().startswith("rfc1035-"):
             text = value

@@ -36,7 +36,7 @@ class Autopilot(msgspec.Struct, frozen=True):
 
 
 class Cluster(msgspec.Struct, frozen=True):
-    """The only row of the `CLUSTER` table."""
+    """The cluster's id and autopilot settings, stored as the only row of the `CLUSTER` table."""
 
     id: str = ""
     autopilot: Autopilot = Autopilot()
@@ -52,9 +52,9 @@ def get_cluster(store: Store) -> Cluster:
 
 
 class AssignClusterId(Command[bool], frozen=True, tag="name-cluster"):
-    """A command that assigns the cluster's id if it has none, or replaces it if `anew` is set.
+    """A command that gives the cluster an id if it has none. With `anew`, it replaces an existing id.
 
-    A server that misses the replacement belongs to a different cluster afterwards.
+    A server that never receives the replacement keeps the old id, and then counts as part of another cluster.
     """
 
     id: str

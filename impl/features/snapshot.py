@@ -64,7 +64,7 @@ STAMPS = frozenset(("create_index", "modify_index", "index"))
 
 
 class Part(msgspec.Struct, frozen=True, array_like=True):
-    """One staged piece of a state that is being restored."""
+    """One piece of an uploaded snapshot. The pieces are stored until `Restore` joins them."""
 
     restore: str
     """The id of the restore operation."""

@@ -463,7 +463,10 @@ def _parse_kv_operation(given: _KVOperation, value_size_max: int) -> Operation:
 def _outcome_response(
     exchange: Exchange, outcome: Outcome, about: Mapping[str, Any] = MappingProxyType({})
 ) -> Response:
-    """Build the HTTP response for an outcome. `about` adds the query metadata of a read-only transaction."""
+    """Build the HTTP response to a transaction: its results, or its errors with status 409.
+
+    `about` has further JSON fields, which hold the query metadata of a read-only transaction.
+    """
     if not outcome.failures:
         results: list[dict[str, Any]] = [{"KV": kv.to_entry(pair)} for pair in outcome.pairs]
         for found in reversed(outcome.rows):

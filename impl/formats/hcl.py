@@ -40,7 +40,7 @@ class HclError(ValueError):
 
 
 class Blocks(list[dict[str, Any]]):
-    """The objects under one key, in source order."""
+    """The HCL blocks that share a key, such as several `service { ... }`, in source order."""
 
 
 def parse(text: str) -> dict[str, Any]:
@@ -72,7 +72,10 @@ def is_too_deep(value: Any) -> bool:
 
 
 def _merge_key(into: dict[str, Any], key: str, value: Any) -> None:
-    """Set or merge the value of `key` (rule 2). Raises ValueError if a list and a scalar conflict."""
+    """Set `key` to `value`. If the key is repeated, lists are concatenated and any other value is replaced.
+
+    Raises ValueError if only one of the two values is a list.
+    """
     old = into.setdefault(key, value)
     if old is value:
         return

@@ -29,9 +29,10 @@ def add_version(content: msgspec.Struct, version: int) -> dict[str, Any]:
 
 
 def read_version(data: bytes | memoryview, decode: Callable[..., Any]) -> int:
-    """Return the version of an encoded map, whatever its other keys are.
+    """Return the `version` field of an encoded map, ignoring its other fields.
 
-    Anything else has version 1, whose reader accepts it or reports the damage.
+    Returns 1 if the data has no readable version. The reader of version 1 then accepts the data or reports
+    the damage.
     """
     try:
         versioned: _Versioned = decode(data, type=_Versioned)

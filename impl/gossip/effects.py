@@ -46,8 +46,9 @@ class SendDatagram(msgspec.Struct, frozen=True):
 class OpenStream(msgspec.Struct, frozen=True):
     """A request to connect to `to`, write `request`, read one reply with a `StreamReader`, and close.
 
-    The shell reports the outcome exactly once. It calls `Gossip.on_stream_reply` with the reply, or
-    `Gossip.on_stream_failed` after an error, an incomplete reply, or `timeout_ns` after taking this effect.
+    The caller of `Gossip.take` must report the outcome exactly once. It passes the reply to
+    `Gossip.on_stream_reply`. It calls `Gossip.on_stream_failed` instead after an error, after an incomplete
+    reply, or when `timeout_ns` has passed since it took this effect.
     """
 
     token: int
@@ -105,7 +106,7 @@ class JoinFinished(msgspec.Struct, frozen=True):
 
 
 class LeaveFinished(msgspec.Struct, frozen=True):
-    """A notification that the leave has had time to propagate. The shell may close its sockets and stop."""
+    """A notification that this agent's leave has had time to spread. It may close its sockets and stop."""
 
 
 class LogWarning(msgspec.Struct, frozen=True):

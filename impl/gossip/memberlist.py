@@ -78,7 +78,7 @@ class _Stream:
 
 
 class Memberlist(Swim):
-    """The timers, packets and streams of the memberlist protocol. Shells use `Gossip`, which adds Serf."""
+    """The timers, packets and streams of the memberlist protocol. Agents use the subclass `Gossip`."""
 
     def __init__(
         self, name: str, address: Address, meta: bytes, config: Config, random: random.Random, now_ns: int
@@ -172,7 +172,10 @@ class Memberlist(Swim):
         return self._timers.call_at(self._now + 1 + self._random.randrange(interval_ns), tick)
 
     def _add_shared_nodes(self, nodes: Mapping[str, Node]) -> None:
-        """Add the shared `nodes` as live members, and rescale the push/pull interval to the new pool size."""
+        """Add live members whose records are shared with other agents in this process (see `join_instantly`).
+
+        The push/pull interval is adjusted to the new size of the pool.
+        """
         self._table.add_shared(nodes)
         self._push_pull_timer.cancel()
         interval_ns = formulas.push_pull_interval_ns(self.config.push_pull_interval_ns, len(self._table))
@@ -341,7 +344,10 @@ class Memberlist(Swim):
                 assert_never(message)
 
     def _find_rejected_members(self, alive: Iterable[tuple[str, bytes]]) -> Mapping[str, str]:
-        """Return the reason, by name, for each of these (name, metadata) members that must be rejected."""
+        """Return the members that may not join, as a map from name to reason. `Gossip` overrides this hook.
+
+        `alive` has the name and metadata of each candidate.
+        """
         return {}
 
     def _is_stale_update(self, name: str, update: wire.Alive | wire.NodeState) -> bool:
@@ -379,8 +385,10 @@ class Memberlist(Swim):
             self._send(source, wire.encode(self._make_own_alive()), node)
 
     def _is_for_us(self, ping: Ping, source: Address) -> bool:
-        """Return whether the ping names this node. Acking for an earlier owner of the address hides its
-        death."""
+        """Return whether the ping is addressed to this node's name.
+
+        A ping for an earlier owner of this address must get no ack, or that member would seem to be alive.
+        """
         if ping.node in ("", self.name):
             return True
         self._warn(f"ping for {ping.node} from {source[0]}:{source[1]}")

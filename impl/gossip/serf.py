@@ -263,7 +263,7 @@ class Gossip(Memberlist):
     def ask(self, name: str, payload: bytes, relay_factor: int, now_ns: int) -> int:
         """Send a query to all members, including this agent, and return its id.
 
-        An `QueryResult` effect with that id follows. Raises `TooLarge`.
+        A `QueryResult` effect with that id follows. Raises `TooLarge`.
         """
         self._advance_clock(now_ns)
         id_ = self._random.getrandbits(31)

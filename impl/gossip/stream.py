@@ -111,8 +111,10 @@ class StreamReader:
         return self._header
 
     def _read_tail(self, name: str, field: str) -> bytes | None:
-        """Return the raw bytes that end the message, or None if incomplete. The header's `field` is their
-        size."""
+        """Return the raw bytes at the end of the message, or None if they have not all arrived.
+
+        Their length is in the header field named `field`.
+        """
         header = self._read_header(name)
         if header is None:
             return None

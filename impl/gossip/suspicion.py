@@ -27,7 +27,10 @@ class Suspicion:
         )
 
     def confirm(self, accuser: str) -> bool:
-        """Count a confirmation and return True, unless the accuser is a duplicate or there are enough."""
+        """Record that `accuser` also suspects the member, and return whether that counted as a confirmation.
+
+        It does not count if this accuser is already known, or if all expected confirmations have arrived.
+        """
         if self.confirmations >= self._expected or accuser in self._accusers:
             return False
         self._accusers[accuser] = None

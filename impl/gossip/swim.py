@@ -82,7 +82,7 @@ class Swim:
 
     @property
     def now_ns(self) -> int:
-        """The latest time that the shell has passed in."""
+        """The current time, as the caller last supplied it. This class reads no clock."""
         return self._now
 
     @property
@@ -184,7 +184,10 @@ class Swim:
             self._refute(update.incarnation)
 
     def _can_reclaim_name(self, node: Node) -> bool:
-        """Return whether another address may take the node's name (rule 6)."""
+        """Return whether a member at another address may take over the name of `node`.
+
+        It may if `node` has left, or has been dead for longer than a nonzero `dead_node_reclaim_ns` (rule 6).
+        """
         reclaim_ns = self.config.dead_node_reclaim_ns
         if node.state is DEAD:
             return 0 < reclaim_ns < self._now - node.changed_ns
@@ -265,10 +268,11 @@ class Swim:
         self._on_gone(node)
 
     def _handle_accusation(self, update: Suspect | Dead) -> None:
-        """Refute a suspect or dead update about this node, unless it is leaving.
+        """Refute an update that says that this node is suspect or dead, unless this node is leaving.
 
-        An accusation at an older incarnation is already refuted, unless it is more than
-        `INCARNATION_STEP_MAX` behind, in which case the accuser has capped the earlier refutation.
+        An update with an older incarnation was refuted before, and is ignored. The exception is one that is
+        more than `INCARNATION_STEP_MAX` behind: its sender accepts only that much increase at a time, so it
+        needs another refutation.
         """
         ahead = self._me.incarnation - update.incarnation
         if not self._leaving and not 0 < ahead <= INCARNATION_STEP_MAX:

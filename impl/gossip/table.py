@@ -102,7 +102,7 @@ class Table:
         return tuple(self._order)
 
     def add_shared(self, shared: Mapping[str, Node]) -> None:
-        """Add the `shared` nodes, which must all be live. Nodes already in the table take precedence."""
+        """Add live nodes whose records other tables use too. A node that is already in this table is kept."""
         own = self._by_name
         self._by_name = CopyOnWriteDict(shared)
         for node in own.values():

@@ -30,7 +30,10 @@ _NAMES = {b"x-consul-namespace", b"x-consul-partition"}
 
 
 def refuse_parameters(path: bytes, query: bytes, headers: Iterable[Header]) -> None:
-    """Raise HttpError 400 if the request selects a namespace or partition that its endpoint would use."""
+    """Raise HttpError 400 if the request names a namespace or partition, which only Consul Enterprise has.
+
+    Endpoints that have no namespaces or partitions in Consul ignore these parameters.
+    """
     named = {name for name, value in headers if name in _NAMES and value}
     if not named and b"ns=" not in query and b"partition=" not in query:
         return

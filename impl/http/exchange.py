@@ -94,7 +94,8 @@ class Exchange(NamedTuple):
         return await self.agent.authority(self.token)
 
     def filtered_header(self, count: int) -> tuple[Header, ...]:
-        """Return the header that reports ACL filtering, if `count` items were hidden and there is a token."""
+        """Return the header that says that ACLs hid `count` results, or () if they hid none or there is no
+        token."""
         return (FILTERED,) if count and self.token else ()
 
     def parameter_values(self, name: str) -> list[str]:
@@ -181,7 +182,10 @@ class Exchange(NamedTuple):
         return Response(200, (JSON, *headers), body)
 
     def compile_filter(self) -> Callable[[Mapping[str, Any]], bool]:
-        """Return the predicate for `?filter=`, over JSON objects. Both can raise HttpError 400."""
+        """Return a function that tests whether a JSON object matches the request's `?filter=`.
+
+        This method and the returned function can both raise HttpError 400.
+        """
         if b"filter" not in self.query or "filter" not in self.parameters:
             return lambda to_json: True
         return compile_expression(self.parameters["filter"])

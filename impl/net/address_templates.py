@@ -92,9 +92,10 @@ _SORT_KEYS: dict[str, Callable[[Interface], Any]] = {
 
 
 def expand(text: str, machine: Sequence[Interface] | None = None) -> str:
-    """Replace each template by its addresses, which may be none. Raises ValueError.
+    """Replace each template in `text`, such as `{{ GetPrivateIP }}`, with the addresses that it selects.
 
-    `machine`: the interfaces to choose from; by default those of this machine.
+    A template may select none. `machine` lists the interfaces to choose from, by default those of this
+    machine. Raises ValueError.
     """
     if "{{" not in text:
         return text
@@ -210,7 +211,10 @@ def _is_selected(one: Interface, selector: str, wanted: str) -> bool:
 
 
 def _has_flags(one: Interface, wanted: str) -> bool:
-    """Return whether `one` has all the interface flags in `wanted`, or any of the address flags in it."""
+    """Return whether the interface matches `wanted`, a list of flags such as "up|loopback".
+
+    It matches if it has all of the listed `_INTERFACE_FLAGS`, or any of the listed `_ADDRESS_FLAGS`.
+    """
     names = wanted.lower().split("|")
     for name in names:
         _look_up(dict.fromkeys([*_INTERFACE_FLAGS, *_ADDRESS_FLAGS]), name)

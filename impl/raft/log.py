@@ -147,7 +147,11 @@ class Log:
         self.base_index, self.base_term = index, term
 
     def find_compaction_index(self, index: int, entries_max: int, bytes_max: int) -> int:
-        """Return the index to compact to, so that the entries kept up to `index` are within both limits."""
+        """Return the last index to drop after a snapshot at `index`.
+
+        Some entries up to `index` are kept for slow followers: at most `entries_max`, with at most
+        `bytes_max` of data.
+        """
         first, size = index, 0
         while first > max(self.base_index, index - entries_max):
             size += len(self._entries[first - self.base_index - 1].data)
@@ -181,7 +185,10 @@ class Log:
             self.synced_index = syncing.popleft()[1]
 
     def _discard_writes_after(self, index: int) -> None:
-        """Discard the storage progress after `index`, so that writes of replaced entries do not count."""
+        """Mark everything after `index` as not on disk, because those entries are being replaced.
+
+        A write of the old entries that completes later does not count for the new ones.
+        """
         self.rewrites += 1
         self.persisted_index = min(self.persisted_index, index)
         self.synced_index = min(self.synced_index, index)

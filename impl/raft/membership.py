@@ -78,10 +78,10 @@ _ERAS_PER_RECOVERY = 2**12
 
 
 def first_term_of_era(of: Configuration, after: int) -> int:
-    """Return the first term of the era that a recovery to the configuration `of` starts.
+    """Return the term in which a server restarts after a manual recovery to the configuration `of`.
 
-    `after` is the server's latest term. Servers get the same era only if they have the same configuration and
-    have been through the same number of recoveries.
+    Each recovery starts a new range of terms, called an era. `after` is the server's latest term. Servers get
+    the same era only if they have the same configuration and have been through the same number of recoveries.
     """
     configuration_hash = zlib.crc32(encode_configuration(of)) % _ERAS_PER_RECOVERY
     return ((count_recoveries(after) + 1) * _ERAS_PER_RECOVERY + configuration_hash) * ERA

@@ -32,7 +32,7 @@ from splitbrain.impl.raft.types import FOLLOWER, LEADER, NEVER_NS, Config, Resto
 
 
 class RaftState:
-    """The fields of one server, and the operations on them that several subjects share."""
+    """The fields of one Raft server, and the helpers that elections, replication and snapshots share."""
 
     def __init__(
         self,
@@ -132,7 +132,7 @@ class RaftState:
 
     @property
     def era(self) -> int:
-        """The latest recovery that this server knows of; 0 if it knows of none."""
+        """The number that identifies the latest manual recovery (`peers.json`), or 0 if there was none."""
         return self.term // ERA
 
     @property

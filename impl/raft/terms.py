@@ -28,13 +28,13 @@ from splitbrain.impl.raft.types import FOLLOWER, LEADER, NEVER_NS
 
 
 class Terms(RaftState):
-    """The rules that every role follows when it meets a term or a leader."""
+    """The handling of term changes and of messages from the leader, which is the same in every role."""
 
     def _can_cross_eras(self, message: Message) -> bool:
-        """Return whether a message from another era is accepted.
+        """Return whether to accept a message whose sender has been through different manual recoveries.
 
-        A new server has no era until it has a leader. Servers that an operator recovered together accept each
-        other, since some of them may have been recovered twice.
+        A new server accepts any request, because it takes its era from its first leader. Servers that an
+        operator recovered together accept each other, since some of them may have been recovered twice.
         """
         is_new = self._log.last_index == 0 and not self.configuration.servers
         is_answer = isinstance(message, AppendReply | SnapshotReply | PreVoteReply | VoteReply)

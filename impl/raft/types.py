@@ -142,7 +142,7 @@ class Config:
 
 @dataclass(slots=True)
 class Effects:
-    """One batch of work for the shell, to be done in this order.
+    """One batch of work for the caller of `Raft.take`, to be done in this order.
 
     1. Send `send_now`.
     2. Persist `hard_state`, then `snapshot`, then `entries`, and sync once.
@@ -176,7 +176,7 @@ class Effects:
         return bool(self.hard_state is not None or self.entries or self.snapshot is not None)
 
     def __bool__(self) -> bool:
-        """Return whether the shell has anything to do."""
+        """Return whether the batch contains any work."""
         return bool(
             self.send_now
             or self.entries

@@ -175,9 +175,11 @@ class Agent:
         )
 
     async def _open_wan(self, wan: WanPool) -> None:
-        """Open the WAN pool, or do without it if several servers of one datacenter share this address.
+        """Open the WAN gossip pool. If its port is taken, the server may run without the pool.
 
-        Such servers set their other ports. Configurations for release ba1630d have no WAN port to set.
+        That is allowed if the WAN port is the default, the server port is not, and no WAN join is configured.
+        It keeps configurations for release ba1630d working, which put several servers on one address and set
+        no WAN port.
         """
         config = self.config
         try:
@@ -433,7 +435,10 @@ class Agent:
         return elsewhere or self.config.datacenter
 
     def _rejection_reasons(self, candidates: Mapping[str, Mapping[str, str]]) -> Mapping[str, str]:
-        """Return why each of these members (tags by name) may not join the LAN pool, if it may not."""
+        """Return the candidates that may not join the LAN pool, as a map from name to reason.
+
+        `candidates` maps each name to its gossip tags.
+        """
         for name, tags in candidates.items():
             server = tags.get("id", "")
             is_peer = self.raft is not None and self.raft.configuration.get(server) is not None

@@ -85,7 +85,7 @@ class PromiseResponse(msgspec.Struct, frozen=True):
 
 
 class Promise(ServerRequest[PromiseResponse], frozen=True, tag="Founding.Promise"):
-    """Paxos phase 1: a request to reject all lower ballots. The returned ledger shows if it was granted."""
+    """Paxos phase 1: a request to reject all lower ballots. The response shows whether it was granted."""
 
     server: str
     """The id of the intended recipient, so that one server cannot be counted as two."""
@@ -138,7 +138,7 @@ class Bootstrapper:
     """One server's Paxos proposer and acceptor, used until the server belongs to a cluster."""
 
     def __init__(self, server: str, driver: Driver, disk: Disk) -> None:
-        """Load the ledger. Raises msgspec.DecodeError if the file is damaged."""
+        """Load the Paxos state from disk. Raises msgspec.DecodeError if the file is damaged."""
         self._server = server
         self._driver = driver
         self._disk = disk

@@ -96,8 +96,11 @@ class _Proposal:
 
 @dataclass(slots=True)
 class _WriteJob:
-    """A job for the writer: effects to persist, or a barrier (`passed`) that completes once all earlier
-    writes are durable."""
+    """A job for the task that writes to disk.
+
+    It holds either effects to persist, or a future, `passed`, that completes once all earlier writes are
+    durable.
+    """
 
     effects: Effects
     passed: asyncio.Future[None] | None = None
@@ -132,7 +135,7 @@ class Observers:
 
 
 class Driver:
-    """The shell that connects one server's Raft core to its storage, state machine, clock and network."""
+    """The I/O layer that connects one server's Raft core to its storage, state machine, clock and network."""
 
     def __init__(
         self,
@@ -568,8 +571,10 @@ class Driver:
     # --- Taking snapshots
 
     async def run_snapshot_loop(self, interval_ns: int, threshold: int) -> None:
-        """Check every `interval_ns`, and take a snapshot after `threshold` new entries or fewer large
-        ones."""
+        """Check every `interval_ns` whether a snapshot is due, and take it.
+
+        One is due after `threshold` new entries, or sooner if the new entries are large.
+        """
         while True:
             await self._clock.sleep(interval_ns)
             entries = self.machine.last_applied - self.core.snapshot_index()

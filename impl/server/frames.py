@@ -126,7 +126,7 @@ class FramedConnection(asyncio.Protocol):
 
 
 def _discard(frame: bytes) -> None:
-    """Drop a frame. This is the default for `Frames.received`."""
+    """Drop a frame. This is the default for `FramedConnection.received`."""
 
 
 def _do_nothing() -> None:

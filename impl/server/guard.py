@@ -94,7 +94,10 @@ class AclGuard:
         request: Callable[[Request[Any], Options], Awaitable[Reply[Any]]],
         open_to_all: Collection[type],
     ) -> None:
-        """Pass as `open_to_all` the requests between servers: certificates authenticate them, not tokens."""
+        """Create the guard. The request types in `open_to_all` need no token.
+
+        They are the requests between servers, which TLS certificates authenticate.
+        """
         self._acl = config.acl
         self._config = config
         self._ports = ports
@@ -152,7 +155,10 @@ class AclGuard:
         return (await self._make_resolver(secret))()
 
     async def _make_resolver(self, secret: str) -> Callable[[], Authorizer]:
-        """Return a function that returns the token's current permissions. Both can raise RequestFailed."""
+        """Return a function that looks up the token's current permissions.
+
+        This method and the returned function can both raise RequestFailed.
+        """
         secret = secret or ANONYMOUS_SECRET
         if secret in ROOTS:
             raise RequestFailed("Cannot resolve root ACL")
@@ -174,7 +180,8 @@ class AclGuard:
         return self._authority_of(identity)
 
     def _authority_of(self, identity: Identity | None) -> Authorizer:
-        """Return the permissions of `identity`, or those of the down policy if it is None."""
+        """Return the permissions of a resolved token. If no server could resolve it (None), `down_policy`
+        decides."""
         if identity is None:
             allows = {"allow": True, "deny": False}.get(self._acl.down_policy, self._acl.default_allows)
             return Authorizer((), allows, "primary-dc-down")

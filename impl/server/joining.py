@@ -65,8 +65,11 @@ async def join_configured(
 async def resolve_addresses(
     addresses: Iterable[Address],
 ) -> tuple[dict[Address, Address], dict[Address, str]]:
-    """Resolve host names. Returns the original address for each IP address, and the error for each
-    failure."""
+    """Resolve the host names in `addresses`, and return two maps.
+
+    The first maps each resolved address to the address as it was given. The second maps each address that
+    could not be resolved to its error.
+    """
     found: dict[Address, Address] = {}
     errors: dict[Address, str] = {}
     for host, port in addresses:

@@ -103,8 +103,10 @@ class Leadership:
                     task.cancel()
 
     async def _wait_for_leadership(self, leads: bool) -> None:
-        """Wait until this server is the leader or, if not `leads`, until its term ends or a snapshot is
-        restored."""
+        """Wait until this server becomes the leader or, if `leads` is false, until its leadership ends.
+
+        A new term or a restored snapshot also counts as the end of its leadership.
+        """
         core, store = self._driver.core, self.store
         began = core.term, store.generation
         while (core.role is Role.LEADER and (leads or (core.term, store.generation) == began)) is not leads:

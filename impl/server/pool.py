@@ -38,7 +38,7 @@ EXCHANGES_MAX = 128
 
 
 class Pool:
-    """The shell that connects an agent's gossip core to the network and the clock.
+    """The I/O layer that connects an agent's gossip core to the network and the clock.
 
     It calls `changed` after each change of a member, and `on_user_event` with each user event.
     """
@@ -259,9 +259,11 @@ class Pool:
             self.process_effects()
 
     def track_exchange(self, exchange: _StreamExchange) -> None:
-        """Track an incoming stream. Over the limit, close the oldest stream of the address that has the most.
+        """Track an incoming TCP connection. If too many are open, close the oldest one of the busiest
+        address.
 
-        Refusing the new stream would let idle connections, which need no key, keep all agents from joining.
+        Refusing the new connection instead would let an attacker without the gossip key block all joins with
+        idle connections.
         """
         self._exchanges[exchange] = None
         inbound = [one for one in self._exchanges if one.task is None]

@@ -87,7 +87,8 @@ class StabilityTracker:
     """A tracker of how long each non-voter has been healthy during one leader's term."""
 
     def __init__(self, begun_ns: int, heartbeats_ns: int) -> None:
-        """Start tracking at `begun_ns`. A silence of up to `heartbeats_ns` is always tolerated."""
+        """Start tracking at `begun_ns`. A non-voter that is silent for up to `heartbeats_ns` still counts as
+        in contact."""
         self._begun_ns = begun_ns
         self._heartbeats_ns = heartbeats_ns
         self._healthy_since_ns: dict[str, int] = {}

@@ -73,9 +73,9 @@ def describe_incompatibility(name: str, tags: Mapping[str, str]) -> str:
 def rejection_reasons(
     candidates: Mapping[str, Mapping[str, str]], members: Iterable[Member], datacenter: str
 ) -> Mapping[str, str]:
-    """Return why each candidate (tags by name) may not join a LAN pool with `members`, if it may not.
+    """Return the candidates that may not join a LAN pool with `members`, as a map from name to reason.
 
-    The messages are Consul's (agent/consul/merge.go).
+    `candidates` maps each name to its gossip tags. The messages are Consul's (agent/consul/merge.go).
     """
     owners = {member.tags.get("id"): member.name for member in members if member.status == "alive"}
     found = {}

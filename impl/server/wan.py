@@ -127,7 +127,10 @@ class WanPool:
         self._changed()
 
     def _rejection_reasons(self, candidates: Mapping[str, Mapping[str, str]]) -> Mapping[str, str]:
-        """Return why each candidate (tags by name) may not join the WAN pool, if it may not."""
+        """Return the candidates that may not join the WAN pool, as a map from name to reason.
+
+        `candidates` maps each name to its gossip tags.
+        """
         clusters: dict[str, set[str]] = {}
         settled: set[tuple[str, str]] = set()
         """The names and node ids of the members that already advertise a cluster id."""
@@ -203,7 +206,10 @@ class WanPool:
             await self._wait_for_flood_request(pause_ns if failed else FLOOD_INTERVAL_NS)
 
     def _log_foreign_members(self) -> None:
-        """Log the members of a same-named cluster that were admitted before this cluster had an id."""
+        """Log an error for each member that has this datacenter's name but another cluster's id.
+
+        Such a member can have joined before this cluster had an id to compare.
+        """
         for member in self.members():
             datacenter, cluster = member.tags.get("dc"), member.tags.get("cluster")
             if datacenter == self._config.datacenter and cluster not in ("", self._cluster()):

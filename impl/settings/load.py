@@ -83,7 +83,8 @@ class _SettingsReader:
         return list(self.get(key, ()))
 
     def get_duration(self, key: str, default_ns: int, *, pause: bool = False) -> int:
-        """Return a duration in nanoseconds. A `pause` between retries must be at least 1 ms."""
+        """Return a duration in nanoseconds. Pass `pause` for a delay between retries, which must be at least
+        1 ms."""
         text = self.get(key, None)
         return (
             default_ns if text is None else _parse_duration_setting(key, text, MILLISECOND_NS if pause else 0)

@@ -57,7 +57,7 @@ class EffectReporter:
         return make_observed
 
     def wrap_state(self, state: type[StateMachine], datacenter: str, node: str) -> type[StateMachine]:
-        """Return a subclass of `wrap_state` that reports each log entry that changes a key."""
+        """Return a subclass of `state` that reports each log entry that changes a key."""
         ledger = self._ledger
 
         class Observed(state):  # type: ignore[valid-type,misc]

@@ -31,7 +31,7 @@ DIGEST_INTERVAL = 16
 
 
 class Program(Protocol):
-    """One agent's process, as the watch uses it (`impl.program.Program`)."""
+    """The part of `impl.program.Program` that the invariant checker uses."""
 
     config: AgentConfig
     make: Callable[[AgentConfig, Ports], Agent]
@@ -70,7 +70,7 @@ class Watch:
         return () if self._steps is None else self._steps.export()
 
     def report_to(self, ledger: Ledger) -> None:
-        """Report requests and their effects from now on (`effects`)."""
+        """From now on, report the agents' requests and the changes that they cause to `ledger`."""
         self._effects = EffectReporter(ledger)
 
     def started(self, node: str, program: Program) -> None:
@@ -129,9 +129,10 @@ class Watch:
             raise Violated(text) from violation
 
     def records(self, node: str, file: str, data: bytes) -> frozenset[str]:
-        """Return the kinds of records in a write: "snapshot", "node-id", or "log" with "vote", "entries", ...
+        """Return what a write to `file` contains, so that a crash point can match it.
 
-        A "vote" is for another server; a candidate's own vote is part of its new "term".
+        Examples are {"snapshot"}, {"node-id"} and {"log", "vote", "entries"}. "vote" means a vote for another
+        server; a candidate's vote for itself counts as "term".
         """
         if file in (SNAPSHOT_FILE, NODE_ID_FILE, bootstrap.FILE, recovery.SAVED_FILE):
             return frozenset({file})

@@ -42,8 +42,8 @@ class Schema(Generic[Row]):
     def __init__(self, name: str, row: type[Row], key: Callable[[Row], str], *, watched: bool = True) -> None:
         """Define a table. `name` identifies it in snapshots, and `key` returns a row's key.
 
-        Pass `watched=False` if its rows only change together with watched rows that every query of it also
-        reads.
+        With `watched=False`, changes to the table wake no blocking query. That is safe only if each change
+        also changes a watched row, and every query of this table reads that row.
         """
         self.name = name
         self.row = row
@@ -232,7 +232,7 @@ class Store:
         self.wake()
 
     def free_outdated(self) -> Iterator[None]:
-        """Free the rows in `outdated` in short steps."""
+        """Free the rows that a restore has replaced, a few per step, so that the caller can do other work."""
         while self.outdated:
             rows = self.outdated.pop()
             while rows:

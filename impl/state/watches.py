@@ -87,8 +87,10 @@ class Watches:
                 self._touched.update(self._on_prefix.get(prefix, {}))
 
     def touch_sorted(self, keys: Sequence[str]) -> None:
-        """Touch each of the sorted `keys`. If they outnumber the watches, search them for each watch
-        instead."""
+        """Mark the watches on any of `keys` to be woken. The keys must be sorted.
+
+        If there are more keys than watches, each watch is looked up in `keys` by binary search.
+        """
         if len(keys) <= len(self._on_key) + len(self._on_prefix):
             for key in keys:
                 self.touch(key)

@@ -59,7 +59,7 @@ class LogTerms:
         return self._terms[run] if run >= 0 and index <= self.last_index else None
 
     def append(self, index: int, term: int) -> None:
-        """Record a last entry with `index` and `term`, dropping any entries from that index on."""
+        """Record the term of a new entry at `index`. It replaces any entries from that index on."""
         while self._first_indexes and self._first_indexes[-1] >= index:
             self._first_indexes.pop()
             self._terms.pop()

@@ -120,8 +120,10 @@ class RemoveTokens(Command[bool], frozen=True, tag="acl-tokens-removed"):
 
 
 class PutFirstToken(Command[TokenView | str], frozen=True, tag="acl-bootstrap"):
-    """A command that creates the bootstrap management token. Repeating it needs the last bootstrap's
-    index."""
+    """A command that bootstraps ACLs by creating the first management token.
+
+    To bootstrap a second time, `reset_index` must be the log index of the previous bootstrap.
+    """
 
     token: Token
     reset_index: Unsigned = 0
@@ -146,7 +148,10 @@ def already_bootstrapped_error(last: Bootstrap, reset_index: int) -> str:
 def _update_name_index(
     store: Store, index: int, kind: str, id_: str, old_name: str | None, name: str, taken: str
 ) -> None:
-    """Update the name index of a policy or role. Raises InvalidChange with `taken` if the name is in use."""
+    """Update the index that finds a policy or role by its name.
+
+    Raises InvalidChange, with `taken` as the message, if another policy or role has the name.
+    """
     named = store[NAMES].get(name_key(kind, name))
     if named is not None and named.name != id_:
         raise InvalidChange(taken)

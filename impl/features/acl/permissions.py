@@ -85,7 +85,10 @@ def _authorize_tree_write(request: kv.DeleteTree, context: AclContext) -> None:
 
 
 def denied_operations(operations: txn.Operations, context: AclContext) -> Iterator[txn.OperationError]:
-    """Yield a failure for each forbidden operation of a transaction. Forbidden reads are filtered instead."""
+    """Yield an error for each operation of a transaction that the caller may not perform.
+
+    A forbidden `get` is no error: its result is removed from the response later.
+    """
     registered = {(one.node, one.id): one.name for operation in operations if (one := operation.service)}
     for number, operation in enumerate(operations):
         try:
@@ -97,8 +100,10 @@ def denied_operations(operations: txn.Operations, context: AclContext) -> Iterat
 def _authorize_operation(
     operation: txn.Operation, context: AclContext, registered: Mapping[tuple[str, str], str]
 ) -> None:
-    """Authorize one operation. `registered` maps (node, id) to the name of each service in the
-    transaction."""
+    """Raise Denied or RequestFailed unless the caller may perform this operation of a transaction.
+
+    `registered` has the names of the services in the same transaction, by (node, service id).
+    """
     require, verb = context.authority.require, operation.verb
     if operation.node is not None:
         if verb != "get":
@@ -121,7 +126,10 @@ def _authorize_operation(
 
 
 def _authorize_node_write(new: Node, context: AclContext) -> None:
-    """Require write access to a node, and to the node that has its id now, which the write would delete."""
+    """Require write access to the node `new`.
+
+    If another node has the same id, the write would delete that node, so require access to it too.
+    """
     context.authority.require(WRITE, "node", new.name)
     named = context.store[catalog.NODE_IDS].get(new.id) if new.id else None
     old = None if named is None else context.store[catalog.NODES].get(named.name)
@@ -139,8 +147,10 @@ def _authorize_service_write(new: Service, context: AclContext) -> None:
 def _authorize_check_write(
     new: Check, context: AclContext, registered: Mapping[tuple[str, str], str] = {}
 ) -> None:
-    """Require write access to the service, or else the node, of both the new check and the one it
-    replaces."""
+    """Require write access to the owner of a health check: its service, or its node if it has no service.
+
+    If the check replaces an existing one, require access to that check's owner too.
+    """
     for one in (new, catalog.get_check(context.store, new.node, new.id)):
         if one is None:
             continue

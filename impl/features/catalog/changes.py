@@ -52,9 +52,10 @@ def _bump_versions(store: Store, index: int, *keys: str) -> None:
 
 
 def _bump_node_versions(store: Store, index: int, node: str) -> None:
-    """Bump the versions of a node and of all its services, at most once per log entry.
+    """Record that a node and all its services changed at `index`, for blocking queries.
 
-    A service that the same entry adds later bumps its own version.
+    Further calls for the same log entry do nothing. A service that the entry adds later records its own
+    change.
     """
     whole = store[VERSIONS].get(f"all/{node.lower()}")
     if whole is not None and whole.index == index:
@@ -70,7 +71,10 @@ def _bump_node_versions(store: Store, index: int, node: str) -> None:
 
 
 def _drop_version(store: Store, index: int, key: str) -> None:
-    """Drop the version of a removed node or service. Queries for it then use the version `GONE`."""
+    """Forget the last-change index of a removed node or service.
+
+    Queries for it then report the index under the key `GONE`, which all removed nodes and services share.
+    """
     if store[VERSIONS].get(key) is not None:
         store[VERSIONS].remove(index, key)
     _bump_versions(store, index, GONE)

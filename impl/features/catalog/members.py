@@ -89,9 +89,10 @@ async def register_members(leader: Leader) -> None:
 def _find_absent_nodes(
     store: Store, members: Mapping[str, Member], before_ns: Mapping[str, int], now_ns: int
 ) -> dict[str, int]:
-    """Return the agents' nodes that gossip does not know, each with the time when it was first missed.
+    """Return the agents that are in the catalog but not in the gossip pool, each with the time since when.
 
-    After a restart of all servers, gossip knows no client agents for a while.
+    An agent may be absent only briefly: after a restart of all servers, gossip knows no client agents for a
+    while.
     """
     nodes = [node.name for node in store[NODES] if node.name.lower() not in members]
     return {

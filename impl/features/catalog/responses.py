@@ -88,7 +88,10 @@ def check_json(one: Check) -> dict[str, Any]:
 def cached_encoder(
     exchange: Exchange, show: Callable[[Exchange, Instance], Mapping[str, Any]]
 ) -> Callable[[Instance], msgspec.Raw]:
-    """Return a function that encodes `show`'s result as JSON, and caches it until the service changes."""
+    """Return a function that converts a service instance with `show`, and encodes the result as JSON.
+
+    The JSON is cached until the service changes.
+    """
     about = show, exchange.datacenter  # another datacenter may return the same cached instances
 
     def encode(instance: Instance) -> msgspec.Raw:

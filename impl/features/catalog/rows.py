@@ -25,7 +25,7 @@ class Node(msgspec.Struct, frozen=True, array_like=True):
 
 
 class IndexRow(msgspec.Struct, frozen=True, array_like=True):
-    """A row of a secondary index: it maps `key` to the `name` under which another table has the row."""
+    """A row of a secondary index. For example, `key` is a node's id, and `name` is its key in `NODES`."""
 
     key: str
     name: str

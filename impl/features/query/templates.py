@@ -34,9 +34,9 @@ class Template(msgspec.Struct, frozen=True, rename="pascal"):
 
 
 def render(template: Template, prefix: str, name: str, service: Filled) -> Filled:
-    """Return `service` with all its strings interpolated for `name`.
+    """Return `service` with placeholders such as `${name.full}` filled in from the queried `name`.
 
-    Raises ValueError if the template is invalid, which does not depend on the name.
+    Raises ValueError if the template is invalid. A template that is valid for one name is valid for all.
     """
     if template.type != NAME_PREFIX_MATCH:
         raise ValueError(f"Bad Template.Type '{template.type}'")

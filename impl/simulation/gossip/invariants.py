@@ -134,7 +134,10 @@ class GossipInvariants:
                 self._observe_change(core, beliefs, effect)
 
     def check_probe(self, core: Gossip, name: str) -> None:
-        """Record that an agent started to probe the member `name`, and check Probes in Turn."""
+        """Record that an agent started to probe the member `name`, and check that its turn is not overdue.
+
+        This is the invariant Probes in Turn.
+        """
         probes = self._probes[core.name]
         probes.count += 1
         probes.members_max = max(probes.members_max, len(core._table))
@@ -147,7 +150,11 @@ class GossipInvariants:
             )
 
     def check_suspicion(self, core: Gossip, name: str) -> None:
-        """Check Suspicions End after an agent has handled a suspect update about the member `name`."""
+        """Check that an agent's suspicion of the member `name` times out as soon as its confirmations
+        require.
+
+        This is the invariant Suspicions End. Call it after the agent has handled a suspect update.
+        """
         pending, node = core._suspicion_timers.get(name), core._table.get(name)
         if pending is None or node is None:
             return

@@ -329,8 +329,7 @@ class Cluster:
             self._schedule_wake(server, core)
 
     def _schedule_wake(self, server: SimulatedServer, core: Raft) -> None:
-        """Schedule a wakeup at the core's deadline. It is often early, because most deadlines are
-        postponed."""
+        """Schedule a wakeup at the core's current deadline. Often the deadline has moved later by then."""
         server.wake_ns = core.deadline_ns
         self.schedule(max(self.now_ns, server.global_ns(server.wake_ns)), self._wake, server, core)
 

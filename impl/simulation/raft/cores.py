@@ -61,8 +61,10 @@ def make_candidate(raft: Raft) -> int:
 
 
 def make_leader(raft: Raft) -> int:
-    """Elect `raft`, and return the time. Its first AppendEntries is not taken, and its no-op is not
-    synced."""
+    """Make `raft` the leader by granting it all votes, and return the time of the election.
+
+    The caller still has to take its first AppendEntries messages, and to sync its no-op entry.
+    """
     now_ns = make_candidate(raft)
     drain_messages(raft)
     for voter in raft.configuration.voters:

@@ -366,7 +366,8 @@ class RaftInvariants:
                     self._check_match(other.core, progress, core)
 
     def _check_match(self, leader: Raft, progress: Progress, core: Raft) -> None:
-        """Check that `core` has the entry at `leader`'s match index for it.
+        """Check that the follower `core` really has the entry at the match index that `leader` records for
+        it.
 
         A leader of an earlier term is exempt, because a later leader may have replaced that entry.
         """
@@ -565,8 +566,12 @@ class RaftInvariants:
             )
 
     def _check_lease_reads(self, core: Raft) -> None:
-        """Check Lease Reads at the time of the core's last input. A lease that is invalid then stays
-        invalid."""
+        """Check that a leader with a valid lease has applied all entries committed before its term (Lease
+        Reads).
+
+        Checking at the time of its last input is enough, because a lease cannot become valid without an
+        input.
+        """
         inherited = self._committed_before(core.term)
         if core.applied_index < inherited and core.lease_is_valid(core._now_ns):
             raise self._record_violation(
