@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 from splitbrain.impl import commands
 
 if TYPE_CHECKING:
-    from splitbrain.impl.program import AgentFactory, Program
+    from splitbrain.impl.program import AgentFactory, AgentRunner
 
 
 def main(argv: Sequence[str] | None = None, agent: AgentFactory | None = None) -> int:
@@ -22,7 +22,7 @@ def main(argv: Sequence[str] | None = None, agent: AgentFactory | None = None) -
     return commands.main(arguments)
 
 
-def program(arguments: Sequence[str]) -> Program:
+def program(arguments: Sequence[str]) -> AgentRunner:
     """Return the agent program for a simulator to run; see `impl.program`."""
     from splitbrain.impl.program import program as agent_program  # Only an agent needs it.
 

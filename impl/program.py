@@ -31,12 +31,12 @@ from splitbrain.impl.ports import Ports
 from splitbrain.impl.requests import RequestFailed
 from splitbrain.impl.server.agent import Agent
 from splitbrain.impl.server.data_directory import refuse_newer_files
-from splitbrain.impl.server.watch_runner import Watches
+from splitbrain.impl.server.watch_runner import WatchRunner
 from splitbrain.impl.settings.flags import UsageError
 from splitbrain.impl.settings.load import load, with_node_id
 from splitbrain.impl.state import StateError
 from splitbrain.impl.storage import Corrupt, DiskFailed, UnknownVersion
-from splitbrain.impl.tls.settings import BrokenTls, Contexts
+from splitbrain.impl.tls.settings import BrokenTls, TlsContexts
 
 if TYPE_CHECKING:
     from splitbrain.impl.simulation.watch import Watch
@@ -60,7 +60,7 @@ class Failed(Exception):
 
 
 @dataclass
-class Program:
+class AgentRunner:
     """The lifecycle of one agent. `make` creates the agent; tests pass a factory with a known bug."""
 
     config: AgentConfig
@@ -72,7 +72,7 @@ class Program:
     """The agent; None before the program runs."""
     set_log_level: Callable[[str], None] = lambda level: None
     """Sets the process's log level. The default does nothing, because simulated agents share one process."""
-    _watches: Watches = field(init=False, repr=False)
+    _watches: WatchRunner = field(init=False, repr=False)
 
     @staticmethod
     def watch() -> Watch:
@@ -105,7 +105,7 @@ class Program:
             text = f"{self.config.data_dir}: {error}: make room, or replace the disk"
             raise Failed(MACHINE_ERROR, text) from error
         except OSError as error:
-            raise Failed(MACHINE_ERROR, explain(error)) from error
+            raise Failed(MACHINE_ERROR, explain_os_error(error)) from error
         except Exception as error:
             log.exception("a bug")
             raise Failed(BUG, f"{type(error).__name__}: {error}") from error
@@ -118,7 +118,7 @@ class Program:
         refuse_newer_files(ports.disk)
         agent = self.agent = self.make(await with_node_id(self.config, ports), ports)
         agent.reload = self.reload
-        self._watches = Watches(agent, ports)
+        self._watches = WatchRunner(agent, ports)
         try:
             # Start the API first, so that polling clients see the agent and a port conflict is reported at
             # once.
@@ -152,12 +152,12 @@ class Program:
         written = replace(written, node_id=written.node_id.lower() or agent.config.node_id)
         config, waiting = agent.config.apply_reload(written)
         try:
-            contexts = Contexts(config.tls)  # Reread the certificates even if their paths are unchanged.
+            contexts = TlsContexts(config.tls)  # Reread the certificates even if their paths are unchanged.
             await agent.local.reload_definitions(config)
         except BrokenTls as error:
             raise RequestFailed(f"the configuration was not reloaded: {error}") from error
         except OSError as error:
-            raise RequestFailed(f"the configuration was not reloaded: {explain(error)}") from error
+            raise RequestFailed(f"the configuration was not reloaded: {explain_os_error(error)}") from error
         agent.tls = contexts
         agent.config = config
         agent.tokens.configure(config.acl)
@@ -172,8 +172,8 @@ class Program:
         return waiting
 
 
-def program(arguments: Sequence[str], make: AgentFactory = Agent) -> Program:
-    """Return the `Program` for the arguments after `proconsul`, which must start with "agent". Raises
+def program(arguments: Sequence[str], make: AgentFactory = Agent) -> AgentRunner:
+    """Return the `AgentRunner` for the arguments after `proconsul`, which must start with "agent". Raises
     Failed."""
     if arguments[:1] != ["agent"]:
         raise Failed(USAGE_ERROR, "expected: agent ...")
@@ -183,10 +183,10 @@ def program(arguments: Sequence[str], make: AgentFactory = Agent) -> Program:
         raise Failed(USAGE_ERROR, str(error)) from error
     except BrokenConfig as error:
         raise Failed(BROKEN_INPUT, str(error)) from error
-    return Program(config, warnings, make, arguments[1:])
+    return AgentRunner(config, warnings, make, arguments[1:])
 
 
-def explain(error: OSError) -> str:
+def explain_os_error(error: OSError) -> str:
     """Return the message for an OS error, with a hint at the relevant flags."""
     text = str(error)
     if error.errno in (errno.EADDRINUSE, errno.EADDRNOTAVAIL):

@@ -261,14 +261,14 @@ class SystemNetwork:
                 local = await loop.create_unix_server(factory, path, backlog=LISTEN_BACKLOG)
                 return SystemListener(local, address)
             server = await loop.create_server(
-                factory, *address, family=_family(address), backlog=LISTEN_BACKLOG
+                factory, *address, family=_address_family(address), backlog=LISTEN_BACKLOG
             )
         _enable_keepalive(server.sockets[0])  # Accepted connections inherit the options.
         return SystemListener(server)
 
     async def connect(self, factory: Callable[[], asyncio.Protocol], address: Address) -> asyncio.Transport:
         loop = asyncio.get_running_loop()
-        transport, _ = await loop.create_connection(factory, *address, family=_family(address))
+        transport, _ = await loop.create_connection(factory, *address, family=_address_family(address))
         _enable_keepalive(transport.get_extra_info("socket"))
         return transport
 
@@ -276,7 +276,7 @@ class SystemNetwork:
         self, factory: Callable[[], asyncio.DatagramProtocol], address: Address
     ) -> asyncio.DatagramTransport:
         # Bound here and not by the loop: uvloop's error does not say whether the address is taken.
-        bound = socket.socket(_family(address), socket.SOCK_DGRAM)
+        bound = socket.socket(_address_family(address), socket.SOCK_DGRAM)
         try:
             bound.setblocking(False)
             bound.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, DATAGRAM_RECEIVE_BUFFER_BYTES)
@@ -306,7 +306,7 @@ class SystemListener:
             Path(self._address[0].removeprefix(UNIX)).unlink(missing_ok=True)
 
 
-def _family(address: Address) -> socket.AddressFamily:
+def _address_family(address: Address) -> socket.AddressFamily:
     return socket.AF_INET6 if ":" in address[0] else socket.AF_INET
 
 

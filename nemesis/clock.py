@@ -19,7 +19,7 @@ from splitbrain.harness.generator import Operation, nanoseconds
 from splitbrain.harness.test import Environment, Mark, Package
 from splitbrain.harness.worlds import NO_SKEW, InjectionError, Skew
 from splitbrain.nemesis import targets
-from splitbrain.nemesis.schedule import Timing, faults
+from splitbrain.nemesis.schedule import Timing, schedule_faults
 
 RATES = (0.85, 1.15)
 """The range of a clock's speed. It stays within what a leader's lease tolerates: half a heartbeat timeout."""
@@ -109,7 +109,7 @@ def clock(nodes: int, timing: Timing, random: Random, able: frozenset[str]) -> P
     readings = [
         Operation(CHECK_OFFSETS, time=nanoseconds(second)) for second in range(1, int(timing.time_limit))
     ]
-    schedule = faults("clock", specifications or _TARGETS, timing, random)
+    schedule = schedule_faults("clock", specifications or _TARGETS, timing, random)
     return Package(
         name="clock",
         capabilities=frozenset() if kinds or "clock rate" in able else frozenset({"clock offset"}),

@@ -23,7 +23,7 @@ from splitbrain.harness.test import Environment, Mark, Package
 from splitbrain.harness.worlds import InjectionError, SetupError
 from splitbrain.nemesis import targets
 from splitbrain.nemesis.kill import restart_nodes
-from splitbrain.nemesis.schedule import Timing, faults
+from splitbrain.nemesis.schedule import Timing, schedule_faults
 
 RECORDS = ("vote", "term", "entries", "snapshot")
 STEPS = ("written", "synced", "sent")
@@ -59,7 +59,7 @@ class CrashPoint:
         if operation.f == "stop-crash-point":
             return await self._stop(environment)
         plan = await _draw_plan(environment, operation.value)
-        plan |= await targets.find_unwritten(environment, plan["nodes"])
+        plan |= await targets.report_nodes_without_writes(environment, plan["nodes"])
         if plan["record"] == "any":  # so that the next flush is of a vote, and not of the leader's entries
             await self._kill_leader(environment, plan)
         for node in plan["nodes"]:
@@ -103,7 +103,7 @@ class CrashPoint:
             if plan.get("target") == VOTERS and plan["leader"] not in environment.taken:
                 await environment.start(plan["leader"])  # otherwise no majority could elect a leader
 
-        def started(task: asyncio.Task[None]) -> None:
+        def on_restart_done(task: asyncio.Task[None]) -> None:
             self._restarts.pop(task, None)
             error = None if task.cancelled() else task.exception()
             if error is not None:  # any error means that the node is not running as recorded
@@ -111,7 +111,7 @@ class CrashPoint:
 
         task = asyncio.get_running_loop().create_task(start())
         self._restarts[task] = False
-        task.add_done_callback(started)
+        task.add_done_callback(on_restart_done)
 
     async def _stop(self, environment: Environment) -> Any:
         for task, starting in list(self._restarts.items()):
@@ -125,7 +125,10 @@ class CrashPoint:
             await environment.cluster.clear_traps(node)
         fell, self._crashed = self._crashed, set()
         started = await restart_nodes(environment)
-        return {"nodes": started, "fell": [node for node in environment.cluster.nodes if node in fell]}
+        return {
+            "nodes": started,
+            "fell": [node for node in environment.cluster.nodes if node in fell],
+        }
 
 
 async def _find_witnesses(environment: Environment, plan: Mapping[str, Any]) -> list[str]:
@@ -164,12 +167,12 @@ async def _draw_plan(environment: Environment, given: Any) -> dict[str, Any]:
         **note,
     }
     if record in ("vote", "term") or target == VOTERS:
-        plan["leader"], _ = await targets.leader(environment)
+        plan["leader"], _ = await targets.choose_leader(environment)
         plan["heirless"] = random.random() < 0.5 or special
         longer = plan["heirless"] or random.random() < 0.5
         plan["absence"] = round(random.uniform(*(ABSENCE_SECONDS if longer else BOOT_SECONDS)), 3)
     if special:
-        leader = plan["leader"] if target == VOTERS else (await targets.leader(environment))[0]
+        leader = plan["leader"] if target == VOTERS else (await targets.choose_leader(environment))[0]
         others = [node for node in nodes if node in targets.servers(environment) and node != leader]
         chosen = random.sample(others, (len(others) + 1) // 2)
         plan["nodes"] = sorted([*chosen, leader] if target == WRITERS else chosen)
@@ -202,7 +205,7 @@ def crash_point(nodes: int, timing: Timing, random: Random, able: frozenset[str]
         name="crash-point",
         capabilities=frozenset({trap, "kill"}),
         nemesis=CrashPoint(),
-        generator=faults("crash-point", specifications, timing, random),
+        generator=schedule_faults("crash-point", specifications, timing, random),
         final_generator=Operation("stop-crash-point"),
         marks=(
             Mark("crash point", frozenset({"start-crash-point"}), frozenset({"stop-crash-point"}), "#b2182b"),

@@ -32,7 +32,7 @@ from splitbrain.harness.test import Environment, Mark, Package
 from splitbrain.harness.worlds import Cluster
 from splitbrain.nemesis import targets as nodes_of
 from splitbrain.nemesis.factory import Factory, NemesisError
-from splitbrain.nemesis.schedule import Timing, faults
+from splitbrain.nemesis.schedule import Timing, schedule_faults
 
 
 class Nemesis(ABC):
@@ -72,10 +72,10 @@ class _UserNemesisAdapter:
         self._hit.update(dict.fromkeys(nodes))
         told = await self._own.start(cluster, nodes)
         fields = {} if told is None else {"told": told}
-        return {"target": nodes_of.name(operation.value), "nodes": nodes, **note, **fields}
+        return {"target": nodes_of.target_name(operation.value), "nodes": nodes, **note, **fields}
 
 
-class _Placeholder(Nemesis):
+class _PlaceholderNemesis(Nemesis):
     """A placeholder for a user's nemesis in a stored run that is only checked."""
 
     async def start(self, cluster: Cluster, nodes: Sequence[str]) -> object:
@@ -89,7 +89,7 @@ def factory(name: str, from_record: bool) -> Factory:
     """Return the factory for the class `name`. If `from_record`, the class is not imported. Raises
     NemesisError."""
     try:
-        own: Nemesis = _Placeholder() if from_record else registry.find("nemesis", name, {}, Nemesis)
+        own: Nemesis = _PlaceholderNemesis() if from_record else registry.find("nemesis", name, {}, Nemesis)
     except registry.UnknownName as error:
         raise NemesisError(str(error)) from error
     kind = re.sub(r"(?<=[a-z0-9])(?=[A-Z])", "-", name.rpartition(":")[2]).lower()
@@ -101,7 +101,7 @@ def factory(name: str, from_record: bool) -> Factory:
             name=kind,
             capabilities=own.needs,
             nemesis=_UserNemesisAdapter(own, kind),
-            generator=faults(kind, list(own.targets), timing, random),
+            generator=schedule_faults(kind, list(own.targets), timing, random),
             final_generator=Operation(f"stop-{kind}"),
             marks=(Mark(kind, frozenset({f"start-{kind}"}), frozenset({f"stop-{kind}"}), "#525252"),),
         )

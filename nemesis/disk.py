@@ -12,7 +12,7 @@ from splitbrain.harness.test import Environment, Mark, Package
 from splitbrain.nemesis import targets
 from splitbrain.nemesis.grudges import majority
 from splitbrain.nemesis.kill import restart_nodes
-from splitbrain.nemesis.schedule import Timing, faults
+from splitbrain.nemesis.schedule import Timing, schedule_faults
 
 CONDITIONS = ("full", "failing", "rotten", "misdirected", "read-only")
 """The conditions of a broken disk."""
@@ -67,11 +67,11 @@ class Disk:
             self._damaged.update(node for node, what in note["damaged"].items() if what is not None)
             self._ever_damaged |= self._damaged
         else:
-            note |= await targets.find_unwritten(environment, nodes)
+            note |= await targets.report_nodes_without_writes(environment, nodes)
             self._affected.update(nodes)
             for node in nodes:
                 await cluster.set_disk(node, condition)
-        return {"target": targets.name(target), "nodes": nodes, "condition": condition, **note}
+        return {"target": targets.target_name(target), "nodes": nodes, "condition": condition, **note}
 
     def _limit_to_minority(self, environment: Environment, nodes: Sequence[str]) -> list[str]:
         """Return those of `nodes` whose log may be damaged without costing the cluster its majority.
@@ -100,7 +100,7 @@ def broken_disk(nodes: int, timing: Timing, random: Random, able: frozenset[str]
     specifications = [
         [target, condition]
         for condition in possible
-        for target in targets.filter_possible(
+        for target in targets.filter_possible_targets(
             nodes, "one", "minority", *(("majority", "all") if condition == "full" else ())
         )
     ]
@@ -109,7 +109,7 @@ def broken_disk(nodes: int, timing: Timing, random: Random, able: frozenset[str]
         name="broken-disk",
         capabilities=frozenset(f"{condition} disk" for condition in possible),
         wants=frozenset(f"{condition} disk" for condition in conditions),
-        generator=faults("disk", specifications, timing, random),
+        generator=schedule_faults("disk", specifications, timing, random),
     )
 
 
@@ -119,7 +119,9 @@ def disk(nodes: int, timing: Timing, random: Random, able: frozenset[str]) -> Pa
         name="disk",
         capabilities=frozenset({"slow disk"}),
         nemesis=Disk(),
-        generator=faults("disk", [["one", "slow"], ["majority", "slow"], ["all", "slow"]], timing, random),
+        generator=schedule_faults(
+            "disk", [["one", "slow"], ["majority", "slow"], ["all", "slow"]], timing, random
+        ),
         final_generator=Operation("stop-disk"),
         marks=(Mark("disk", frozenset({"start-disk"}), frozenset({"stop-disk"}), "#666666"),),
     )

@@ -11,7 +11,7 @@ from splitbrain.harness.generator import Operation
 from splitbrain.harness.test import Environment, Mark, Package
 from splitbrain.harness.worlds import InjectionError, SetupError
 from splitbrain.nemesis import targets
-from splitbrain.nemesis.schedule import SEVERAL_DATACENTERS, Timing, faults, schedule_short_reigns
+from splitbrain.nemesis.schedule import SEVERAL_DATACENTERS, Timing, schedule_faults, schedule_short_reigns
 from splitbrain.nemesis.sequences import is_sequence, schedule_sequence
 
 
@@ -26,7 +26,7 @@ class Kill:
             return {"nodes": await restart_nodes(environment)}
         nodes, note = await targets.choose_nodes(environment, operation.value)
         await asyncio.gather(*(environment.cluster.kill(node) for node in nodes))
-        return {"target": targets.name(operation.value), "nodes": nodes, **note}
+        return {"target": targets.target_name(operation.value), "nodes": nodes, **note}
 
 
 async def restart_nodes(environment: Environment, nodes: Sequence[str] | None = None) -> Sequence[str]:
@@ -60,10 +60,10 @@ def schedule_kills(
         return schedule_sequence(name, nodes, timing, random)
     if timing.short_reigns:
         return schedule_short_reigns(name, timing, random, starts_again=True)
-    return faults(name, list_targets(nodes, able), timing, random)
+    return schedule_faults(name, list_targets(nodes, able), timing, random)
 
 
 def list_targets(nodes: int, able: frozenset[str]) -> list[str]:
     """Return the targets, such as "leader" and "minority", that a kill or pause can have in this cluster."""
     several = [targets.DATACENTER] if SEVERAL_DATACENTERS in able else []
-    return [*targets.filter_possible(nodes, *targets.PROCESS_TARGETS), *several]
+    return [*targets.filter_possible_targets(nodes, *targets.PROCESS_TARGETS), *several]

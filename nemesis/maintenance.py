@@ -15,7 +15,7 @@ from splitbrain.harness.generator import Operation
 from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.test import Environment, Mark, Package
 from splitbrain.nemesis import targets
-from splitbrain.nemesis.schedule import Timing, faults
+from splitbrain.nemesis.schedule import Timing, schedule_faults
 
 OPERATION = "operation: "
 """The prefix that turns the name of an adapter's operation into a capability."""
@@ -61,16 +61,24 @@ class Maintenance:
         began = loop.time()
         nodes, note = await targets.choose_nodes(environment, target)
         waited = round(loop.time() - began, 9)
-        fields = {"target": targets.name(target), "nodes": nodes, "condition": work, "waited": waited, **note}
+        fields = {
+            "target": targets.target_name(target),
+            "nodes": nodes,
+            "condition": work,
+            "waited": waited,
+            **note,
+        }
         if background:
-            self._working.append(loop.create_task(_operate(environment, nodes, work, BACKGROUND_SECONDS)))
+            self._working.append(
+                loop.create_task(_run_maintenance(environment, nodes, work, BACKGROUND_SECONDS))
+            )
             return {**fields, "background": True}
         environment.plans.append((loop.time(), operation.f, fields))
-        done, refused = await _operate(environment, nodes, work)
+        done, refused = await _run_maintenance(environment, nodes, work)
         return {**fields, "nodes": done, **refused}
 
 
-async def _operate(
+async def _run_maintenance(
     environment: Environment, nodes: Sequence[str], work: str, timeout: float | None = None
 ) -> tuple[list[str], dict[str, Any]]:
     """Run the maintenance operation `work` on the nodes concurrently, and return those that completed it.
@@ -101,7 +109,7 @@ def maintenance(nodes: int, timing: Timing, random: Random, able: frozenset[str]
         name="maintenance",
         capabilities=frozenset({"operations"}),
         nemesis=Maintenance(background=not timing.alone),
-        generator=faults("maintenance", specifications, timing, random),
+        generator=schedule_faults("maintenance", specifications, timing, random),
         final_generator=Operation("stop-maintenance"),
         marks=(
             Mark("maintenance", frozenset({"start-maintenance"}), frozenset({"stop-maintenance"}), "#8073ac"),

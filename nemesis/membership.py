@@ -27,7 +27,7 @@ from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.test import Environment, Mark, Package
 from splitbrain.harness.worlds import InjectionError
 from splitbrain.nemesis import targets
-from splitbrain.nemesis.schedule import Timing, faults
+from splitbrain.nemesis.schedule import Timing, schedule_faults
 
 CHANGES = ("replace", "restart", "hand-over", "rename", "move", "clone")
 OF_SERVERS = frozenset({"hand-over", "move", "clone"})
@@ -67,7 +67,7 @@ class Membership:
             return {}
         given, system = operation.value, environment.system
         target, change = (given, given["change"]) if isinstance(given, Mapping) else given
-        target_name = targets.name(target) if isinstance(given, Mapping) else f"{change} {target}"
+        target_name = targets.target_name(target) if isinstance(given, Mapping) else f"{change} {target}"
         loop = asyncio.get_running_loop()
         begun = loop.time()
         nodes, note = await targets.choose_nodes(environment, target)
@@ -200,7 +200,7 @@ def membership(nodes: int, timing: Timing, random: Random, able: frozenset[str])
         name="membership",
         capabilities=frozenset({"membership"}),
         nemesis=Membership(),
-        generator=faults(
+        generator=schedule_faults(
             "membership",
             specifications,
             timing,

@@ -41,8 +41,7 @@ from splitbrain.harness.worlds import Cluster, InjectionError, SetupError, node_
 from splitbrain.harness.worlds.instants import await_idle
 from splitbrain.nemesis import targets
 from splitbrain.nemesis.factory import NemesisError
-from splitbrain.nemesis.schedule import Postponed as Postponed
-from splitbrain.nemesis.schedule import postpone_step
+from splitbrain.nemesis.schedule import PostponedSchedule, postpone_step
 
 ELECTION, ACTION, LOG = "election", "action", "log:"
 
@@ -87,7 +86,7 @@ def at_moment(moment: str, whole: Package, parts: Sequence[Package]) -> Package:
             f"the moment {ACTION} needs an operator's action and a fault: maintenance,kill:one"
         )
     if name == ELECTION or not (actions and faults):
-        generator = Postponed(gen.lift(whole.generator))
+        generator = PostponedSchedule(gen.lift(whole.generator))
         return replace(whole, nemesis=AtMoment(whole.nemesis, moment), generator=generator)
     return replace(
         whole,
@@ -117,7 +116,7 @@ class ActionsAndFaults(msgspec.Struct, frozen=True):
 
     def op(self, context: Context) -> Step:
         action, fault = self.actions.op(context), postpone_step(self.faults, context, self.late)
-        action_ns, fault_ns = _time_of(action), _time_of(fault)
+        action_ns, fault_ns = _step_time(action), _step_time(fault)
         if isinstance(action, tuple) and action_ns <= fault_ns and not self.has_come:
             return action[0], msgspec.structs.replace(self, actions=action[1])
         if not isinstance(fault, tuple):
@@ -144,7 +143,7 @@ class ActionsAndFaults(msgspec.Struct, frozen=True):
         return msgspec.structs.replace(self, actions=actions, faults=faults, late=late)
 
 
-def _time_of(step: Step) -> float:
+def _step_time(step: Step) -> float:
     return step[0].time if isinstance(step, tuple) and step[0].time is not None else float("inf")
 
 
@@ -194,7 +193,9 @@ class AtMoment:
                 if self._moment == ELECTION:
                     await _cause_election(environment, note)
                 else:
-                    logged = logged or await _LogFollower(environment.cluster).await_line(self._text)
+                    logged = logged or await _LogFollower(environment.cluster).await_line(
+                        self._awaited_log_text
+                    )
                     environment = replace(environment, one=logged)
         except TimeoutError:
             note |= {
@@ -211,7 +212,7 @@ class AtMoment:
         return {**completion, "moment": self._moment, "waited": round(waited, 9), **note}
 
     @property
-    def _text(self) -> str:
+    def _awaited_log_text(self) -> str:
         return self._moment.removeprefix(LOG)
 
     async def _await_moment(self, environment: Environment, seconds: float) -> dict[str, Any]:
@@ -220,7 +221,7 @@ class AtMoment:
             logs = self._logs = self._logs or _LogFollower(environment.cluster)
             with suppress(TimeoutError):
                 async with asyncio.timeout(seconds):
-                    self._logged = await logs.await_line(self._text)
+                    self._logged = await logs.await_line(self._awaited_log_text)
         elif nodes and asyncio.get_running_loop().time() - began <= _ACTION_SECONDS:
             self._logged, self._action = environment.random.choice(nodes), (-math.inf, ())
         else:

@@ -29,7 +29,7 @@ from splitbrain.nemesis.schedule import (
     SEVERAL_DATACENTERS,
     Timing,
     UnknownTarget,
-    faults,
+    schedule_faults,
     select_targets,
 )
 
@@ -62,7 +62,7 @@ class Network:
     interval, and "reset_seconds" resets connections at that interval. The other fields are those of
     `harness.worlds.Shape`.
 
-    An instance has background tasks for these repetitions, so it serves one run.
+    Each run needs its own instance, which has the background tasks for these repetitions.
     """
 
     fs = frozenset({"start-network", "stop-network"})
@@ -87,17 +87,21 @@ class Network:
         shaped = {**distances, **dict.fromkeys(links, shape), **farther} if shape != Shape() else distances
         await cluster.shape(shaped)
         if repeats.flap_seconds:
-            self._repeat(repeats.flap_seconds, _make_alternator(cluster.shape, distances, shaped))
+            self._repeat_in_background(
+                repeats.flap_seconds, _make_alternator(cluster.shape, distances, shaped)
+            )
         if repeats.reset_seconds:
-            await self._reset(environment, links)
+            await self._reset_connections(environment, links)
             note["reset"] = self._resets
-            self._repeat(repeats.reset_seconds, lambda: self._reset(environment, links))
+            self._repeat_in_background(
+                repeats.reset_seconds, lambda: self._reset_connections(environment, links)
+            )
         return {**operation.value, "links": links, **note}
 
-    async def _reset(self, environment: Environment, links: Sequence[Link]) -> None:
+    async def _reset_connections(self, environment: Environment, links: Sequence[Link]) -> None:
         self._resets += await environment.cluster.reset(links)
 
-    def _repeat(self, seconds: float, do: Callable[[], Awaitable[None]]) -> None:
+    def _repeat_in_background(self, seconds: float, do: Callable[[], Awaitable[None]]) -> None:
         async def repeat() -> None:
             while True:
                 await asyncio.sleep(seconds)
@@ -145,13 +149,13 @@ async def _resolve_links(environment: Environment, specification: Any) -> tuple[
         case "all":
             return everything, {}
         case "one":
-            one = targets.one(environment)
+            one = targets.choose_one_node(environment)
             return [link for link in everything if one in link], {}
         case "leader":
-            leader, note = await targets.leader(environment)
+            leader, note = await targets.choose_leader(environment)
             return [link for link in everything if leader in link], note
         case "to-one" | "from-one":
-            one, end = targets.one(environment), specification == "to-one"
+            one, end = targets.choose_one_node(environment), specification == "to-one"
             return [link for link in everything if link[end] == one], {}
         case "pair":
             pair = random.sample(nodes, 2)
@@ -185,7 +189,7 @@ def network(nodes: int, timing: Timing, random: Random, able: frozenset[str]) ->
     # The simulator draws only the mixtures, so that its seeds keep their meaning.
     everything = [*mixtures, *(kinds if timing.targets or "jitter" in able else [])]
     offered = select_targets(everything, timing.targets)
-    possible = [kept for specification in offered if (kept := _restrict_to_world(specification, able))]
+    possible = [kept for specification in offered if (kept := _keep_supported_effects(specification, able))]
     return Package(
         name="network",
         capabilities=frozenset()
@@ -194,13 +198,15 @@ def network(nodes: int, timing: Timing, random: Random, able: frozenset[str]) ->
         nemesis=Network(),
         generator=Operation("start-network", SLOW_LINKS, time=nanoseconds(LEAD_IN / 2))
         if timing.short_reigns and "delay" in able
-        else faults("network", possible or offered, replace(timing, targets=()), random),
+        else schedule_faults("network", possible or offered, replace(timing, targets=()), random),
         final_generator=Operation("stop-network"),
         marks=(Mark("network", frozenset({"start-network"}), frozenset({"stop-network"}), "#1b9e77"),),
     )
 
 
-def _restrict_to_world(specification: Mapping[str, Any], able: frozenset[str]) -> Mapping[str, Any] | None:
+def _keep_supported_effects(
+    specification: Mapping[str, Any], able: frozenset[str]
+) -> Mapping[str, Any] | None:
     """Remove the effects that this world cannot inject from a network fault. Return None if none remains.
 
     A fault that has a `target` name is kept whole or not at all.

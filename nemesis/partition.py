@@ -12,7 +12,7 @@ from splitbrain.harness.systems import Options
 from splitbrain.harness.test import Environment, Mark, Package
 from splitbrain.nemesis import grudges, targets
 from splitbrain.nemesis.grudges import Grudge
-from splitbrain.nemesis.schedule import SEVERAL_DATACENTERS, Timing, faults, schedule_short_reigns
+from splitbrain.nemesis.schedule import SEVERAL_DATACENTERS, Timing, schedule_faults, schedule_short_reigns
 from splitbrain.nemesis.sequences import POSITION, is_sequence, schedule_sequence
 
 SUCCESSION = "succession"
@@ -68,7 +68,7 @@ class Partition:
         else:
             grudge, note = await _draw_grudge(environment, operation.value)
         await environment.cluster.cut(grudge)
-        return {"target": targets.name(operation.value), "cut": sorted(grudge), **note}
+        return {"target": targets.target_name(operation.value), "cut": sorted(grudge), **note}
 
     async def _draw_succession(
         self, environment: Environment, *, first: bool
@@ -83,7 +83,7 @@ class Partition:
         )
         self._where = environment.where
         nodes, servers = environment.cluster.nodes, targets.servers(environment)
-        leader, note = await targets.leader(environment)
+        leader, note = await targets.choose_leader(environment)
         if len(servers) < 3:  # the others would be no majority
             return grudges.complete_grudge(grudges.split_one(nodes, leader)), note
         behind = () if first else self._behind
@@ -108,18 +108,18 @@ async def _draw_grudge(
         return frozenset((sender, receiver) for sender, receiver in target["cut"]), note
     match target:
         case "leader" | "next-leader":
-            node, note = await targets.leader(environment, target)
+            node, note = await targets.choose_leader(environment, target)
             sides = grudges.split_one(nodes, node)
         case "one":
-            sides = grudges.split_one(nodes, targets.one(environment))
+            sides = grudges.split_one(nodes, targets.choose_one_node(environment))
         case str() if target.startswith(POSITION):
-            sides = grudges.split_one(nodes, targets.find_at_position(environment, target))
+            sides = grudges.split_one(nodes, targets.find_server_at_position(environment, target))
         case "halves":
             sides = grudges.bisect(nodes)
         case "random-halves" | "one-way":
             sides = grudges.bisect(random.sample(nodes, len(nodes)))
         case targets.DATACENTER | "datacenter-one-way":
-            away = targets.datacenter(environment)
+            away = targets.choose_datacenter_nodes(environment)
             sides = tuple(away), tuple(node for node in nodes if node not in away)
         case "minority":
             lost = random.sample(servers, len(servers) - grudges.majority(len(servers)))
@@ -152,7 +152,9 @@ def partition(nodes: int, timing: Timing, random: Random, able: frozenset[str]) 
     elif timing.short_reigns:
         schedule = schedule_short_reigns("partition", timing, random)
     else:
-        schedule = _add_successors(faults("partition", possible, timing, random, always, 2 * reign), reign)
+        schedule = _add_successor_partitions(
+            schedule_faults("partition", possible, timing, random, always, 2 * reign), reign
+        )
     return Package(
         name="partition",
         capabilities=frozenset({"cut"}),
@@ -163,7 +165,7 @@ def partition(nodes: int, timing: Timing, random: Random, able: frozenset[str]) 
     )
 
 
-def _add_successors(schedule: Sequence[Operation], reign: float) -> list[Operation]:
+def _add_successor_partitions(schedule: Sequence[Operation], reign: float) -> list[Operation]:
     """Add a second partition, which isolates the next leader, halfway through each `succession` fault.
 
     A fault that is shorter than twice `reign` seconds is left as it is.

@@ -10,7 +10,7 @@ from splitbrain.harness.generator import Operation
 from splitbrain.harness.test import Environment, Mark, Package
 from splitbrain.nemesis import targets
 from splitbrain.nemesis.kill import list_targets
-from splitbrain.nemesis.schedule import LEADER, Timing, faults
+from splitbrain.nemesis.schedule import LEADER, Timing, schedule_faults
 from splitbrain.nemesis.sequences import LATEST, SUCCESSOR, is_sequence, schedule_sequence
 
 
@@ -33,7 +33,7 @@ class Pause:
             nodes, note = await self._choose_nodes(environment, operation.value)
             self._paused.update(nodes)
             await asyncio.gather(*(cluster.pause(node) for node in nodes))
-            return {"target": targets.name(operation.value), "nodes": nodes, **note}
+            return {"target": targets.target_name(operation.value), "nodes": nodes, **note}
         # A node that was killed meanwhile is restarted by the nemesis that killed it.
         nodes = [node for node in cluster.nodes if node in self._paused and cluster.running(node)]
         await asyncio.gather(*(cluster.resume(node) for node in nodes))
@@ -61,7 +61,7 @@ def pause(nodes: int, timing: Timing, random: Random, able: frozenset[str]) -> P
         nemesis=Pause(),
         generator=schedule_sequence("pause", nodes, timing, random)
         if is_sequence(timing)
-        else faults("pause", list_targets(nodes, able), timing, random),
+        else schedule_faults("pause", list_targets(nodes, able), timing, random),
         final_generator=Operation("stop-pause"),
         marks=(Mark("pause", frozenset({"start-pause"}), frozenset({"stop-pause"}), "#e69f00"),),
     )

@@ -23,9 +23,9 @@ class Power:
         if operation.f == "stop-power":
             return {"nodes": await restart_nodes(environment)}
         nodes, note = await targets.choose_nodes(environment, operation.value)
-        note |= await targets.find_unwritten(environment, nodes)
+        note |= await targets.report_nodes_without_writes(environment, nodes)
         await asyncio.gather(*(environment.cluster.power_off(node) for node in nodes))
-        return {"target": targets.name(operation.value), "nodes": nodes, **note}
+        return {"target": targets.target_name(operation.value), "nodes": nodes, **note}
 
 
 def power(nodes: int, timing: Timing, random: Random, able: frozenset[str]) -> Package:

@@ -1,7 +1,7 @@
 """Repeats faults that missed.
 
-A fault that finds every node down waits until another fault's stop has started some (`AwaitingNodes`). A kind
-that has not taken effect by the end of the main phase gets more turns, alone, on the healed cluster
+A fault that finds every node down waits until another fault's stop has started some (`RetryAfterRestart`). A
+kind that has not taken effect by the end of the main phase gets more turns, alone, on the healed cluster
 (`with_spare_faults`; `harness.run.phases` decides when).
 """
 
@@ -20,7 +20,13 @@ from splitbrain.harness.generator import PENDING, Context, Generator, Operation,
 from splitbrain.harness.generator.core import Wrapper, fill
 from splitbrain.harness.history import Op
 from splitbrain.harness.test import Package, SpareFaults
-from splitbrain.nemesis.schedule import LengthPreserving, Postponed, Timing, postpone_step, shortest_turn
+from splitbrain.nemesis.schedule import (
+    DurationPreservingSchedule,
+    PostponedSchedule,
+    Timing,
+    postpone_step,
+    shortest_turn_seconds,
+)
 from splitbrain.nemesis.targets import ALL_DOWN
 
 BOOT_SECONDS = 0.5
@@ -30,7 +36,7 @@ SPARE_TURN_SECONDS = 4.0
 """The length of a spare fault and the quiet after it, unless the system needs longer."""
 
 
-class AwaitingNodes(Wrapper, frozen=True):
+class RetryAfterRestart(Wrapper, frozen=True):
     """A schedule that pauses after a fault found no running node, and then repeats that fault."""
 
     late: int = 0
@@ -57,11 +63,11 @@ class AwaitingNodes(Wrapper, frozen=True):
         if not isinstance(again, Operation):
             return PENDING
         assert again.time is not None
-        return again, AwaitingNodes(self.source, self.late + again.time - self.order.time, again)
+        return again, RetryAfterRestart(self.source, self.late + again.time - self.order.time, again)
 
     def update(self, context: Context, event: Op) -> Generator:
         updated = Wrapper.update(self, context, event)
-        assert isinstance(updated, AwaitingNodes)
+        assert isinstance(updated, RetryAfterRestart)
         if self.order is None or not isinstance(event.value, Mapping) or not is_fault(event.f):
             return updated
         if event.f == self.order.f and event.value.get(ALL_DOWN):
@@ -83,18 +89,20 @@ def with_spare_faults(make: Callable[[Timing, Random], Package], timing: Timing,
     """
     package = make(timing, Random(stream))
     if timing.duration and isinstance(package.generator, list):
-        package = replace(package, generator=LengthPreserving(gen.lift(package.generator)))
-    seconds = 2.25 * max(SPARE_TURN_SECONDS, shortest_turn(timing.fault_seconds))  # a lead-in and two turns
+        package = replace(package, generator=DurationPreservingSchedule(gen.lift(package.generator)))
+    seconds = 2.25 * max(
+        SPARE_TURN_SECONDS, shortest_turn_seconds(timing.fault_seconds)
+    )  # a lead-in and two turns
     spare = Timing(seconds, timing.fault_seconds, targets=timing.targets, alone=timing.alone)
     if timing.duration:
-        seconds = 2.25 * max(SPARE_TURN_SECONDS, shortest_turn(timing.duration))
+        seconds = 2.25 * max(SPARE_TURN_SECONDS, shortest_turn_seconds(timing.duration))
         spare = replace(spare, time_limit=seconds, interval=timing.interval, duration=timing.duration)
 
     def draw(attempt: int, begin_ns: int) -> Generator:
-        return Postponed(gen.lift(make(spare, Random(f"{stream}/{attempt}")).generator), begin_ns)
+        return PostponedSchedule(gen.lift(make(spare, Random(f"{stream}/{attempt}")).generator), begin_ns)
 
     return replace(
         package,
-        generator=package.generator if timing.alone else AwaitingNodes(gen.lift(package.generator)),
+        generator=package.generator if timing.alone else RetryAfterRestart(gen.lift(package.generator)),
         spare=dict.fromkeys(package.kinds, SpareFaults(draw, seconds)),
     )

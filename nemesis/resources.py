@@ -22,7 +22,7 @@ from splitbrain.harness.worlds.node import accept_probe
 from splitbrain.nemesis import targets
 from splitbrain.nemesis.factory import Factory
 from splitbrain.nemesis.kill import restart_nodes
-from splitbrain.nemesis.schedule import Timing, faults
+from splitbrain.nemesis.schedule import Timing, schedule_faults
 
 KINDS: Mapping[str, tuple[ResourceLimits, str]] = {
     "processor": (ResourceLimits(processor=0.1), "#c51b7d"),
@@ -63,7 +63,7 @@ class Resources:
             if self._limits.descriptors is not None:
                 closed = await asyncio.gather(*(_is_refusing_connections(cluster, node) for node in nodes))
                 self._closed.update(node for node, is_closed in zip(nodes, closed, strict=True) if is_closed)
-            return {"target": targets.name(operation.value), "nodes": nodes, **note}
+            return {"target": targets.target_name(operation.value), "nodes": nodes, **note}
         hit = {node: self._hit[node] for node in cluster.nodes if node in self._hit}
         self._hit.clear()
         await asyncio.gather(*(cluster.starve(node, NO_LIMITS) for node in hit))
@@ -101,8 +101,8 @@ def _make_factory(name: str) -> Factory:
             name=name,
             capabilities=limits.needs,
             nemesis=Resources(name, limits),
-            generator=faults(
-                name, targets.filter_possible(nodes, "leader", "one", "minority"), timing, random
+            generator=schedule_faults(
+                name, targets.filter_possible_targets(nodes, "leader", "one", "minority"), timing, random
             ),
             final_generator=Operation(f"stop-{name}"),
             marks=(Mark(name, frozenset({f"start-{name}"}), frozenset({f"stop-{name}"}), colour),),

@@ -83,7 +83,7 @@ class UnknownTarget(Exception):
     """A nemesis has no target of that name. The message lists its targets."""
 
 
-class Postponed(Wrapper, frozen=True):
+class PostponedSchedule(Wrapper, frozen=True):
     """A schedule that is delayed by `late` nanoseconds, plus the time that its faults wait for `--moment`."""
 
     late: int = 0
@@ -91,16 +91,16 @@ class Postponed(Wrapper, frozen=True):
 
     def op(self, context: Context) -> Step:
         step = postpone_step(self.source, context, self.late)
-        return (step[0], Postponed(step[1], self.late)) if isinstance(step, tuple) else step
+        return (step[0], PostponedSchedule(step[1], self.late)) if isinstance(step, tuple) else step
 
     def update(self, context: Context, event: Op) -> Generator:
         late = self.late
         if event.process == NEMESIS and isinstance(event.value, Mapping) and "moment" in event.value:
             late += nanoseconds(event.value["waited"])
-        return Postponed(self.source.update(context, event), late)
+        return PostponedSchedule(self.source.update(context, event), late)
 
 
-class LengthPreserving(Wrapper, frozen=True):
+class DurationPreservingSchedule(Wrapper, frozen=True):
     """A schedule that is delayed whenever a fault starts late, so that the fault lasts as long as planned.
 
     The nemesis does one operation at a time, and one may take seconds. Without this, the operations that
@@ -120,18 +120,20 @@ class LengthPreserving(Wrapper, frozen=True):
         assert planned.time is not None
         operation = msgspec.structs.replace(planned, time=max(context.time, planned.time + self.late_ns))
         if not is_start(planned.f):
-            return operation, LengthPreserving(source, self.late_ns)
-        return operation, LengthPreserving(source, max(self.late_ns, context.time - planned.time), planned.f)
+            return operation, DurationPreservingSchedule(source, self.late_ns)
+        return operation, DurationPreservingSchedule(
+            source, max(self.late_ns, context.time - planned.time), planned.f
+        )
 
     def update(self, context: Context, event: Op) -> Generator:
         source = self.source.update(context, event)
         if event.process != NEMESIS or event.f != self.starting:
             return self if source is self.source else msgspec.structs.replace(self, source=source)
         if self.invoked_ns is None:
-            return LengthPreserving(source, self.late_ns, self.starting, event.time)
-        if isinstance(event.value, Mapping) and "moment" in event.value:  # `Postponed` adds that wait
-            return LengthPreserving(source, self.late_ns)
-        return LengthPreserving(source, self.late_ns + event.time - self.invoked_ns)
+            return DurationPreservingSchedule(source, self.late_ns, self.starting, event.time)
+        if isinstance(event.value, Mapping) and "moment" in event.value:  # `PostponedSchedule` adds that wait
+            return DurationPreservingSchedule(source, self.late_ns)
+        return DurationPreservingSchedule(source, self.late_ns + event.time - self.invoked_ns)
 
 
 def postpone_step(source: Generator, context: Context, late: int) -> Step:
@@ -144,7 +146,7 @@ def postpone_step(source: Generator, context: Context, late: int) -> Step:
     return msgspec.structs.replace(operation, time=operation.time + late), rest
 
 
-def shortest_turn(fault_seconds: float) -> float:
+def shortest_turn_seconds(fault_seconds: float) -> float:
     """Return the least time, in seconds, to reserve for a fault of this length and the quiet period after
     it."""
     return fault_seconds / (_LATEST_STOP - _LATEST_START)
@@ -164,7 +166,7 @@ def vary_timing(timing: Timing, random: Random) -> Timing:
     )
 
 
-def faults(
+def schedule_faults(
     name: str,
     targets: Sequence[Any],
     timing: Timing,
@@ -181,12 +183,12 @@ def faults(
     targets = select_targets(targets, timing.targets)
     lead_in = min(LEAD_IN, timing.time_limit / 10)
     least_seconds = max(timing.fault_seconds, timing.long_fault_seconds)
-    least_period = shortest_turn(least_seconds)
+    least_period = shortest_turn_seconds(least_seconds)
     seconds = timing.time_limit - lead_in
     takes_turns = timing.turn[1] * least_period <= seconds and not timing.duration
     number, kinds = timing.turn if takes_turns else (0, 1)
     if timing.duration:
-        least_period = shortest_turn(timing.duration)
+        least_period = shortest_turn_seconds(timing.duration)
     count = max(2, kinds, int(seconds / (timing.interval or max(timing.period / kinds, least_period))))
     if kinds > 1 and not timing.interval:
         count = max(count, min(2 * kinds, int(seconds / least_period)))

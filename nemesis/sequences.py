@@ -50,7 +50,7 @@ def is_sequence(timing: Timing) -> bool:
 
 def schedule_sequence(kind: str, nodes: int, timing: Timing, random: Random) -> list[Operation]:
     """Return the operations of the sequence that `timing.targets` names, up to the time limit."""
-    steps = _Steps(kind, nodes, timing, random)
+    steps = _SequenceSteps(kind, nodes, timing, random)
     draw = {ROLLING: steps.draw_rolling, RELAPSE: steps.draw_relapses, SUCCESSIVE: steps.draw_leaders}
     at = min(LEAD_IN, timing.time_limit / 10)
     schedule = []
@@ -62,7 +62,7 @@ def schedule_sequence(kind: str, nodes: int, timing: Timing, random: Random) -> 
     return schedule
 
 
-class _Steps:
+class _SequenceSteps:
     """A source of random, endless steps for the `rolling`, `relapse` and `successive` sequences."""
 
     def __init__(self, kind: str, nodes: int, timing: Timing, random: Random) -> None:

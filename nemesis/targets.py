@@ -61,7 +61,7 @@ def servers(environment: Environment) -> Sequence[str]:
     return where.nodes[: where.servers]
 
 
-async def leader(environment: Environment, target: str = LEADER) -> tuple[str, dict[str, Any]]:
+async def choose_leader(environment: Environment, target: str = LEADER) -> tuple[str, dict[str, Any]]:
     """Wait for a leader, and return it with further fields for the history.
 
     If `target` is `next-leader`, return a leader soon after its election, or the current leader if it does
@@ -77,7 +77,7 @@ async def leader(environment: Environment, target: str = LEADER) -> tuple[str, d
     return found
 
 
-def one(environment: Environment) -> str:
+def choose_one_node(environment: Environment) -> str:
     """Choose the node for a network fault whose target is `one`. A running node is preferred."""
     cluster, random = environment.cluster, environment.random
     node = environment.one or random.choice(cluster.nodes)
@@ -85,7 +85,7 @@ def one(environment: Environment) -> str:
     return node if node in running or not running else random.choice(running)
 
 
-def find_at_position(environment: Environment, target: str) -> str:
+def find_server_at_position(environment: Environment, target: str) -> str:
     """Return the server that a target such as `node-2` means: here, the second one.
 
     If `--moment` has chosen a node (`environment.one`), return that node instead.
@@ -94,7 +94,7 @@ def find_at_position(environment: Environment, target: str) -> str:
     return environment.one or possible[(int(target.removeprefix(POSITION)) - 1) % len(possible)]
 
 
-def datacenter(environment: Environment) -> Sequence[str]:
+def choose_datacenter_nodes(environment: Environment) -> Sequence[str]:
     """Return the nodes of a random datacenter."""
     return environment.random.choice(environment.options.apart()).nodes
 
@@ -143,7 +143,7 @@ async def ask_for_leader(environment: Environment) -> str | None:
     )
 
 
-async def find_unwritten(environment: Environment, nodes: Sequence[str]) -> dict[str, Any]:
+async def report_nodes_without_writes(environment: Environment, nodes: Sequence[str]) -> dict[str, Any]:
     """Return {"unwritten": [...]} with the nodes that never wrote to disk, or {} if there are none.
 
     The history records this, because such a node has no data to lose.
@@ -152,12 +152,12 @@ async def find_unwritten(environment: Environment, nodes: Sequence[str]) -> dict
     return {"unwritten": found} if found else {}
 
 
-def filter_possible(nodes: int, *possible: str) -> list[str]:
+def filter_possible_targets(nodes: int, *possible: str) -> list[str]:
     """Return those of the targets that exist in this cluster. Fewer than three nodes have no minority."""
     return [target for target in possible if nodes >= 3 or target != "minority"]
 
 
-def name(target: Any) -> Any:
+def target_name(target: Any) -> Any:
     """Return a target's name for the history, whether the target is a name or a recorded value."""
     return target.get("target", "given") if isinstance(target, Mapping) else target
 
@@ -174,18 +174,18 @@ async def choose_nodes(
     if isinstance(target, Mapping):
         chosen = target["nodes"]
     elif target in (LEADER, NEXT_LEADER):
-        node, note = await leader(environment, target)
+        node, note = await choose_leader(environment, target)
         chosen = [node]
     elif target == "one":
         chosen = [environment.one or random.choice(cluster.nodes)]
     elif str(target).startswith(POSITION):
-        chosen = [find_at_position(environment, target)]
+        chosen = [find_server_at_position(environment, target)]
     elif target == "minority":
         chosen = random.sample(possible, len(possible) - majority(len(possible)))
     elif target == "majority":
         chosen = random.sample(possible, majority(len(possible)))
     elif target == DATACENTER:
-        chosen = datacenter(environment)
+        chosen = choose_datacenter_nodes(environment)
     elif target == "all":
         chosen = list(cluster.nodes)
     else:

@@ -19,7 +19,7 @@ from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.test import Environment, Mark, Package
 from splitbrain.harness.worlds import InjectionError, SetupError
 from splitbrain.nemesis import targets
-from splitbrain.nemesis.schedule import Timing, faults
+from splitbrain.nemesis.schedule import Timing, schedule_faults
 
 _READY_TIMEOUT_SECONDS = 5.0
 """How long to wait for the cluster to be ready before the next node is switched. Other faults may prevent
@@ -45,7 +45,13 @@ class Upgrade:
         environment.plans.append((loop.time(), operation.f, {"nodes": nodes}))
         await self._restart_in_turn(environment, nodes, environment.options.upgraded())
         to = list(map(redaction.redact_assignment, environment.options.upgrade_to))
-        return {"target": targets.name(operation.value), "nodes": nodes, "to": to, "waited": waited, **note}
+        return {
+            "target": targets.target_name(operation.value),
+            "nodes": nodes,
+            "to": to,
+            "waited": waited,
+            **note,
+        }
 
     async def _restart_in_turn(
         self, environment: Environment, nodes: Sequence[str], options: Options
@@ -72,12 +78,12 @@ class Upgrade:
 
 def upgrade(nodes: int, timing: Timing, random: Random, able: frozenset[str]) -> Package:
     """Return the package that upgrades all nodes, or only some, so that two versions run side by side."""
-    possible = targets.filter_possible(nodes, "all", "minority", "one")
+    possible = targets.filter_possible_targets(nodes, "all", "minority", "one")
     return Package(
         name="upgrade",
         capabilities=frozenset({"upgrade"}),
         nemesis=Upgrade(),
-        generator=faults("upgrade", possible, timing, random, always="all"),
+        generator=schedule_faults("upgrade", possible, timing, random, always="all"),
         final_generator=Operation("stop-upgrade"),
         marks=(Mark("upgrade", frozenset({"start-upgrade"}), frozenset({"stop-upgrade"}), "#01665e"),),
     )

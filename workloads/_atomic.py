@@ -48,7 +48,7 @@ class Atomic(Protocol):
     async def close(self) -> None: ...
 
 
-async def atomic(test: Test, cluster: Cluster, node: str) -> Atomic:
+async def open_atomic_client(test: Test, cluster: Cluster, node: str) -> Atomic:
     """Open a client of the node. Raises SetupError if the system's clients have no transactions."""
     client = await test.kv(cluster, node)
     if hasattr(client, "perform"):

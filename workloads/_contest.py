@@ -13,7 +13,7 @@ RELEASES = 0.2
 """The share of releases among a holder's other operations. The rest renew its hold."""
 
 
-class Contest(msgspec.Struct, frozen=True):
+class LockContentionGenerator(msgspec.Struct, frozen=True):
     """An endless generator: holders renew or release, other clients try to acquire, and all clients read.
 
     Only holders release. A release by another client sends no request, but would count as proof that the node

@@ -44,7 +44,7 @@ class TransactionClient:
         return await self._client.perform(operation.value)
 
 
-def models(promise: Promise | None) -> tuple[str, ...]:
+def consistency_models(promise: Promise | None) -> tuple[str, ...]:
     """Return the consistency model to check: the promised one, or else the strictest."""
     return ((promise and promise.model) or "strict-serializable",)
 

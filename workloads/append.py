@@ -17,9 +17,9 @@ from splitbrain.checkers.transactions import Transactions
 from splitbrain.harness.generator import Operation, Source
 from splitbrain.harness.test import Checker, Client, Test, Workload
 from splitbrain.harness.worlds import Cluster
-from splitbrain.workloads._atomic import atomic
+from splitbrain.workloads._atomic import open_atomic_client
 from splitbrain.workloads._checkers import common_checkers
-from splitbrain.workloads._transactions import PROBE, TransactionClient, Write, models, operations
+from splitbrain.workloads._transactions import PROBE, TransactionClient, Write, consistency_models, operations
 
 
 class Append(Workload):
@@ -43,7 +43,7 @@ class Append(Workload):
         return 2.0
 
     async def open(self, test: Test, cluster: Cluster, node: str) -> Client:
-        return TransactionClient(await atomic(test, cluster, node))
+        return TransactionClient(await open_atomic_client(test, cluster, node))
 
     def checkers(self, test: Test) -> Sequence[Checker]:
-        return Isolation(Transactions(self.model, models(test.promise))), *common_checkers(test)
+        return Isolation(Transactions(self.model, consistency_models(test.promise))), *common_checkers(test)

@@ -17,7 +17,7 @@ from splitbrain.harness.generator import Context, Operation, Source
 from splitbrain.harness.systems.clients import Refused
 from splitbrain.harness.test import Checker, Client, Test, Workload
 from splitbrain.harness.worlds import Cluster
-from splitbrain.workloads._atomic import Atomic, atomic
+from splitbrain.workloads._atomic import Atomic, open_atomic_client
 from splitbrain.workloads._checkers import common_checkers
 
 ACCOUNTS = tuple(f"account{number}" for number in range(8))
@@ -41,7 +41,7 @@ class Bank(Workload):
         return Operation("read")
 
     async def open(self, test: Test, cluster: Cluster, node: str) -> Client:
-        return BankClient(await atomic(test, cluster, node))
+        return BankClient(await open_atomic_client(test, cluster, node))
 
     def checkers(self, test: Test) -> Sequence[Checker]:
         return Balances(BEGINNING * len(ACCOUNTS)), *common_checkers(test)

@@ -35,7 +35,7 @@ class Echo(Workload):
         return EchoClient(await test.kv(cluster, node, "echo"))
 
     def checkers(self, test: Test) -> Sequence[Checker]:
-        return Echoes(), *common_checkers(test)
+        return EchoChecker(), *common_checkers(test)
 
 
 def _generate_requests() -> Iterator[Operation]:
@@ -53,7 +53,7 @@ class EchoClient:
         return await self._client.echo(operation.value)
 
 
-class Echoes:
+class EchoChecker:
     """The checker that each response equals its request."""
 
     name = "echo"

@@ -18,7 +18,7 @@ from splitbrain.harness.systems import Options, System
 from splitbrain.harness.test import Checker, Client, Test, Workload
 from splitbrain.harness.worlds import Cluster, SetupError
 from splitbrain.workloads._checkers import common_checkers
-from splitbrain.workloads.services import ServicesClient, bound
+from splitbrain.workloads.services import ServicesClient, discovery_bound_seconds
 
 SERVICE = "shop"
 JUDGED_SECONDS = 10.0
@@ -43,7 +43,9 @@ class FailoverWorkload(Workload):
         changes = [
             gen.on_threads(
                 partial(eq, owner),
-                _lose_and_restore(datacenter, back_ns) if datacenter == lost else _register(datacenter),
+                _lose_and_restore_service(datacenter, back_ns)
+                if datacenter == lost
+                else _register(datacenter),
             )
             for datacenter, owner in owners.items()
         ]
@@ -57,7 +59,7 @@ class FailoverWorkload(Workload):
         return Operation("nearest", key="probe")
 
     def recovery_seconds(self, test: Test) -> float:
-        return BACK_SECONDS + bound(test) + 5.0
+        return BACK_SECONDS + discovery_bound_seconds(test) + 5.0
 
     async def open(self, test: Test, cluster: Cluster, node: str) -> Client:
         return FailoverClient(await test.kv(cluster, node, "register", "deregister", "nearest"))
@@ -68,7 +70,11 @@ class FailoverWorkload(Workload):
             for one in test.options.apart()
         }
         return (
-            Failover(bound(test), bound(test) + test.system.recovery_bound(test.options), datacenters),
+            Failover(
+                discovery_bound_seconds(test),
+                discovery_bound_seconds(test) + test.system.recovery_bound(test.options),
+                datacenters,
+            ),
             *common_checkers(test),
         )
 
@@ -107,7 +113,7 @@ def _register(datacenter: str, at_ns: int = 0) -> Generator:
     return gen.until_ok(attempt)
 
 
-def _lose_and_restore(datacenter: str, back_ns: int) -> Source:
+def _lose_and_restore_service(datacenter: str, back_ns: int) -> Source:
     first = f"{datacenter}-first"
     return (
         Operation("register", first, SERVICE),

@@ -35,7 +35,7 @@ class Kafka(Workload):
     name = "kafka"
 
     def generator(self, test: Test) -> Source:
-        return _operations(test.random("kafka"))
+        return _generate_operations(test.random("kafka"))
 
     def final_generator(self, test: Test) -> Source:
         drains = (gen.until_ok(gen.repeat(Operation("drain", key=key))) for key in KEYS)
@@ -51,7 +51,7 @@ class Kafka(Workload):
         return Offsets(), *common_checkers(test)
 
 
-def _operations(random: Random) -> Iterator[Operation]:
+def _generate_operations(random: Random) -> Iterator[Operation]:
     messages = itertools.count(1)
     while True:
         (f,) = random.choices(list(SHARES), list(SHARES.values()))
@@ -76,7 +76,7 @@ class KafkaClient:
                 return [await self._client.send(key, operation.value), operation.value]
             case "poll":
                 records = await self._client.poll(key, position)
-                self._next[key] = _after(records, position)
+                self._next[key] = _next_offset(records, position)
                 if records:
                     self._polled[key] = records[-1][0]
                 return {"from": position, "records": records}
@@ -100,7 +100,7 @@ class KafkaClient:
         while empty < EMPTY_POLLS and now() < since + EMPTY_SECONDS:
             polled = await self._client.poll(key, position)
             records += polled
-            if (after := _after(polled, position)) > position:
+            if (after := _next_offset(polled, position)) > position:
                 position, empty, since = after, 0, now()
             else:
                 empty += 1
@@ -108,5 +108,5 @@ class KafkaClient:
         return records
 
 
-def _after(records: Sequence[tuple[int, Any]], position: int) -> int:
+def _next_offset(records: Sequence[tuple[int, Any]], position: int) -> int:
     return max([position, *(offset + 1 for offset, _ in records)])

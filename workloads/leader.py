@@ -21,7 +21,7 @@ from splitbrain.harness.test import Checker, Client, Test, Workload
 from splitbrain.harness.verdict import Verdict
 from splitbrain.harness.worlds import Cluster
 from splitbrain.workloads._checkers import common_checkers
-from splitbrain.workloads._contest import Contest
+from splitbrain.workloads._contest import LockContentionGenerator
 
 LEASE_SECONDS = 2.0
 """The minimum time for which a leader leads after a renewal."""
@@ -36,7 +36,7 @@ class Leader(Workload):
     name = "leader"
 
     def generator(self, test: Test) -> Source:
-        return Contest("leader", Operation("observe", key="leader"))
+        return LockContentionGenerator("leader", Operation("observe", key="leader"))
 
     def final_generator(self, test: Test) -> Source:
         """Return an observation and a resignation for each client, since a short run may have had none."""

@@ -47,14 +47,14 @@ class Lock(Workload):
     name = "lock"
 
     def generator(self, test: Test) -> Source:
-        return Operations()
+        return LockGenerator()
 
     def final_generator(self, test: Test) -> Source:
         """Return operations in which each client acquires and uses a lock of its own once.
 
         Faults may have kept a client from doing so earlier in the run.
         """
-        own = [gen.limit(TRIES, Operations(own=f"last{thread}")) for thread in range(test.final_threads)]
+        own = [gen.limit(TRIES, LockGenerator(own=f"last{thread}")) for thread in range(test.final_threads)]
         return gen.any_of(*(gen.on_threads(partial(eq, thread), one) for thread, one in enumerate(own)))
 
     def recovery_seconds(self, test: Test) -> float:
@@ -117,7 +117,7 @@ class LockClient:
         await self._kv.close()
 
 
-class Held(msgspec.Struct, frozen=True):
+class HeldLock(msgspec.Struct, frozen=True):
     """A lock that a process believes it holds, with the number of uses left."""
 
     process: int
@@ -128,11 +128,11 @@ class Held(msgspec.Struct, frozen=True):
     """The time of the next use, in nanoseconds since the run began."""
 
 
-class Operations(msgspec.Struct, frozen=True):
+class LockGenerator(msgspec.Struct, frozen=True):
     """A generator in which each process acquires, uses and releases locks. It is endless unless `own` is
     set."""
 
-    held: tuple[Held, ...] = ()
+    held: tuple[HeldLock, ...] = ()
     own: str = ""
     """If set, the only key to lock. The generator ends after one hold of it."""
     over: bool = False
@@ -155,7 +155,7 @@ class Operations(msgspec.Struct, frozen=True):
         key = self.own or f"l{context.random.randrange(KEYS)}"
         return Operation("acquire", None, key, context.random.choice(others), context.time), self
 
-    def _use_or_release(self, one: Held, time: int) -> Step:
+    def _use_or_release(self, one: HeldLock, time: int) -> Step:
         rest = tuple(other for other in self.held if other is not one)
         if not one.uses:
             done = msgspec.structs.replace(self, held=rest, over=bool(self.own))
@@ -170,7 +170,7 @@ class Operations(msgspec.Struct, frozen=True):
             draw = hash(event.value)
             thinks = SLOW_NS if draw % SLOW == 0 and not self.own else 0
             uses = 1 + draw % USES_MAX
-            new = Held(event.process, str(event.key), event.value, uses, context.time + thinks)
+            new = HeldLock(event.process, str(event.key), event.value, uses, context.time + thinks)
             return msgspec.structs.replace(self, held=(*self.held, new))
         if event.type == "info" and any(one.process == event.process for one in self.held):
             rest = tuple(one for one in self.held if one.process != event.process)

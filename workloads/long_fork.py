@@ -18,7 +18,7 @@ from splitbrain.harness.generator import PENDING, Context, Generator, Operation,
 from splitbrain.harness.history import Op
 from splitbrain.harness.test import Checker, Client, Test, Workload
 from splitbrain.harness.worlds import Cluster
-from splitbrain.workloads._atomic import atomic
+from splitbrain.workloads._atomic import open_atomic_client
 from splitbrain.workloads._checkers import common_checkers
 from splitbrain.workloads._transactions import PROBE, TransactionClient
 
@@ -34,7 +34,7 @@ class LongFork(Workload):
     name = "long-fork"
 
     def generator(self, test: Test) -> Source:
-        return Operations()
+        return LongForkGenerator()
 
     def probe(self) -> Operation:
         return PROBE
@@ -43,13 +43,13 @@ class LongFork(Workload):
         return 2.0
 
     async def open(self, test: Test, cluster: Cluster, node: str) -> Client:
-        return TransactionClient(await atomic(test, cluster, node))
+        return TransactionClient(await open_atomic_client(test, cluster, node))
 
     def checkers(self, test: Test) -> Sequence[Checker]:
         return Forks(), *common_checkers(test)
 
 
-class Operations(msgspec.Struct, frozen=True):
+class LongForkGenerator(msgspec.Struct, frozen=True):
     """An endless generator that writes and reads one group of keys after another."""
 
     group: int = 0

@@ -45,10 +45,10 @@ class Queue(Workload):
     """The default is "at-least-once". A guarantee may come with an order: "exactly-once,producer"."""
 
     def generator(self, test: Test) -> Source:
-        return _operations(BACKLOG_SECONDS * test.rate)
+        return _generate_operations(BACKLOG_SECONDS * test.rate)
 
     def final_generator(self, test: Test) -> Source:
-        return gen.each_thread(Emptying())
+        return gen.each_thread(DrainGenerator())
 
     def probe(self) -> Operation:
         return Operation("dequeue", key="probe")
@@ -61,7 +61,7 @@ class Queue(Workload):
         return Linearizable("queue") if model == "linearizable" else delivery(model), *common_checkers(test)
 
 
-def _operations(backlog_max: float) -> Iterator[Operation]:
+def _generate_operations(backlog_max: float) -> Iterator[Operation]:
     backlog = 0
     for element in itertools.count():
         yield Operation("enqueue", element, QUEUE)
@@ -71,7 +71,7 @@ def _operations(backlog_max: float) -> Iterator[Operation]:
             backlog += 1
 
 
-class Emptying(msgspec.Struct, frozen=True):
+class DrainGenerator(msgspec.Struct, frozen=True):
     """A generator that dequeues until the queue is empty."""
 
     waiting: bool = False
@@ -89,7 +89,7 @@ class Emptying(msgspec.Struct, frozen=True):
     def update(self, context: Context, event: Op) -> Generator:
         if event.type == "invoke" or event.key != QUEUE:
             return self
-        return Emptying(over=event.type == "ok" and event.value is None)
+        return DrainGenerator(over=event.type == "ok" and event.value is None)
 
 
 class QueueClient:

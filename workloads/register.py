@@ -50,7 +50,7 @@ class Register(Workload):
     models = SINGLE_KEYS
 
     def generator(self, test: Test) -> Source:
-        return Operations(first_keys(), KEYS_AT_A_TIME)
+        return RegisterGenerator(first_keys(), KEYS_AT_A_TIME)
 
     def probe(self) -> Operation:
         return Operation("read", key="probe")
@@ -159,7 +159,7 @@ def first_keys(homes: Sequence[str] = ("",) * KEYS_AT_A_TIME) -> tuple[_ActiveKe
     return tuple(_ActiveKey(f"{home}r{n}", is_deletable=n == last, home=home) for n, home in enumerate(homes))
 
 
-class Operations(msgspec.Struct, frozen=True):
+class RegisterGenerator(msgspec.Struct, frozen=True):
     """An endless generator of random operations on a few keys at a time."""
 
     slots: tuple[_ActiveKey, ...]
@@ -194,7 +194,7 @@ class Operations(msgspec.Struct, frozen=True):
         if slot.is_used_up:
             slot, keys = slot.next(keys), keys + 1
         slots = (*self.slots[:number], slot, *self.slots[number + 1 :])
-        return operation, Operations(slots, keys, values, self.compares)
+        return operation, RegisterGenerator(slots, keys, values, self.compares)
 
     def update(self, context: Context, event: Op) -> Generator:
         if event.error == _NO_DELETE:

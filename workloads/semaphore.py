@@ -15,7 +15,7 @@ from splitbrain.harness.generator import Operation, Source
 from splitbrain.harness.test import Checker, Client, Test, Workload
 from splitbrain.harness.worlds import Cluster
 from splitbrain.workloads._checkers import common_checkers
-from splitbrain.workloads._contest import Contest
+from splitbrain.workloads._contest import LockContentionGenerator
 
 PLACES = 3
 LEASE_SECONDS = 2.0
@@ -27,7 +27,7 @@ class Semaphore(Workload):
     name = "semaphore"
 
     def generator(self, test: Test) -> Source:
-        return Contest("semaphore", self.probe())
+        return LockContentionGenerator("semaphore", self.probe())
 
     def final_generator(self, test: Test) -> Source:
         """Return a release for each client, since a short run may have had none."""

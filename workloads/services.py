@@ -52,7 +52,10 @@ class Services(Workload):
     def generator(self, test: Test) -> Source:
         changing_ns, last_ns = round(CHANGING * test.time_limit * 1e9), round(test.time_limit * 1e9) + LAST_NS
         looking = test.concurrency - test.concurrency // 2
-        return reserve((looking, Operations(changing_ns, last_ns)), default=Waits((0,) * test.concurrency))
+        return reserve(
+            (looking, ServiceGenerator(changing_ns, last_ns)),
+            default=BlockingQueryGenerator((0,) * test.concurrency),
+        )
 
     def long_fault_seconds(self, system: System, options: Options) -> float:
         # The discovery bound, plus a second to observe the result.
@@ -66,7 +69,7 @@ class Services(Workload):
         return float(operation.value["wait"]) if operation.f == "discover" and operation.value else 0.0
 
     def recovery_seconds(self, test: Test) -> float:
-        return LAST_NS / 1e9 + bound(test) + 5.0
+        return LAST_NS / 1e9 + discovery_bound_seconds(test) + 5.0
 
     async def open(self, test: Test, cluster: Cluster, node: str) -> Client:
         return ServicesClient(await test.kv(cluster, node, "register", "deregister", "discover"))
@@ -77,7 +80,9 @@ class Services(Workload):
         if test.promise is not None and test.promise.model == "eventual":  # its indexes have no order
             indexes = Hoped(Indexes(required=False))
         return (
-            Discovery(bound(test), test.nodes, () if fresh else test.nodes[: test.options.servers]),
+            Discovery(
+                discovery_bound_seconds(test), test.nodes, () if fresh else test.nodes[: test.options.servers]
+            ),
             indexes,
             *common_checkers(test),
         )
@@ -113,7 +118,7 @@ class Instance(msgspec.Struct, frozen=True):
     name: str
 
 
-class Operations(msgspec.Struct, frozen=True):
+class ServiceGenerator(msgspec.Struct, frozen=True):
     """An endless generator in which each client changes instances at its own node, and queries for all."""
 
     changing_ns: int
@@ -157,7 +162,7 @@ class Operations(msgspec.Struct, frozen=True):
         return msgspec.structs.replace(self, running=(*self.running, new))
 
 
-class Waits(msgspec.Struct, frozen=True):
+class BlockingQueryGenerator(msgspec.Struct, frozen=True):
     """An endless generator in which each client sends blocking queries for one service."""
 
     seen: tuple[int, ...]
@@ -179,14 +184,14 @@ class Waits(msgspec.Struct, frozen=True):
             return self
         shown = event.version or 0
         index = shown if shown >= self.seen[thread] else 0  # Consul requires a reset if the index went back
-        return Waits((*self.seen[:thread], index, *self.seen[thread + 1 :]))
+        return BlockingQueryGenerator((*self.seen[:thread], index, *self.seen[thread + 1 :]))
 
 
 def _get_watched_service(thread: int) -> str:
     return SERVICES[thread % len(SERVICES)]
 
 
-def bound(test: Test) -> float:
+def discovery_bound_seconds(test: Test) -> float:
     """Return how many seconds after a change the system promises that service queries are correct.
 
     Raises SetupError if it makes no such promise.

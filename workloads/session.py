@@ -40,7 +40,7 @@ class Session(Workload):
     models = SINGLE_KEYS
 
     def generator(self, test: Test) -> Source:
-        return Operations()
+        return SessionGenerator()
 
     def final_generator(self, test: Test) -> Source:
         """Return two writes and reads for each client. Under faults, too few may succeed to test any
@@ -103,7 +103,7 @@ class SessionClient:
         await self._kv.close()
 
 
-class Operations(msgspec.Struct, frozen=True):
+class SessionGenerator(msgspec.Struct, frozen=True):
     """An endless generator of random reads and writes, in which a process reads each key that it has
     written."""
 
@@ -116,7 +116,9 @@ class Operations(msgspec.Struct, frozen=True):
         for number, (process, key) in enumerate(self.wrote):
             if context.is_free(process):
                 rest = (*self.wrote[:number], *self.wrote[number + 1 :])
-                return Operation("read", None, key, process, context.time), Operations(self.values, rest)
+                return Operation("read", None, key, process, context.time), SessionGenerator(
+                    self.values, rest
+                )
         some = context.some_free_process()
         if some is None:
             return PENDING
@@ -124,13 +126,13 @@ class Operations(msgspec.Struct, frozen=True):
         if context.random.random() >= WRITES:
             return Operation("read", None, key, some, context.time), self
         value = self.values + 1
-        return Operation("write", value, key, some, context.time), Operations(value, self.wrote)
+        return Operation("write", value, key, some, context.time), SessionGenerator(value, self.wrote)
 
     def update(self, context: Context, event: Op) -> Generator:
         # A process that is not free got its response late, and its thread has continued as another session.
         if event.f == "write" and event.type == "ok" and context.is_free(event.process):
             assert isinstance(event.process, int)
-            return Operations(self.values, (*self.wrote, (event.process, event.key or "")))
+            return SessionGenerator(self.values, (*self.wrote, (event.process, event.key or "")))
         if event.type == "info" and any(process == event.process for process, _ in self.wrote):
-            return Operations(self.values, tuple(one for one in self.wrote if one[0] != event.process))
+            return SessionGenerator(self.values, tuple(one for one in self.wrote if one[0] != event.process))
         return self

@@ -39,7 +39,7 @@ class Watch(Workload):
     rate = 60.0
 
     def generator(self, test: Test) -> Source:
-        return Operations((0,) * test.concurrency)
+        return WatchGenerator((0,) * test.concurrency)
 
     def probe(self) -> Operation:
         return Operation("watch", {"index": 0, "wait": 0.0}, "w0")
@@ -86,7 +86,7 @@ class WatchClient:
         await self._kv.close()
 
 
-class Operations(msgspec.Struct, frozen=True):
+class WatchGenerator(msgspec.Struct, frozen=True):
     """An endless generator in which the upper half of the threads watch, and the lower half write."""
 
     seen: tuple[int, ...]
@@ -110,7 +110,7 @@ class Operations(msgspec.Struct, frozen=True):
         value, seldom = self.values + 1, len(PACES) - 1
         number = seldom if self.again else context.random.choices(range(len(PACES)), PACES)[0]
         again = number == seldom and not self.again
-        return Operation("write", value, f"w{number}", some, context.time), Operations(
+        return Operation("write", value, f"w{number}", some, context.time), WatchGenerator(
             self.seen, value, again
         )
 
@@ -123,7 +123,7 @@ class Operations(msgspec.Struct, frozen=True):
         shown = event.value["index"]
         seen = shown if shown >= self.seen[thread] else 0
         all_seen = (*self.seen[:thread], seen, *self.seen[thread + 1 :])
-        return Operations(all_seen, self.values, self.again)
+        return WatchGenerator(all_seen, self.values, self.again)
 
 
 def _get_watcher_mask(context: Context) -> int:

@@ -32,7 +32,7 @@ class Denied(Exception):
     """A token lacks a permission. The message names the permission and the accessor id, never the secret."""
 
 
-class _Rules:
+class _RuleIndex:
     """Merged rules, indexed for lookup by exact name and by prefix."""
 
     def __init__(self, rules: Iterable[Rule]) -> None:
@@ -70,9 +70,9 @@ class Authorizer:
         self.accessor = accessor
         self._default_allows = default_allows
         rules = tuple(rules)
-        self._rules = _Rules(rules)
+        self._rules = _RuleIndex(rules)
         lower = [rule._replace(name=rule.name.lower()) for rule in rules if rule.resource in CASELESS]
-        self._caseless = _Rules(lower)
+        self._caseless = _RuleIndex(lower)
         self._has_capitals = not set(lower) <= set(rules)
 
     def may(self, access: Access, resource: Resource, name: str = "") -> bool:

@@ -7,11 +7,11 @@ from collections.abc import Sequence
 
 from splitbrain.impl import bugs
 from splitbrain.impl.__main__ import main
-from splitbrain.impl.program import USAGE_ERROR, Program
+from splitbrain.impl.program import USAGE_ERROR, AgentRunner
 from splitbrain.impl.program import program as agent_program
 
 
-def program(arguments: Sequence[str]) -> Program:
+def program(arguments: Sequence[str]) -> AgentRunner:
     """Return the agent with the bug `arguments[0]`, for the simulator (`harness.worlds.sim.programs`)."""
     return agent_program(list(arguments[1:]), bugs.make_agent_factory(arguments[0]))
 

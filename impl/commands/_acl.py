@@ -36,7 +36,7 @@ def command_group(name: str, summary: str) -> Command:
     return Command(name, summary)
 
 
-def with_error_prefix(what: str, do: Callable[[], Result]) -> Result:
+def call_with_error_prefix(what: str, do: Callable[[], Result]) -> Result:
     """Call `do` and return its result. If it raises CommandFailed, prefix the message with `what`."""
     try:
         return do()
@@ -74,7 +74,7 @@ def resolve_id(client: Client, kind: str, given: Arguments) -> str:
             raise CommandFailed(f"No such {kind} with name {given['name']}")
         return str(found["ID"])
 
-    return with_error_prefix(f"Error determining {kind} ID", find)
+    return call_with_error_prefix(f"Error determining {kind} ID", find)
 
 
 def make_delete_command(kind: str) -> Callable[[Arguments], None]:
@@ -84,7 +84,7 @@ def make_delete_command(kind: str) -> Callable[[Arguments], None]:
         given.require_positional(0)
         client = Client(given)
         id_ = resolve_id(client, kind, given)
-        with_error_prefix(
+        call_with_error_prefix(
             f'Error deleting {kind} "{id_}"', lambda: client.request_json("DELETE", f"/v1/acl/{kind}/{id_}")
         )
         print_line(f'{kind.capitalize()} "{id_}" deleted successfully')
@@ -164,7 +164,7 @@ def identity_flags(prefix: str = "") -> tuple[Flag, Flag]:
 # --- Output
 
 
-def show(given: Arguments, value: Any, pretty: Callable[[Any, bool], Iterator[str]]) -> None:
+def print_acl_object(given: Arguments, value: Any, pretty: Callable[[Any, bool], Iterator[str]]) -> None:
     """Print `value` as JSON or, by default, as the lines that `pretty` yields."""
     if given.is_json_format():
         print_line(json.dumps(value, indent=4, ensure_ascii=False))

@@ -5,7 +5,12 @@ Source: Consul, command/acl/bootstrap, command/acl/agenttokens.
 
 from __future__ import annotations
 
-from splitbrain.impl.commands._acl import command_group, read_text_argument, show, with_error_prefix
+from splitbrain.impl.commands._acl import (
+    call_with_error_prefix,
+    command_group,
+    print_acl_object,
+    read_text_argument,
+)
 from splitbrain.impl.commands._base import FORMAT, Arguments, Command, CommandFailed, print_line
 from splitbrain.impl.commands._client import HTTP_FLAGS, Client
 from splitbrain.impl.commands.acl_token import format_token
@@ -26,11 +31,11 @@ def _bootstrap(given: Arguments) -> None:
         secret = read_text_argument(source[0] if source[0] == "-" else f"@{source[0]}").strip()
         body = {"BootstrapSecret": secret}
     client = Client(given)
-    made = with_error_prefix(
+    made = call_with_error_prefix(
         "Failed ACL bootstrapping", lambda: client.request_json("PUT", "/v1/acl/bootstrap", body)
     )
     del made["ID"]  # a duplicate of SecretID
-    show(given, made, format_token)
+    print_acl_object(given, made, format_token)
 
 
 def _set_agent_token(given: Arguments) -> None:
@@ -39,7 +44,7 @@ def _set_agent_token(given: Arguments) -> None:
         raise CommandFailed("Unknown token type")
     client, token = Client(given), read_text_argument(source)
     path = f"/v1/agent/token/{KINDS[kind]}"
-    with_error_prefix(
+    call_with_error_prefix(
         f'Failed to set ACL token "{kind}"', lambda: client.request_json("PUT", path, {"Token": token})
     )
     print_line(f'ACL token "{kind}" set successfully')

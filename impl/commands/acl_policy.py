@@ -9,7 +9,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
 from splitbrain.impl.commands import _acl as acl
-from splitbrain.impl.commands._acl import read_text_argument, resolve_id, with_error_prefix
+from splitbrain.impl.commands._acl import call_with_error_prefix, read_text_argument, resolve_id
 from splitbrain.impl.commands._base import Arguments, Command, CommandFailed, Flag, InvalidUsage
 from splitbrain.impl.commands._client import HTTP_FLAGS, Client
 
@@ -36,7 +36,7 @@ def _format_policies(policies: Sequence[Mapping[str, Any]], meta: bool) -> Itera
     yield ""
 
 
-def _create(given: Arguments) -> None:
+def _create_policy(given: Arguments) -> None:
     given.require_positional(0)
     if not given["name"]:
         raise InvalidUsage("Missing require '-name' flag")
@@ -47,13 +47,13 @@ def _create(given: Arguments) -> None:
         "Datacenters": given["valid-datacenter"],
         "Rules": read_text_argument(given["rules"] or ""),
     }
-    made = with_error_prefix(
+    made = call_with_error_prefix(
         "Failed to create new policy", lambda: client.request_json("PUT", "/v1/acl/policy", policy)
     )
-    acl.show(given, made, _format_policy)
+    acl.print_acl_object(given, made, _format_policy)
 
 
-def _update(given: Arguments) -> None:
+def _update_policy(given: Arguments) -> None:
     given.require_positional(0)
     client = Client(given)
     id_ = resolve_id(client, "policy", given)
@@ -66,15 +66,17 @@ def _update(given: Arguments) -> None:
     }
     policy = {name: value for name, value in changes.items() if value is not None}
     if not given["no-merge"]:
-        known = with_error_prefix(f'Error reading policy "{id_}"', lambda: client.request_json("GET", path))
+        known = call_with_error_prefix(
+            f'Error reading policy "{id_}"', lambda: client.request_json("GET", path)
+        )
         policy = {name: known.get(name) for name in changes} | policy
-    made = with_error_prefix(
+    made = call_with_error_prefix(
         f'Error updating policy "{id_}"', lambda: client.request_json("PUT", path, {"ID": id_, **policy})
     )
-    acl.show(given, made, _format_policy)
+    acl.print_acl_object(given, made, _format_policy)
 
 
-def _read(given: Arguments) -> None:
+def _read_policy(given: Arguments) -> None:
     given.require_positional(0)
     client = Client(given)
     which = (
@@ -83,16 +85,16 @@ def _read(given: Arguments) -> None:
     policy = client.get_or_none(f"/v1/acl/policy/{which}")
     if policy is None:
         raise CommandFailed(f"Error policy not found: {which.removeprefix('name/')}")
-    acl.show(given, policy, _format_policy)
+    acl.print_acl_object(given, policy, _format_policy)
 
 
-def _list(given: Arguments) -> None:
+def _list_policies(given: Arguments) -> None:
     given.require_positional(0)
     client = Client(given)
-    policies = with_error_prefix(
+    policies = call_with_error_prefix(
         "Failed to retrieve the policy list", lambda: client.request_json("GET", "/v1/acl/policies")
     )
-    acl.show(given, policies, _format_policies)
+    acl.print_acl_object(given, policies, _format_policies)
 
 
 ID = Flag("id", "The policy's id, or a prefix of it.", value="id")
@@ -113,13 +115,13 @@ COMMANDS = (
     Command(
         "acl policy create",
         "Create an ACL policy",
-        _create,
+        _create_policy,
         flags=(NAME, *CONTENT, *acl.OUTPUT_FLAGS, *HTTP_FLAGS),
     ),
     Command(
         "acl policy update",
         "Update an ACL policy",
-        _update,
+        _update_policy,
         about="Changes the given fields, and keeps the others.",
         flags=(
             ID,
@@ -136,6 +138,11 @@ COMMANDS = (
         acl.make_delete_command("policy"),
         flags=(ID, NAME, *HTTP_FLAGS),
     ),
-    Command("acl policy read", "Read an ACL policy", _read, flags=(ID, NAME, *acl.OUTPUT_FLAGS, *HTTP_FLAGS)),
-    Command("acl policy list", "List ACL policies", _list, flags=(*acl.OUTPUT_FLAGS, *HTTP_FLAGS)),
+    Command(
+        "acl policy read",
+        "Read an ACL policy",
+        _read_policy,
+        flags=(ID, NAME, *acl.OUTPUT_FLAGS, *HTTP_FLAGS),
+    ),
+    Command("acl policy list", "List ACL policies", _list_policies, flags=(*acl.OUTPUT_FLAGS, *HTTP_FLAGS)),
 )

@@ -9,7 +9,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
 from splitbrain.impl.commands import _acl as acl
-from splitbrain.impl.commands._acl import AclObject, resolve_id, with_error_prefix
+from splitbrain.impl.commands._acl import AclObject, call_with_error_prefix, resolve_id
 from splitbrain.impl.commands._base import Arguments, Command, CommandFailed, Flag, InvalidUsage
 from splitbrain.impl.commands._client import HTTP_FLAGS, Client
 
@@ -44,7 +44,7 @@ def _grants_from_flags(client: Client, given: Arguments) -> AclObject:
     }
 
 
-def _create(given: Arguments) -> None:
+def _create_role(given: Arguments) -> None:
     given.require_positional(0)
     if not given["name"]:
         raise InvalidUsage("Missing require '-name' flag")
@@ -54,13 +54,13 @@ def _create(given: Arguments) -> None:
         flags = "-policy-name, -policy-id, -service-identity, or -node-identity"
         raise CommandFailed(f"Cannot create a role without specifying {flags} at least once")
     role = {"Name": given["name"], "Description": given["description"], **has}
-    made = with_error_prefix(
+    made = call_with_error_prefix(
         "Failed to create new role", lambda: client.request_json("PUT", "/v1/acl/role", role)
     )
-    acl.show(given, made, _format_role)
+    acl.print_acl_object(given, made, _format_role)
 
 
-def _update(given: Arguments) -> None:
+def _update_role(given: Arguments) -> None:
     given.require_positional(0)
     if not given["id"]:
         raise CommandFailed("Cannot update a role without specifying the -id parameter")
@@ -81,13 +81,13 @@ def _update(given: Arguments) -> None:
             "ServiceIdentities": [*services, *has["ServiceIdentities"]],
             "NodeIdentities": [*known.get("NodeIdentities", ()), *has["NodeIdentities"]],
         }
-    made = with_error_prefix(
+    made = call_with_error_prefix(
         f'Error updating role "{id_}"', lambda: client.request_json("PUT", path, {"ID": id_, **role})
     )
-    acl.show(given, made, _format_role)
+    acl.print_acl_object(given, made, _format_role)
 
 
-def _read(given: Arguments) -> None:
+def _read_role(given: Arguments) -> None:
     given.require_positional(0)
     client = Client(given)
     which = resolve_id(client, "role", given) if given["id"] or not given["name"] else f"name/{given['name']}"
@@ -95,16 +95,16 @@ def _read(given: Arguments) -> None:
     if role is None:
         by, _, name = f"ID/{which}".removeprefix("ID/name/").rpartition("/")
         raise CommandFailed(f'Role not found with {by or "name"} "{name}"')
-    acl.show(given, role, _format_role)
+    acl.print_acl_object(given, role, _format_role)
 
 
-def _list(given: Arguments) -> None:
+def _list_roles(given: Arguments) -> None:
     given.require_positional(0)
     client = Client(given)
-    roles = with_error_prefix(
+    roles = call_with_error_prefix(
         "Failed to retrieve the role list", lambda: client.request_json("GET", "/v1/acl/roles")
     )
-    acl.show(given, roles, _format_roles)
+    acl.print_acl_object(given, roles, _format_roles)
 
 
 ID = Flag("id", "The role's id, or a prefix of it.", value="id")
@@ -120,13 +120,13 @@ COMMANDS = (
     Command(
         "acl role create",
         "Create an ACL role",
-        _create,
+        _create_role,
         flags=(NAME, *CONTENT, *acl.OUTPUT_FLAGS, *HTTP_FLAGS),
     ),
     Command(
         "acl role update",
         "Update an ACL role",
-        _update,
+        _update_role,
         about="Adds the given policies and identities to the role.",
         flags=(
             ID,
@@ -143,6 +143,8 @@ COMMANDS = (
         acl.make_delete_command("role"),
         flags=(ID, NAME, *HTTP_FLAGS),
     ),
-    Command("acl role read", "Read an ACL role", _read, flags=(ID, NAME, *acl.OUTPUT_FLAGS, *HTTP_FLAGS)),
-    Command("acl role list", "List ACL roles", _list, flags=(*acl.OUTPUT_FLAGS, *HTTP_FLAGS)),
+    Command(
+        "acl role read", "Read an ACL role", _read_role, flags=(ID, NAME, *acl.OUTPUT_FLAGS, *HTTP_FLAGS)
+    ),
+    Command("acl role list", "List ACL roles", _list_roles, flags=(*acl.OUTPUT_FLAGS, *HTTP_FLAGS)),
 )

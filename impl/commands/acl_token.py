@@ -9,7 +9,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
 from splitbrain.impl.commands import _acl as acl
-from splitbrain.impl.commands._acl import AclObject, expand_id, with_error_prefix
+from splitbrain.impl.commands._acl import AclObject, call_with_error_prefix, expand_id
 from splitbrain.impl.commands._base import Arguments, Command, CommandFailed, Flag, InvalidUsage, print_line
 from splitbrain.impl.commands._client import HTTP_FLAGS, Client
 from splitbrain.impl.formats.durations import parse_duration
@@ -40,10 +40,10 @@ def _resolve_accessor(client: Client, given: Arguments) -> str:
     part = given["accessor-id"] or given["id"]
     if not part:
         raise CommandFailed("Must specify the -accessor-id parameter")
-    return with_error_prefix("Error determining token ID", lambda: expand_id(client, "token", part))
+    return call_with_error_prefix("Error determining token ID", lambda: expand_id(client, "token", part))
 
 
-def _create(given: Arguments) -> None:
+def _create_token(given: Arguments) -> None:
     given.require_positional(0)
     client = Client(given)
     token = {
@@ -64,10 +64,10 @@ def _create(given: Arguments) -> None:
             token["ExpirationTTL"] = parse_duration(given["expires-ttl"])
         except ValueError as error:
             raise InvalidUsage(f"-expires-ttl: {error}") from None
-    made = with_error_prefix(
+    made = call_with_error_prefix(
         "Failed to create new token", lambda: client.request_json("PUT", "/v1/acl/token", token)
     )
-    acl.show(given, made, format_token)
+    acl.print_acl_object(given, made, format_token)
 
 
 MERGES = {
@@ -87,12 +87,12 @@ def _translate_merge_flags(given: Arguments) -> Arguments:
     return Arguments(flags, given.words)
 
 
-def _update(given: Arguments) -> None:
+def _update_token(given: Arguments) -> None:
     given.require_positional(0)
     given, client = _translate_merge_flags(given), Client(given)
     accessor = _resolve_accessor(client, given)
     path = f"/v1/acl/token/{accessor}"
-    token: AclObject = with_error_prefix(
+    token: AclObject = call_with_error_prefix(
         "Error when retrieving current token", lambda: client.request_json("GET", path)
     )
     if given["description"]:
@@ -116,10 +116,10 @@ def _update(given: Arguments) -> None:
     _refuse_replace_and_append("node-identity", nodes, more_nodes)
     appends = more_nodes or given["merge-node-identities"]
     token["NodeIdentities"] = [*(token.get("NodeIdentities") or []), *more_nodes] if appends else nodes
-    made = with_error_prefix(
+    made = call_with_error_prefix(
         f"Failed to update token {accessor}", lambda: client.request_json("PUT", path, token)
     )
-    acl.show(given, made, format_token)
+    acl.print_acl_object(given, made, format_token)
 
 
 def _refuse_replace_and_append(flag: str, new: Sequence[AclObject], more: Sequence[AclObject]) -> None:
@@ -129,43 +129,43 @@ def _refuse_replace_and_append(flag: str, new: Sequence[AclObject], more: Sequen
         )
 
 
-def _clone(given: Arguments) -> None:
+def _clone_token(given: Arguments) -> None:
     given.require_positional(0)
     client = Client(given)
     accessor = _resolve_accessor(client, given)
     path, body = f"/v1/acl/token/{accessor}/clone", {"Description": given["description"]}
-    made = with_error_prefix("Error cloning token", lambda: client.request_json("PUT", path, body))
-    acl.show(given, made, format_token)
+    made = call_with_error_prefix("Error cloning token", lambda: client.request_json("PUT", path, body))
+    acl.print_acl_object(given, made, format_token)
 
 
-def _delete(given: Arguments) -> None:
+def _delete_token(given: Arguments) -> None:
     given.require_positional(0)
     client = Client(given)
     accessor = _resolve_accessor(client, given)
-    with_error_prefix(
+    call_with_error_prefix(
         f'Error deleting token "{accessor}"',
         lambda: client.request_json("DELETE", f"/v1/acl/token/{accessor}"),
     )
     print_line(f'Token "{accessor}" deleted successfully')
 
 
-def _read(given: Arguments) -> None:
+def _read_token(given: Arguments) -> None:
     given.require_positional(0)
     client = Client(given)
     if given["self"]:
         if given["expanded"]:
             raise CommandFailed("Cannot use both -expanded and -self: use -expanded with -accessor-id")
-        own = with_error_prefix(
+        own = call_with_error_prefix(
             "Error reading token", lambda: client.request_json("GET", "/v1/acl/token/self")
         )
-        acl.show(given, own, format_token)
+        acl.print_acl_object(given, own, format_token)
         return
     accessor, expanded = _resolve_accessor(client, given), "true" if given["expanded"] else None
     what = f'Error reading token "{accessor}"'
-    token = with_error_prefix(
+    token = call_with_error_prefix(
         what, lambda: client.request_json("GET", f"/v1/acl/token/{accessor}", expanded=expanded)
     )
-    acl.show(given, token, _format_expanded_token if expanded else format_token)
+    acl.print_acl_object(given, token, _format_expanded_token if expanded else format_token)
 
 
 def _format_expanded_token(token: Mapping[str, Any], meta: bool) -> Iterator[str]:
@@ -184,13 +184,13 @@ def _format_expanded_token(token: Mapping[str, Any], meta: bool) -> Iterator[str
     yield f"Down Policy: {token['AgentACLDownPolicy']}"
 
 
-def _list(given: Arguments) -> None:
+def _list_tokens(given: Arguments) -> None:
     given.require_positional(0)
     client = Client(given)
-    tokens = with_error_prefix(
+    tokens = call_with_error_prefix(
         "Failed to retrieve the token list", lambda: client.request_json("GET", "/v1/acl/tokens")
     )
-    acl.show(given, tokens, _format_tokens)
+    acl.print_acl_object(given, tokens, _format_tokens)
 
 
 WHICH = (
@@ -204,7 +204,7 @@ COMMANDS = (
     Command(
         "acl token create",
         "Create an ACL token",
-        _create,
+        _create_token,
         flags=(
             Flag("accessor", "Accessor id, a UUID. Default: a new one.", value="id"),
             Flag("secret", "Secret id, a UUID. Default: a new one.", value="id"),
@@ -221,7 +221,7 @@ COMMANDS = (
     Command(
         "acl token update",
         "Update an ACL token",
-        _update,
+        _update_token,
         flags=(
             *WHICH,
             DESCRIPTION,
@@ -239,14 +239,14 @@ COMMANDS = (
     Command(
         "acl token clone",
         "Clone an ACL token",
-        _clone,
+        _clone_token,
         flags=(*WHICH, DESCRIPTION, *acl.OUTPUT_FLAGS, *HTTP_FLAGS),
     ),
-    Command("acl token delete", "Delete an ACL token", _delete, flags=(*WHICH, *HTTP_FLAGS)),
+    Command("acl token delete", "Delete an ACL token", _delete_token, flags=(*WHICH, *HTTP_FLAGS)),
     Command(
         "acl token read",
         "Read an ACL token",
-        _read,
+        _read_token,
         flags=(
             *WHICH,
             Flag("self", "Read the token that this command uses.", False),
@@ -255,5 +255,5 @@ COMMANDS = (
             *HTTP_FLAGS,
         ),
     ),
-    Command("acl token list", "List ACL tokens", _list, flags=(*acl.OUTPUT_FLAGS, *HTTP_FLAGS)),
+    Command("acl token list", "List ACL tokens", _list_tokens, flags=(*acl.OUTPUT_FLAGS, *HTTP_FLAGS)),
 )

@@ -16,7 +16,15 @@ from pathlib import Path
 
 from splitbrain.impl.commands._base import HELP, Command, print_line
 from splitbrain.impl.config import AgentConfig
-from splitbrain.impl.program import MACHINE_ERROR, OK, AgentFactory, Failed, Program, explain, program
+from splitbrain.impl.program import (
+    MACHINE_ERROR,
+    OK,
+    AgentFactory,
+    AgentRunner,
+    Failed,
+    explain_os_error,
+    program,
+)
 from splitbrain.impl.server.agent import Agent
 from splitbrain.impl.settings.flags import usage
 from splitbrain.impl.telemetry import logs
@@ -38,12 +46,12 @@ def run(arguments: Sequence[str], make: AgentFactory = Agent) -> int:
     except Failed as failure:
         return _report_failure(failure.code, str(failure))
     except OSError as error:
-        return _report_failure(MACHINE_ERROR, explain(error))
+        return _report_failure(MACHINE_ERROR, explain_os_error(error))
     except KeyboardInterrupt:  # interrupted during startup
         return OK
 
 
-def _run_on_this_machine(made: Program, directory: Path) -> int:
+def _run_on_this_machine(made: AgentRunner, directory: Path) -> int:
     # Imported here: the simulator imports this module on platforms that may support neither.
     import uvloop
 

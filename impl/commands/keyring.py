@@ -46,12 +46,12 @@ def _run_keyring(given: Arguments) -> None:
         primary = action == "list-primary"
         print_line(f"==> Gathering installed {'primary ' if primary else ''}encryption keys...")
         for ring in client.request_json("GET", "/v1/operator/keyring", **query):
-            print_line(_format_ring(ring, "PrimaryKeys" if primary else "Keys"))
+            print_line(_format_keyring(ring, "PrimaryKeys" if primary else "Keys"))
     except CommandFailed as error:
         raise CommandFailed(f"error: {error}") from error
 
 
-def _format_ring(ring: Mapping[str, Any], which: str) -> str:
+def _format_keyring(ring: Mapping[str, Any], which: str) -> str:
     """Format one pool's keys, each with the number of members that have it."""
     lines = ["", "WAN:" if ring["WAN"] else f"{ring['Datacenter']} (LAN):"]
     lines += [f"  ===> {name}: {message}" for name, message in ring.get("Messages", {}).items()]

@@ -11,7 +11,7 @@ from splitbrain.impl.commands._client import CLIENT_FLAGS, Client
 OF_NODE, OF_SERVICE = "_node_maintenance", "_service_maintenance:"
 
 
-def _run_maint(given: Arguments) -> None:
+def _run_maintenance_command(given: Arguments) -> None:
     enable, service, reason = given["enable"], given["service"], given["reason"]
     if enable and given["disable"]:
         raise InvalidUsage("Only one of -enable or -disable may be provided")
@@ -20,7 +20,7 @@ def _run_maint(given: Arguments) -> None:
     if not enable and not given["disable"]:
         if service:
             raise InvalidUsage("Service requires either -enable or -disable")
-        _list(Client(given))
+        _list_maintenance(Client(given))
         return
     path = f"/v1/agent/service/maintenance/{service}" if service else "/v1/agent/maintenance"
     Client(given).request_json("PUT", path, enable="true" if enable else "false", reason=reason or None)
@@ -30,7 +30,7 @@ def _run_maint(given: Arguments) -> None:
     )
 
 
-def _list(client: Client) -> None:
+def _list_maintenance(client: Client) -> None:
     node = client.request_json("GET", "/v1/agent/self")["Config"]["NodeName"]
     for id_, check in client.request_json("GET", "/v1/agent/checks").items():
         if id_ == OF_NODE:
@@ -43,7 +43,7 @@ COMMANDS = (
     Command(
         "maint",
         "Take a node or a service out of service for a while",
-        _run_maint,
+        _run_maintenance_command,
         about="DNS and health queries omit a node or service that is under maintenance. Maintenance lasts "
         "until it is disabled, even across restarts. Without flags, the command lists everything under "
         "maintenance.",

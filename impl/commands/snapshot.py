@@ -70,7 +70,7 @@ def _restore(given: Arguments) -> None:
 
 
 @dataclass(slots=True)
-class _Totals:
+class _RowTotals:
     """The total size and count of a group of rows."""
 
     size: int = 0
@@ -82,9 +82,9 @@ class _Totals:
 
 
 @dataclass(slots=True)
-class _Summary:
-    tables: dict[str, _Totals] = field(default_factory=dict)
-    keys: dict[str, _Totals] = field(default_factory=dict)
+class _SnapshotSummary:
+    tables: dict[str, _RowTotals] = field(default_factory=dict)
+    keys: dict[str, _RowTotals] = field(default_factory=dict)
 
 
 def _inspect(given: Arguments) -> None:
@@ -106,34 +106,34 @@ def _inspect(given: Arguments) -> None:
     print_line("\n\n".join(parts))
 
 
-def _summarize(state: bytes, depth: int, prefix: str) -> _Summary:
+def _summarize(state: bytes, depth: int, prefix: str) -> _SnapshotSummary:
     """Sum up a state's rows by table, and its keys by prefix. Raises CommandFailed if the state is
     corrupt."""
     from splitbrain.impl.features import TABLES, kv  # Imported here, because no other command needs them.
     from splitbrain.impl.state import GarbledSnapshot
     from splitbrain.impl.state.machine import read_snapshot
 
-    content = _Summary()
+    content = _SnapshotSummary()
     try:
         for chunk in read_snapshot(TABLES, state)[1]:
-            content.tables.setdefault(chunk.table, _Totals()).add(chunk.bytes, len(chunk.rows))
+            content.tables.setdefault(chunk.table, _RowTotals()).add(chunk.bytes, len(chunk.rows))
             if not depth or chunk.table != kv.PAIRS.name:
                 continue
             for pair in chunk.rows:
                 if pair.key.startswith(prefix):
                     name = "/".join(pair.key.split("/")[:depth])
-                    content.keys.setdefault(name, _Totals()).add(len(pair.key.encode()) + len(pair.value))
+                    content.keys.setdefault(name, _RowTotals()).add(len(pair.key.encode()) + len(pair.value))
     except GarbledSnapshot as error:
         raise CommandFailed(f"Error extracting snapshot data: {error}") from error
     return content
 
 
-def _sort_by_size(sums: Mapping[str, _Totals]) -> list[tuple[str, _Totals]]:
+def _sort_by_size(sums: Mapping[str, _RowTotals]) -> list[tuple[str, _RowTotals]]:
     return sorted(sums.items(), key=lambda item: (-item[1].size, item[0]))
 
 
-def _summary_json(meta: Mapping[str, Any], content: _Summary, with_keys: bool) -> dict[str, Any]:
-    def totals_json(sums: Mapping[str, _Totals]) -> list[dict[str, Any]]:
+def _summary_json(meta: Mapping[str, Any], content: _SnapshotSummary, with_keys: bool) -> dict[str, Any]:
+    def totals_json(sums: Mapping[str, _RowTotals]) -> list[dict[str, Any]]:
         return [{"Name": name, "Sum": one.size, "Count": one.count} for name, one in _sort_by_size(sums)]
 
     return {
@@ -145,7 +145,7 @@ def _summary_json(meta: Mapping[str, Any], content: _Summary, with_keys: bool) -
     }
 
 
-def _format_totals(title: str, sums: Mapping[str, _Totals]) -> str:
+def _format_totals(title: str, sums: Mapping[str, _RowTotals]) -> str:
     line = (" ----", "----", "----")
     rows = [(f" {name}", str(one.count), _format_size(one.size)) for name, one in _sort_by_size(sums)]
     total = (" Total", "", _format_size(sum(one.size for one in sums.values())))

@@ -28,7 +28,7 @@ def _make_authority(given: Arguments) -> None:
 
     given.require_positional(0)
     domain = given["domain"]
-    _check_days(given)
+    _check_validity_days(given)
     if given["additional-name-constraint"] and not given["name-constraint"]:
         raise InvalidUsage("-additional-name-constraint requires -name-constraint")
     allowed = [*given["additional-name-constraint"], domain, "localhost"] if given["name-constraint"] else []
@@ -37,8 +37,8 @@ def _make_authority(given: Arguments) -> None:
         if path.exists():
             raise CommandFailed(f"{path} already exists.")
     made = make_authority(given["common-name"], given["days"], allowed)
-    _save(certificate, made[0], 0o644)
-    _save(key, made[1], 0o600)
+    _write_new_file(certificate, made[0], 0o644)
+    _write_new_file(key, made[1], 0o600)
 
 
 def _make_certificate(given: Arguments) -> None:
@@ -51,7 +51,7 @@ def _make_certificate(given: Arguments) -> None:
     (kind,) = kinds
     if given["node"] and kind != "server":
         raise InvalidUsage("-node requires -server")
-    _check_days(given)
+    _check_validity_days(given)
     datacenter, domain = given["dc"], given["domain"]
     name = f"{kind}.{datacenter}.{domain}"
     names = [*given["additional-dnsname"], name, "localhost"]
@@ -73,11 +73,11 @@ def _make_certificate(given: Arguments) -> None:
     except ValueError as error:
         raise CommandFailed(f"-additional-dnsname, -additional-ipaddress: {error}") from None
     stem = _unused_file_stem(f"{datacenter}-{kind}-{domain}")
-    _save(Path(f"{stem}.pem"), made[0], 0o644)
-    _save(Path(f"{stem}-key.pem"), made[1], 0o600)
+    _write_new_file(Path(f"{stem}.pem"), made[0], 0o644)
+    _write_new_file(Path(f"{stem}-key.pem"), made[1], 0o600)
 
 
-def _check_days(given: Arguments) -> None:
+def _check_validity_days(given: Arguments) -> None:
     if given["days"] < 1:
         raise InvalidUsage(f"-days: {given['days']} is less than 1")
 
@@ -90,7 +90,7 @@ def _unused_file_stem(prefix: str) -> str:
     raise CommandFailed(f"Could not find a filename that doesn't already exist, like {prefix}-0.pem")
 
 
-def _save(path: Path, data: bytes, mode: int) -> None:
+def _write_new_file(path: Path, data: bytes, mode: int) -> None:
     """Create a new file with `mode`, so that a key is never readable by others. Refuses to overwrite a
     file."""
     try:

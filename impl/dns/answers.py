@@ -131,7 +131,7 @@ async def respond(
         response.set_rcode(dns.rcode.NOTIMP)
     else:
         question = query.question[0]
-        lookup = _Lookup(agent, source, client, question.name, question.rdtype)
+        lookup = _DnsLookup(agent, source, client, question.name, question.rdtype)
         response.set_rcode(dns.rcode.NOERROR)
         try:
             found = await lookup.answer()
@@ -204,7 +204,7 @@ def _group_rrsets(records: Iterable[Record]) -> list[dns.rrset.RRset]:
     return list(sets.values())
 
 
-class _Lookup:
+class _DnsLookup:
     """The lookup of one DNS question in the catalog."""
 
     def __init__(self, agent: Agent, source: random.Random, client: str, name: Name, kind: RdataType) -> None:
@@ -303,14 +303,14 @@ class _Lookup:
     def _qualified_name(self, name: str, kind: str) -> Name | None:
         """Return a full name such as `n1.node.dc1.consul`, where `kind` is "node". Return None if it is
         invalid."""
-        return _to_name(f"{name.lower()}.{kind}.{self._datacenter}", self._domain)
+        return _to_dns_name(f"{name.lower()}.{kind}.{self._datacenter}", self._domain)
 
     # --- Services
 
     async def _look_up_service(self, service: str, tag: str) -> Sequence[AnswerRecords]:
         instances = [
             one
-            for one in await self._query_stale(catalog.Instances(service))
+            for one in await self._query_stale(catalog.ListInstances(service))
             if (not tag or tag in {own.lower() for own in one.service.tags}) and self._is_healthy(one)
         ]
         if not instances:
@@ -358,7 +358,7 @@ class _Lookup:
         service, address = instance.service, _address_of(instance)
         ip = _parse_ip(address)
         if ip is None:
-            target = _to_name(address)
+            target = _to_dns_name(address)
         elif service.address:
             target = self._qualified_name(ip.packed.hex(), "addr")
         else:
@@ -370,18 +370,20 @@ class _Lookup:
         warned = any(check.status == catalog.WARNING for check in instance.checks)
         weight = service.weight_warning if warned else service.weight_passing
         data = SRV(IN, RdataType.SRV, 1, min(max(weight, 0), PORT_MAX), service.port & PORT_MAX, target)
-        known = None if ip is None else Record(target, ttl, _address_data(ip))
+        known = None if ip is None else Record(target, ttl, _make_address_rdata(ip))
         return AnswerRecords(Record(self._name, ttl, data), known)
 
     async def _look_up_name_servers(self) -> Sequence[AnswerRecords]:
-        instances = list(await self._query_stale(catalog.Instances(catalog.SERVERS)))
+        instances = list(await self._query_stale(catalog.ListInstances(catalog.SERVERS)))
         self._random.shuffle(instances)
         found = []
         for one in instances[:NAME_SERVERS_MAX]:
             ip, name = _parse_ip(one.node.address), self._qualified_name(one.node.name, "node")
             if ip is not None and name is not None:
                 record = Record(self._domain, self._config.node_ttl, NS(IN, RdataType.NS, name))
-                found.append(AnswerRecords(record, Record(name, self._config.node_ttl, _address_data(ip))))
+                found.append(
+                    AnswerRecords(record, Record(name, self._config.node_ttl, _make_address_rdata(ip)))
+                )
         return found
 
     # --- Nodes and addresses
@@ -404,13 +406,13 @@ class _Lookup:
         """Return an A, AAAA or CNAME record for `address`, or None if the question is for another type."""
         ip = _parse_ip(address)
         if ip is None:
-            name = _to_name(address)
+            name = _to_dns_name(address)
             if name is None or self._kind not in (*ADDRESSES.values(), RdataType.CNAME, RdataType.ANY):
                 return None
             return AnswerRecords(Record(self._name, ttl, CNAME(IN, RdataType.CNAME, name)))
         if self._kind not in (ADDRESSES[ip.version], RdataType.ANY):
             return None
-        return AnswerRecords(Record(self._name, ttl, _address_data(ip)))
+        return AnswerRecords(Record(self._name, ttl, _make_address_rdata(ip)))
 
     def _look_up_hex_address(self, digits: Sequence[str]) -> Sequence[AnswerRecords]:
         try:
@@ -467,7 +469,7 @@ def _parse_ip(address: str) -> ipaddress.IPv4Address | ipaddress.IPv6Address | N
         return None
 
 
-def _to_name(text: str, below: Name = dns.name.root) -> Name | None:
+def _to_dns_name(text: str, below: Name = dns.name.root) -> Name | None:
     """Convert text to a DNS name under `below`, or return None if it is invalid. Only dots are special."""
     labels = text.removesuffix(".").split(".")
     try:
@@ -476,7 +478,7 @@ def _to_name(text: str, below: Name = dns.name.root) -> Name | None:
         return None
 
 
-def _address_data(ip: ipaddress.IPv4Address | ipaddress.IPv6Address) -> Rdata:
+def _make_address_rdata(ip: ipaddress.IPv4Address | ipaddress.IPv6Address) -> Rdata:
     if ip.version == 4:
         return A(IN, RdataType.A, str(ip))
     return AAAA(IN, RdataType.AAAA, str(ip))

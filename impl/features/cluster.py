@@ -71,7 +71,7 @@ class AssignClusterId(Command[bool], frozen=True, tag="name-cluster"):
         return True
 
 
-class Configure(Command[bool], frozen=True, tag="autopilot"):
+class ConfigureAutopilot(Command[bool], frozen=True, tag="autopilot"):
     """A command that sets the autopilot configuration. With `modify_index`, it is a compare-and-set."""
 
     autopilot: Autopilot
@@ -85,7 +85,7 @@ class Configure(Command[bool], frozen=True, tag="autopilot"):
         return True
 
 
-class Get(Query[Cluster], frozen=True, tag="Operator.AutopilotGetConfiguration"):
+class GetCluster(Query[Cluster], frozen=True, tag="Operator.AutopilotGetConfiguration"):
     def answer(self, store: Store) -> tuple[int, Cluster]:
         return store[CLUSTER].index, get_cluster(store)
 
@@ -107,7 +107,7 @@ class _AutopilotJson(msgspec.Struct, frozen=True, rename="pascal"):
 
 async def _handle_configuration(exchange: Exchange) -> Response:
     if exchange.method == "GET":
-        row = (await exchange.request(Get())).result
+        row = (await exchange.request(GetCluster())).result
         autopilot = row.autopilot
         return exchange.json(
             _AutopilotJson(
@@ -137,12 +137,12 @@ async def _handle_configuration(exchange: Exchange) -> Response:
         raise HttpError(400, f"Error parsing autopilot configuration: {error}") from None
     text = exchange.parameters.get("cas")
     index = None if text is None else parse_unsigned(text, f"Error parsing cas value: {text}")
-    return exchange.json(await exchange.apply(Configure(autopilot, index)))
+    return exchange.json(await exchange.apply(ConfigureAutopilot(autopilot, index)))
 
 
 FEATURE = Feature(
     tables=(CLUSTER,),
-    queries=(Get,),
-    commands=(AssignClusterId, Configure),
+    queries=(GetCluster,),
+    commands=(AssignClusterId, ConfigureAutopilot),
     routes={"/v1/operator/autopilot/configuration": Route(("GET", "PUT"), _handle_configuration)},
 )

@@ -23,7 +23,7 @@ import msgspec
 
 from splitbrain.impl.features import catalog, distances
 from splitbrain.impl.features.feature import Feature, Leader
-from splitbrain.impl.features.near import PLACES, Distances
+from splitbrain.impl.features.near import PLACES, GetDistances
 from splitbrain.impl.gossip import Coordinate
 from splitbrain.impl.http import body
 from splitbrain.impl.http.backend import Agent
@@ -47,7 +47,7 @@ WAITING_MAX = 16 * WRITTEN_AT_ONCE
 log = logging.getLogger("agent.coordinate")
 
 
-class Write(Command[bool], frozen=True, tag="coordinates"):
+class WriteCoordinates(Command[bool], frozen=True, tag="coordinates"):
     """A command that stores the coordinates of registered nodes. Always returns True."""
 
     places: tuple[NodeCoordinate, ...]
@@ -85,19 +85,19 @@ class UpdateCoordinate(LeaderRequest[bool], frozen=True, tag="Coordinate.Update"
         return True
 
 
-class Get(Query[NodeCoordinate | None], frozen=True, tag="Coordinate.Node"):
+class GetCoordinate(Query[NodeCoordinate | None], frozen=True, tag="Coordinate.Node"):
     node: str
 
     def answer(self, store: Store) -> tuple[int, NodeCoordinate | None]:
         return store[PLACES].index, store[PLACES].get(self.node.lower())
 
 
-class List(Query[list[NodeCoordinate]], frozen=True, tag="Coordinate.ListNodes"):
+class ListCoordinates(Query[list[NodeCoordinate]], frozen=True, tag="Coordinate.ListNodes"):
     def answer(self, store: Store) -> tuple[int, list[NodeCoordinate]]:
         return store[PLACES].index, store[PLACES].rows_under("")
 
 
-class Datacenters(
+class ListWanCoordinates(
     ServerRequest[dict[str, list[NodeCoordinate]]], frozen=True, tag="Coordinate.ListDatacenters"
 ):
     """A request for the WAN coordinates of all servers, by datacenter."""
@@ -135,7 +135,7 @@ async def replicate_coordinates(leader: Leader) -> None:
         await leader.clock.sleep(WRITE_NS)
         some = [pending.pop(node) for node in list(islice(pending, WRITTEN_AT_ONCE))]
         if some:
-            await leader.apply(Write(tuple(some)))
+            await leader.apply(WriteCoordinates(tuple(some)))
 
 
 # --- HTTP
@@ -155,7 +155,7 @@ def _coordinate_json(place: NodeCoordinate) -> dict[str, Any]:
 
 
 async def _list_datacenters(exchange: Exchange) -> Response:
-    found = (await exchange.request(Datacenters(), at_once=True)).result
+    found = (await exchange.request(ListWanCoordinates(), at_once=True)).result
     return exchange.json(
         [
             {
@@ -169,7 +169,7 @@ async def _list_datacenters(exchange: Exchange) -> Response:
 
 
 async def _list_nodes(exchange: Exchange) -> Response:
-    reply = await exchange.request(List())
+    reply = await exchange.request(ListCoordinates())
     return await exchange.json_list(
         reply.result if _is_default_segment(exchange) else [], _coordinate_json, *query_headers(reply)
     )
@@ -177,7 +177,7 @@ async def _list_nodes(exchange: Exchange) -> Response:
 
 async def _get_node(exchange: Exchange) -> Response:
     name = parse_key(exchange.path)
-    reply = await exchange.request(Get(name))
+    reply = await exchange.request(GetCoordinate(name))
     if reply.result is None or not _is_default_segment(exchange):
         return Response(404, query_headers(reply))
     return exchange.json(
@@ -190,7 +190,7 @@ def _is_default_segment(exchange: Exchange) -> bool:
     return not exchange.parameters.get("segment")
 
 
-async def _update(exchange: Exchange) -> Response:
+async def _update_coordinate(exchange: Exchange) -> Response:
     given = await body.read(exchange, CoordinateBody)
     if given.segment:
         raise HttpError(400, f"Segment {given.segment!r}: there are no network segments")
@@ -211,13 +211,13 @@ def _coordinate_route(method: str, handler: Callable[[Exchange], Awaitable[Respo
 
 FEATURE = Feature(
     tables=(PLACES,),
-    queries=(Get, List, Distances, Datacenters, UpdateCoordinate),
-    commands=(Write,),
+    queries=(GetCoordinate, ListCoordinates, GetDistances, ListWanCoordinates, UpdateCoordinate),
+    commands=(WriteCoordinates,),
     routes={
         "/v1/coordinate/datacenters": _coordinate_route("GET", _list_datacenters),
         "/v1/coordinate/nodes": _coordinate_route("GET", _list_nodes),
         "/v1/coordinate/node/": _coordinate_route("GET", _get_node),
-        "/v1/coordinate/update": _coordinate_route("PUT", _update),
+        "/v1/coordinate/update": _coordinate_route("PUT", _update_coordinate),
     },
     duties=(replicate_coordinates,),
 )

@@ -8,7 +8,7 @@ from splitbrain.impl.http.response import Response
 from splitbrain.impl.requests import ServerContext, ServerRequest
 
 
-class Datacenters(ServerRequest[list[str]], frozen=True, tag="Catalog.ListDatacenters"):
+class ListDatacenters(ServerRequest[list[str]], frozen=True, tag="Catalog.ListDatacenters"):
     """A request for all known datacenters: the responding server's own first, then the rest by distance."""
 
     async def answer(self, server: ServerContext) -> list[str]:
@@ -16,10 +16,10 @@ class Datacenters(ServerRequest[list[str]], frozen=True, tag="Catalog.ListDatace
 
 
 async def _list_datacenters(exchange: Exchange) -> Response:
-    return exchange.json((await exchange.request(Datacenters())).result)
+    return exchange.json((await exchange.request(ListDatacenters())).result)
 
 
 FEATURE = Feature(
-    queries=(Datacenters,),
+    queries=(ListDatacenters,),
     routes={"/v1/catalog/datacenters": Route(("GET",), _list_datacenters)},
 )

@@ -65,7 +65,7 @@ class EventBuffer:
             return
         try:
             event = _decode(received.payload)
-            UUID(event.id)  # `list_index` needs a UUID
+            UUID(event.id)  # `event_list_index` needs a UUID
             if received.name != PREFIX + event.name:  # ACLs authorized only the outer name
                 raise ValueError(f"its payload has the name {event.name!r}")
             if not self._matches_filters(event):
@@ -100,13 +100,15 @@ class EventBuffer:
         """Wait until the index of the visible events differs from `index`, for at most `timeout_ns`."""
         try:
             async with asyncio.timeout(timeout_ns / 1e9):
-                while list_index([one for one in self.with_name(name) if visible(one[1].name)]) == index:
+                while (
+                    event_list_index([one for one in self.with_name(name) if visible(one[1].name)]) == index
+                ):
                     await self._changed.wait()
         except TimeoutError:
             pass
 
 
-def list_index(events: list[tuple[int, Event]]) -> int:
+def event_list_index(events: list[tuple[int, Event]]) -> int:
     """Return the index of an event list: the XOR of the two halves of the last event's id."""
     if not events:
         return 1
@@ -174,7 +176,7 @@ async def _list(exchange: Exchange) -> Response:
     authority = await exchange.authority()
     named = buffer.with_name(name)
     events = [one for one in named if authority.may(Access.READ, "event", one[1].name)]
-    index = (b"x-consul-index", b"%d" % list_index(events))
+    index = (b"x-consul-index", b"%d" % event_list_index(events))
     return exchange.json(
         [_event_json(*one) for one in events], index, *exchange.filtered_header(len(named) - len(events))
     )

@@ -38,7 +38,7 @@ async def _list_node_checks(exchange: Exchange) -> Response:
 
 async def _list_service_checks(exchange: Exchange) -> Response:
     """List the checks of a service on all nodes."""
-    reply = await exchange.request(catalog.Instances(catalog.name_in_path(exchange, "service")))
+    reply = await exchange.request(catalog.ListInstances(catalog.name_in_path(exchange, "service")))
     instances = await catalog.select_instances(exchange, reply.result)
     own = [check for one in instances for check in one.checks if check.service_id]
     return await exchange.json_filtered_list(own, catalog.check_json, *query_headers(reply))
@@ -55,13 +55,13 @@ async def _list_checks_in_state(exchange: Exchange) -> Response:
 
 async def _list_instances(exchange: Exchange) -> Response:
     return await _instances_response(
-        exchange, await exchange.request(catalog.Instances(catalog.name_in_path(exchange, "service")))
+        exchange, await exchange.request(catalog.ListInstances(catalog.name_in_path(exchange, "service")))
     )
 
 
 async def _list_proxies(exchange: Exchange) -> Response:
     return await _instances_response(
-        exchange, await exchange.request(catalog.Proxies(catalog.name_in_path(exchange, "service")))
+        exchange, await exchange.request(catalog.ListMeshEndpoints(catalog.name_in_path(exchange, "service")))
     )
 
 

@@ -34,7 +34,7 @@ REQUEST_BYTES_MAX = 64 * 1024
 RELAY_FACTOR_MAX = 5
 
 
-class Ring(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, rename="pascal"):
+class PoolKeyringResult(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, rename="pascal"):
     """The combined responses of one pool's members to a keyring operation."""
 
     wan: bool = msgspec.field(name="WAN")
@@ -50,7 +50,7 @@ class Ring(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, rename
     error: str = ""
 
 
-class KeyringOperation(ServerRequest[list[Ring]], frozen=True, tag="Internal.KeyringOperation"):
+class KeyringOperation(ServerRequest[list[PoolKeyringResult]], frozen=True, tag="Internal.KeyringOperation"):
     """A request to list, install, use or remove a gossip key, which any server can handle."""
 
     question: str
@@ -66,7 +66,7 @@ class KeyringOperation(ServerRequest[list[Ring]], frozen=True, tag="Internal.Key
     def has_effect(self) -> bool:
         return self.question != keys.LIST
 
-    async def answer(self, server: ServerContext) -> list[Ring]:
+    async def answer(self, server: ServerContext) -> list[PoolKeyringResult]:
         datacenter = server.identity().datacenter
         pools = server.pools[:1] if self.here_only else server.pools
         asked = [self._query_pool(pool, datacenter) for pool in reversed(pools)]
@@ -74,7 +74,7 @@ class KeyringOperation(ServerRequest[list[Ring]], frozen=True, tag="Internal.Key
             asked += [self._query_datacenter(server, other) for other in server.datacenters()]
         return [ring for rings in await asyncio.gather(*asked) for ring in rings]
 
-    async def _query_pool(self, pool: GossipPool, datacenter: str) -> list[Ring]:
+    async def _query_pool(self, pool: GossipPool, datacenter: str) -> list[PoolKeyringResult]:
         try:
             answers = await pool.query(self.question, keys.encode_request(self.key), self.relay_factor)
         except TooLarge as too_large:
@@ -97,7 +97,7 @@ class KeyringOperation(ServerRequest[list[Ring]], frozen=True, tag="Internal.Key
             error = f"{failed}/{answers.asked} nodes reported failure"
         elif len(answers.payloads) != answers.asked:
             error = f"{len(answers.payloads)}/{answers.asked} nodes reported success"
-        ring = Ring(
+        ring = PoolKeyringResult(
             wan=pool.name == "wan",
             datacenter=datacenter,
             segment="",
@@ -109,7 +109,7 @@ class KeyringOperation(ServerRequest[list[Ring]], frozen=True, tag="Internal.Key
         )
         return [ring]
 
-    async def _query_datacenter(self, server: ServerContext, datacenter: str) -> list[Ring]:
+    async def _query_datacenter(self, server: ServerContext, datacenter: str) -> list[PoolKeyringResult]:
         there = msgspec.structs.replace(self, here_only=True, options=DEFAULT)
         options = msgspec.structs.replace(self.options, datacenter=datacenter)
         try:
@@ -123,7 +123,7 @@ class KeyringOperation(ServerRequest[list[Ring]], frozen=True, tag="Internal.Key
             raise
 
 
-def _format_errors(rings: list[Ring]) -> str:
+def _format_errors(rings: list[PoolKeyringResult]) -> str:
     """Format the pools' errors as Consul does (go-multierror), or return "" if there are none."""
     errors = []
     for ring in rings:

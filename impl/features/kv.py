@@ -382,7 +382,7 @@ def to_entry(pair: Pair) -> Entry:
     )
 
 
-async def _handle(exchange: Exchange) -> Response:
+async def _handle_kv_request(exchange: Exchange) -> Response:
     key = parse_key(exchange.path)
     if exchange.method == "GET":
         return await _get(exchange, key)
@@ -454,6 +454,6 @@ FEATURE = Feature(
     tables=(PAIRS, TOMBSTONES, LOCKS),
     queries=(Get, List, ListKeys),
     commands=(Set, CompareAndSet, Delete, CompareAndDelete, DeleteTree, Acquire, Release, ReapTombstones),
-    routes={"/v1/kv/": Route(("GET", "PUT", "DELETE"), _handle)},
+    routes={"/v1/kv/": Route(("GET", "PUT", "DELETE"), _handle_kv_request)},
     duties=(reap_tombstones,),
 )

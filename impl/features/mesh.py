@@ -103,7 +103,7 @@ class CreateRoot(LeaderRequest[bool], frozen=True, tag="ConnectCA.Make"):
         return done
 
 
-class Roots(Query[Root | None], frozen=True, tag="ConnectCA.Roots"):
+class GetRootCertificate(Query[Root | None], frozen=True, tag="ConnectCA.Roots"):
     def answer(self, store: Store) -> tuple[int, Root | None]:
         return store[ROOTS].index, store[ROOTS].get("")
 
@@ -112,10 +112,10 @@ async def _get_roots(exchange: Exchange) -> Response:
     config = exchange.agent.config
     if not config.connect:
         raise HttpError(500, NO_CONNECT)
-    reply = await exchange.request(Roots())
+    reply = await exchange.request(GetRootCertificate())
     if reply.result is None:
         await exchange.request(CreateRoot(config.connect_cluster_id or exchange.agent.new_id()), at_once=True)
-        reply = await exchange.request(Roots())
+        reply = await exchange.request(GetRootCertificate())
     root = reply.result
     assert root is not None
     shown = _root_json(root, reply.index)
@@ -150,7 +150,7 @@ def _root_json(root: Root, index: int) -> dict[str, Any]:
     }
 
 
-async def _list_no_gateways(exchange: Exchange) -> Response:
+async def _respond_with_no_gateways(exchange: Exchange) -> Response:
     reply = await exchange.request(ConfigEntries())
     return exchange.json(reply.result, *query_headers(reply))
 
@@ -166,7 +166,7 @@ async def _refuse_peering(exchange: Exchange) -> Response:
 FEATURE = Feature(
     tables=(ROOTS,),
     commands=(PutRoot,),
-    queries=(ConfigEntries, Roots, CreateRoot),
+    queries=(ConfigEntries, GetRootCertificate, CreateRoot),
     routes={
         "/v1/config/": Route(("GET", "DELETE"), _handle_config_entry),
         "/v1/config": Route(("PUT",), _refuse_connect),
@@ -178,8 +178,8 @@ FEATURE = Feature(
         "/v1/connect/intentions": Route(("GET", "POST"), _refuse_connect),
         "/v1/connect/intentions/": Route(("GET", "PUT", "DELETE"), _refuse_connect),
         "/v1/discovery-chain/": Route(("GET", "POST"), _refuse_connect),
-        "/v1/catalog/gateway-services/": Route(("GET",), _list_no_gateways),
-        "/v1/health/ingress/": Route(("GET",), _list_no_gateways),
+        "/v1/catalog/gateway-services/": Route(("GET",), _respond_with_no_gateways),
+        "/v1/health/ingress/": Route(("GET",), _respond_with_no_gateways),
         "/v1/peering/token": Route(("POST",), _refuse_peering),
         "/v1/peering/establish": Route(("POST",), _refuse_peering),
         "/v1/peering/": Route(("GET", "DELETE"), _refuse_peering),

@@ -19,7 +19,7 @@ from splitbrain.impl.state import Query, Schema, Store
 Item = TypeVar("Item")
 
 BATCH_SIZE = 1000
-"""How many nodes one `Distances` query covers. That takes a server about a millisecond."""
+"""How many nodes one `GetDistances` query covers. That takes a server about a millisecond."""
 
 
 PLACES = Schema("coordinates", NodeCoordinate, lambda place: place.node.lower())
@@ -40,7 +40,7 @@ def distances_from(store: Store, near: str, nodes: Sequence[str]) -> list[float]
     ]
 
 
-class Distances(Query[list[float]], frozen=True, tag="Coordinate.Distances"):
+class GetDistances(Query[list[float]], frozen=True, tag="Coordinate.Distances"):
     """A query for the distances from the node `near` to each of `nodes`."""
 
     near: str
@@ -65,6 +65,6 @@ async def sort_by_distance(
     away: dict[str, float] = {}
     for start in range(0, len(nodes), BATCH_SIZE):
         some = nodes[start : start + BATCH_SIZE]
-        found = (await exchange.request(Distances(near, some), at_once=True)).result
+        found = (await exchange.request(GetDistances(near, some), at_once=True)).result
         away |= zip(some, found, strict=False)
     return sorted(items, key=lambda item: away.get(node_of(item), inf))

@@ -63,7 +63,7 @@ STAMPS = frozenset(("create_index", "modify_index", "index"))
 """The names of the row fields that hold a Raft index."""
 
 
-class Part(msgspec.Struct, frozen=True, array_like=True):
+class RestorePart(msgspec.Struct, frozen=True, array_like=True):
     """One piece of an uploaded snapshot. The pieces are stored until `Restore` joins them."""
 
     restore: str
@@ -72,7 +72,7 @@ class Part(msgspec.Struct, frozen=True, array_like=True):
     data: bytes
 
 
-PARTS = Schema("snapshot-parts", Part, lambda part: f"{part.restore}/{part.number:08}", watched=False)
+PARTS = Schema("snapshot-parts", RestorePart, lambda part: f"{part.restore}/{part.number:08}", watched=False)
 
 
 # --- Saving a snapshot
@@ -94,7 +94,7 @@ async def _take_snapshot(server: ServerContext) -> SavedSnapshot:
     return SavedSnapshot(await pack(meta, view.encode_chunks()), index, contact_ms)
 
 
-class Take(LeaderRequest[SavedSnapshot], frozen=True, tag="Snapshot.Save"):
+class TakeSnapshot(LeaderRequest[SavedSnapshot], frozen=True, tag="Snapshot.Save"):
     """A request for a consistent snapshot, which includes every write acknowledged before it."""
 
     answer_bytes_max: ClassVar[int] = TAKEN_BYTES_MAX
@@ -104,7 +104,7 @@ class Take(LeaderRequest[SavedSnapshot], frozen=True, tag="Snapshot.Save"):
         return await _take_snapshot(server)
 
 
-class TakeStale(ServerRequest[SavedSnapshot], frozen=True, tag="Snapshot.SaveStale"):
+class TakeStaleSnapshot(ServerRequest[SavedSnapshot], frozen=True, tag="Snapshot.SaveStale"):
     """A request for a possibly stale snapshot, which any server can handle without a leader."""
 
     answer_bytes_max: ClassVar[int] = TAKEN_BYTES_MAX
@@ -123,17 +123,17 @@ class CheckRestore(LeaderRequest[bool], frozen=True, tag="Snapshot.Expect"):
         return True
 
 
-class Stage(Command[bool], frozen=True, tag="stage-snapshot"):
+class StageRestorePart(Command[bool], frozen=True, tag="stage-snapshot"):
     """A command that stages one part of a restore. Always returns True."""
 
-    part: Part
+    part: RestorePart
 
     def apply(self, store: Store, index: int) -> bool:
         store[PARTS].put(index, self.part)
         return True
 
 
-class Discard(Command[bool], frozen=True, tag="discard-snapshot"):
+class DiscardRestoreParts(Command[bool], frozen=True, tag="discard-snapshot"):
     """A command that removes the staged parts of an abandoned restore. Always returns True."""
 
     restore: str
@@ -200,9 +200,9 @@ class Restore(LongCommand[str], frozen=True, tag="restore-snapshot"):
         return ""
 
 
-def _refuse_too_deep(table: str, rows: Sequence[Any]) -> None:
+def _check_nesting_depth(table: str, rows: Sequence[Any]) -> None:
     """Raise GarbledSnapshot if a service or check is nested deeper than the catalog allows."""
-    if table in (catalog.SERVICES.name, catalog.CHECKS.name) and any(map(catalog.is_too_deep, rows)):
+    if table in (catalog.SERVICES.name, catalog.CHECKS.name) and any(map(catalog.is_nested_too_deeply, rows)):
         raise GarbledSnapshot(catalog.TOO_DEEP)
 
 
@@ -213,7 +213,7 @@ def _decode_state(schemas: Sequence[Schema[Any]], state: bytes, ready: _Prepared
         schema.name: [name for name in schema.row.__struct_fields__ if name in STAMPS] for schema in schemas
     }
     for chunk in read_snapshot(schemas, state)[1]:
-        _refuse_too_deep(chunk.table, chunk.rows)
+        _check_nesting_depth(chunk.table, chunk.rows)
         for name in stamps[chunk.table]:
             # The rows are not shared yet, so mutate them. Avoid a Python loop: there may be a million.
             deque(map(force_setattr, chunk.rows, repeat(name), repeat(ready.index)), maxlen=0)
@@ -261,7 +261,7 @@ async def discard_abandoned_parts(leader: Leader) -> None:
         since_ns = {one: since_ns.get(one, now_ns) for one in parts.items()}
         for (restore, _), at_ns in since_ns.items():
             if now_ns - at_ns >= ABANDONED_NS:
-                await leader.apply(Discard(restore))
+                await leader.apply(DiscardRestoreParts(restore))
         await leader.clock.sleep(POLL_NS)
 
 
@@ -270,7 +270,7 @@ async def discard_abandoned_parts(leader: Leader) -> None:
 
 async def _save(exchange: Exchange) -> Response:
     stale = "stale" in exchange.parameters
-    taken = (await exchange.request(TakeStale() if stale else Take(), at_once=True)).result
+    taken = (await exchange.request(TakeStaleSnapshot() if stale else TakeSnapshot(), at_once=True)).result
     headers = query_headers(Reply(taken, taken.index, True, taken.last_contact_ms))
     return Response(200, ((b"content-type", b"application/x-gzip"), *headers), taken.archive)
 
@@ -293,7 +293,7 @@ async def restore(
     try:
         _, state = await unpack(archive)
         for chunk in read_snapshot([schema for schema in tables if schema is not PARTS], state)[1]:
-            _refuse_too_deep(chunk.table, chunk.rows)
+            _check_nesting_depth(chunk.table, chunk.rows)
             await asyncio.sleep(0)  # yield to the event loop
     except (BrokenArchive, GarbledSnapshot) as error:
         raise RequestFailed(f"failed to read snapshot file: {error}") from error
@@ -301,7 +301,7 @@ async def restore(
     try:
         for first in range(0, len(parts), PARTS_AT_ONCE):
             some = enumerate(parts[first : first + PARTS_AT_ONCE], first)
-            await asyncio.gather(*(apply(Stage(Part(id_, *one))) for one in some))
+            await asyncio.gather(*(apply(StageRestorePart(RestorePart(id_, *one))) for one in some))
     except RequestFailed as error:
         raise RequestFailed(f"nothing is restored: {error}") from error
     failure = await apply(Restore(id_, len(parts)))
@@ -309,14 +309,14 @@ async def restore(
         raise RequestFailed(f"nothing is restored: {failure}")
 
 
-async def _handle(exchange: Exchange) -> Response:
+async def _handle_snapshot_request(exchange: Exchange) -> Response:
     return await (_save if exchange.method == "GET" else _restore)(exchange)
 
 
 FEATURE = Feature(
     tables=(PARTS,),
-    queries=(Take, TakeStale, CheckRestore),
-    commands=(Stage, Discard, Restore),
-    routes={"/v1/snapshot": Route(("GET", "PUT"), _handle)},
+    queries=(TakeSnapshot, TakeStaleSnapshot, CheckRestore),
+    commands=(StageRestorePart, DiscardRestoreParts, Restore),
+    routes={"/v1/snapshot": Route(("GET", "PUT"), _handle_snapshot_request)},
     duties=(discard_abandoned_parts,),
 )

@@ -12,7 +12,7 @@ from splitbrain.impl.net.addresses import host_port
 from splitbrain.impl.requests import ServerContext, ServerRequest
 
 
-class Leader(ServerRequest[str], frozen=True, tag="Status.Leader"):
+class GetLeaderAddress(ServerRequest[str], frozen=True, tag="Status.Leader"):
     """A request for the leader's server address as "ip:port". The result is "" if no leader is known."""
 
     async def answer(self, server: ServerContext) -> str:
@@ -21,7 +21,7 @@ class Leader(ServerRequest[str], frozen=True, tag="Status.Leader"):
         return "" if address is None else host_port(*address)
 
 
-class Peers(ServerRequest[list[str]], frozen=True, tag="Status.Peers"):
+class ListPeerAddresses(ServerRequest[list[str]], frozen=True, tag="Status.Peers"):
     """A request for the server addresses of the Raft peers."""
 
     async def answer(self, server: ServerContext) -> list[str]:
@@ -29,15 +29,15 @@ class Peers(ServerRequest[list[str]], frozen=True, tag="Status.Peers"):
 
 
 async def _get_leader(exchange: Exchange) -> Response:
-    return exchange.json((await exchange.request(Leader())).result)
+    return exchange.json((await exchange.request(GetLeaderAddress())).result)
 
 
 async def _list_peers(exchange: Exchange) -> Response:
-    return exchange.json((await exchange.request(Peers())).result)
+    return exchange.json((await exchange.request(ListPeerAddresses())).result)
 
 
 FEATURE = Feature(
-    queries=(Leader, Peers),
+    queries=(GetLeaderAddress, ListPeerAddresses),
     routes={
         "/v1/status/leader": Route(("GET",), _get_leader),
         "/v1/status/peers": Route(("GET",), _list_peers),

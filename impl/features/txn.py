@@ -112,7 +112,7 @@ class Transaction(Command[Outcome], frozen=True, tag="txn"):
 
     def validation_error(self) -> str:
         rows = [row for one in self.operations for row in (one.service, one.check) if row is not None]
-        return catalog.TOO_DEEP if any(map(catalog.is_too_deep, rows)) else ""
+        return catalog.TOO_DEEP if any(map(catalog.is_nested_too_deeply, rows)) else ""
 
     def apply(self, store: Store, index: int) -> Outcome:
         store.begin()
@@ -383,7 +383,7 @@ class _ErrorJson(msgspec.Struct, frozen=True, rename="pascal"):
     what: str
 
 
-async def _handle(exchange: Exchange) -> Response:
+async def _handle_txn_request(exchange: Exchange) -> Response:
     operations, failures = _parse_operations(exchange, await _read_body(exchange))
     if failures:
         return _outcome_response(exchange, Outcome(failures=failures))
@@ -490,4 +490,6 @@ def _parse_error(why: object) -> HttpError:
     return HttpError(400, f"Failed to parse body: {why}")
 
 
-FEATURE = Feature(queries=(Read,), commands=(Transaction,), routes={"/v1/txn": Route(("PUT",), _handle)})
+FEATURE = Feature(
+    queries=(Read,), commands=(Transaction,), routes={"/v1/txn": Route(("PUT",), _handle_txn_request)}
+)

@@ -33,7 +33,7 @@ class Usage(msgspec.Struct, frozen=True, rename="pascal"):
     """The number of instances, excluding the `consul` service and the service mesh's proxies and gateways."""
 
 
-class Count(Query[Usage], frozen=True, tag="Operator.Usage"):
+class CountLocalUsage(Query[Usage], frozen=True, tag="Operator.Usage"):
     def answer(self, store: Store) -> tuple[int, Usage]:
         index = get_version(store, ALL_SERVICES)
         return index, store.result_cache.get("usage", index, lambda: count_usage(store))
@@ -52,7 +52,7 @@ def count_usage(store: Store) -> Usage:
     return Usage(len(names), len(store[SERVICES]), mesh, ordinary)
 
 
-class CountAll(ServerRequest[dict[str, Usage]], frozen=True, tag="Operator.GlobalUsage"):
+class CountRemoteUsage(ServerRequest[dict[str, Usage]], frozen=True, tag="Operator.GlobalUsage"):
     """A request for the usage of every other datacenter. Those that do not respond are left out."""
 
     options: Options = Options()
@@ -63,18 +63,22 @@ class CountAll(ServerRequest[dict[str, Usage]], frozen=True, tag="Operator.Globa
         for datacenter in server.datacenters():
             try:
                 there = msgspec.structs.replace(self.options, datacenter=datacenter)
-                found[datacenter] = (await server.request(Count(), there)).result
+                found[datacenter] = (await server.request(CountLocalUsage(), there)).result
             except RequestFailed as error:
                 log.warning("the usage of datacenter %s is not known: %s", datacenter, error)
         return found
 
 
 async def _get_usage(exchange: Exchange) -> Response:
-    reply = await exchange.request(Count())
+    reply = await exchange.request(CountLocalUsage())
     found = {exchange.datacenter: reply.result}
     if "global" in exchange.parameters:
-        found |= (await exchange.request(CountAll(Options(token=exchange.token)), at_once=True)).result
+        found |= (
+            await exchange.request(CountRemoteUsage(Options(token=exchange.token)), at_once=True)
+        ).result
     return exchange.json({"Usage": found}, *query_headers(reply))
 
 
-FEATURE = Feature(queries=(Count, CountAll), routes={"/v1/operator/usage": Route(("GET",), _get_usage)})
+FEATURE = Feature(
+    queries=(CountLocalUsage, CountRemoteUsage), routes={"/v1/operator/usage": Route(("GET",), _get_usage)}
+)

@@ -18,7 +18,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any
 
-from splitbrain.impl.formats.versions import describe_newer
+from splitbrain.impl.formats.versions import describe_newer_version
 
 FORMAT = "proconsul"
 VERSION = 1000
@@ -128,7 +128,7 @@ async def unpack(archive: bytes) -> tuple[Mapping[str, Any], bytes]:
         )
     version = meta.get("Version")
     if isinstance(version, int) and version > VERSION:
-        raise BrokenArchive(describe_newer(version, VERSION))
+        raise BrokenArchive(describe_newer_version(version, VERSION))
     return meta, files[STATE]
 
 

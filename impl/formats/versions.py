@@ -14,11 +14,11 @@ import msgspec
 USE_NEWER = "use the newer version of proconsul"
 
 
-class _Versioned(msgspec.Struct):
+class _VersionField(msgspec.Struct):
     version: int = 1
 
 
-def describe_newer(found: int, known: int) -> str:
+def describe_newer_version(found: int, known: int) -> str:
     """Return the error message for data of format version `found`."""
     return f"format version {found} is newer, and this program knows version {known}: {USE_NEWER}"
 
@@ -35,7 +35,7 @@ def read_version(data: bytes | memoryview, decode: Callable[..., Any]) -> int:
     the damage.
     """
     try:
-        versioned: _Versioned = decode(data, type=_Versioned)
+        versioned: _VersionField = decode(data, type=_VersionField)
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
         return 1
     return versioned.version

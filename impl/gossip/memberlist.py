@@ -56,7 +56,7 @@ class _Probe:
 
 
 @dataclass(slots=True, eq=False)
-class _Relay:
+class _RelayedPing:
     """A pending ping that this node sent on behalf of another member's indirect probe."""
 
     requester: Address
@@ -67,7 +67,7 @@ class _Relay:
 
 
 @dataclass(frozen=True, slots=True)
-class _Stream:
+class _PendingStream:
     """An outgoing TCP exchange that awaits its response."""
 
     address: Address
@@ -87,8 +87,8 @@ class Memberlist(Swim):
         self._sequence = 0
         self._probe: _Probe | None = None
         self._probe_overdue = False
-        self._relays: dict[int, _Relay] = {}
-        self._streams: dict[int, _Stream] = {}
+        self._relays: dict[int, _RelayedPing] = {}
+        self._streams: dict[int, _PendingStream] = {}
         self._next_token = 0
         self._gossip_stopped_ns: int | None = None
         """When the gossip ticker was stopped for lack of broadcasts; None while it runs."""
@@ -402,7 +402,7 @@ class Memberlist(Swim):
     def _relay_ping(self, request: IndirectPing, source: Address) -> None:
         """Ping the target of another member's indirect probe, using a local sequence number."""
         sequence = self._new_sequence()
-        self._relays[sequence] = _Relay(
+        self._relays[sequence] = _RelayedPing(
             requester=_reply_address(request, source),
             requester_name=request.source_node,
             sequence=request.sequence,
@@ -564,7 +564,7 @@ class Memberlist(Swim):
         done: Callable[[str], None],
     ) -> None:
         self._next_token += 1
-        self._streams[self._next_token] = _Stream(address, reply, done)
+        self._streams[self._next_token] = _PendingStream(address, reply, done)
         self._effects.append(OpenStream(self._next_token, address, request, timeout_ns))
 
 

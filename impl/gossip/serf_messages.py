@@ -26,7 +26,7 @@ _NODES_MAX = 65_536
 _RELAY = 9
 
 
-class _Kind(IntEnum):
+class _MessageType(IntEnum):
     LEAVE = 0
     JOIN = 1
     PUSH_PULL = 2
@@ -91,9 +91,11 @@ def encode(message: Message) -> bytes:
     match message:
         case LeaveIntent():
             fields = {"LTime": message.lamport_time, "Node": message.node, "Prune": message.prune}
-            return bytes((_Kind.LEAVE,)) + wire.pack(fields)
+            return bytes((_MessageType.LEAVE,)) + wire.pack(fields)
         case JoinIntent():
-            return bytes((_Kind.JOIN,)) + wire.pack({"LTime": message.lamport_time, "Node": message.node})
+            return bytes((_MessageType.JOIN,)) + wire.pack(
+                {"LTime": message.lamport_time, "Node": message.node}
+            )
         case EventMessage():
             fields = {
                 "LTime": message.lamport_time,
@@ -101,7 +103,7 @@ def encode(message: Message) -> bytes:
                 "Payload": message.payload,
                 "CC": message.coalesce,
             }
-            return bytes((_Kind.USER_EVENT,)) + wire.pack(fields)
+            return bytes((_MessageType.USER_EVENT,)) + wire.pack(fields)
 
 
 def decode(data: bytes) -> Message | None:
@@ -109,15 +111,15 @@ def decode(data: bytes) -> Message | None:
     if not data:
         raise Malformed("empty Serf message")
     match data[0]:
-        case _Kind.LEAVE:
+        case _MessageType.LEAVE:
             fields = Fields("leave intent", wire.unpack(data[1:]))
             return LeaveIntent(
                 _read_lamport_time(fields, "LTime"), fields.name("Node"), fields.boolean("Prune")
             )
-        case _Kind.JOIN:
+        case _MessageType.JOIN:
             fields = Fields("join intent", wire.unpack(data[1:]))
             return JoinIntent(_read_lamport_time(fields, "LTime"), fields.name("Node"))
-        case _Kind.USER_EVENT:
+        case _MessageType.USER_EVENT:
             fields = Fields("user event", wire.unpack(data[1:]))
             return EventMessage(
                 _read_lamport_time(fields, "LTime"),
@@ -125,7 +127,7 @@ def decode(data: bytes) -> Message | None:
                 fields.octets("Payload", wire.PACKET_BYTES_MAX),
                 fields.boolean("CC"),
             )
-        case kind if _Kind.USER_EVENT < kind <= _RELAY:
+        case kind if _MessageType.USER_EVENT < kind <= _RELAY:
             return None
         case kind:
             raise Malformed(f"Serf message type {kind}")
@@ -147,12 +149,12 @@ def encode_state(state: UserState) -> bytes:
         ],
         "QueryLTime": state.query_time,
     }
-    return bytes((_Kind.PUSH_PULL,)) + wire.pack(fields)
+    return bytes((_MessageType.PUSH_PULL,)) + wire.pack(fields)
 
 
 def decode_state(data: bytes) -> UserState:
     """Decode the user state of a push/pull. Raises `Malformed`."""
-    if data[:1] != bytes((_Kind.PUSH_PULL,)):
+    if data[:1] != bytes((_MessageType.PUSH_PULL,)):
         raise Malformed("user state is not Serf's push/pull")
     fields = Fields("Serf push/pull", wire.unpack(data[1:], _NODES_MAX))
     times = fields.raw("StatusLTimes") or {}

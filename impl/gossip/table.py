@@ -75,7 +75,7 @@ class Node:
         return cached
 
 
-class Table:
+class NodeTable:
     """All known nodes, including the local one."""
 
     def __init__(self, random: random.Random, gossip_to_the_dead_ns: int, tombstone_timeout_ns: int) -> None:

@@ -23,7 +23,7 @@ class Timer:
         self.callback = None
 
 
-class Timers:
+class TimerHeap:
     """A heap of timers. Cancelled timers are removed lazily, when they reach the top."""
 
     def __init__(self) -> None:

@@ -320,7 +320,7 @@ MSGPACK_ERRORS = (ValueError, TypeError, OverflowError, RecursionError, msgpack.
 
 def decode_compressed(value: object, size_max: int) -> bytes:
     """Return the decompressed content of a compress message. Raises `Malformed`."""
-    fields = Fields("compress", value)
+    fields = FieldReader("compress", value)
     algorithm = fields.integer("Algo", 0xFF)
     if algorithm != 0:
         raise Malformed(f"compress: algorithm {algorithm} is not known, only LZW (0)")
@@ -356,7 +356,7 @@ def _decode_message(data: bytes) -> PacketMessage:
 
 
 def decode_ping(value: object) -> Ping:
-    fields = Fields("ping", value)
+    fields = FieldReader("ping", value)
     return Ping(
         sequence=fields.integer("SeqNo", 0xFFFF_FFFF),
         node=fields.text("Node"),
@@ -367,7 +367,7 @@ def decode_ping(value: object) -> Ping:
 
 
 def _decode_indirect_ping(value: object) -> IndirectPing:
-    fields = Fields("indirect ping", value)
+    fields = FieldReader("indirect ping", value)
     return IndirectPing(
         sequence=fields.integer("SeqNo", 0xFFFF_FFFF),
         target=fields.address("Target"),
@@ -381,26 +381,26 @@ def _decode_indirect_ping(value: object) -> IndirectPing:
 
 
 def decode_ack(value: object) -> Ack:
-    fields = Fields("ack", value)
+    fields = FieldReader("ack", value)
     return Ack(fields.integer("SeqNo", 0xFFFF_FFFF), fields.octets("Payload", PACKET_BYTES_MAX))
 
 
 def _decode_nack(value: object) -> Nack:
-    return Nack(Fields("nack", value).integer("SeqNo", 0xFFFF_FFFF))
+    return Nack(FieldReader("nack", value).integer("SeqNo", 0xFFFF_FFFF))
 
 
 def _decode_suspect(value: object) -> Suspect:
-    fields = Fields("suspect", value)
+    fields = FieldReader("suspect", value)
     return Suspect(fields.integer("Incarnation", 0xFFFF_FFFF), fields.name("Node"), fields.text("From"))
 
 
 def _decode_dead(value: object) -> Dead:
-    fields = Fields("dead", value)
+    fields = FieldReader("dead", value)
     return Dead(fields.integer("Incarnation", 0xFFFF_FFFF), fields.name("Node"), fields.text("From"))
 
 
 def _decode_alive(value: object) -> Alive:
-    fields = Fields("alive", value)
+    fields = FieldReader("alive", value)
     return Alive(
         incarnation=fields.integer("Incarnation", 0xFFFF_FFFF),
         node=fields.name("Node"),
@@ -418,7 +418,7 @@ def decode_node_state(data: bytes) -> NodeState:
 
 
 def _decode_node_state(data: bytes) -> NodeState:
-    fields = Fields("push/pull node", unpack(data))
+    fields = FieldReader("push/pull node", unpack(data))
     return NodeState(
         name=fields.name("Name"),
         address=fields.address("Addr"),
@@ -434,7 +434,7 @@ _decode_node_state_cached = lru_cache(NODE_CACHE_SIZE)(_decode_node_state)
 
 
 def decode_error(value: object) -> ErrorReply:
-    return ErrorReply(Fields("error", value).text("Error"))
+    return ErrorReply(FieldReader("error", value).text("Error"))
 
 
 _PACKET_DECODERS: Mapping[int, Callable[[object], PacketMessage]] = {
@@ -448,7 +448,7 @@ _PACKET_DECODERS: Mapping[int, Callable[[object], PacketMessage]] = {
 }
 
 
-class Fields:
+class FieldReader:
     """A validating reader of a decoded map. Its methods raise `Malformed` with the message and field name."""
 
     def __init__(self, message: str, value: object) -> None:

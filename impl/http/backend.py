@@ -13,7 +13,7 @@ from splitbrain.impl.records import Check, CheckSpec, Event, Service
 from splitbrain.impl.requests import Options, Reply, Request
 from splitbrain.impl.state import Schema
 from splitbrain.impl.telemetry.samples import Samples
-from splitbrain.impl.tls.settings import Contexts
+from splitbrain.impl.tls.settings import TlsContexts
 
 Result = TypeVar("Result")
 
@@ -85,7 +85,7 @@ class Agent(Protocol):
         ...
 
     @property
-    def tls(self) -> Contexts: ...
+    def tls(self) -> TlsContexts: ...
 
     @property
     def local(self) -> LocalState: ...

@@ -156,10 +156,10 @@ class _Parser:
 def _make_comparison(
     path: tuple[str, ...], asked: Callable[[Any, str], bool], value: str, negated: bool
 ) -> Predicate:
-    return lambda item: asked(_select(item, path), value) is not negated
+    return lambda item: asked(_select_field(item, path), value) is not negated
 
 
-def _select(item: Any, path: tuple[str, ...]) -> Any:
+def _select_field(item: Any, path: tuple[str, ...]) -> Any:
     """Return the value at a selector's path in a JSON object. Raises HttpError 400 for an unknown field."""
     of = ""
     for name in path:

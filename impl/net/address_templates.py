@@ -63,8 +63,8 @@ _INTERFACE_FLAGS = {
     "multicast": interfaces.MULTICAST,
 }
 _ADDRESS_FLAGS: dict[str, Callable[[Interface], bool]] = {
-    "forwardable": lambda one: not _is_within(one, _NOT_FORWARDABLE),
-    "global unicast": lambda one: not _is_within(one, "127.0.0.0/8 169.254.0.0/16 ::/127 fe80::/10"),
+    "forwardable": lambda one: not _is_in_networks(one, _NOT_FORWARDABLE),
+    "global unicast": lambda one: not _is_in_networks(one, "127.0.0.0/8 169.254.0.0/16 ::/127 fe80::/10"),
     "link-local unicast": lambda one: one.address.ip.is_link_local,
     "loopback": lambda one: one.address.ip.is_loopback,
     "unspecified": lambda one: one.address.ip.is_unspecified,
@@ -85,7 +85,7 @@ _SORT_KEYS: dict[str, Callable[[Interface], Any]] = {
     "default": lambda one: not one.is_default,
     "name": lambda one: one.name,
     "port": lambda one: 0,
-    "private": lambda one: not _is_within(one, _RFCS["6890"]),
+    "private": lambda one: not _is_in_networks(one, _RFCS["6890"]),
     "size": lambda one: one.address.network.prefixlen,
     "type": lambda one: one.address.version,
 }
@@ -102,20 +102,20 @@ def expand(text: str, machine: Sequence[Interface] | None = None) -> str:
     if len(text) > _LENGTH_MAX:
         raise ValueError(f"a template has at most {_LENGTH_MAX} characters")
     try:
-        found = interfaces.read() if machine is None else machine
+        found = interfaces.list_interfaces() if machine is None else machine
     except OSError as error:
         raise ValueError(f"the addresses of this machine cannot be listed: {error}") from None
 
     def replace(template: re.Match[str]) -> str:
         try:
-            return _evaluate(template[1], list(found))
+            return _evaluate_pipeline(template[1], list(found))
         except ValueError as error:
             raise ValueError(f"{template[0]} is not a supported address template: {error}") from None
 
     return _TEMPLATE.sub(replace, text)
 
 
-def _evaluate(pipeline: str, found: list[Interface]) -> str:
+def _evaluate_pipeline(pipeline: str, found: list[Interface]) -> str:
     steps: list[list[str]] = [[]]
     for token in _TOKEN.findall(pipeline):
         if token == "|":
@@ -126,7 +126,7 @@ def _evaluate(pipeline: str, found: list[Interface]) -> str:
         return " ".join(str(one.address.ip) for one in addresses)
     found = _evaluate_source(steps[0], found)
     for step in steps[1:-1]:
-        found = _filter(step, found)
+        found = _filter_interfaces(step, found)
     match steps[-1]:
         case ["attr", name]:
             return "".join(map(_look_up(_ATTRIBUTES, name), found[:1]))
@@ -143,15 +143,15 @@ def _evaluate_shortcut(step: list[str], found: list[Interface]) -> list[Interfac
         case ["GetPublicIP"]:
             return _evaluate_source(["GetPublicInterfaces"], found)[:1]
         case ["GetPrivateIPs"]:
-            private = _filter(["include", "rfc", "6890"], _sort("type,size", found))
-            return _filter(["include", "flags", "forwardable"], private)
+            private = _filter_interfaces(["include", "rfc", "6890"], _sort_interfaces("type,size", found))
+            return _filter_interfaces(["include", "flags", "forwardable"], private)
         case ["GetPublicIPs"]:
-            return _filter(["exclude", "rfc", "6890"], _sort("type,size", found))
+            return _filter_interfaces(["exclude", "rfc", "6890"], _sort_interfaces("type,size", found))
         case ["GetInterfaceIPs", name]:
-            return _filter(["include", "name", name], _sort("type,size", found))
+            return _filter_interfaces(["include", "name", name], _sort_interfaces("type,size", found))
         case ["GetInterfaceIP", name]:
-            named = _filter(["include", "name", name], _sort("type,size", found))
-            return (_filter(["include", "flags", "forwardable"], named) or named)[:1]
+            named = _filter_interfaces(["include", "name", name], _sort_interfaces("type,size", found))
+            return (_filter_interfaces(["include", "flags", "forwardable"], named) or named)[:1]
     return None
 
 
@@ -164,18 +164,18 @@ def _evaluate_source(step: list[str], found: list[Interface]) -> list[Interface]
         case ["GetPrivateInterfaces" | "GetPublicInterfaces" as name]:
             usable = [one for one in found if one.flags & interfaces.UP and _has_flags(one, "forwardable")]
             verb = "include" if name == "GetPrivateInterfaces" else "exclude"
-            return _filter([verb, "rfc", "6890"], _sort("default,type,size", usable))
+            return _filter_interfaces([verb, "rfc", "6890"], _sort_interfaces("default,type,size", usable))
     raise ValueError("it must begin with a function such as GetPrivateIP or GetAllInterfaces")
 
 
-def _filter(step: list[str], found: list[Interface]) -> list[Interface]:
+def _filter_interfaces(step: list[str], found: list[Interface]) -> list[Interface]:
     match step:
         case ["include" | "exclude" as verb, selector, wanted]:
             return [
                 one for one in found if _is_selected(one, selector.lower(), wanted) == (verb == "include")
             ]
         case ["sort", keys]:
-            return _sort(keys, found)
+            return _sort_interfaces(keys, found)
         case ["unique", name]:
             values = list(map(_look_up(_ATTRIBUTES, name), found))
             return [one for at, one in enumerate(found) if at == 0 or values[at] != values[at - 1]]
@@ -197,9 +197,9 @@ def _is_selected(one: Interface, selector: str, wanted: str) -> bool:
         case "flag" | "flags":
             return _has_flags(one, wanted)
         case "network":
-            return _is_within(one, wanted.replace("|", " "))
+            return _is_in_networks(one, wanted.replace("|", " "))
         case "rfc" | "rfcs":
-            return _is_within(one, " ".join(_look_up(_RFCS, number) for number in wanted.split("|")))
+            return _is_in_networks(one, " ".join(_look_up(_RFCS, number) for number in wanted.split("|")))
         case "size":
             return one.address.network.prefixlen == int(wanted)
         case "type":
@@ -224,11 +224,11 @@ def _has_flags(one: Interface, wanted: str) -> bool:
     return any(_ADDRESS_FLAGS[name](one) for name in names if name in _ADDRESS_FLAGS)
 
 
-def _is_within(one: Interface, networks: str) -> bool:
+def _is_in_networks(one: Interface, networks: str) -> bool:
     return any(one.address.ip in ipaddress.ip_network(network, strict=False) for network in networks.split())
 
 
-def _sort(keys: str, found: list[Interface]) -> list[Interface]:
+def _sort_interfaces(keys: str, found: list[Interface]) -> list[Interface]:
     def compare(first: Interface, second: Interface) -> int:
         for key in map(str.strip, keys.split(",")):
             name = key.lstrip("+-").lower()

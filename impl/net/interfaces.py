@@ -33,7 +33,7 @@ class Interface(NamedTuple):
     """Whether the default route leaves through the interface."""
 
 
-def read() -> list[Interface]:
+def list_interfaces() -> list[Interface]:
     """Return all addresses, by interface. Raises OSError.
 
     Link-local IPv6 addresses are left out, because they cannot be bound without a zone.

@@ -33,7 +33,7 @@ from splitbrain.impl.server.agent_tokens import AgentTokens
 from splitbrain.impl.server.bootstrap import Bootstrapper
 from splitbrain.impl.server.driver import Driver
 from splitbrain.impl.server.guard import AclGuard
-from splitbrain.impl.server.joining import join_configured, resolve_addresses
+from splitbrain.impl.server.joining import join_configured_addresses, resolve_addresses
 from splitbrain.impl.server.keyring import PoolKeys
 from splitbrain.impl.server.leadership import Leadership
 from splitbrain.impl.server.links import RaftLinks
@@ -56,7 +56,7 @@ from splitbrain.impl.server.wan import WanPool
 from splitbrain.impl.state import StateMachine
 from splitbrain.impl.storage import Storage
 from splitbrain.impl.telemetry.samples import Samples
-from splitbrain.impl.tls.settings import Contexts
+from splitbrain.impl.tls.settings import TlsContexts
 
 Result = TypeVar("Result")
 
@@ -97,7 +97,7 @@ class Agent:
         # draw. Removing work from a simulated run then leaves its elections unchanged.
         self._election_random = Random(ports.random.getrandbits(64))
         self._servers = ServerList(ports.random)
-        self.tls = Contexts(config.tls)
+        self.tls = TlsContexts(config.tls)
         """The current TLS contexts. A reload replaces them."""
         network = RpcNetwork(ports.network, lambda: self.tls, self._datacenter_of, config.dns.domain)
         to_servers = replace(ports, network=network)
@@ -475,7 +475,7 @@ class Agent:
 
     async def _join_configured(self) -> None:
         config = self.config
-        await join_configured(
+        await join_configured_addresses(
             self._pool,
             self._ports.clock,
             config.start_join,

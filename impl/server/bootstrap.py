@@ -54,7 +54,7 @@ class Ballot(msgspec.Struct, frozen=True, order=True, array_like=True):
     server: str = ""
 
 
-class Accepted(msgspec.Struct, frozen=True):
+class AcceptedProposal(msgspec.Struct, frozen=True):
     ballot: Ballot
     configuration: Configuration
 
@@ -64,7 +64,7 @@ class PaxosState(msgspec.Struct, frozen=True):
 
     promised: Ballot = Ballot()
     """The highest ballot promised. Lower ballots are rejected."""
-    accepted: Accepted | None = None
+    accepted: AcceptedProposal | None = None
     founded: Configuration | None = None
     """The decided configuration, once it is known."""
 
@@ -106,7 +106,7 @@ class Accept(ServerRequest[bool], frozen=True, tag="Founding.Accept"):
         return (
             await _bootstrapper_of(server)
             .require_id(self.server)
-            .accept(Accepted(self.ballot, self.configuration))
+            .accept(AcceptedProposal(self.ballot, self.configuration))
         )
 
 
@@ -176,7 +176,7 @@ class Bootstrapper:
                 await self._save_ledger(msgspec.structs.replace(self._ledger, promised=ballot))
             return PromiseResponse(self._ledger, self.has_cluster)
 
-    async def accept(self, accepted: Accepted) -> bool:
+    async def accept(self, accepted: AcceptedProposal) -> bool:
         async with self._write_lock:
             if accepted.ballot < self._ledger.promised or not self._is_within_step_limit(accepted.ballot):
                 return False

@@ -70,7 +70,7 @@ PROPOSAL_DELAY_NS_MAX = 50_000_000
 log = logging.getLogger("agent.raft")
 
 
-def until_snapshot_turn_ns(server: str, configuration: Configuration, wall_ns: int) -> int:
+def time_until_snapshot_turn_ns(server: str, configuration: Configuration, wall_ns: int) -> int:
     """Return the time until this server's turn to snapshot a large state.
 
     Servers take turns, because a snapshot of a million rows stalls a server for about as long as the leader's
@@ -581,7 +581,9 @@ class Driver:
             if entries >= threshold or self._applied_bytes > max(SNAPSHOT_BYTES, self._snapshot_bytes):
                 if sum(map(len, self.machine.store.tables)) >= LARGE_STATE_ROWS:
                     await self._clock.sleep(
-                        until_snapshot_turn_ns(self.core.id, self.core.configuration, self._clock.wall_ns())
+                        time_until_snapshot_turn_ns(
+                            self.core.id, self.core.configuration, self._clock.wall_ns()
+                        )
                     )
                 await self.take_snapshot()
 

@@ -16,7 +16,7 @@ FIRST_RETRY_NS = 200_000_000
 """The first delay between join attempts. It doubles after each attempt."""
 
 
-async def join_configured(
+async def join_configured_addresses(
     pool: Pool,
     clock: Clock,
     once: Sequence[str],

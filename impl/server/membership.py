@@ -16,7 +16,7 @@ from typing import Literal
 from uuid import UUID
 
 from splitbrain.impl.config import AgentConfig
-from splitbrain.impl.features.cluster import AssignClusterId, Autopilot, Configure, get_cluster
+from splitbrain.impl.features.cluster import AssignClusterId, Autopilot, ConfigureAutopilot, get_cluster
 from splitbrain.impl.features.feature import Leader
 from splitbrain.impl.features.server_tags import ServerInfo, server_info
 from splitbrain.impl.gossip import Member
@@ -134,7 +134,9 @@ class Membership:
         await self._bootstrapper.resume()
         while expect and not self._bootstrapper.has_cluster and not self._bootstrapper.is_waiting_to_be_added:
             # Servers without `bootstrap_expect` wait to be added.
-            servers = sorted((one for one in self._servers_with_status("alive") if one.expect), key=_by_id)
+            servers = sorted(
+                (one for one in self._servers_with_status("alive") if one.expect), key=_id_sort_key
+            )
             if len(servers) < expect:
                 await self._wait_for_change(RECONCILE_INTERVAL_NS)
                 continue
@@ -169,7 +171,7 @@ class Membership:
             autopilot = Autopilot(*(getattr(self._config, name) for name in Autopilot.__struct_fields__))
             # `AssignClusterId` sets the stabilization time.
             if autopilot != Autopilot(server_stabilization_ns=autopilot.server_stabilization_ns):
-                await leader.apply(Configure(autopilot, modify_index=0))
+                await leader.apply(ConfigureAutopilot(autopilot, modify_index=0))
         if forced or not get_cluster(leader.store).id:
             name = str(UUID(int=self._ports.random.getrandbits(128), version=4))
             # A lost server may return with entries that the recovery discarded. A new id keeps it out.
@@ -332,7 +334,7 @@ class Membership:
             return ()
 
 
-def _by_id(server: ServerInfo) -> str:
+def _id_sort_key(server: ServerInfo) -> str:
     return server.id
 
 

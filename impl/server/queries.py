@@ -24,7 +24,7 @@ Result = TypeVar("Result")
 Result_co = TypeVar("Result_co", covariant=True)
 
 
-class Evaluable(Protocol[Result_co]):
+class EvaluableQuery(Protocol[Result_co]):
     """A query that can be evaluated against the store, with or without an ACL filter."""
 
     def answer(self, store: Store) -> tuple[int, Result_co]: ...
@@ -52,7 +52,7 @@ class QueryExecutor:
         self._driver = driver
         self._ports = ports
 
-    async def answer(self, query: Evaluable[Result], options: Options) -> Reply[Result]:
+    async def answer(self, query: EvaluableQuery[Result], options: Options) -> Reply[Result]:
         """Evaluate a query, blocking if `options.min_index` is set.
 
         Raises NotLeader on a follower, unless the consistency mode is stale.
@@ -62,7 +62,7 @@ class QueryExecutor:
         await self._verify_consistency(options)
         return self._make_reply(*query.answer(self._driver.machine.store))
 
-    async def _answer_when_changed(self, query: Evaluable[Result], options: Options) -> Reply[Result]:
+    async def _answer_when_changed(self, query: EvaluableQuery[Result], options: Options) -> Reply[Result]:
         store = self._driver.machine.store
         longest_ns = wait_ns(options)
         longest_ns += self._ports.random.randrange(longest_ns // JITTER_FRACTION + 1)

@@ -86,7 +86,7 @@ log = logging.getLogger("agent.rpc")
 Result = TypeVar("Result")
 
 
-class _Retryable(Exception):
+class _RetryableError(Exception):
     """An attempt failed and is safe to retry. `failure` is raised if no time is left for that."""
 
     def __init__(self, text: str, code: Code = Code.NO_LEADER) -> None:
@@ -94,7 +94,7 @@ class _Retryable(Exception):
         self.failure = RequestFailed(text, code)
 
 
-class _NoResponse(_Retryable):
+class _NoResponse(_RetryableError):
     """A server did not respond, so another can be tried at once."""
 
 
@@ -173,7 +173,7 @@ class Router:
             return await self.request(request, options)
         try:
             return await self._handle_on_server(request, options, forwarded=True)
-        except _Retryable as error:
+        except _RetryableError as error:
             raise error.failure from None
 
     async def call_server(self, address: Address, inquiry: ServerRequest[Result]) -> Result:
@@ -195,12 +195,12 @@ class Router:
             try:
                 if self._driver is None:
                     if self._config.server:
-                        raise _Retryable(NO_LEADER)  # this server is still starting
+                        raise _RetryableError(NO_LEADER)  # this server is still starting
                     return await self._call_first_server(self._servers, request, left)
                 if self._is_for_other_datacenter(options):
                     return await self._forward_to_datacenter(request, left)
                 return await self._handle_on_server(request, left, forwarded=False)
-            except _Retryable as error:
+            except _RetryableError as error:
                 pause_ns = self._ports.random.randrange(hold_ns // RETRY_FRACTION + 1)
                 # A server that reports "no leader" has held the request itself, and would do so again. The
                 # cap excludes the time that a blocking query waited.
@@ -307,11 +307,11 @@ class Router:
                     await guard.authorize(request, options, store)
                 return Reply(await request.answer(self))
         except (NotLeader, ProposalRefused):
-            raise _Retryable(NO_LEADER) from None
+            raise _RetryableError(NO_LEADER) from None
         except LeadershipLost as error:
             raise RequestFailed(str(error), Code.UNKNOWN) from error
         if forwarded:
-            raise _Retryable(NO_LEADER)
+            raise _RetryableError(NO_LEADER)
         return await self._forward_to_leader(request, options, core.leader, core.term)
 
     async def _propose(self, command: Command[Result]) -> Result:
@@ -329,7 +329,7 @@ class Router:
     ) -> Reply[Result]:
         address = None if leader is None else self.address_of(leader)
         if leader is None or address is None:
-            raise _Retryable(NO_LEADER)
+            raise _RetryableError(NO_LEADER)
         if leader in self.incompatible:
             raise RequestFailed(f"the leader cannot be asked: {self.incompatible[leader]}")
         if self._forwarding_to != (leader, term, address):
@@ -370,7 +370,7 @@ class Router:
                 return await self._call_listed_server(server, servers, request, crossing)
             except _NoResponse as error:
                 why = str(error)
-            except _Retryable as error:
+            except _RetryableError as error:
                 if error.failure.code is Code.BUSY:
                     raise
                 raise error.failure from None  # the remote server has already waited for a leader
@@ -399,7 +399,7 @@ class Router:
     ) -> Reply[Result]:
         try:
             return await self._call(server.address, request, options, forwarded=False)
-        except (_Retryable, RequestFailed):
+        except (_RetryableError, RequestFailed):
             servers.mark_failed(server)
             raise
 
@@ -422,5 +422,5 @@ class Router:
             text = f"rpc error making call: {error}"
             limited = Code.RETRY_LATER if forwarded else Code.RETRY_ELSEWHERE
             if error.is_retryable or error.code is limited:
-                raise _Retryable(text, error.code) from error
+                raise _RetryableError(text, error.code) from error
             raise RequestFailed(text, error.code) from error

@@ -119,7 +119,7 @@ class Failure(msgspec.Struct, array_like=True, frozen=True, tag=1):
     text: str
 
 
-class Part(msgspec.Struct, array_like=True, frozen=True, tag=2):
+class ResponsePart(msgspec.Struct, array_like=True, frozen=True, tag=2):
     """One piece of a long response. The concatenated pieces are an encoded `Answer`."""
 
     id: int
@@ -129,7 +129,7 @@ class Part(msgspec.Struct, array_like=True, frozen=True, tag=2):
 
 _encode = msgspec.msgpack.Encoder().encode
 _decode_call = msgspec.msgpack.Decoder(Call | Cancel).decode
-_decode_answer = msgspec.msgpack.Decoder(Answer | Failure | Part).decode
+_decode_answer = msgspec.msgpack.Decoder(Answer | Failure | ResponsePart).decode
 
 
 class RpcServer:
@@ -239,7 +239,7 @@ class _Outbox:
             call_id, left = self._long.popleft()
             part, left = left[:PART_BYTES], left[PART_BYTES:]
             self._unsent_bytes -= len(part)
-            self._frames.send(_encode(Part(call_id, bytes(part), not left)))
+            self._frames.send(_encode(ResponsePart(call_id, bytes(part), not left)))
             if left:
                 self._long.append((call_id, left))
 
@@ -377,7 +377,7 @@ class _RpcClient:
     def _on_frame(self, frame: bytes) -> None:
         try:
             message = _decode_answer(frame)
-            if isinstance(message, Part):
+            if isinstance(message, ResponsePart):
                 whole = self._reassemble(message)
                 if whole is None:
                     return
@@ -387,7 +387,7 @@ class _RpcClient:
             assert self._frames is not None
             self._frames.reject(f"not an answer: {error}")
 
-    def _complete_call(self, message: Answer | Failure | Part) -> None:
+    def _complete_call(self, message: Answer | Failure | ResponsePart) -> None:
         request, future = self._waiting.get(message.id, (None, None))
         if request is None or future is None or future.done():
             return  # the call was cancelled or timed out
@@ -408,7 +408,7 @@ class _RpcClient:
         came = bytes(data)
         return self._result_cache.get(_encode(request), came, lambda: decode_result(request, came))
 
-    def _reassemble(self, part: Part) -> bytearray | None:
+    def _reassemble(self, part: ResponsePart) -> bytearray | None:
         """Buffer one part of a long response, and return the whole response after the last part."""
         if part.id not in self._waiting:
             return None

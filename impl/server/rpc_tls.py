@@ -13,7 +13,7 @@ from collections.abc import Callable
 from typing import Final
 
 from splitbrain.impl.ports import Address, Listener, Network
-from splitbrain.impl.tls.settings import Contexts
+from splitbrain.impl.tls.settings import TlsContexts
 from splitbrain.impl.tls.stream import Session, TlsProtocol
 
 TLS: Final = 3
@@ -37,7 +37,7 @@ class RpcNetwork:
     def __init__(
         self,
         network: Network,
-        contexts: Callable[[], Contexts],
+        contexts: Callable[[], TlsContexts],
         datacenter_of: Callable[[Address], str],
         domain: str,
     ) -> None:

@@ -21,9 +21,9 @@ from splitbrain.impl.server.frames import DECODE_ERRORS, RAFT, RPC, FramedConnec
 from splitbrain.impl.server.rpc import RpcHandler, RpcServer
 from splitbrain.impl.server.rpc_tls import TLS, is_server
 from splitbrain.impl.state.requests import make_union_decoder
-from splitbrain.impl.tls.settings import Contexts
+from splitbrain.impl.tls.settings import TlsContexts
 from splitbrain.impl.tls.stream import Session, TlsTransport
-from splitbrain.impl.tls.stream import explain as explain_tls
+from splitbrain.impl.tls.stream import explain_tls_error as explain_tls
 
 TERM_STEP_MAX = 2**24
 """How far one message can raise the term. A message with the largest term would prevent all elections."""
@@ -53,7 +53,7 @@ class ServerPort:
         self,
         config: AgentConfig,
         ports: Ports,
-        tls: Callable[[], Contexts],
+        tls: Callable[[], TlsContexts],
         driver: Driver,
         answer: RpcHandler,
     ) -> None:

@@ -21,7 +21,7 @@ from splitbrain.impl.config import AgentConfig
 from splitbrain.impl.features.server_tags import ServerInfo, server_info
 from splitbrain.impl.gossip import Gossip, Member
 from splitbrain.impl.ports import Address, Ports
-from splitbrain.impl.server.joining import join_configured
+from splitbrain.impl.server.joining import join_configured_addresses
 from splitbrain.impl.server.keyring import PoolKeys
 from splitbrain.impl.server.pool import Pool
 from splitbrain.impl.server.servers import FLAVOR, ServerList, common_tags, describe_incompatibility
@@ -174,7 +174,7 @@ class WanPool:
 
     async def join_configured(self) -> None:
         config = self._config
-        await join_configured(
+        await join_configured_addresses(
             self.pool,
             self._ports.clock,
             config.start_join_wan,

@@ -28,7 +28,7 @@ from splitbrain.impl.watches.plan import WatchCursor
 log = logging.getLogger("agent.watch")
 
 
-class Watches:
+class WatchRunner:
     def __init__(self, agent: RoutedAgent, ports: Ports) -> None:
         self._api = Application(agent)
         self._ports = ports

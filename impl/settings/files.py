@@ -20,7 +20,7 @@ import msgspec
 from splitbrain.impl.config import BrokenConfig
 from splitbrain.impl.formats import hcl
 from splitbrain.impl.formats.durations import parse_duration
-from splitbrain.impl.settings.keys import KEYS, SECTIONS, Key, Kind, unknown_key_error
+from splitbrain.impl.settings.keys import KEYS, SECTIONS, KeyDefinition, Kind, unknown_key_error
 
 Settings = dict[str, Any]
 
@@ -171,7 +171,7 @@ def _unwrap_single(value: Any) -> Any:
     return value[0] if isinstance(value, list) and len(value) == 1 else value
 
 
-def _coerce(key: Key, value: Any) -> Any:
+def _coerce(key: KeyDefinition, value: Any) -> Any:
     """Coerce a value to the form that its key expects, where that is possible."""
     if key.kind is Kind.OBJECTS:
         return hcl.unwrap_blocks(list(value) if isinstance(value, list) else [value])

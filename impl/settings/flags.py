@@ -12,23 +12,25 @@ from typing import Any
 from splitbrain.impl.formats.durations import parse_duration
 from splitbrain.impl.formats.flags import MissingValue, UnknownFlag, parse_switch, pop_flags
 from splitbrain.impl.settings.files import Settings, merge
-from splitbrain.impl.settings.keys import KEYS, Key, Kind
+from splitbrain.impl.settings.keys import KEYS, KeyDefinition, Kind
 
 
 class UsageError(Exception):
     """The command line is wrong: the message names the flag and what it takes."""
 
 
-_FLAGS: Mapping[str, tuple[str, Key]] = {key.flag: (name, key) for name, key in KEYS.items() if key.flag}
-"""The flags that set a key of the configuration files: the name and definition of that key, by flag."""
-_OTHER_FLAGS: Mapping[str, Key] = {
-    "dev": Key(Kind.SWITCH, "Development mode: a single server on loopback that stores nothing"),
-    "config-file": Key(Kind.TEXTS, "Read this file, or all files of this directory"),
-    "config-dir": Key(Kind.TEXTS, "The same as -config-file"),
-    "config-format": Key(Kind.TEXT, "json or hcl; overrides the files' extensions"),
-    "hcl": Key(Kind.TEXTS, "A fragment of HCL that overrides the configuration files"),
+_FLAGS: Mapping[str, tuple[str, KeyDefinition]] = {
+    key.flag: (name, key) for name, key in KEYS.items() if key.flag
 }
-_ALL_FLAGS: Mapping[str, Key] = {**_OTHER_FLAGS, **{flag: key for flag, (_, key) in _FLAGS.items()}}
+"""The flags that set a key of the configuration files: the name and definition of that key, by flag."""
+_OTHER_FLAGS: Mapping[str, KeyDefinition] = {
+    "dev": KeyDefinition(Kind.SWITCH, "Development mode: a single server on loopback that stores nothing"),
+    "config-file": KeyDefinition(Kind.TEXTS, "Read this file, or all files of this directory"),
+    "config-dir": KeyDefinition(Kind.TEXTS, "The same as -config-file"),
+    "config-format": KeyDefinition(Kind.TEXT, "json or hcl; overrides the files' extensions"),
+    "hcl": KeyDefinition(Kind.TEXTS, "A fragment of HCL that overrides the configuration files"),
+}
+_ALL_FLAGS: Mapping[str, KeyDefinition] = {**_OTHER_FLAGS, **{flag: key for flag, (_, key) in _FLAGS.items()}}
 _SWITCHES = frozenset(flag for flag, key in _ALL_FLAGS.items() if key.kind is Kind.SWITCH)
 _PLACEHOLDERS = {Kind.NUMBER: "number", Kind.DURATION: "duration", Kind.NAMED: "name:value"}
 
@@ -64,7 +66,7 @@ def parse_flags(arguments: Sequence[str]) -> CommandLine:
     paths: list[Path] = []
     pieces: list[str] = []
     dev, form = False, None
-    for flag, text in _split(arguments):
+    for flag, text in _split_flags(arguments):
         try:
             value = _parse_value(_ALL_FLAGS[flag].kind, text)
         except ValueError as error:
@@ -85,7 +87,7 @@ def parse_flags(arguments: Sequence[str]) -> CommandLine:
     return CommandLine(settings, dev, paths, form or "", pieces)
 
 
-def _split(arguments: Sequence[str]) -> Iterator[tuple[str, str]]:
+def _split_flags(arguments: Sequence[str]) -> Iterator[tuple[str, str]]:
     """Yield the name and text of each flag. An agent takes no other arguments."""
     rest = list(arguments)
     try:

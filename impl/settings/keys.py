@@ -33,7 +33,7 @@ class Kind(enum.Enum):
 
 
 @dataclass(frozen=True, slots=True)
-class Key:
+class KeyDefinition:
     kind: Kind
     about: str = ""
     flag: str = ""
@@ -46,39 +46,39 @@ class Key:
     """The key that replaces this deprecated one."""
 
 
-def _switch_key(about: str, flag: str = "") -> Key:
-    return Key(Kind.SWITCH, about, flag)
+def _switch_key(about: str, flag: str = "") -> KeyDefinition:
+    return KeyDefinition(Kind.SWITCH, about, flag)
 
 
-def _number_key(about: str, flag: str = "") -> Key:
-    return Key(Kind.NUMBER, about, flag)
+def _number_key(about: str, flag: str = "") -> KeyDefinition:
+    return KeyDefinition(Kind.NUMBER, about, flag)
 
 
-def _text_key(about: str, flag: str = "") -> Key:
-    return Key(Kind.TEXT, about, flag)
+def _text_key(about: str, flag: str = "") -> KeyDefinition:
+    return KeyDefinition(Kind.TEXT, about, flag)
 
 
-def _duration_key(about: str, flag: str = "") -> Key:
-    return Key(Kind.DURATION, about, flag)
+def _duration_key(about: str, flag: str = "") -> KeyDefinition:
+    return KeyDefinition(Kind.DURATION, about, flag)
 
 
-def _text_list_key(about: str, flag: str = "") -> Key:
-    return Key(Kind.TEXTS, about, flag)
+def _text_list_key(about: str, flag: str = "") -> KeyDefinition:
+    return KeyDefinition(Kind.TEXTS, about, flag)
 
 
-def _ignored_key(why: str, kind: Kind, *fulfilled: Any, flag: str = "") -> Key:
-    return Key(kind, why, flag, without=why, fulfilled=fulfilled)
+def _ignored_key(why: str, kind: Kind, *fulfilled: Any, flag: str = "") -> KeyDefinition:
+    return KeyDefinition(kind, why, flag, without=why, fulfilled=fulfilled)
 
 
-def _refused_key(why: str, kind: Kind, *fulfilled: Any, flag: str = "") -> Key:
-    return Key(kind, why, flag, without=why, protects=True, fulfilled=fulfilled)
+def _refused_key(why: str, kind: Kind, *fulfilled: Any, flag: str = "") -> KeyDefinition:
+    return KeyDefinition(kind, why, flag, without=why, protects=True, fulfilled=fulfilled)
 
 
-def _renamed_key(key: str, kind: Kind, *, secret: bool = False) -> Key:
-    return Key(kind, f"now {key}", now=key, secret=secret)
+def _renamed_key(key: str, kind: Kind, *, secret: bool = False) -> KeyDefinition:
+    return KeyDefinition(kind, f"now {key}", now=key, secret=secret)
 
 
-def _token_key(about: str) -> Key:
+def _token_key(about: str) -> KeyDefinition:
     return replace(_text_key(about), secret=True)
 
 
@@ -95,7 +95,7 @@ NO_CACHE = "agents have no cache"
 ENTERPRISE = "only Consul Enterprise has it"
 NOT_ADJUSTABLE = "this is not adjustable"
 
-KEYS: dict[str, Key] = {
+KEYS: dict[str, KeyDefinition] = {
     # Identity
     "server": _switch_key("Run as a server, which stores the state and takes part in Raft", "server"),
     "dev": _switch_key("The same as -dev. Consul does not have this key"),
@@ -104,7 +104,7 @@ KEYS: dict[str, Key] = {
     "node_id": _text_key(
         "The node's id, a UUID (default: generated, and kept in the data directory)", "node-id"
     ),
-    "node_meta": Key(NAMED, "Metadata of the node, as KEY:VALUE", "node-meta"),
+    "node_meta": KeyDefinition(NAMED, "Metadata of the node, as KEY:VALUE", "node-meta"),
     "data_dir": _text_key("The directory for persistent state", "data-dir"),
     "disable_host_node_id": _ignored_key(
         "node ids never come from the host", SWITCH, True, flag="disable-host-node-id"
@@ -175,7 +175,7 @@ KEYS: dict[str, Key] = {
     ),
     "translate_wan_addrs": _ignored_key("responses always have LAN addresses", SWITCH, False),
     # HTTP
-    "http_config.response_headers": Key(NAMED, "Headers to add to every response"),
+    "http_config.response_headers": KeyDefinition(NAMED, "Headers to add to every response"),
     "http_config.block_endpoints": _text_list_key("Path prefixes that are answered with 403"),
     "http_config.allow_write_http_from": _text_list_key(
         "Networks that may write, like 10.0.0.0/8", "allow-write-http-from"
@@ -198,11 +198,15 @@ KEYS: dict[str, Key] = {
     "limits.https_handshake_timeout": _duration_key("The timeout for the TLS handshake of an HTTPS client"),
     "limits.rpc_handshake_timeout": _duration_key("The timeout for the handshake on the server port"),
     "limits.rpc_client_timeout": _duration_key("The RPC timeout, in addition to a blocking query's wait"),
-    "limits.rpc_rate": Key(FRACTION, "Requests a second that this agent makes; -1: no limit"),
+    "limits.rpc_rate": KeyDefinition(FRACTION, "Requests a second that this agent makes; -1: no limit"),
     "limits.rpc_max_burst": _number_key("The burst size for `limits.rpc_rate`"),
     "limits.request_limits.mode": _text_key("disabled, permissive (only count) or enforcing"),
-    "limits.request_limits.read_rate": Key(FRACTION, "Reads a second that this server takes; -1: no limit"),
-    "limits.request_limits.write_rate": Key(FRACTION, "Writes a second that this server takes; -1: no limit"),
+    "limits.request_limits.read_rate": KeyDefinition(
+        FRACTION, "Reads a second that this server takes; -1: no limit"
+    ),
+    "limits.request_limits.write_rate": KeyDefinition(
+        FRACTION, "Writes a second that this server takes; -1: no limit"
+    ),
     # Consensus
     "performance.raft_multiplier": _number_key("Scales Raft's timeouts, from 1 to 10"),
     "performance.rpc_hold_timeout": _duration_key("How long a request waits for a leader"),
@@ -244,7 +248,7 @@ KEYS: dict[str, Key] = {
         }.items()
     },
     "disable_coordinates": _switch_key("Do not send this node's network coordinate"),
-    "encrypt": Key(TEXT, "The initial key for gossip encryption", "encrypt", secret=True),
+    "encrypt": KeyDefinition(TEXT, "The initial key for gossip encryption", "encrypt", secret=True),
     "encrypt_verify_incoming": _switch_key("Refuse unencrypted gossip if there is a key"),
     "encrypt_verify_outgoing": _switch_key("Encrypt gossip if there is a key"),
     "disable_keyring_file": _switch_key("Keep the keys of gossip in memory only", "disable-keyring-file"),
@@ -335,7 +339,7 @@ KEYS: dict[str, Key] = {
     "alt_domain": _text_key("An additional DNS domain", "alt-domain"),
     "recursors": _ignored_key("foreign names are not resolved", TEXTS, flag="recursor"),
     "dns_config.node_ttl": _duration_key("The TTL of node records"),
-    "dns_config.service_ttl": Key(NAMED, "The TTL of service records, by service; `*` matches all"),
+    "dns_config.service_ttl": KeyDefinition(NAMED, "The TTL of service records, by service; `*` matches all"),
     "dns_config.only_passing": _switch_key("Leave out the instances with a warning, too"),
     "dns_config.allow_stale": _ignored_key("every agent answers by itself", SWITCH, True),
     "dns_config.max_stale": _ignored_key("every agent answers by itself", DURATION),
@@ -351,10 +355,10 @@ KEYS: dict[str, Key] = {
     "dns_config.cache_max_age": _ignored_key(NO_CACHE, DURATION),
     "dns_config.prefer_namespace": _ignored_key(ENTERPRISE, SWITCH),
     # Services and checks
-    "services": Key(OBJECTS, "Services on this node"),
-    "checks": Key(OBJECTS, "Checks of this node, or of services"),
-    "service": Key(OBJECTS, "One service on this node", now="services"),
-    "check": Key(OBJECTS, "One check of this node or of a service", now="checks"),
+    "services": KeyDefinition(OBJECTS, "Services on this node"),
+    "checks": KeyDefinition(OBJECTS, "Checks of this node, or of services"),
+    "service": KeyDefinition(OBJECTS, "One service on this node", now="services"),
+    "check": KeyDefinition(OBJECTS, "One check of this node or of a service", now="checks"),
     "enable_script_checks": _switch_key("Let checks run programs", "enable-script-checks"),
     "enable_local_script_checks": _switch_key(
         "Let the checks of configuration files run programs", "enable-local-script-checks"
@@ -363,12 +367,12 @@ KEYS: dict[str, Key] = {
     "check_update_interval": _ignored_key(NOT_ADJUSTABLE, DURATION, "5m"),
     "discard_check_output": _ignored_key("the output of checks is always kept", SWITCH, False),
     "session_ttl_min": _duration_key("The minimum TTL of a session"),
-    "watches": Key(OBJECTS, "Programs to run, or URLs to call, when something changes"),
+    "watches": KeyDefinition(OBJECTS, "Programs to run, or URLs to call, when something changes"),
     "discovery_max_stale": _ignored_key("each request selects its own consistency", DURATION),
     "enable_central_service_config": _ignored_key(NO_MESH, SWITCH),
     "config_entries": _ignored_key(NO_MESH, OBJECT),
     "connect.enabled": _switch_key("Create a root certificate. There is no service mesh"),
-    "connect.ca_config": Key(OBJECT, "`cluster_id`: the trust domain of the root certificate"),
+    "connect.ca_config": KeyDefinition(OBJECT, "`cluster_id`: the trust domain of the root certificate"),
     "connect.ca_provider": _ignored_key("the authority is Consul's own", TEXT, "consul"),
     "connect.enable_mesh_gateway_wan_federation": _ignored_key(NO_MESH, SWITCH, False),
     "connect.test_ca_leaf_root_change_spread": _ignored_key(NO_MESH, DURATION),

@@ -30,26 +30,26 @@ DIGEST_INTERVAL = 16
 """The number of entries between state comparisons. A digest costs as much as a snapshot."""
 
 
-class Program(Protocol):
-    """The part of `impl.program.Program` that the invariant checker uses."""
+class ObservedRunner(Protocol):
+    """The part of `impl.program.AgentRunner` that the invariant checker uses."""
 
     config: AgentConfig
     make: Callable[[AgentConfig, Ports], Agent]
     agent: Agent | None
 
 
-class Violated(Exception):
+class InvariantViolated(Exception):
     """A violated invariant. The message names the invariant and the nodes involved."""
 
 
 class Watch:
-    """The invariant checker for all agents of one simulated cluster. `observe` raises Violated."""
+    """The invariant checker for all agents of one simulated cluster. `observe` raises InvariantViolated."""
 
     def __init__(self) -> None:
         self._raft: defaultdict[str, RaftInvariants] = defaultdict(RaftInvariants)
         """The Raft checker of each datacenter."""
         self._gossip = GossipInvariants()
-        self._programs: dict[str, Program] = {}
+        self._programs: dict[str, ObservedRunner] = {}
         self._nodes: dict[str, str] = {}
         """Maps Raft server ids to node names."""
         self._steps: StepRecorder | None = None
@@ -73,7 +73,7 @@ class Watch:
         """From now on, report the agents' requests and the changes that they cause to `ledger`."""
         self._effects = EffectReporter(ledger)
 
-    def started(self, node: str, program: Program) -> None:
+    def started(self, node: str, program: ObservedRunner) -> None:
         """Attach observers to an agent that is about to start on `node`.
 
         A server that has lost its id from its disk counts as a new server, which no earlier vote binds.
@@ -82,7 +82,7 @@ class Watch:
         if self._effects is not None:
             program.make = self._effects.wrap_agent(program.make, node)
 
-    def _watch_cores(self, node: str, program: Program) -> None:
+    def _watch_cores(self, node: str, program: ObservedRunner) -> None:
         parts: dict[str, Any] = getattr(program.make, "keywords", {})
         raft, gossip = parts.get("raft", Raft), parts.get("gossip", Gossip)
         state = parts.get("state", StateMachine)
@@ -116,7 +116,8 @@ class Watch:
             self._raft[program.config.datacenter].record_stop(server)
 
     def observe(self, node: str) -> None:
-        """Raise Violated if any invariant has been violated. Call this after each step of an agent."""
+        """Raise InvariantViolated if any invariant has been violated. Call this after each step of an
+        agent."""
         violations = [self._gossip.violation, *(raft.violation for raft in self._raft.values())]
         violation = next((one for one in violations if one is not None), None)
         if violation is not None:
@@ -126,7 +127,7 @@ class Watch:
                     self._nodes[program.agent.config.node_id] = name
             for server, name in self._nodes.items():
                 text = text.replace(server, name)
-            raise Violated(text) from violation
+            raise InvariantViolated(text) from violation
 
     def records(self, node: str, file: str, data: bytes) -> frozenset[str]:
         """Return what a write to `file` contains, so that a crash point can match it.

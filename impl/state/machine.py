@@ -10,7 +10,7 @@ as much extra memory as the values occupy.
 An encoded snapshot is a sequence of msgpack messages, each preceded by its length as a little-endian u32:
 a header, and then chunks of rows, table by table. Equal states have equal snapshots. A table that never had a
 row is omitted, so that a server which does not know that table yet can read the snapshot. Version 1 differs
-only in its header, which `_Header1` converts on reading.
+only in its header, which `_HeaderV1` converts on reading.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ from typing import Any, NamedTuple
 import msgspec
 from sortedcontainers import SortedDict
 
-from splitbrain.impl.formats.versions import USE_NEWER, describe_newer, read_version
+from splitbrain.impl.formats.versions import USE_NEWER, describe_newer_version, read_version
 from splitbrain.impl.state.errors import GarbledCommand, GarbledSnapshot, IndexOutOfOrder
 from splitbrain.impl.state.requests import AnyCommand, LongCommand, encoded_prefix, make_union_decoder
 from splitbrain.impl.state.store import Schema, Store
@@ -54,7 +54,7 @@ class _Header(msgspec.Struct, frozen=True):
     tables: tuple[_TableSummary, ...] = ()
 
 
-class _Header1(msgspec.Struct, frozen=True):
+class _HeaderV1(msgspec.Struct, frozen=True):
     """The header of version 1, whose only tables were the pairs and their tombstones, in this order."""
 
     last_applied: int
@@ -224,12 +224,12 @@ def _read_header(message: memoryview) -> _Header:
     """Decode the header of any known version. Raises GarbledSnapshot."""
     version = read_version(message, msgspec.msgpack.decode)
     if version > SNAPSHOT_VERSION:
-        raise GarbledSnapshot(f"the snapshot's state: {describe_newer(version, SNAPSHOT_VERSION)}")
+        raise GarbledSnapshot(f"the snapshot's state: {describe_newer_version(version, SNAPSHOT_VERSION)}")
     if version < 1:
         raise GarbledSnapshot(f"there is no format version {version}")
     try:
         if version == 1:
-            return msgspec.msgpack.decode(message, type=_Header1).migrate()
+            return msgspec.msgpack.decode(message, type=_HeaderV1).migrate()
         return msgspec.msgpack.decode(message, type=_Header)
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
         raise GarbledSnapshot(str(error)) from None

@@ -111,7 +111,7 @@ def _cipher_suites(settings: ProtocolConfig) -> list[str]:
 # --- Files to contexts
 
 
-class Contexts:
+class TlsContexts:
     """The SSL contexts for an agent's connections. The constructor reads the certificate files."""
 
     def __init__(self, config: TlsConfig) -> None:

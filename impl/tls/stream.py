@@ -171,7 +171,7 @@ class TlsProtocol(asyncio.Protocol):
         try:
             text = self._session.receive(data)
         except (ssl.SSLError, ssl.CertificateError) as error:
-            self._error = ConnectionError(explain(error))
+            self._error = ConnectionError(explain_tls_error(error))
             log.warning("ended the connection with %s: %s", self._peer, self._error)
             self._transport.flush()
             self._transport.underlying.close()
@@ -203,7 +203,7 @@ class TlsProtocol(asyncio.Protocol):
             self._inner.connection_lost(exc or self._error)
 
 
-def explain(error: ssl.SSLError | ssl.CertificateError) -> str:
+def explain_tls_error(error: ssl.SSLError | ssl.CertificateError) -> str:
     """Return a readable message for a TLS error, without its location in the C source."""
     if isinstance(error, ssl.SSLCertVerificationError):
         return f"certificate verification failed: {error.verify_message}"

@@ -83,4 +83,6 @@ def test_the_interfaces_are_those_that_ip_lists() -> None:
         for one in link["addr_info"]
         if not one["local"].startswith("fe80:")
     }
-    assert {(one.name, str(one.address), bool(one.flags & UP)) for one in interfaces.read()} == expected
+    assert {
+        (one.name, str(one.address), bool(one.flags & UP)) for one in interfaces.list_interfaces()
+    } == expected

@@ -34,7 +34,8 @@ from splitbrain.harness.worlds.sim import Sim
 from splitbrain.nemesis import NemesisError
 from splitbrain.nemesis.kill import Kill
 from splitbrain.nemesis.maintenance import OPERATION, Maintenance
-from splitbrain.nemesis.moments import AtMoment, Postponed
+from splitbrain.nemesis.moments import AtMoment
+from splitbrain.nemesis.schedule import PostponedSchedule
 from splitbrain.nemesis.upgrade import Upgrade
 from tests.support.nemeses import ALL, NODES, Watched, on_cluster, package, starts
 
@@ -326,7 +327,7 @@ def test_faults_that_come_late_are_as_long_and_as_far_apart_as_they_were_to_be()
         value = {"moment": "log:rain", "waited": 5.0}
         return msgspec.structs.replace(begun, time=begun.time + 5 * SECOND, value=value)
 
-    events = simulate(gen.nemesis(Postponed(gen.lift(schedule))), complete)
+    events = simulate(gen.nemesis(PostponedSchedule(gen.lift(schedule))), complete)
     assert [event.time // SECOND for event in events] == [2, 7, 13, 13, 25, 30, 36, 36]
 
 

@@ -425,7 +425,7 @@ def test_a_world_that_knows_no_records_has_traps_for_any_flush_and_spares_who_is
         assert sorted(cluster.traps) == told["nodes"]
         assert len(told["nodes"]) == 2 and told["leader"] not in told["nodes"], "the others are elected"
         await traps.invoke(environment, Operation("stop-crash-point"))
-        leader, _ = await targets.leader(environment)
+        leader, _ = await targets.choose_leader(environment)
         told = await traps.invoke(environment, Operation("start-crash-point", ["writers", "written", "any"]))
         assert len(told["nodes"]) == 3 and leader in told["nodes"] and cluster.running(leader)
         sprung = cluster.traps[leader]

@@ -16,7 +16,7 @@ from splitbrain.nemesis.schedule import (
     LEADER,
     NEXT_LEADER,
     Timing,
-    faults,
+    schedule_faults,
     schedule_short_reigns,
     vary_timing,
 )
@@ -26,7 +26,7 @@ SECOND = 1_000_000_000
 
 
 def drawn(time_limit: float, seed: int) -> list[Operation]:
-    return faults("kill", TARGETS, Timing(time_limit), Random(seed))
+    return schedule_faults("kill", TARGETS, Timing(time_limit), Random(seed))
 
 
 def time_of(operation: Operation) -> int:
@@ -76,7 +76,9 @@ def test_kinds_that_take_turns_never_overlap_and_each_lasts_as_long_as_it_should
     timing = Timing(time_limit, fault_seconds=4.0, interval=interval)
     spans: list[tuple[int, int]] = []
     for number in range(kinds):
-        schedule = faults("kill", TARGETS, replace(timing, turn=(number, kinds)), Random(f"{seed}/{number}"))
+        schedule = schedule_faults(
+            "kill", TARGETS, replace(timing, turn=(number, kinds)), Random(f"{seed}/{number}")
+        )
         assert schedule[0].value == LEADER or len(schedule) > 2
         spans += zip(map(time_of, schedule[::2]), map(time_of, schedule[1::2]), strict=True)
     spans.sort()
@@ -87,7 +89,7 @@ def test_kinds_that_take_turns_never_overlap_and_each_lasts_as_long_as_it_should
 def test_each_of_several_kinds_has_long_faults_and_brief_ones() -> None:
     for number in range(2):
         timing = Timing(120.0, fault_seconds=3.0, long_fault_seconds=10.0, turn=(number, 2))
-        schedule = faults("kill", TARGETS, timing, Random(1))
+        schedule = schedule_faults("kill", TARGETS, timing, Random(1))
         lasting = [
             time_of(stop) - time_of(start) for start, stop in zip(schedule[::2], schedule[1::2], strict=True)
         ]
@@ -100,7 +102,7 @@ def test_a_seed_decides_the_schedule() -> None:
 
 @given(seed=st.integers(0, 2**32))
 def test_a_system_can_need_longer_faults_and_there_is_still_quiet_between_them(seed: int) -> None:
-    schedule = faults("kill", TARGETS, Timing(36.0, fault_seconds=13.7), Random(seed))
+    schedule = schedule_faults("kill", TARGETS, Timing(36.0, fault_seconds=13.7), Random(seed))
     times = [time_of(operation) / SECOND for operation in schedule]
     assert len(times) == 4
     assert all(stop - start > 13.699 for start, stop in zip(times[::2], times[1::2], strict=True))
@@ -109,7 +111,9 @@ def test_a_system_can_need_longer_faults_and_there_is_still_quiet_between_them(s
 
 @given(turns=st.integers(2, 6), seed=st.integers(0, 2**32))
 def test_a_workload_can_have_one_fault_in_two_longer_and_the_last_is_brief(turns: int, seed: int) -> None:
-    schedule = faults("kill", TARGETS, Timing(2.0 + 25.0 * turns, long_fault_seconds=19.0), Random(seed))
+    schedule = schedule_faults(
+        "kill", TARGETS, Timing(2.0 + 25.0 * turns, long_fault_seconds=19.0), Random(seed)
+    )
     times = [time_of(operation) / SECOND for operation in schedule]
     lasted = [stop - start for start, stop in zip(times[::2], times[1::2], strict=True)]
     assert len(lasted) == turns
@@ -119,7 +123,7 @@ def test_a_workload_can_have_one_fault_in_two_longer_and_the_last_is_brief(turns
 
 @given(time_limit=st.floats(5.0, 40.0), seed=st.integers(0, 2**32))
 def test_in_a_run_too_short_for_that_the_last_is_still_the_brief_one(time_limit: float, seed: int) -> None:
-    schedule = faults("kill", TARGETS, Timing(time_limit, long_fault_seconds=19.0), Random(seed))
+    schedule = schedule_faults("kill", TARGETS, Timing(time_limit, long_fault_seconds=19.0), Random(seed))
     first, first_stop, last, last_stop = (time_of(operation) / SECOND for operation in schedule)
     assert last_stop - last < first_stop - first
 
@@ -146,7 +150,9 @@ def test_reigns_are_short_in_one_of_four_and_never_where_faults_must_last() -> N
 @given(seed=st.integers(0, 2**32))
 def test_in_a_default_run_each_fault_outlasts_an_election_and_there_is_quiet_between_them(seed: int) -> None:
     seconds = Proconsul().fault_seconds(Options(("n1",), 1))
-    times = [time_of(one) / SECOND for one in faults("kill", TARGETS, Timing(12.0, seconds), Random(seed))]
+    times = [
+        time_of(one) / SECOND for one in schedule_faults("kill", TARGETS, Timing(12.0, seconds), Random(seed))
+    ]
     assert len(times) == 4
     assert all(stop - start > 3.999 for start, stop in zip(times[::2], times[1::2], strict=True))
     assert times[2] - times[1] > 0.5
@@ -155,7 +161,9 @@ def test_in_a_default_run_each_fault_outlasts_an_election_and_there_is_quiet_bet
 @given(seed=st.integers(0, 2**32))
 def test_faults_with_a_duration_are_that_short_whatever_the_system_needs(seed: int) -> None:
     timing = Timing(22.0, fault_seconds=6.0, interval=1.0, duration=0.2, turn=(1, 2))
-    times = [time_of(operation) / SECOND for operation in faults("kill", TARGETS, timing, Random(seed))]
+    times = [
+        time_of(operation) / SECOND for operation in schedule_faults("kill", TARGETS, timing, Random(seed))
+    ]
     assert len(times) == 2 * 20 and times == sorted(times)
     starts, stops = times[::2], times[1::2]
     assert all(0.099 < stop - start < 0.301 for start, stop in zip(starts, stops, strict=True))

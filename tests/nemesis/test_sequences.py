@@ -16,7 +16,7 @@ from splitbrain.harness.run.loop import run_in
 from splitbrain.harness.run.progress import Phases
 from splitbrain.nemesis import NemesisError
 from splitbrain.nemesis.moments import parse_moment
-from splitbrain.nemesis.schedule import LengthPreserving
+from splitbrain.nemesis.schedule import DurationPreservingSchedule
 
 SMALL = ["--world=sim", "--nodes=3", "--rate=5", "--concurrency=3", "--seed=1"]
 
@@ -80,7 +80,7 @@ def test_a_fault_that_starts_late_keeps_its_length():
     def complete(begun):
         return msgspec.structs.replace(begun, time=begun.time + 3 * SECOND)
 
-    events = simulate(gen.nemesis(LengthPreserving(schedule)), complete)
+    events = simulate(gen.nemesis(DurationPreservingSchedule(schedule)), complete)
     assert [event.time // SECOND for event in events] == [2, 5, 6, 9, 9, 12, 14, 17]
 
 

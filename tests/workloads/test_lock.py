@@ -18,7 +18,7 @@ from splitbrain.harness.simulation.scenario import Scenario, SimulatedRun, simul
 from splitbrain.harness.simulation.sweep import Plan
 from splitbrain.harness.systems.clients import Disconnected, Refused
 from splitbrain.harness.systems.consul_client import ConsulKV
-from splitbrain.workloads.lock import USES_MAX, LockClient, Mutex, Operations
+from splitbrain.workloads.lock import USES_MAX, LockClient, LockGenerator, Mutex
 
 
 def test_who_has_a_lock_uses_it_and_frees_it() -> None:
@@ -36,7 +36,7 @@ def test_who_has_a_lock_uses_it_and_frees_it() -> None:
             assert holders.pop(key) == op.process
         return msgspec.structs.replace(op, type=type_, value=value, time=op.time + 1_000_000)
 
-    source = gen.clients(gen.limit(800, gen.stagger(0.01, Operations())))
+    source = gen.clients(gen.limit(800, gen.stagger(0.01, LockGenerator())))
     events = simulate(source, complete, concurrency=10)
     uses: dict[Any, int] = {}
     for op in events:

@@ -16,8 +16,8 @@ from splitbrain.harness.systems.clients import Refused
 from splitbrain.workloads.register import (
     KEYS_AT_A_TIME,
     OPERATIONS_PER_MORTAL_KEY,
-    Operations,
     RegisterClient,
+    RegisterGenerator,
     first_keys,
 )
 
@@ -33,7 +33,9 @@ def served(operation: Callable[[Op, dict[str, Any]], Any], count: int = 3000) ->
         return Op(0, invoked.time + 10, ended, invoked.process, invoked.f, invoked.key, value, refusal)
 
     return simulate(
-        gen.clients(gen.limit(count, Operations(first_keys(), KEYS_AT_A_TIME))), complete, concurrency=6
+        gen.clients(gen.limit(count, RegisterGenerator(first_keys(), KEYS_AT_A_TIME))),
+        complete,
+        concurrency=6,
     )
 
 

@@ -11,7 +11,7 @@ from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import Source
 from splitbrain.harness.generator.simulate import invocations, simulate
 from splitbrain.harness.history import Op
-from splitbrain.workloads.services import SERVICES, WAIT, Operations, Waits
+from splitbrain.workloads.services import SERVICES, WAIT, BlockingQueryGenerator, ServiceGenerator
 
 CONCURRENCY = 6
 
@@ -29,7 +29,11 @@ def against(source: Source, indexes: Any = None, count: int = 2000) -> list[Op]:
 
 def test_who_waits_goes_on_from_the_index_that_he_was_shown_and_starts_over_if_that_fell() -> None:
     begun = invocations(
-        against(gen.on_threads(lambda thread: thread == 1, Waits((0,) * 6)), iter([5, 9, 4, 7]), 4)
+        against(
+            gen.on_threads(lambda thread: thread == 1, BlockingQueryGenerator((0,) * 6)),
+            iter([5, 9, 4, 7]),
+            4,
+        )
     )
     assert [op.value["index"] for op in begun] == [0, 5, 9, 0]
     assert {(op.key, op.value["wait"]) for op in begun} == {(SERVICES[1], WAIT)}
@@ -43,7 +47,7 @@ def test_after_the_last_heal_one_more_is_registered_by_whoever_can() -> None:
         dead = op.time >= healed_ns and op.process != 4
         return msgspec.structs.replace(op, type="fail" if dead else "ok", time=op.time + 10_000_000)
 
-    paced = gen.clients(gen.limit(500, gen.stagger(0.02, Operations(healed_ns, healed_ns))))
+    paced = gen.clients(gen.limit(500, gen.stagger(0.02, ServiceGenerator(healed_ns, healed_ns))))
     events = simulate(paced, complete, concurrency=CONCURRENCY)
     registered = [op for op in events if op.f == "register" and op.time >= healed_ns + 10_000_000]
     assert [op.process for op in registered if op.type == "ok"] == [4]
@@ -53,7 +57,7 @@ def test_after_the_last_heal_one_more_is_registered_by_whoever_can() -> None:
 def test_one_service_comes_and_goes_as_a_whole_and_the_others_have_several_instances() -> None:
     running: Counter[str] = Counter()
     seen: dict[str, set[int]] = {service: set() for service in SERVICES}
-    for op in invocations(against(Operations(10**12, 10**12))):
+    for op in invocations(against(ServiceGenerator(10**12, 10**12))):
         if op.f != "discover":
             running[str(op.key)] += 1 if op.f == "register" else -1
             seen[str(op.key)].add(running[str(op.key)])

@@ -10,11 +10,11 @@ from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import Operation
 from splitbrain.harness.generator.simulate import imperfect, invocations, perfect
 from splitbrain.harness.history import Op, Versioned
-from splitbrain.workloads.session import KEYS, Operations, Session, SessionClient
+from splitbrain.workloads.session import KEYS, Session, SessionClient, SessionGenerator
 
 
 def events(count: int, simulated: Any = perfect) -> list[Op]:
-    found: list[Op] = simulated(gen.clients(gen.limit(count, Operations())), concurrency=4)
+    found: list[Op] = simulated(gen.clients(gen.limit(count, SessionGenerator())), concurrency=4)
     return found
 
 

@@ -22,7 +22,7 @@ from splitbrain.workloads._transactions import (
     LENGTH_MAX,
     WRITES_PER_KEY,
     TransactionClient,
-    models,
+    consistency_models,
     operations,
 )
 
@@ -154,4 +154,4 @@ def test_a_transaction_whose_reading_broke_has_not_happened() -> None:
 )
 def test_only_consistent_reads_owe_real_time(reads: Any, owed: str) -> None:
     promises = Proconsul().promises(Options(nodes=("n1",), servers=1, reads=reads))
-    assert models(promises["append"]) == (owed,)
+    assert consistency_models(promises["append"]) == (owed,)

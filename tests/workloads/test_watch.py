@@ -12,7 +12,7 @@ from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import Operation
 from splitbrain.harness.generator.simulate import invocations, simulate
 from splitbrain.harness.history import Op, Versioned
-from splitbrain.workloads.watch import PACES, WAIT, Operations, WatchClient
+from splitbrain.workloads.watch import PACES, WAIT, WatchClient, WatchGenerator
 
 CONCURRENCY = 10
 WATCHERS = range(CONCURRENCY // 2, CONCURRENCY)
@@ -25,7 +25,7 @@ def against(answer: Any, count: int = 600) -> list[Op]:
         value = answer(op.value) if op.f == "watch" else op.value
         return msgspec.structs.replace(op, type="ok", value=value, time=op.time + 100_000_000)
 
-    source = gen.clients(gen.limit(count, gen.stagger(0.02, Operations((0,) * CONCURRENCY))))
+    source = gen.clients(gen.limit(count, gen.stagger(0.02, WatchGenerator((0,) * CONCURRENCY))))
     return simulate(source, complete, concurrency=CONCURRENCY)
 
 

@@ -108,7 +108,7 @@ async def _handle_token(exchange: Exchange) -> Response:
     if not accessor:
         raise HttpError(400, "Missing token AccessorID")
     if exchange.method == "DELETE":
-        return await _delete(exchange, leader_requests.DeleteToken(accessor), "token")
+        return await _delete_acl_object(exchange, leader_requests.DeleteToken(accessor), "token")
     reply = await exchange.request(queries.ReadToken(accessor))
     if reply.result is None:
         _raise_token_not_found()
@@ -168,7 +168,7 @@ async def _expand_token(exchange: Exchange, view: TokenView) -> dict[str, Any]:
     }
 
 
-async def _delete(exchange: Exchange, order: Any, what: str) -> Response:
+async def _delete_acl_object(exchange: Exchange, order: Any, what: str) -> Response:
     if not (await exchange.request(order, at_once=True)).result:
         raise HttpError(404, f"Cannot find {what} to delete")
     return exchange.json(True)
@@ -212,7 +212,7 @@ async def _handle_policy(exchange: Exchange) -> Response:
     if not id_:
         raise HttpError(400, "Missing policy ID")
     if exchange.method == "DELETE":
-        return await _delete(exchange, leader_requests.DeletePolicy(id_), "policy")
+        return await _delete_acl_object(exchange, leader_requests.DeletePolicy(id_), "policy")
     return await _show_policy(exchange, queries.ReadPolicy(id_))
 
 
@@ -260,7 +260,7 @@ async def _handle_role(exchange: Exchange) -> Response:
     if not id_:
         raise HttpError(400, "Missing role ID")
     if exchange.method == "DELETE":
-        return await _delete(exchange, leader_requests.DeleteRole(id_), "role")
+        return await _delete_acl_object(exchange, leader_requests.DeleteRole(id_), "role")
     return await _show_role(exchange, queries.ReadRole(id_))
 
 
@@ -319,7 +319,7 @@ async def _get_replication_status(exchange: Exchange) -> Response:
     )
 
 
-async def _list_unsupported(exchange: Exchange) -> Response:
+async def _respond_with_empty_list(exchange: Exchange) -> Response:
     """Return an empty list of auth methods or binding rules. The caller still needs `acl:read`."""
     reply = await exchange.request(queries.ListPolicies())
     return exchange.json([], *query_headers(reply))
@@ -375,10 +375,10 @@ ROUTES = {
     "/v1/acl/role": _acl_route("PUT", to=_create_role),
     "/v1/acl/role/name/": _acl_route("GET", to=_read_role_by_name),
     "/v1/acl/role/": _acl_route(*_ALL, to=_handle_role),
-    "/v1/acl/auth-methods": _acl_route("GET", to=_list_unsupported),
+    "/v1/acl/auth-methods": _acl_route("GET", to=_respond_with_empty_list),
     "/v1/acl/auth-method": _acl_route("PUT", to=_unsupported_handler("auth method")),
     "/v1/acl/auth-method/": _acl_route(*_ALL, to=_unsupported_handler("auth method")),
-    "/v1/acl/binding-rules": _acl_route("GET", to=_list_unsupported),
+    "/v1/acl/binding-rules": _acl_route("GET", to=_respond_with_empty_list),
     "/v1/acl/binding-rule": _acl_route("PUT", to=_unsupported_handler("binding rule")),
     "/v1/acl/binding-rule/": _acl_route(*_ALL, to=_unsupported_handler("binding rule")),
     "/v1/agent/token/": _acl_route("PUT", to=_set_agent_token),

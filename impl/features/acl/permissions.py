@@ -38,7 +38,7 @@ from splitbrain.impl.features.acl.visibility import (
     READ,
     WRITE,
     AclContext,
-    has_acl_name,
+    is_named_or_template,
 )
 from splitbrain.impl.features.catalog import Check, Node, Service
 from splitbrain.impl.features.query import rows as prepared
@@ -56,7 +56,9 @@ def _deny_all(request: Any, context: AclContext) -> None:
     raise Denied("Permission denied: only the leader does that, by itself")
 
 
-def _requires(access: Any, resource: Resource, name: Callable[[Any], str] = lambda request: "") -> Permission:
+def _make_permission_check(
+    access: Any, resource: Resource, name: Callable[[Any], str] = lambda request: ""
+) -> Permission:
     def permit(request: Any, context: AclContext) -> None:
         context.authority.require(access, resource, name(request))
 
@@ -213,14 +215,14 @@ def _authorize_session_write(request: sessions.Destroy | sessions.Renew, context
 
 
 def _authorize_query_put(request: prepared.Put, context: AclContext) -> None:
-    if has_acl_name(request.query):
+    if is_named_or_template(request.query):
         context.authority.require(WRITE, "query", request.query.name)
     _authorize_query_change(request.query.id, context)
 
 
 def _authorize_query_change(id_: str, context: AclContext) -> None:
     old = context.store[prepared.QUERIES].get(id_)
-    if old is not None and has_acl_name(old):
+    if old is not None and is_named_or_template(old):
         context.authority.require(WRITE, "query", old.name)
 
 
@@ -236,9 +238,12 @@ def _authorize_token_delete(request: leader_requests.DeleteToken, context: AclCo
         raise RequestFailed("Deletion of the request's authorization token is not permitted")
 
 
-_READS_OPERATOR, _WRITES_OPERATOR = _requires(READ, "operator"), _requires(WRITE, "operator")
-_READS_ACL, _WRITES_ACL = _requires(READ, "acl"), _requires(WRITE, "acl")
-_WRITES_KEY = _requires(WRITE, "key", _key_of)
+_READS_OPERATOR, _WRITES_OPERATOR = (
+    _make_permission_check(READ, "operator"),
+    _make_permission_check(WRITE, "operator"),
+)
+_READS_ACL, _WRITES_ACL = _make_permission_check(READ, "acl"), _make_permission_check(WRITE, "acl")
+_WRITES_KEY = _make_permission_check(WRITE, "key", _key_of)
 
 
 def _authorize_keyring(request: keyring.KeyringOperation, context: AclContext) -> None:
@@ -247,13 +252,13 @@ def _authorize_keyring(request: keyring.KeyringOperation, context: AclContext) -
 
 OPEN = frozenset(
     (
-        status.Leader,
-        status.Peers,
-        datacenters.Datacenters,
-        coordinate.Datacenters,
+        status.GetLeaderAddress,
+        status.ListPeerAddresses,
+        datacenters.ListDatacenters,
+        coordinate.ListWanCoordinates,
         # The root certificate is public. The first request creates it, and it signs nothing.
         mesh.ConfigEntries,
-        mesh.Roots,
+        mesh.GetRootCertificate,
         mesh.CreateRoot,
         Execute,  # it looks up the instances with the caller's token
         # Knowing the secret is enough for these.
@@ -265,7 +270,7 @@ OPEN = frozenset(
 """The requests that need no permission, and not even a valid token."""
 
 PERMISSIONS: Mapping[type[Any], Permission] = {
-    kv.Get: _requires(READ, "key", _key_of),
+    kv.Get: _make_permission_check(READ, "key", _key_of),
     kv.List: _authorize_key_list,
     kv.ListKeys: _authorize_key_list,
     kv.Set: _WRITES_KEY,
@@ -280,30 +285,35 @@ PERMISSIONS: Mapping[type[Any], Permission] = {
     txn.Transaction: lambda request, context: None,
     catalog.Register: _authorize_register,
     catalog.Deregister: _authorize_deregister,
-    coordinate.Get: _requires(READ, "node", lambda request: str(request.node)),
-    coordinate.UpdateCoordinate: _requires(WRITE, "node", lambda request: str(request.place.node)),
-    coordinate.Write: _deny_all,
-    sessions.Create: _requires(WRITE, "session", lambda request: str(request.session.node)),
+    coordinate.GetCoordinate: _make_permission_check(READ, "node", lambda request: str(request.node)),
+    coordinate.UpdateCoordinate: _make_permission_check(
+        WRITE, "node", lambda request: str(request.place.node)
+    ),
+    coordinate.WriteCoordinates: _deny_all,
+    sessions.Create: _make_permission_check(WRITE, "session", lambda request: str(request.session.node)),
     sessions.Destroy: _authorize_session_write,
     sessions.Renew: _authorize_session_write,
     sessions.EndLockDelays: _deny_all,
     prepared.Put: _authorize_query_put,
     prepared.Remove: lambda request, context: _authorize_query_change(request.id, context),
-    events.Fire: _requires(WRITE, "event", lambda request: str(request.name)),
+    events.Fire: _make_permission_check(WRITE, "event", lambda request: str(request.name)),
     mesh.PutRoot: _deny_all,
     cluster.AssignClusterId: _deny_all,
-    cluster.Get: _READS_OPERATOR,
-    cluster.Configure: _WRITES_OPERATOR,
+    cluster.GetCluster: _READS_OPERATOR,
+    cluster.ConfigureAutopilot: _WRITES_OPERATOR,
     operator.ListPeers: _READS_OPERATOR,
     operator.ServerHealth: _READS_OPERATOR,
     operator.RemovePeer: _WRITES_OPERATOR,
     operator.TransferLeader: _WRITES_OPERATOR,
     keyring.KeyringOperation: _authorize_keyring,
-    usage.Count: _READS_OPERATOR,
-    usage.CountAll: _READS_OPERATOR,
+    usage.CountLocalUsage: _READS_OPERATOR,
+    usage.CountRemoteUsage: _READS_OPERATOR,
     # A snapshot contains every token.
-    **dict.fromkeys((snapshot.Take, snapshot.TakeStale), _WRITES_ACL),
-    **dict.fromkeys((snapshot.CheckRestore, snapshot.Stage, snapshot.Discard, snapshot.Restore), _WRITES_ACL),
+    **dict.fromkeys((snapshot.TakeSnapshot, snapshot.TakeStaleSnapshot), _WRITES_ACL),
+    **dict.fromkeys(
+        (snapshot.CheckRestore, snapshot.StageRestorePart, snapshot.DiscardRestoreParts, snapshot.Restore),
+        _WRITES_ACL,
+    ),
     acl.ReadToken: _READS_ACL,
     acl.ListTokens: _READS_ACL,
     acl.ReadPolicy: _READS_ACL,

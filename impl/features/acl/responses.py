@@ -21,7 +21,7 @@ _EMPTY_FNV_HASH = bytes.fromhex("6c62272e07bb014262b821756295c58d")
 """The FNV-1a hash of empty input. Consul appends it to an identity's rules to form the policy's id."""
 
 
-def _hash(*parts: str) -> bytes:
+def _compute_hash_field(*parts: str) -> bytes:
     """Return the `Hash` field, which Consul uses to detect changes."""
     return blake2b("".join(parts).encode(), digest_size=32).digest()
 
@@ -51,7 +51,9 @@ def _identity_hash_input(holder: Token | Role) -> str:
 def token_json(view: TokenView) -> dict[str, Any]:
     token = view.token
     where = "local" if token.local else "global"
-    hashed = _hash(token.description, where, *token.policies, *token.roles, _identity_hash_input(token))
+    hashed = _compute_hash_field(
+        token.description, where, *token.policies, *token.roles, _identity_hash_input(token)
+    )
     expires = {"ExpirationTime": format_time(token.expires_ns)} if token.expires_ns else {}
     return {
         "AccessorID": token.accessor,
@@ -87,7 +89,7 @@ def policy_stub_json(policy: Policy) -> dict[str, Any]:
         "Name": policy.name,
         "Description": policy.description,
         "Datacenters": policy.datacenters or None,
-        "Hash": _hash(policy.name, policy.description, policy.rules, *policy.datacenters),
+        "Hash": _compute_hash_field(policy.name, policy.description, policy.rules, *policy.datacenters),
         "CreateIndex": policy.create_index,
         "ModifyIndex": policy.modify_index,
     }
@@ -101,7 +103,7 @@ def role_json(view: RoleView) -> dict[str, Any]:
         "Description": role.description,
         **_omit_empty({"Policies": _links_json(role.policies, view.policies)}),
         **_identities_json(role),
-        "Hash": _hash(role.name, role.description, *role.policies, _identity_hash_input(role)),
+        "Hash": _compute_hash_field(role.name, role.description, *role.policies, _identity_hash_input(role)),
         "CreateIndex": role.create_index,
         "ModifyIndex": role.modify_index,
     }

@@ -22,14 +22,19 @@ from splitbrain.impl.features.acl.rows import HIDDEN, TokenView
 from splitbrain.impl.features.catalog import Check, Instance, Node, Service
 from splitbrain.impl.features.catalog.queries import (
     AddressOwner,
+    ListMeshEndpoints,
     ListNodes,
     ListServices,
     NodeContents,
-    Proxies,
 )
-from splitbrain.impl.features.cluster import Get as GetAutopilot
+from splitbrain.impl.features.cluster import GetCluster as GetAutopilot
 from splitbrain.impl.features.query import rows as prepared
-from splitbrain.impl.features.query.execution import ExecuteLocal, ExecuteRemote, ExecuteResult, Resolve
+from splitbrain.impl.features.query.execution import (
+    ExecuteLocal,
+    ExecuteRemote,
+    ExecuteResult,
+    ResolvePreparedQuery,
+)
 from splitbrain.impl.features.query.rows import PreparedQuery
 from splitbrain.impl.state import Query, Store
 
@@ -58,7 +63,7 @@ def _filter_rows(rows: Sequence[Row], may: Callable[[Row], bool]) -> tuple[list[
     return left, len(left) < len(rows)
 
 
-def _single_filter(may: Callable[[Authorizer, Any], bool]) -> Callable[[Any, AclContext], Filtered]:
+def _make_item_filter(may: Callable[[Authorizer, Any], bool]) -> Callable[[Any, AclContext], Filtered]:
     """Return a filter that replaces a single result with None unless `may` allows it."""
 
     def filter_result(result: Any, context: AclContext) -> Filtered:
@@ -68,7 +73,7 @@ def _single_filter(may: Callable[[Authorizer, Any], bool]) -> Callable[[Any, Acl
     return filter_result
 
 
-def _list_filter(may: Callable[[Authorizer, Any], bool]) -> Callable[[Any, AclContext], Filtered]:
+def _make_list_filter(may: Callable[[Authorizer, Any], bool]) -> Callable[[Any, AclContext], Filtered]:
     def filter_result(result: Any, context: AclContext) -> Filtered:
         left, filtered = _filter_rows(result, lambda row: may(context.authority, row))
         return (tuple(left) if isinstance(result, tuple) else left), filtered
@@ -163,7 +168,7 @@ def _can_read_txn_row(authority: Authorizer, row: txn.CatalogResult) -> bool:
 # --- Prepared queries
 
 
-def has_acl_name(one: PreparedQuery) -> bool:
+def is_named_or_template(one: PreparedQuery) -> bool:
     """Return whether ACLs apply to a prepared query. An unnamed one is protected only by its id."""
     return bool(one.name or one.template.type)
 
@@ -177,7 +182,7 @@ def _filter_prepared_query(result: PreparedQuery | None, context: AclContext) ->
     if result is None:
         return None, False
     manages = context.authority.may(WRITE, "acl")
-    if has_acl_name(result) and not (manages or context.authority.may(READ, "query", result.name)):
+    if is_named_or_template(result) and not (manages or context.authority.may(READ, "query", result.name)):
         raise Denied("Permission denied")
     return _redact_token(result, context), False
 
@@ -185,7 +190,7 @@ def _filter_prepared_query(result: PreparedQuery | None, context: AclContext) ->
 def _filter_prepared_queries(result: Sequence[PreparedQuery], context: AclContext) -> Filtered:
     if context.authority.may(WRITE, "acl"):
         return result, False
-    named = [one for one in result if has_acl_name(one)]
+    named = [one for one in result if is_named_or_template(one)]
     left, filtered = _filter_rows(named, lambda one: context.authority.may(READ, "query", one.name))
     return [_redact_token(one, context) for one in left], filtered
 
@@ -217,23 +222,23 @@ def _filter_nothing(result: Any, context: AclContext) -> Filtered:
 
 FILTERS: Mapping[type[Query[Any]], Callable[[Any, AclContext], Filtered]] = {
     kv.Get: _filter_nothing,
-    kv.List: _list_filter(_can_read_pair),
+    kv.List: _make_list_filter(_can_read_pair),
     txn.Read: filter_outcome,
-    ListNodes: _list_filter(_can_read_node),
+    ListNodes: _make_list_filter(_can_read_node),
     ListServices: _filter_services,
-    catalog.Instances: _list_filter(_can_read_instance),
-    Proxies: _list_filter(_can_read_instance),
+    catalog.ListInstances: _make_list_filter(_can_read_instance),
+    ListMeshEndpoints: _make_list_filter(_can_read_instance),
     catalog.GetNodeContents: _filter_node_services,
     catalog.FindByAddress: _filter_address_lookup,
-    health.ListChecksInState: _list_filter(_can_read_check),
-    coordinate.Get: _filter_nothing,
-    coordinate.List: _list_filter(_can_read_coordinate),
-    near.Distances: _filter_nothing,
-    sessions.Get: _single_filter(_can_read_session),
-    sessions.List: _list_filter(_can_read_session),
+    health.ListChecksInState: _make_list_filter(_can_read_check),
+    coordinate.GetCoordinate: _filter_nothing,
+    coordinate.ListCoordinates: _make_list_filter(_can_read_coordinate),
+    near.GetDistances: _filter_nothing,
+    sessions.Get: _make_item_filter(_can_read_session),
+    sessions.List: _make_list_filter(_can_read_session),
     prepared.Get: _filter_prepared_query,
     prepared.List: _filter_prepared_queries,
-    Resolve: _filter_prepared_query,
+    ResolvePreparedQuery: _filter_prepared_query,
     GetAutopilot: _filter_nothing,
     acl.ResolveToken: _filter_nothing,
     acl.ReadToken: _filter_token,
@@ -244,8 +249,8 @@ FILTERS: Mapping[type[Query[Any]], Callable[[Any, AclContext], Filtered]] = {
     acl.ReadRole: _filter_nothing,
     acl.ListRoles: _filter_nothing,
     mesh.ConfigEntries: _filter_nothing,
-    mesh.Roots: _filter_nothing,
-    usage.Count: _filter_nothing,
+    mesh.GetRootCertificate: _filter_nothing,
+    usage.CountLocalUsage: _filter_nothing,
 }
 
 

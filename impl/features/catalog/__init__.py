@@ -38,10 +38,10 @@ from splitbrain.impl.features.catalog.queries import (
     FindByAddress,
     GetNodeContents,
     Instance,
-    Instances,
+    ListInstances,
+    ListMeshEndpoints,
     ListNodes,
     ListServices,
-    Proxies,
 )
 from splitbrain.impl.features.catalog.request_bodies import (
     AddressBody,
@@ -73,8 +73,8 @@ from splitbrain.impl.features.catalog.rows import (
     get_check,
     get_service,
     get_version,
+    is_nested_too_deeply,
     is_same_row,
-    is_too_deep,
 )
 from splitbrain.impl.features.feature import Feature
 from splitbrain.impl.records import CRITICAL, PASSING, WARNING, Check, Service
@@ -103,11 +103,11 @@ __all__ = [
     "GetNodeContents",
     "IndexRow",
     "Instance",
-    "Instances",
     "InvalidChange",
+    "ListInstances",
+    "ListMeshEndpoints",
     "Node",
     "NodeBody",
-    "Proxies",
     "Register",
     "Service",
     "ServiceBody",
@@ -119,8 +119,8 @@ __all__ = [
     "get_check",
     "get_service",
     "get_version",
+    "is_nested_too_deeply",
     "is_same_row",
-    "is_too_deep",
     "name_in_path",
     "node_json",
     "put_check",
@@ -135,7 +135,7 @@ __all__ = [
 
 FEATURE = Feature(
     tables=(NODES, NODE_IDS, SERVICES, SERVICE_IDS, CHECKS, CHECK_IDS, VERSIONS),
-    queries=(ListNodes, ListServices, Instances, Proxies, GetNodeContents, FindByAddress),
+    queries=(ListNodes, ListServices, ListInstances, ListMeshEndpoints, GetNodeContents, FindByAddress),
     commands=(Register, Deregister),
     routes={**request_bodies.ROUTES, **responses.ROUTES},
     duties=(register_members,),

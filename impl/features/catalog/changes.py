@@ -26,7 +26,7 @@ from splitbrain.impl.features.catalog.rows import (
     checks_on_node,
     get_check,
     get_service,
-    is_too_deep,
+    is_nested_too_deeply,
     join_key,
     services_on_node,
 )
@@ -245,7 +245,7 @@ class Register(Command[str], frozen=True, tag="register"):
 
     def validation_error(self) -> str:
         rows: tuple[Service | Check, ...] = (*self.services, *self.checks)
-        return TOO_DEEP if any(map(is_too_deep, rows)) else ""
+        return TOO_DEEP if any(map(is_nested_too_deeply, rows)) else ""
 
     def apply(self, store: Store, index: int) -> str:
         store.begin()

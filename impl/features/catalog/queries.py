@@ -74,7 +74,7 @@ def _has_meta(node: Node | None, meta: Mapping[str, str]) -> bool:
     return node is not None and node.meta.items() >= meta.items()
 
 
-class Instances(Query[tuple[Instance, ...]], frozen=True, tag="Health.ServiceNodes"):
+class ListInstances(Query[tuple[Instance, ...]], frozen=True, tag="Health.ServiceNodes"):
     """A query for the instances of a service, each with its own checks and its node's."""
 
     name: str
@@ -97,7 +97,7 @@ def _build_instance(store: Store, one: Service) -> Instance:
     return Instance(node, one, (*of_the_node, *own))
 
 
-class Proxies(Query[tuple[Instance, ...]], frozen=True, tag="Health.ConnectNodes"):
+class ListMeshEndpoints(Query[tuple[Instance, ...]], frozen=True, tag="Health.ConnectNodes"):
     """A query for a service's mesh endpoints: its Connect proxies and its Connect-native instances."""
 
     name: str

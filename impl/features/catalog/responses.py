@@ -11,10 +11,10 @@ import msgspec
 from splitbrain.impl.features.catalog.queries import (
     GetNodeContents,
     Instance,
-    Instances,
+    ListInstances,
+    ListMeshEndpoints,
     ListNodes,
     ListServices,
-    Proxies,
 )
 from splitbrain.impl.features.catalog.rows import Node
 from splitbrain.impl.features.near import sort_by_distance
@@ -103,7 +103,7 @@ def cached_encoder(
     return encode
 
 
-def _flat_json(exchange: Exchange, instance: Instance) -> dict[str, Any]:
+def _flat_instance_json(exchange: Exchange, instance: Instance) -> dict[str, Any]:
     """Return an instance in the format of /v1/catalog/service/: the node and the service in one object."""
     node, one = instance.node, instance.service
     return {
@@ -166,20 +166,20 @@ async def _list_services(exchange: Exchange) -> Response:
 
 async def _list_instances(exchange: Exchange) -> Response:
     return await _instances_response(
-        exchange, await exchange.request(Instances(name_in_path(exchange, "service")))
+        exchange, await exchange.request(ListInstances(name_in_path(exchange, "service")))
     )
 
 
 async def _list_proxies(exchange: Exchange) -> Response:
     return await _instances_response(
-        exchange, await exchange.request(Proxies(name_in_path(exchange, "service")))
+        exchange, await exchange.request(ListMeshEndpoints(name_in_path(exchange, "service")))
     )
 
 
 async def _instances_response(exchange: Exchange, reply: Reply[tuple[Instance, ...]]) -> Response:
     chosen = await select_instances(exchange, reply.result)
     return await exchange.json_filtered_list(
-        chosen, cached_encoder(exchange, _flat_json), *query_headers(reply)
+        chosen, cached_encoder(exchange, _flat_instance_json), *query_headers(reply)
     )
 
 

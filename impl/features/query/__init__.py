@@ -6,12 +6,17 @@
 
 from splitbrain.impl.features.feature import Feature
 from splitbrain.impl.features.query.api import ROUTES
-from splitbrain.impl.features.query.execution import Execute, ExecuteLocal, ExecuteRemote, Resolve
+from splitbrain.impl.features.query.execution import (
+    Execute,
+    ExecuteLocal,
+    ExecuteRemote,
+    ResolvePreparedQuery,
+)
 from splitbrain.impl.features.query.rows import KEYS, QUERIES, Get, List, Put, Remove
 
 FEATURE = Feature(
     tables=(QUERIES, KEYS),
-    queries=(Get, List, Resolve, ExecuteLocal, ExecuteRemote, Execute),
+    queries=(Get, List, ResolvePreparedQuery, ExecuteLocal, ExecuteRemote, Execute),
     commands=(Put, Remove),
     routes=ROUTES,
 )

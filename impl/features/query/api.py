@@ -9,7 +9,12 @@ import msgspec
 
 from splitbrain.impl.features import catalog
 from splitbrain.impl.features.catalog import Instance
-from splitbrain.impl.features.query.execution import Execute, ExecuteParameters, ExecuteResult, Resolve
+from splitbrain.impl.features.query.execution import (
+    Execute,
+    ExecuteParameters,
+    ExecuteResult,
+    ResolvePreparedQuery,
+)
 from splitbrain.impl.features.query.rows import Get, List, PreparedQuery, Put, Remove, validation_error
 from splitbrain.impl.http import body
 from splitbrain.impl.http.exchange import Exchange, Route, query_headers
@@ -61,7 +66,7 @@ async def _handle_query(exchange: Exchange) -> Response:
 
 
 async def _explain(exchange: Exchange, name: str) -> Response:
-    reply = await exchange.request(Resolve(name), at_once=True)
+    reply = await exchange.request(ResolvePreparedQuery(name), at_once=True)
     if reply.result is None:
         raise HttpError(404, NOT_FOUND)
     return exchange.json({"Query": reply.result}, *query_headers(reply))

@@ -60,7 +60,7 @@ class ExecuteResult(msgspec.Struct, frozen=True):
     """How many other datacenters were tried."""
 
 
-class Resolve(Query[PreparedQuery | None], frozen=True, tag="PreparedQuery.Explain"):
+class ResolvePreparedQuery(Query[PreparedQuery | None], frozen=True, tag="PreparedQuery.Explain"):
     """A query that resolves a name or id to a prepared query, rendering it if it is a template."""
 
     name: str
@@ -79,7 +79,7 @@ class ExecuteLocal(Query[ExecuteResult | None], frozen=True, tag="PreparedQuery.
 
     def answer(self, store: Store) -> tuple[int, ExecuteResult | None]:
         asked = self.asked
-        _, query = Resolve(asked.name).answer(store)
+        _, query = ResolvePreparedQuery(asked.name).answer(store)
         if query is None:
             return 0, None
         instances = find_instances(store, query.service, asked.chance)
@@ -119,7 +119,7 @@ def find_instances(store: Store, wanted: ServiceQuery, seed: str) -> list[Instan
             and not without & own
         )
 
-    instances = [one for one in catalog.Instances(wanted.service).answer(store)[1] if is_wanted(one)]
+    instances = [one for one in catalog.ListInstances(wanted.service).answer(store)[1] if is_wanted(one)]
     Random(seed).shuffle(instances)
     return instances
 
@@ -163,7 +163,7 @@ class Execute(ServerRequest[Reply[ExecuteResult | None]], frozen=True, tag="Prep
             return reply
         found = msgspec.structs.replace(reply.result, datacenter=server.identity().datacenter)
         if not found.instances:
-            _, own = Resolve(self.asked.name).answer(server.driver.machine.store)
+            _, own = ResolvePreparedQuery(self.asked.name).answer(server.driver.machine.store)
             options = self.options
             # `ExecuteLocal` strips the token, so read it from the local state.
             if own is not None and own.token:

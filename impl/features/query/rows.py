@@ -29,7 +29,7 @@ HIDDEN_TOKEN = "<hidden>"
 """What Consul shows in place of a token."""
 
 
-class Target(msgspec.Struct, frozen=True, rename="pascal"):
+class FailoverTarget(msgspec.Struct, frozen=True, rename="pascal"):
     peer: str = ""
     datacenter: str = ""
 
@@ -39,7 +39,7 @@ class Failover(msgspec.Struct, frozen=True, rename="pascal"):
 
     nearest_n: int = 0
     datacenters: tuple[str, ...] | None = None
-    targets: tuple[Target, ...] | None = None
+    targets: tuple[FailoverTarget, ...] | None = None
 
     @property
     def listed_datacenters(self) -> tuple[str, ...]:
@@ -63,7 +63,7 @@ class ServiceQuery(msgspec.Struct, frozen=True, rename="pascal"):
     peer: str = ""
 
 
-class Dns(msgspec.Struct, frozen=True):
+class DnsOptions(msgspec.Struct, frozen=True):
     ttl: str = msgspec.field(name="TTL", default="")
 
 
@@ -75,7 +75,7 @@ class PreparedQuery(msgspec.Struct, frozen=True, rename="pascal"):
     token: str = ""
     template: Template = Template()
     service: ServiceQuery = ServiceQuery()
-    dns: Dns = msgspec.field(name="DNS", default=Dns())
+    dns: DnsOptions = msgspec.field(name="DNS", default=DnsOptions())
     create_index: int = 0
     modify_index: int = 0
 

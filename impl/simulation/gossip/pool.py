@@ -42,7 +42,7 @@ class _Process:
 
 
 @dataclass(frozen=True, slots=True)
-class Happened:
+class LoggedEffect:
     """A logged notification of a core: any effect other than sending a datagram or opening a stream."""
 
     time_ns: int
@@ -65,7 +65,7 @@ class Pool:
         self.config = config
         self.loss = loss
         self.datagrams = 0
-        self.happened: list[Happened] = []
+        self.happened: list[LoggedEffect] = []
         self._seed = seed
         self._latency_ns = latency_ns
         self._random = random.Random(f"{seed} network")
@@ -209,7 +209,7 @@ class Pool:
         live = self.live()
         return all(_is_healthy(self.core(observer).member(name)) for observer in live for name in live)
 
-    def changes(self, change: str, name: str | None = None) -> list[Happened]:
+    def changes(self, change: str, name: str | None = None) -> list[LoggedEffect]:
         """Return the logged `MemberChanged` effects of kind `change`, for the member `name` or for all."""
         return [
             each
@@ -248,7 +248,7 @@ class Pool:
                 case OpenStream():
                     self._open_stream(name, process, effect, self.now_ns)
                 case _:
-                    self.happened.append(Happened(self.now_ns, name, effect))
+                    self.happened.append(LoggedEffect(self.now_ns, name, effect))
         deadline_ns = process.core.deadline_ns
         if not self.now_ns <= process.scheduled_ns <= deadline_ns:
             process.scheduled_ns = deadline_ns

@@ -21,7 +21,7 @@ from splitbrain.harness.worlds import Cluster
 from splitbrain.impl.features.kv import Set
 from splitbrain.impl.formats.snapshot_archive import Meta, pack
 from splitbrain.impl.state import encode_command
-from splitbrain.workloads.register import Operations, Register, _ActiveKey
+from splitbrain.workloads.register import Register, RegisterGenerator, _ActiveKey
 from tests.support import states
 
 
@@ -29,7 +29,7 @@ class OneRegister(Register):
     """A restore takes all other keys away: so there is one, for the whole run."""
 
     def generator(self, test: Test) -> Source:
-        return Operations((_ActiveKey("r0", begun=-1_000_000, is_deletable=True),), 1)
+        return RegisterGenerator((_ActiveKey("r0", begun=-1_000_000, is_deletable=True),), 1)
 
 
 class Restoring(Proconsul):

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from splitbrain.impl.program import Program
+from splitbrain.impl.program import AgentRunner
 
 if TYPE_CHECKING:
     from tests.harness.simulation.conftest import Play
@@ -17,7 +17,7 @@ def test_a_node_that_keeps_what_the_others_never_committed_is_found_though_no_cl
     play: Play, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.chdir(Path(__file__).parents[3])
-    monkeypatch.delattr(Program, "watch")  # as on real machines, where nobody looks into the agents
+    monkeypatch.delattr(AgentRunner, "watch")  # as on real machines, where nobody looks into the agents
     found = []
     for seed in range(6):
         played = play("set", "partition", seed, bug="KeepsConflictingEntries", rate=20.0)

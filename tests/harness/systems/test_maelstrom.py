@@ -25,7 +25,7 @@ from splitbrain.harness.systems.maelstrom.journal import Clock, Journal
 from splitbrain.harness.systems.maelstrom.services import Services
 from splitbrain.harness.systems.maelstrom.settings import Settings
 from splitbrain.harness.worlds import SetupError
-from splitbrain.workloads.echo import Echoes
+from splitbrain.workloads.echo import EchoChecker
 from tests.support.maelstrom import STRICT, real, scenario
 
 EXAMPLES = Path(__file__).parents[3] / "docs" / "examples" / "glomers"
@@ -250,7 +250,7 @@ def test_only_a_change_is_a_barrier_in_seq_kv(request_: dict[str, Any], is_barri
 
 def test_an_answer_that_says_something_else_is_refused() -> None:
     said = history((0, "invoke", 0, "echo", "a"), (1, "ok", 0, "echo", "b"))
-    assert Echoes().check(said).valid == "invalid"
+    assert EchoChecker().check(said).valid == "invalid"
 
 
 def test_of_a_counter_that_is_right_at_last_only_late_reads_count() -> None:

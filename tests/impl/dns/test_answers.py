@@ -19,8 +19,8 @@ from hypothesis import strategies as st
 from splitbrain.impl.config import DnsConfig
 from splitbrain.impl.dns.answers import INSTANCES_MAX, respond
 from splitbrain.impl.features.catalog import Check, Node, Register, Service
-from splitbrain.impl.features.coordinate import Write
-from splitbrain.impl.features.query.rows import Dns, PreparedQuery, Put, ServiceQuery
+from splitbrain.impl.features.coordinate import WriteCoordinates
+from splitbrain.impl.features.query.rows import DnsOptions, PreparedQuery, Put, ServiceQuery
 from splitbrain.impl.gossip import Coordinate
 from splitbrain.impl.records import NodeCoordinate
 from splitbrain.impl.requests import DEFAULT
@@ -274,10 +274,10 @@ def test_a_prepared_query_has_a_name_and_the_nearest_first(resolver: Resolver) -
     resolver.register("db3", "10.1.0.3", Service("db3", "web", "web", port=83))
     for name, ttl in (("geo.web", "7s"), ("near", ""), ("ever", "999999h")):
         wanted = ServiceQuery("web", near="_ip" if name == "near" else "")
-        query = PreparedQuery(f"id of {name}", name, service=wanted, dns=Dns(ttl))
+        query = PreparedQuery(f"id of {name}", name, service=wanted, dns=DnsOptions(ttl))
         assert asyncio.run(resolver.agent.request(Put(query, is_new=True), DEFAULT)).result == ""
     places = tuple(NodeCoordinate(f"db{n}", Coordinate((x,))) for n, x in ((1, 0.9), (2, 0.1), (3, 0.2)))
-    asyncio.run(resolver.agent.request(Write(places), DEFAULT))
+    asyncio.run(resolver.agent.request(WriteCoordinates(places), DEFAULT))
     assert resolver.told("geo.web.query.consul") == ["10.1.0.1", "10.1.0.3", "10.9.0.2"]
     assert resolver.told("_geo.web._tcp.query.dc1.consul", "SRV")[0] == "1 1 80 db1.node.dc1.consul."
     assert resolver.ask("geo.web.query.consul").answer[0].ttl == 7

@@ -25,7 +25,7 @@ from splitbrain.impl.server.agent_tokens import AgentTokens
 from splitbrain.impl.server.driver import Observers
 from splitbrain.impl.state import Command, Query, encode_command
 from splitbrain.impl.telemetry.samples import Samples
-from splitbrain.impl.tls.settings import Contexts
+from splitbrain.impl.tls.settings import TlsContexts
 from tests.support import states
 
 MEMBER = Member(
@@ -53,7 +53,7 @@ class FakeAgent:
             kv_max_value_size=100,
             txn_max_req_len=20_000,
         )
-        self.tls = Contexts(self.config.tls)
+        self.tls = TlsContexts(self.config.tls)
         self.tokens = AgentTokens(self.config.acl, self.disk)
         self.machine = states.empty()
         self.requests: list[Request[Any]] = []

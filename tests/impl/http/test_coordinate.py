@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from splitbrain.impl.features.catalog import Check, Deregister, Node, Register, Service
-from splitbrain.impl.features.coordinate import Write
+from splitbrain.impl.features.coordinate import WriteCoordinates
 from splitbrain.impl.gossip import Coordinate
 from splitbrain.impl.records import NodeCoordinate
 from splitbrain.impl.state import Command, encode_command
@@ -33,7 +33,7 @@ def line(api: Api) -> Api:
         check = Check(name, "web", "web", "passing", service_id="web")
         apply(api, Register(Node(name, address=f"10.0.0.{number}"), (service,), (check,)))
     places = {"a": 0.0, "b": 0.010, "c": 0.021, "d": 0.033}
-    apply(api, Write(tuple(NodeCoordinate(name, at(place)) for name, place in places.items())))
+    apply(api, WriteCoordinates(tuple(NodeCoordinate(name, at(place)) for name, place in places.items())))
     return api
 
 
@@ -60,7 +60,7 @@ def test_a_list_begins_with_what_is_near(line: Api, path: str) -> None:
 
 
 def test_a_node_in_another_space_is_as_far_as_one_that_nobody_knows(line: Api) -> None:
-    apply(line, Write((NodeCoordinate("a", Coordinate((0.0, 0.0))),)))
+    apply(line, WriteCoordinates((NodeCoordinate("a", Coordinate((0.0, 0.0))),)))
     nodes = json.loads(line("GET", "/v1/catalog/nodes?near=b").body)
     assert [node["Node"] for node in nodes] == ["b", "c", "d", "a", "lost"]
 
@@ -80,7 +80,7 @@ def test_all_coordinates_are_told_and_each(line: Api) -> None:
 def test_a_coordinate_goes_with_its_node_and_does_not_come_before_it(line: Api) -> None:
     apply(line, Deregister("b"))
     assert line("GET", "/v1/coordinate/node/b").status == 404
-    apply(line, Write((NodeCoordinate("b", at(0.010)),)))
+    apply(line, WriteCoordinates((NodeCoordinate("b", at(0.010)),)))
     apply(line, Register(Node("b", address="10.0.0.2")))
     assert line("GET", "/v1/coordinate/node/b").status == 404
 

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from splitbrain.impl.features.catalog import Check, Node, Register, Service
-from splitbrain.impl.features.coordinate import Write
+from splitbrain.impl.features.coordinate import WriteCoordinates
 from splitbrain.impl.features.query.execution import Execute, ExecuteParameters, ExecuteRemote
 from splitbrain.impl.features.sessions import Create, Destroy, Session
 from splitbrain.impl.gossip import Coordinate
@@ -51,7 +51,12 @@ def web(api: Api) -> Api:
         service = Service(name, "web", "web", (f"v{number // 2}", "All"), meta=meta)
         check = Check(name, "web", "web", state, service_id="web")
         put(api, Register(Node(name, address=f"10.0.0.{number}", meta={"rack": name}), (service,), (check,)))
-        put(api, Write((NodeCoordinate(name, Coordinate((0.01 * number, *[0.0] * 7), 1.5, 0.0, 1e-5)),)))
+        put(
+            api,
+            WriteCoordinates(
+                (NodeCoordinate(name, Coordinate((0.01 * number, *[0.0] * 7), 1.5, 0.0, 1e-5)),)
+            ),
+        )
     return api
 
 
@@ -94,7 +99,7 @@ def test_the_order_is_any_or_by_distance(web: Api) -> None:
 
 
 def test_the_node_that_all_are_to_be_near_comes_first_though_another_is_as_near(web: Api) -> None:
-    put(web, Write(tuple(NodeCoordinate(name, Coordinate((0.0,) * 8)) for name in "abcd")))
+    put(web, WriteCoordinates(tuple(NodeCoordinate(name, Coordinate((0.0,) * 8)) for name in "abcd")))
     define(web, IgnoreCheckIDs=["web"])
     assert {nodes(web, query="?near=b")[0] for _ in range(10)} == {"b"}
 

@@ -66,7 +66,7 @@ def test_a_state_of_many_parts_comes_back_whole(api: Any, monkeypatch: pytest.Mo
     keys, taken = api("GET", "/v1/kv/?keys").body, api("GET", "/v1/snapshot").body
     api("DELETE", "/v1/kv/?recurse")
     assert api("PUT", "/v1/snapshot", taken).status == 200
-    assert sum(isinstance(request, snapshot.Stage) for request in api.agent.requests) > 10
+    assert sum(isinstance(request, snapshot.StageRestorePart) for request in api.agent.requests) > 10
     assert api("GET", "/v1/kv/?keys").body == keys
 
 
@@ -74,8 +74,8 @@ def test_parts_of_somebody_who_is_gone_are_forgotten_and_not_those_that_come_slo
     machine = states.empty()
 
     def stage(restore: str, number: int) -> None:
-        part = snapshot.Part(restore, number, b"")
-        machine.apply(machine.last_applied + 1, encode_command(snapshot.Stage(part)))
+        part = snapshot.RestorePart(restore, number, b"")
+        machine.apply(machine.last_applied + 1, encode_command(snapshot.StageRestorePart(part)))
 
     class Leader:
         """Its time passes while it sleeps."""
@@ -238,11 +238,11 @@ def test_a_server_that_restarts_in_the_middle_of_a_restore_has_the_state_of_the_
     half = len(state) // 2
     machine = states.empty()
     commands = [
-        snapshot.Stage(snapshot.Part("another", 0, b"of somebody who gave up")),
-        snapshot.Stage(snapshot.Part("id", 1, state[half:])),
-        snapshot.Stage(snapshot.Part("id", 0, state[:half])),
+        snapshot.StageRestorePart(snapshot.RestorePart("another", 0, b"of somebody who gave up")),
+        snapshot.StageRestorePart(snapshot.RestorePart("id", 1, state[half:])),
+        snapshot.StageRestorePart(snapshot.RestorePart("id", 0, state[:half])),
         snapshot.Restore("id", 2),
-        snapshot.Discard("another"),
+        snapshot.DiscardRestoreParts("another"),
     ]
     found = []
     restarted = []

@@ -199,10 +199,10 @@ async def test_a_service_is_in_the_catalog_if_its_registrar_may_write_it(
             await client.agent.local.register(catalog.Service("c1", name, name), (), SECRET)
 
         async def is_there() -> bool:
-            return len(await ask(client, catalog.Instances("web"))) == 1
+            return len(await ask(client, catalog.ListInstances("web"))) == 1
 
         await eventually(is_there, "the service")
-        assert await ask(client, catalog.Instances("db")) == ()
+        assert await ask(client, catalog.ListInstances("db")) == ()
 
 
 async def test_no_secret_is_logged(

@@ -17,7 +17,7 @@ from splitbrain.impl.ports import Ports
 from splitbrain.impl.raft import Configuration
 from splitbrain.impl.raft import Server as RaftServer
 from splitbrain.impl.real_ports import SystemClock
-from splitbrain.impl.server.bootstrap import FILE, Accepted, Ballot, Bootstrapper, PaxosState
+from splitbrain.impl.server.bootstrap import FILE, AcceptedProposal, Ballot, Bootstrapper, PaxosState
 from splitbrain.impl.server.rpc import Unreachable
 
 EXPECT = 3
@@ -183,7 +183,7 @@ async def test_a_promise_outlives_a_power_cut() -> None:
     earlier, later = Ballot(1, "s2"), Ballot(2, "s3")
     assert (await server.bootstrapper.promise(later)).ledger.promised == later
     server.restart()
-    assert not await server.bootstrapper.accept(Accepted(earlier, Configuration()))
+    assert not await server.bootstrapper.accept(AcceptedProposal(earlier, Configuration()))
     assert (await server.bootstrapper.promise(earlier)).ledger.promised == later
 
 
@@ -191,8 +191,8 @@ async def test_a_promise_outlives_a_power_cut() -> None:
 async def test_of_two_that_were_accepted_the_later_one_may_have_been_decided() -> None:
     servers = {name: Server(name) for name in ("s1", "s2", "s3")}
     earlier, later = (Configuration((RaftServer(name, name),)) for name in ("s8", "s9"))
-    await servers["s1"].bootstrapper.accept(Accepted(Ballot(1, "s4"), earlier))
-    await servers["s2"].bootstrapper.accept(Accepted(Ballot(2, "s5"), later))
+    await servers["s1"].bootstrapper.accept(AcceptedProposal(Ballot(1, "s4"), earlier))
+    await servers["s2"].bootstrapper.accept(AcceptedProposal(Ballot(2, "s5"), later))
     ports = Ports(NoTime(), None, None, random.Random(1))  # type: ignore[arg-type]
     asking: Any = Lossy(servers["s3"], servers, random.Random(1), loss=0)
     seen = [one.info for one in servers.values()]

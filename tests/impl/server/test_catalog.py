@@ -39,7 +39,7 @@ async def test_members_are_nodes_as_gossip_sees_them(cluster: Any) -> None:
         leader = await c.leader()
         await becomes(leader, "c1", "passing")
         await becomes(leader, "s1", "passing")
-        servers = (await leader.agent.request(catalog.Instances("consul"))).result
+        servers = (await leader.agent.request(catalog.ListInstances("consul"))).result
         assert {one.node.name for one in servers} == {"s1", "s2", "s3"}
         await c["c1"].stop()
         await becomes(leader, "c1", "critical")

@@ -9,7 +9,7 @@ import pytest
 from msgspec.structs import replace
 
 from splitbrain.impl.features import coordinate
-from splitbrain.impl.features.coordinate import WAITING_MAX, Get, UpdateCoordinate
+from splitbrain.impl.features.coordinate import WAITING_MAX, GetCoordinate, UpdateCoordinate
 from splitbrain.impl.features.distances import datacenters_by_distance, server_coordinates
 from splitbrain.impl.gossip import Coordinate, Member
 from splitbrain.impl.gossip.config import MILLISECOND, SECOND
@@ -27,15 +27,15 @@ async def test_agents_tell_where_they_are_whoever_leads(
         follower = c.followers[0].agent
 
         async def is_told(name: str) -> bool:
-            place = (await follower.request(Get(name), Options(consistency="stale"))).result
+            place = (await follower.request(GetCoordinate(name), Options(consistency="stale"))).result
             return place is not None and place.coordinate.is_finite
 
         for name in ("s1", "s2", "s3", "c1"):
             await eventually(lambda name=name: is_told(name), f"{name} is in the state")
         await leader.stop()
         await c.leader()
-        before = (await follower.request(Get("c1"))).index
-        reply = await follower.request(Get("c1"), Options(min_index=before, wait_ns=15 * SECOND))
+        before = (await follower.request(GetCoordinate("c1"))).index
+        reply = await follower.request(GetCoordinate("c1"), Options(min_index=before, wait_ns=15 * SECOND))
         assert reply.index > before, "it is told anew"
 
 

@@ -13,7 +13,7 @@ from hostile.sandbox import Sandbox
 from hostile.targets import TARGETS, TRUSTING, call, packet, request, stream
 
 from splitbrain.impl.features.kv import Get, Set
-from splitbrain.impl.features.snapshot import Part, Restore, Stage
+from splitbrain.impl.features.snapshot import Restore, RestorePart, StageRestorePart
 from splitbrain.impl.gossip import serf_messages, wire
 from splitbrain.impl.gossip.serf_messages import LAMPORT_MAX, EventMessage, LeaveIntent, UserState
 from splitbrain.impl.state import encode_command
@@ -78,7 +78,10 @@ def test_a_number_out_of_range_is_no_internal_error(server: Sandbox, asked: Any,
 def test_a_snapshot_with_invalid_utf8_does_not_poison_the_log(server: Sandbox, text: bytes) -> None:
     machine = states.empty()
     machine.apply(1, encode_command(Set("a-key", b"")))
-    for command in Stage(Part("r", 0, machine.snapshot().replace(text, b"\xff" * 5))), Restore("r", 1):
+    for command in (
+        StageRestorePart(RestorePart("r", 0, machine.snapshot().replace(text, b"\xff" * 5))),
+        Restore("r", 1),
+    ):
         answer = call(server, msgspec.msgpack.encode([0, 1, command, {"token": seeds.TOKEN}]))
     assert b"the servers cannot read it" in answer
 

@@ -12,7 +12,7 @@ from typing import Any
 import msgspec
 import pytest
 
-from splitbrain.impl.features.catalog import Check, Instances, Register, Service
+from splitbrain.impl.features.catalog import Check, ListInstances, Register, Service
 from splitbrain.impl.features.catalog import Node as CatalogNode
 from splitbrain.impl.features.txn import Operation, Transaction
 from splitbrain.impl.gossip import wire
@@ -248,7 +248,7 @@ async def test_nothing_is_registered_that_is_too_deep_to_be_passed_on(cluster: A
                 except asyncio.IncompleteReadError:
                     break  # nor can it be read
                 assert "internal error" not in said
-        assert (await follower.agent.request(Instances("web"))).result == ()
+        assert (await follower.agent.request(ListInstances("web"))).result == ()
 
 
 async def test_an_accusation_at_the_last_incarnation_can_be_refuted(cluster: Any, eventually: Any) -> None:

@@ -13,7 +13,7 @@ from typing import Any
 
 import pytest
 
-from splitbrain.impl.features.cluster import Autopilot, Configure
+from splitbrain.impl.features.cluster import Autopilot, ConfigureAutopilot
 from splitbrain.impl.features.operator import (
     Health,
     ListPeers,
@@ -254,7 +254,7 @@ async def test_the_dead_are_kept_if_the_operator_says_so(cluster: Any, eventuall
     async with cluster(3) as c:
         leader = await c.leader()
         dead = c.followers[0]
-        assert (await leader.agent.request(Configure(Autopilot(cleanup_dead_servers=False)))).result
+        assert (await leader.agent.request(ConfigureAutopilot(Autopilot(cleanup_dead_servers=False)))).result
         await dead.stop()
         await eventually(lambda: leader.statuses()[dead.name] == "failed", "it has failed")
         late = c.add_node("s4", server=True, bootstrap_expect=0, join=(1, 2, 3))

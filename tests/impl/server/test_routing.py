@@ -11,7 +11,7 @@ from splitbrain.harness.systems.clients import Indeterminate
 from splitbrain.harness.systems.consul_client import checked
 from splitbrain.harness.systems.http import Answer
 from splitbrain.impl.features.kv import PAIRS, Get, Set
-from splitbrain.impl.features.status import Leader, Peers
+from splitbrain.impl.features.status import GetLeaderAddress, ListPeerAddresses
 from splitbrain.impl.requests import DEFAULT, Code, Options, Reply, RequestFailed
 from splitbrain.impl.server import rpc
 from splitbrain.impl.server.queries import QueryExecutor
@@ -27,18 +27,18 @@ async def test_everyone_knows_the_leader_and_the_peers(cluster: Any) -> None:
     async with cluster(3, clients=1) as c:
         leader = await c.leader()
         for node in c.nodes:
-            assert (await node.agent.request(Leader())).result == f"{leader.host}:8300"
-            peers = (await node.agent.request(Peers())).result
+            assert (await node.agent.request(GetLeaderAddress())).result == f"{leader.host}:8300"
+            peers = (await node.agent.request(ListPeerAddresses())).result
             assert sorted(peers) == sorted(f"{server.host}:8300" for server in c.servers)
 
 
 async def test_another_datacenter_is_out_of_reach(cluster: Any) -> None:
     async with cluster(1) as c:
         server = await c.leader()
-        for request in (Get("key"), WRITE, Leader()):
+        for request in (Get("key"), WRITE, GetLeaderAddress()):
             with pytest.raises(RequestFailed, match=r"^No path to datacenter$"):
                 await server.agent.request(request, Options(datacenter="dc2"))
-        reply = await server.agent.request(Leader(), Options(datacenter="dc1"))
+        reply = await server.agent.request(GetLeaderAddress(), Options(datacenter="dc1"))
         assert reply.result == f"{server.host}:8300"
 
 
@@ -60,7 +60,7 @@ async def test_without_a_leader_a_server_says_so_and_a_client_agent_says_who_sai
             await server.put("key", b"value")
         with pytest.raises(RequestFailed, match=r"^rpc error making call: No cluster leader$"):
             await client.put("key", b"value")
-        assert (await client.agent.request(Leader())).result == ""
+        assert (await client.agent.request(GetLeaderAddress())).result == ""
 
 
 async def test_what_comes_while_there_is_no_leader_waits_for_the_next(cluster: Any) -> None:

@@ -87,7 +87,7 @@ async def test_a_leader_that_dies_in_the_middle_of_a_restore_leaves_the_old_stat
         await follower.write("key", b"old")
 
         async def apply(command: Command[Any]) -> Any:
-            if isinstance(command, snapshot.Stage) and command.part.number == 1:
+            if isinstance(command, snapshot.StageRestorePart) and command.part.number == 1:
                 await leader.stop()
             return (await follower.agent.request(command)).result
 

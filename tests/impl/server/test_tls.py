@@ -20,7 +20,7 @@ from splitbrain.impl.real_ports import system_ports
 from splitbrain.impl.requests import RequestFailed
 from splitbrain.impl.server.bootstrap import Decided
 from splitbrain.impl.settings.files import validate
-from splitbrain.impl.tls.settings import BrokenTls, Contexts, ProtocolConfig, TlsConfig, read
+from splitbrain.impl.tls.settings import BrokenTls, ProtocolConfig, TlsConfig, TlsContexts, read
 from tests.support.agents import Node
 from tests.support.certificates import Authority
 from tests.support.wiretap import Tap
@@ -148,7 +148,7 @@ async def test_an_agent_that_is_told_of_another_authority_believes_it_from_then_
         agent = c.add_node("c1", server=False, tls=foreign.mutual("client.dc1.consul"))
         await agent.start()
         await eventually(lambda: len(agent.statuses()) == 2, "it knows the server")
-        agent.agent.tls = Contexts(ours.mutual("client.dc1.consul"))
+        agent.agent.tls = TlsContexts(ours.mutual("client.dc1.consul"))
         await agent.write("a", b"b")
 
 
@@ -206,7 +206,7 @@ async def test_the_https_api_is_for_who_has_a_certificate_and_takes_new_ones(
 
     agent: Any = FakeAgent()
     agent.config = replace(agent.config, http=HttpConfig(port=0), https_port=0)
-    agent.tls = Contexts(TlsConfig(https=ours.door("agent", verify_incoming=True)))
+    agent.tls = TlsContexts(TlsConfig(https=ours.door("agent", verify_incoming=True)))
     server = await serve(agent, system_ports(cast(Any, None)))
     address = server._listeners[1].address
     try:
@@ -219,7 +219,7 @@ async def test_the_https_api_is_for_who_has_a_certificate_and_takes_new_ones(
             trusting(ours, ours.sign("cli.dc1.consul", days=0)),
         ):
             assert b"HTTP" not in await https(address, context)
-        agent.tls = Contexts(TlsConfig(https=foreign.door("agent", verify_incoming=True)))
+        agent.tls = TlsContexts(TlsConfig(https=foreign.door("agent", verify_incoming=True)))
         assert not await https(address, good)
         anew = trusting(foreign, foreign.sign("cli.dc1.consul"))
         assert (await https(address, anew)).startswith(b"HTTP/1.1 200 OK")
@@ -260,7 +260,7 @@ def test_servers_are_judged_by_the_authorities_that_were_named_for_them_alone(
 
     def trusted(ca_file: str = "", ca_path: str = "") -> list[str]:
         door = ProtocolConfig(verify_outgoing=True, ca_file=ca_file, ca_path=ca_path)
-        context = Contexts(TlsConfig(internal_rpc=door, https=https)).rpc_out
+        context = TlsContexts(TlsConfig(internal_rpc=door, https=https)).rpc_out
         assert context is not None and context.verify_mode is ssl.CERT_REQUIRED
         found = cast(Any, context.get_ca_certs())
         return [dict(name for (name,) in one["subject"])["commonName"] for one in found]
@@ -286,7 +286,7 @@ def test_settings_that_would_seem_to_protect_are_refused(ours: Authority, foreig
     }
     for text, door in wrong.items():
         with pytest.raises(BrokenTls, match=text):
-            Contexts(TlsConfig(internal_rpc=cast(ProtocolConfig, door())))
+            TlsContexts(TlsConfig(internal_rpc=cast(ProtocolConfig, door())))
     with pytest.raises(BrokenTls, match="tls_min_version: 'SSLv3' is none of"):
         settings({"tls_min_version": "SSLv3"})
     with pytest.raises(BrokenTls, match="tls_cipher_suites: 'RC4' is none of"):

@@ -27,7 +27,7 @@ from splitbrain.impl.features.acl.rows import MANAGEMENT_ID, Token
 from splitbrain.impl.features.catalog import Node as CatalogNode
 from splitbrain.impl.features.catalog import Register, Service
 from splitbrain.impl.features.cluster import AssignClusterId
-from splitbrain.impl.features.datacenters import Datacenters
+from splitbrain.impl.features.datacenters import ListDatacenters
 from splitbrain.impl.features.events import Fire
 from splitbrain.impl.features.keyring import KeyringOperation
 from splitbrain.impl.features.kv import PAIRS, Get, Set
@@ -91,8 +91,8 @@ async def test_one_address_brings_two_datacenters_together(datacenters: Any) -> 
         assert set(seen(dc2["s1"])) == {"s1.dc1", "s2.dc1", "s1.dc2"}
         client = dc1["c1"]
         await eventually(lambda: len(client.statuses()) == 3, "the client agent knows whom to ask")
-        assert (await client.agent.request(Datacenters())).result == ["dc1", "dc2"]
-        assert (await dc2["s1"].agent.request(Datacenters())).result == ["dc2", "dc1"]
+        assert (await client.agent.request(ListDatacenters())).result == ["dc1", "dc2"]
+        assert (await dc2["s1"].agent.request(ListDatacenters())).result == ["dc2", "dc1"]
 
 
 async def test_whoever_is_asked_for_another_datacenter_has_it_answered_there(datacenters: Any) -> None:
@@ -130,7 +130,7 @@ async def test_an_event_whose_answer_is_lost_between_datacenters_is_not_sent_aga
         await introduce(dc1, dc2)
         await dc2.leader()
         here = dc1["s1"]
-        await here.agent.request(Datacenters(), THERE)  # opens the connection
+        await here.agent.request(ListDatacenters(), THERE)  # opens the connection
         (there,) = (
             one for one in dc2.servers if one.host == here.agent.wan.servers("dc2").first().address[0]
         )
