@@ -11,7 +11,10 @@ from splitbrain.harness.history import FAIL, OK, History, Op, edn
 
 
 def slug(name: str) -> str:
-    """Turn the name of an anomaly into an `Evidence.kind`: "Seen, but not there" is "seen-but-not-there"."""
+    """Convert the name of an anomaly to lower case with hyphens, for `Evidence.kind`.
+
+    For example, "Stale read" becomes "stale-read".
+    """
     return "-".join(re.findall(r"[a-z0-9]+", name.lower()))
 
 
@@ -53,9 +56,9 @@ _KEYWORD = re.compile(r':[^"\s\\]+')
 
 
 def type_mismatch_hint(value: Any, written: Iterable[Any]) -> str:
-    """Return a hint if `value` differs from a written value only in its type, or "" otherwise.
+    """Return a hint for a message if `value` differs from a written value only in its type, or else "".
 
-    For "1" and the written value 1, the hint names 1 and the two types.
+    If "1" was read and 1 was written, the hint is ", only 1 (a string is not a number)".
     """
     for other in written:
         if _type_name(other) != _type_name(value) and _untyped_text(other) == _untyped_text(value):
@@ -160,7 +163,8 @@ def _describe_success(op: Op, result: Any) -> str:
 
 
 def _is_blocking_query(argument: Any) -> bool:
-    """Return whether the argument is that of a blocking query."""
+    """Return whether the argument has an "index", which asks the server to wait for a change after that
+    index."""
     return isinstance(argument, dict) and "index" in argument
 
 
@@ -173,7 +177,8 @@ def _describe_attempt(op: Op) -> str:
 
 
 def non_list_error(history: History, event: int) -> str:
-    """Return an error summary if the value of this read of a set is not a list, or "" otherwise."""
+    """Check that the read of a set at index `event` returned a list or None. Return an error message, or
+    ""."""
     value = history.ops[event].value
     if value is None or isinstance(value, list | tuple):
         return ""

@@ -33,10 +33,10 @@ from splitbrain.harness.verdict import Verdict
 
 
 def specified_initial_values(history: History, initial: Any) -> dict[int, Any]:
-    """Return the specified initial value for each key code.
+    """Return the initial value that the user gave for each key, indexed by position in `history.keys`.
 
-    `initial` is one value for all keys, or a map from key to value. The result is empty for FOUND_OUT. Raises
-    NotARegister if the map has an unknown key.
+    `initial` is one value for all keys, or a map from key to value. If it is INFER_INITIAL, the user gave
+    none, and the result is empty. Raises NotARegister if the map has an unknown key.
     """
     if initial is INFER_INITIAL:
         return {}
@@ -47,9 +47,10 @@ def specified_initial_values(history: History, initial: Any) -> dict[int, Any]:
 
 
 def match_initial_keys(initial: Mapping[Any, Any], names: Collection[Any]) -> dict[Any, Any]:
-    """Match the keys of `initial` to the history's keys, `names`. Raises NotARegister for an unknown key.
+    """Return a copy of `initial` whose keys are spelled as in the history, which has the keys `names`.
 
-    JSON keys are strings, so "1" also matches the key 1, unless the history has "1" or the map has 1.
+    JSON keys are always strings, so "1" becomes 1 if the history has only the number and `initial` only the
+    string. Raises NotARegister for an unknown key.
     """
     found = {}
     for name, value in initial.items():
@@ -67,9 +68,10 @@ def match_initial_keys(initial: Mapping[Any, Any], names: Collection[Any]) -> di
 
 
 def infer_initial_values(history: History, columns: Registers) -> dict[int, Any] | None:
-    """Infer the initial value for each key code (rule 1). Return None if the registers began empty (rule 2).
+    """Infer each register's initial value from values that were observed before any client wrote them.
 
-    `columns` must have been built without initial values.
+    The result is indexed by position in `history.keys`. Return None if some register was seen to start empty,
+    because all are then assumed to. `columns` must have been built without initial values.
     """
     written = np.full(columns.values, columns.horizon, np.int64)
     writes = columns.written >= 0
@@ -91,7 +93,10 @@ def infer_initial_values(history: History, columns: Registers) -> dict[int, Any]
 def candidate_initial_values(
     history: History, columns: Registers, keys: Collection[int]
 ) -> dict[int, list[Any]]:
-    """Return the possible initial values of the registers with these key codes (rule 3)."""
+    """Return the values that each of the registers `keys` may have held at the start.
+
+    These are the values observed by operations that began before any write completed.
+    """
     early = _early_observers(columns)
     early = early[(columns.observed[early] >= columns.keys) & np.isin(columns.key[early], list(keys))]
     found: dict[int, dict[Any, Any]] = {key: {} for key in keys}
@@ -135,7 +140,11 @@ def _first_failed_writes(history: History) -> dict[tuple[int, Any], int]:
 
 
 def note_initial_values(verdict: Verdict, initial: Mapping[int | str | None, Any]) -> Verdict:
-    """Amend a verdict to state the inferred initial values, by key, on which it depends (rule 4)."""
+    """Return a copy of the verdict that says which initial values it assumes.
+
+    `initial` maps keys to their inferred values. A passing verdict becomes unknown if those values differ
+    between keys.
+    """
     if not initial:
         return verdict
     details = verdict.details | {"initial": [[name, value] for name, value in initial.items()]}

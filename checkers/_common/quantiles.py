@@ -11,9 +11,10 @@ QUANTILES = (0.5, 0.95, 0.99, 1.0)
 
 
 def quantiles(values: NDArray[np.float64] | NDArray[np.int64] | Sequence[float]) -> dict[str, float]:
-    """Return the `QUANTILES` of the values, keyed "0.5" to "1.0" and rounded to six places, or {} if empty.
+    """Return the median, 95th and 99th percentile and maximum of the values, or {} if there are none.
 
-    A quantile between two values is the greater one, so every result is a measured value.
+    The keys are "0.5", "0.95", "0.99" and "1.0". Each result is one of the values, rounded to six places. A
+    quantile that falls between two values takes the greater one.
     """
     if not len(values):
         return {}

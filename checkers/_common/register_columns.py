@@ -89,7 +89,10 @@ class Registers:
 def to_register_columns(
     history: History, failed_cas: FailedCas, initial: Mapping[int, Any] | None = None
 ) -> Registers:
-    """Convert a history to register columns. `initial` maps key codes to values. Raises NotARegister."""
+    """Convert a history of reads, writes and compare-and-sets to integer arrays.
+
+    `initial` has the initial values, indexed by position in `history.keys`. Raises NotARegister.
+    """
     operations = history.operations
     kind_of_f = np.array([_KINDS.get(f, -1) for f in history.fs] or [-1], np.int8)
     used = np.bincount(operations.f, minlength=len(kind_of_f)) > 0
@@ -112,7 +115,10 @@ def to_register_columns(
 
 
 def _swap_initial_values(history: History, values: Values, initial: Mapping[int, int]) -> Values:
-    """Swap None with each register's initial value, so that None stands for the initial value."""
+    """Return the values with each register's initial value replaced by None, and None by the initial value.
+
+    The checkers can then assume that every register starts as None.
+    """
     if not initial:
         return values
     of_key = np.full(len(history.keys), NOTHING)

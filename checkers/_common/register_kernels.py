@@ -32,10 +32,11 @@ def select_register_operations(
     keys: int,
     failed_cas: bool,
 ) -> tuple[int, Ints, Bytes, Shorts, Ints, Ints, Ints, Ints, int]:
-    """Return a status, the columns of `Registers` from `row` to `finish`, and the number of value ids.
+    """Convert a history's operations to the integer arrays of `Registers`.
 
-    A status other than FINE refers to the last operation in `row`. The values are given as in
-    `history.Values`.
+    Return a status, the arrays from `Registers.row` to `Registers.finish`, and the number of value ids. If
+    the status is not NO_ERROR, the last operation in the arrays caused it. `value_kind`, `first` and `second`
+    are the columns of `history.Values`.
     """
     count = len(f)
     row, key_of = np.empty(count, np.int64), np.empty(count, np.int32)

@@ -39,7 +39,7 @@ def hashable(value: Any) -> Any:
 
 
 def from_hashable(hashed: Any) -> Any:
-    """Return the value for a key that `hashable` returned."""
+    """Convert a result of `hashable` back to the original value."""
     if not isinstance(hashed, bytes):
         return hashed
     if hashed.startswith(_EDN):

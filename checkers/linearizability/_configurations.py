@@ -108,10 +108,11 @@ def run_search(
     stretch: int,
     budget: int,
 ) -> int:
-    """Make at most `budget` moves, and return the status of the search.
+    """Advance the linearizability search by at most `budget` moves, and return its status, such as RUNNING.
 
-    The search is depth-first. With a `stretch`, it advances that many frontiers at a time, starting from all
-    configurations in which the previous stretch ended.
+    A move linearizes one more operation. The search is depth-first. If `stretch` is not 0, the search works
+    in rounds that each cover that many completions. A round starts from all the configurations in which the
+    previous round ended.
 
     The arrays are separate arguments because named tuples made the search 1.4 to 2 times slower.
     """
@@ -164,9 +165,10 @@ def _restart_from_parked(
     registers: Ints,
     stretch: int,
 ) -> None:
-    """Restart the search from the parked configurations, and discard all others.
+    """Start the next round of the search from the configurations that the last round ended in (`parked`).
 
-    Those that used the fewest crashed operations go first, because they make others redundant.
+    All other configurations are discarded. Those that used the fewest crashed operations are explored first,
+    because they make others redundant.
     """
     count = registers[PARKED]
     width = configurations.shape[1] - len(guards)
@@ -200,7 +202,7 @@ def _state(configurations: Words, row: int) -> int:
 
 @njit(cache=True, nogil=True)
 def _is_linearized(configurations: Words, row: int, slot: int) -> bool:
-    """Return whether the open operation in the slot is linearized."""
+    """Return whether the configuration in `row` has already linearized the open operation in `slot`."""
     bits = configurations[row, 1 + (slot >> 6)] >> np.uint64(slot & 63)
     return bool(bits & np.uint64(1))
 
@@ -229,9 +231,10 @@ def _linearize(
     steps: Ints,
     registers: Ints,
 ) -> int:
-    """Write the configuration that results from the move `via` into `row`.
+    """Linearize the operation `via` after the configuration `parent`, and store the result in `row`.
 
-    Return 0, _ILLEGAL, or _UNKNOWN if a step is missing from the table and the move must be retried.
+    Return 0 on success, or _ILLEGAL if the model forbids the operation. Return _UNKNOWN if the transition
+    table lacks an entry. The caller must then add the entry and try again.
     """
     frontier, state = _frontier(configurations, parent), _state(configurations, parent)
     for word in range(configurations.shape[1]):
@@ -292,7 +295,7 @@ def _linearize(
 def _move_window(
     to: int, ops: Shorts, returns: Shorts, begins: Shorts, begun: Shorts, window: Shorts, registers: Ints
 ) -> None:
-    """Update `window` to hold the operations that are open at the frontier `to`."""
+    """Update `window` to list the operations that are in progress at completion number `to`."""
     at, count = registers[FRONTIER], registers[OPEN]
     while at < to:
         for i in range(1, count):  # the first has completed
@@ -326,7 +329,11 @@ def _move_window(
 
 @njit(cache=True, nogil=True)
 def _add_if_new(row: int, configurations: Words, links: Shorts, index: Shorts, guards: Words) -> bool:
-    """Add the row to the index. Return False instead if an equal or better configuration was visited."""
+    """Add the configuration in `row` to the hash table of visited ones, and return whether it is new.
+
+    A configuration is not new if a visited one is the same, or differs only by having used fewer crashed
+    operations.
+    """
     words = configurations.shape[1]
     width = words - len(guards)
     mixed = np.uint64(0)
@@ -381,9 +388,9 @@ def _push_moves(
     demanded: Shorts,
     registers: Ints,
 ) -> None:
-    """Push the moves from the configuration in `row`, with the most promising on top.
+    """Push each operation that could be linearized next, after the configuration in `row`, onto the stack.
 
-    Open operations come first, in completion order, and then crashed ones.
+    Open operations will be tried first, in completion order, and then crashed ones.
     """
     frontier, state = registers[FRONTIER], _state(configurations, row)
     bottom = top = registers[STACKED]
@@ -428,7 +435,7 @@ def _push_moves(
 
 @njit(cache=True, nogil=True)
 def _move_writer_to_front(value: int, ops: Shorts, stack: Shorts, bottom: int, top: int) -> None:
-    """Move the first pending move that writes `value` to the front."""
+    """Move the first operation in `stack[bottom:top]` that writes `value` to `bottom`, to try it first."""
     for at in range(bottom, top):
         op = stack[at, 1]
         if ops[op, WRITTEN] == value:
@@ -440,7 +447,10 @@ def _move_writer_to_front(value: int, ops: Shorts, stack: Shorts, bottom: int, t
 
 @njit(cache=True, nogil=True)
 def _demand_value(value: int, wanting: int, stamps: Ints, demanded: Shorts, registers: Ints) -> int:
-    """Add the value to `demanded` unless it is there already, and return the number of demanded values."""
+    """Record that an operation is waiting for the register to hold `value`.
+
+    `demanded` lists such values without duplicates, and `wanting` is its length. Return the new length.
+    """
     place = len(stamps) - len(demanded) + value
     if stamps[place] == registers[STAMP]:
         return wanting
@@ -466,7 +476,11 @@ def _push_crashed(
     demanded: Shorts,
     registers: Ints,
 ) -> int:
-    """Push the crashed operations that lead to a demanded value, or all legal ones if `any_will_do`."""
+    """Push the crashed operations that are worth trying next onto the stack, and return its new top.
+
+    An operation is worth trying if it helps to produce a value that an open operation waits for. With
+    `any_will_do`, every legal crashed operation is pushed.
+    """
     if any_will_do:
         for class_ in range(len(crashed)):
             legal = crashed[class_, KIND] != CAS or crashed[class_, OBSERVED] == _state(configurations, row)
@@ -505,8 +519,11 @@ def _is_available(
     stamps: Ints,
     registers: Ints,
 ) -> bool:
-    """Return whether the class has an unused crashed operation that has begun, and no equal open
-    operation."""
+    """Return whether a crashed operation from the group of identical ones, `class_`, may be linearized next.
+
+    The group must have an unused operation that has already begun. The answer is False if an identical
+    operation that did not crash is open, because that one goes first.
+    """
     move = crashed[class_]
     if stamps[move[CLASS]] == registers[STAMP]:
         return False
@@ -520,7 +537,10 @@ def _is_available(
 
 @njit(cache=True, nogil=True)
 def _next_state(state: int, class_: int, steps: Ints, registers: Ints) -> int:
-    """Return the state after an operation of the class, or _ILLEGAL, or _UNKNOWN."""
+    """Look up the model's state after an operation in the transition table `steps`.
+
+    Return _ILLEGAL if the model forbids the operation, and _UNKNOWN if the table has no entry yet.
+    """
     place = _transition_slot(steps, state, class_)
     if steps[place, 0] == _EMPTY:
         registers[MISSING_STATE], registers[MISSING_CLASS] = state, class_
@@ -559,6 +579,6 @@ def grow_steps(steps: Ints) -> Ints:
 
 @njit(cache=True, nogil=True)
 def reindex(configurations: Words, links: Shorts, index: Shorts, guards: Words, registers: Ints) -> None:
-    """Add the rows in use to an empty index."""
+    """Insert all visited configurations into `index`, a new and empty hash table."""
     for row in range(registers[SEEDS], registers[COUNT]):
         _add_if_new(row, configurations, links, index, guards)

@@ -35,9 +35,9 @@ LINKS_MAX = 20
 
 
 class ZoneExplainer:
-    """Builds the evidence for a violation that `_zones.check_zones` found on one key.
+    """A builder of evidence for a register violation that `_zones.check_zones` found on one key.
 
-    Operations are positions in `columns`.
+    Its methods identify an operation by its position in `columns`.
     """
 
     def __init__(
@@ -113,8 +113,11 @@ class ZoneExplainer:
         )
 
     def _connecting_cas(self, shown: Sequence[int]) -> list[int]:
-        """Return the compare-and-sets that connect the values of these operations to each other or to the
-        initial value."""
+        """Return the compare-and-sets that the evidence needs to link the values of the operations `shown`.
+
+        For example, if one operation wrote 1 and another read 3, these may be cas(1, 2) and cas(2, 3). Links
+        to the initial value count too. The result is empty if there are more than `LINKS_MAX`.
+        """
         columns = self.columns
         values = {int(value) for one in shown for value in (columns.observed[one], columns.written[one])} - {
             -1
@@ -131,10 +134,11 @@ class ZoneExplainer:
         return found if len(found) <= LINKS_MAX else []
 
     def _assumed_cas_rows(self, shown: Sequence[int]) -> list[int]:
-        """Return the rows of the shown compare-and-sets whose expected value has no writer in the evidence.
+        """Return the rows of the compare-and-sets that the diagram must assume to be legal.
 
-        This includes those that `_zones.drop_uncheckable_operations` turned into writes, because their
-        expected value was written twice.
+        These are the ones in `shown` for which the write of the expected value is not shown. They include
+        those whose expected value was written twice, which `_zones.drop_uncheckable_operations` turned into
+        writes.
         """
         trusted = [
             one
@@ -146,10 +150,11 @@ class ZoneExplainer:
         return [row for row in rows if self.history.fs[fs[row]] == "cas"]
 
     def _describe_zone(self, first: int, last: int) -> dict[str, Any]:
-        """Describe a block's zone as JSON: the interval between its first completion and its last invocation.
+        """Describe as JSON the interval between the completion of `first` and the invocation of `last`.
 
-        The zone is forward if the completion comes first. The block then certainly occupies the register
-        throughout.
+        Both operations belong to one block: a write, and the reads and compare-and-sets that depend on it.
+        "forward" is true if the completion comes first. The register then certainly held a value of that
+        block throughout the interval.
         """
         time = self.history.time
         over = int(time[self.ends[first]]) if first >= 0 else 0
@@ -242,8 +247,11 @@ class ZoneExplainer:
         return "Stale read", summary + ".", [started, *self._writer_of(started), *chain, finished]
 
     def _cas_chain_ends(self, later: int, earlier: int) -> list[int]:
-        """Return the first and the last cas on the chain from the value that `earlier` observed to
-        `later`."""
+        """Return the first and the last of the compare-and-sets that lead from one operation's value to
+        another's.
+
+        If `earlier` read 1 and `later` read 4, these may be cas(1, 2) and cas(3, 4).
+        """
         columns = self.columns
         found: list[int] = []
         at = later
@@ -292,11 +300,11 @@ class ZoneExplainer:
         return kind, summary, [s_a, *self._writer_of(s_a), f_a, new_writer, f_b, s_b]
 
     def _first_stale_observer(self, late: int, over: int) -> int:
-        """Return the earliest stale observer of `late`'s block, among those that began after `over`
-        completed.
+        """Return the operation that best illustrates the stale read `late`.
 
-        That is the first to complete of those that observed the block's oldest value. The others follow from
-        it.
+        The candidates began after the operation `over` completed, and observed the same value as `late` or
+        one linked to it by compare-and-sets. The oldest value wins, and then the earliest completion. The
+        other stale reads follow from that one.
         """
         columns = self.columns
         root = columns.observed[late]
@@ -312,10 +320,10 @@ class ZoneExplainer:
         return late
 
     def _proving_operation(self, at: int) -> int:
-        """Return the operation whose completion proves that this one took effect.
+        """Return the operation whose completion proves that the operation `at` took effect.
 
-        That is the operation itself unless it crashed. Then it is the first to complete of those that
-        observed its value, directly or through other crashed operations.
+        Normally that is `at` itself. If `at` crashed, it is the first completed operation that observed its
+        value, directly or through other crashed operations.
         """
         if self.columns.finish[at] == self.ends[at] or self.ends[at] >= self.columns.horizon:
             return at
@@ -343,14 +351,16 @@ class ZoneExplainer:
         return [] if writer < 0 else [writer]
 
     def _first_write_of_block(self, at: int) -> int:
-        """Return the plain write that starts the operation's block."""
+        """Follow the operation's value back through any compare-and-sets, and return the write that it began
+        with."""
         columns = self.columns
         while columns.kind[at] != WRITE:
             [at] = self._writer_of(at)
         return at
 
     def _block_values(self, first: int) -> list[int]:
-        """Return the values of a block: `first`, followed by those that successive compare-and-sets wrote."""
+        """Return the value `first`, followed by the values that successive compare-and-sets replaced it
+        with."""
         columns = self.columns
         values = [first]
         cas = self.mine[(columns.kind[self.mine] == CAS) & (self.ends[self.mine] < columns.horizon)]
@@ -447,9 +457,9 @@ class VersionExplainer:
         )
 
     def _writer(self, read: int) -> list[int]:
-        """Return a list with the write of the value that a read returned, or [] if there is none.
+        """Return a list with the write whose value the read returned, or [] if there is none.
 
-        The write has the read's version or, failing that, an unknown version.
+        A write with the same version as the read is preferred. Otherwise a write of unknown version is used.
         """
         columns = self.columns
         value = int(columns.observed[read])

@@ -58,11 +58,13 @@ def build_diagram(
     calls: Sequence[Call] | None = None,
     accused: int | None = None,
 ) -> dict[str, Any] | None:
-    """Build the diagram of the operations at `rows`, which are in invocation order. Return None if that
-    fails.
+    """Build the JSON data for a diagram that shows why the operations at `rows` are not linearizable.
 
-    `calls` overrides `to_model_calls`. `accused` is the position of an operation without which the others are
-    linearizable. By default, the stuck operation is the one whose completion no order passes.
+    `rows` must be in invocation order. `calls` has the same operations as the model takes them, and is
+    computed by default. `accused` is the position of the operation to blame: the others must be linearizable
+    without it. By default, the diagram blames the operation at which the best order gets stuck.
+
+    Return None if there are too many operations, or if none can be blamed.
     """
     if len(rows) > OPERATIONS_MAX:
         return None
@@ -109,10 +111,10 @@ def _find_furthest_order(
     horizon: int,
     without: int | None,
 ) -> tuple[tuple[int, ...], int | None]:
-    """Return the order that passes the most completions, and the operation at which it is stuck.
+    """Linearize the calls as far as possible. Return that order, and the call that cannot be added to it.
 
-    With `without`, return a linearization of all other operations, and `without`. The operation is None if
-    there is none to accuse.
+    If `without` is given, that call is left out, all others are linearized, and `without` is returned as the
+    stuck call. The second result is None if no call can be blamed.
     """
     others = [at for at in range(len(calls)) if at != without]
     returns = sorted((at for at in others if finish[at] < horizon), key=finish.__getitem__)

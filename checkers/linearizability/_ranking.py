@@ -22,7 +22,8 @@ PLAIN = -1
 
 @dataclass(frozen=True, slots=True)
 class Candidate:
-    """A violation on one key, whose evidence is built only if it is shown."""
+    """A violation on one key that may be chosen for the report. Its evidence is built only if it is
+    chosen."""
 
     key: int
     event: int

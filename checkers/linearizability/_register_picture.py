@@ -15,9 +15,9 @@ _FAILED = "failed cas"
 
 
 class _FailedCasRegister(CasRegister):
-    """A register model in which a failed cas observes that the value was not the expected one.
+    """A register model in which a cas may fail only if the register does not hold the expected value.
 
-    A cas that expects a value in `granted` succeeds in any state.
+    A successful cas is always legal if its expected value is in `granted`.
     """
 
     def __init__(self, initial: Hashable, granted: frozenset[Hashable]) -> None:
@@ -42,12 +42,16 @@ def build_register_diagram(
     trusted: Sequence[int] = (),
     initial: Any = None,
 ) -> dict[str, Any]:
-    """Return {"picture": diagram} for operations on a register or a string, or {} if none can be built.
+    """Build the diagram of a violation on a register or a `kv` string, as {"picture": diagram}.
 
-    `accused` is the row that cannot be linearized. If it is None, the stuck operation is used, provided that
-    `why` names it. `initial` is the register's initial value. Without `from_start`, the diagram starts from
-    whichever value explains the most operations. `trusted` has the rows of compare-and-sets that are assumed
-    to be legal, because the write of their expected value is not shown.
+    Return {} if no diagram can be built.
+
+    - `accused` is the row to blame. If it is None, the diagram finds the operation, and the text `why` must
+      mention it.
+    - `initial` is the register's initial value. If `from_start` is false, the diagram instead starts from the
+      value that explains the most operations.
+    - `trusted` lists compare-and-sets that count as legal, because the write of their expected value is not
+      shown.
     """
     rows = sorted(rows)
     operations = history.operations

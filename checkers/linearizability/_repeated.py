@@ -33,7 +33,7 @@ class StaleRead:
 
 
 def find_stale_read(problem: Problem, read: int) -> StaleRead | None:
-    """Return the proof that the operation is a stale read, or None if there is no direct proof."""
+    """Return the writes that prove that the operation `read` returned an overwritten value, or None."""
     if problem.kind[read] != READ:
         return None
     value, writes = problem.observed[read], np.isin(problem.kind, (WRITE, CAS))

@@ -162,9 +162,10 @@ def load() -> None:
 
 
 def _race_searches(runs: list[_SearchState], patience: int, deadline: float, memory_bytes_max: int) -> int:
-    """Run the searches until one ends, and return its status.
+    """Run the searches in turns until one finds the answer, and return its status.
 
-    The first runs alone until it has visited the given number of configurations. Then all get equal time.
+    The first search gets a head start of `patience` configurations. After that, all get equal time. The
+    status is RUNNING if the deadline passes, and FULL if all run out of memory.
     """
     spent = dict.fromkeys(runs, 0.0)
     while spent:
@@ -193,8 +194,11 @@ class _TransitionTable:
         self._states: set[int] = set()
 
     def add(self, state: int, missing: int, window: Shorts) -> None:
-        """Add a missing transition. For a new state, add those of all open operations, which will be needed
-        next."""
+        """Compute and store the transition from `state` by the operation `missing`.
+
+        If the state is new, also store the transitions of all open operations (`window`), because the search
+        will need them next.
+        """
         assert self._step is not None, "an operation of a TABLE model, and no model"
         classes = {missing}
         if state not in self._states:
@@ -238,7 +242,7 @@ class _SearchState:
 
     @property
     def reached(self) -> int:
-        """The furthest frontier that the search has reached."""
+        """The largest number of completions that any order found so far explains."""
         return int(self._registers[kernel.REACHED])
 
     @property
@@ -247,7 +251,10 @@ class _SearchState:
         return int(registers[kernel.ENTERED] + registers[kernel.COUNT] - registers[kernel.SEEDS])
 
     def advance(self, memory_bytes_max: int) -> int:
-        """Make up to `_MOVES` moves. Return RUNNING, LINEARIZABLE, EXHAUSTED, or FULL at the memory limit."""
+        """Continue the search for up to `_MOVES` moves, and return its status.
+
+        The status is RUNNING, LINEARIZABLE, EXHAUSTED (not linearizable) or FULL (out of memory).
+        """
         plan, registers = self._plan, self._registers
         while True:
             outcome: int = kernel.run_search(

@@ -61,13 +61,15 @@ def simplify(
     initial: int,
     values: int,
 ) -> tuple[NDArray[np.bool_], Ints, Ints, Ints, NDArray[np.bool_]]:
-    """Apply the register simplifications. Return five arrays:
+    """Simplify a register's operations without changing the verdict, by the rules at the top of this module.
 
-    - whether each operation is kept;
-    - the value that each writes, where the id `values` stands for all unobserved values;
-    - each operation's new finish;
-    - how many operations with the same finish must come after each;
-    - whether each value is written only once, counting the initial value as written.
+    Return five arrays:
+
+    - for each operation, whether it is kept;
+    - for each operation, the value that it writes. All values that are never observed get the id `values`;
+    - for each operation, its new finish time;
+    - for each operation, how many others with the same finish time must follow it;
+    - for each value, whether it is written only once. The initial value counts as written.
     """
     count = len(kind)
     keep = np.zeros(count, np.bool_)
@@ -112,8 +114,11 @@ def _keep_crashed(
     keep: NDArray[np.bool_],
     wanted: NDArray[np.bool_],
 ) -> None:
-    """Keep the crashed operations that write a wanted value, and mark the values that they expect as
-    wanted."""
+    """Mark in `keep` each crashed operation that writes a value that another operation observes.
+
+    `wanted` marks the observed values. Keeping a crashed cas adds its expected value to them. With `all_`,
+    every crashed write and cas is kept.
+    """
     latest = np.full(len(wanted), -1, np.int64)  # per value, the head of a list of its crashed writers
     older = np.full(len(kind), -1, np.int64)
     for i in range(len(kind)):
@@ -155,7 +160,11 @@ def _tighten_finishes(
     writer: Ints,
     horizon: int,
 ) -> tuple[Ints, Ints]:
-    """Return each operation's finish under rule 2, and how many with the same finish must come after it."""
+    """Move the finish of each write of a unique value back to the finish of the first operation that saw it.
+
+    Return the new finish times. Also return, for each operation, how many others with the same finish time
+    must follow it.
+    """
     ends = finish.copy()
     after = np.zeros(len(kind), np.int64)
     first = np.full(len(writer), -1, np.int64)  # per value, the observer that finishes first
@@ -186,7 +195,7 @@ def _tighten_finishes(
 
 
 class Plan(NamedTuple):
-    """A problem in the array layout that `_configurations` describes."""
+    """A simplified search problem, as the arrays that the compiled search in `_configurations` reads."""
 
     position: Ints
     """The position in the problem of each row of `ops`. The fields `returns` to `begun` refer to these
@@ -220,7 +229,10 @@ def build_plan(
     initial: int,
     values: int,
 ) -> Plan:
-    """Simplify a problem and lay it out for the search. `values` counts register values or TABLE classes."""
+    """Simplify a search problem, and convert it to the arrays that the compiled search reads.
+
+    `values` is the number of distinct register values or, for other models, of distinct operations.
+    """
     count = len(kind)
     register = count == 0 or kind[0] < TABLE
     once = np.zeros(0, np.bool_)
@@ -291,7 +303,11 @@ def build_plan(
 
 @njit(cache=True, nogil=True)
 def _fill_values(ops: Shorts, once: NDArray[np.bool_], table: Shorts) -> None:
-    """Fill in LAST_BEGIN and SUCCESSOR for the values that are written only once."""
+    """Fill in `table` for each value that is written only once.
+
+    The column LAST_BEGIN says when the last operation that observes the value begins. SUCCESSOR is the cas
+    that replaces it.
+    """
     for i in range(len(ops)):
         kind, value = ops[i, KIND], ops[i, OBSERVED]
         if kind in (READ, CAS) and once[value]:
@@ -302,7 +318,8 @@ def _fill_values(ops: Shorts, once: NDArray[np.bool_], table: Shorts) -> None:
 
 @njit(cache=True, nogil=True)
 def _fill_last_use(ops: Shorts, crashed: Shorts, values: int) -> None:
-    """Fill in LAST_USE, the last frontier at which each write can be observed.
+    """Fill in the column LAST_USE of `ops`: the last moment at which an operation can still observe each
+    write.
 
     An operation cannot observe a write if it begins after a later, non-overlapping write has completed.
     """
@@ -372,7 +389,11 @@ def _fill_slots(ops: Shorts, returns: Ints) -> int:
 
 @njit(cache=True, nogil=True)
 def _assign_bit_fields(crashed: Shorts) -> NDArray[np.uint64]:
-    """Assign each class of crashed operations a bit field for its count. Return each word's guard bits."""
+    """Lay out one counter for each group of identical crashed operations, packed into 64-bit words.
+
+    Each counter has a spare guard bit on top, so that a subtraction compares all counters of a word at once.
+    Return the mask of guard bits for each word.
+    """
     guards = np.zeros(len(crashed), np.uint64)
     word, used = -1, 64
     for i in range(len(crashed)):
@@ -389,7 +410,8 @@ def _assign_bit_fields(crashed: Shorts) -> NDArray[np.uint64]:
 
 @njit(cache=True, nogil=True)
 def _operation_classes(kind: NDArray[np.int8], observed: Ints, written: Ints) -> tuple[Ints, int]:
-    """Return a dense class id for each distinct (kind, observed, written), and the number of classes."""
+    """Number the operations from 0 so that identical ones share a number. Return the numbers and their
+    count."""
     capacity = 16
     while capacity < 2 * len(kind):
         capacity *= 2

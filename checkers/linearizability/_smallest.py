@@ -33,7 +33,7 @@ Mask = NDArray[np.bool_]
 
 @dataclass(frozen=True, slots=True)
 class Counterexample:
-    """A counterexample: a subset of a problem's operations, by position."""
+    """A small subset of a problem's operations that is not linearizable."""
 
     operations: NDArray[np.int64]
     stuck: int
@@ -43,12 +43,18 @@ class Counterexample:
 
 
 def shrink_counterexample(problem: Problem, step: Step, stuck: int) -> Counterexample:
-    """Return a small non-linearizable part of the problem, near the completion of `stuck`."""
+    """Return a small subset of the problem's operations that is still not linearizable.
+
+    `stuck` is the operation at which the search failed. The subset is taken from around its completion.
+    """
     return _Shrinker(problem, step).part(stuck)
 
 
 class _Shrinker:
-    """The state of shrinking one problem. A part is delimited by the events `begin` and `end`."""
+    """A search for a small counterexample within a problem that is not linearizable.
+
+    Its methods take a time range as the event indices `begin` and `end`.
+    """
 
     def __init__(self, problem: Problem, step: Step) -> None:
         self.problem = problem
@@ -68,7 +74,8 @@ class _Shrinker:
         return Counterexample(np.flatnonzero(chosen), int(np.argmax(ending)), begin < 0)
 
     def _invalid_interval(self, near: int) -> tuple[int, int]:
-        """Return the first and the last completion of a short interval that is not linearizable."""
+        """Find a short range of completions, around number `near`, that is not linearizable. Return both
+        ends."""
         count = len(self.ends)
         if not self.register:
             # The search looks ahead only for registers. For other models it is stuck exactly at the
@@ -105,7 +112,10 @@ class _Shrinker:
         return self._is_invalid(begin, end, self._operations_within(begin, end))
 
     def _operations_within(self, begin: int, end: int) -> Mask:
-        """Return a mask of the operations that constrain the interval between two events."""
+        """Return a mask of the operations that overlap the events `begin` to `end`.
+
+        A read-only operation is included only if it lies entirely in that range.
+        """
         problem = self.problem
         within = (problem.start <= end) & (problem.finish > begin)
         return within & ~(problem.read_only & ((problem.finish > end) | (problem.start < begin)))
@@ -135,8 +145,11 @@ class _Shrinker:
         return True
 
     def _drop_operations(self, begin: int, end: int, chosen: Mask) -> Mask:
-        """Drop chosen operations while the rest stays non-linearizable: first halves, then quarters, and so
-        on."""
+        """Remove as many operations from the mask `chosen` as possible, while the rest stays
+        non-linearizable.
+
+        It first tries to remove large groups, and then smaller ones. Return the new mask.
+        """
         size = len(chosen)
         while size and self._has_time_left():
             candidates = self._droppable_operations(chosen)[::-1]

@@ -43,8 +43,11 @@ Rows = NDArray[np.int64]
 
 @dataclass(frozen=True, slots=True)
 class MisplacedAppend:
-    """A piece that was read at more positions than it was written. Operations are rows of
-    `History.operations`."""
+    """A violation in which reads show an appended string at more positions than it was written.
+
+    For example, "x" was appended once, but one read returned "ax" and another "bx". Operations are rows of
+    `History.operations`.
+    """
 
     key: int
     makers: list[int]
@@ -72,7 +75,7 @@ class StringKeys:
 
 @dataclass(frozen=True, slots=True)
 class _Calls:
-    """The relevant operations on one key."""
+    """The gets, puts and appends on one key, as parallel lists."""
 
     rows: Rows
     """Positions in `History.operations`."""
@@ -133,10 +136,11 @@ def _calls_on_key(history: History, rows: Rows) -> _Calls:
 
 
 def _register_candidates(key: int, calls: _Calls, found: StringKeys) -> list[_Columns] | None:
-    """Return the register operations for each possible assignment of one key's operations to nodes.
+    """Translate one key's gets, puts and appends to register operations, in every possible way.
 
-    Return [] if a piece is at too many positions, and record that in `found`. Return None if the strings
-    cannot be split, or if there are too many assignments.
+    There are several ways if equal strings were appended, because a read does not show which append came
+    first. Return [] if an appended string was read at too many positions, and record that violation in
+    `found`. Return None if the reads cannot be split into the written strings, or if there are too many ways.
     """
     if not all(isinstance(value, str) for value in calls.value):
         return None
@@ -214,7 +218,10 @@ def _misplaced_append(
 
 
 class _PrefixTree:
-    """The prefix tree of the strings that were read under one key. A node is a value id."""
+    """A prefix tree of the strings that were read from one key.
+
+    If "a" and "b" were appended and "ab" was read, the tree is "" -> "a" -> "ab". Nodes are integer ids.
+    """
 
     def __init__(self, key: int, put: set[str], appended: set[str], texts: list[str]) -> None:
         self.key = key
@@ -231,8 +238,10 @@ class _PrefixTree:
         self.last = ""
 
     def node(self, text: str) -> int:
-        """Return the node of a string that was read. A string that cannot be split gets a node without a
-        writer."""
+        """Add a string that was read to the tree, and return its node.
+
+        If the string cannot be split into written strings, its node has no parent and no writer.
+        """
         if text in self.nodes:
             return self.nodes[text]
         at = len(self.last) if text.startswith(self.last) else 0
@@ -266,8 +275,11 @@ class _PrefixTree:
     def assignments(
         self, places: Sequence[int], makers: Sequence[int], calls: _Calls, nodes: Sequence[int]
     ) -> list[list[tuple[int, int]]]:
-        """Return the possible assignments of the operations `makers` to the nodes `places`, as (maker, place)
-        pairs."""
+        """Return every way to decide which write created each of the tree nodes `places`.
+
+        `makers` are the puts and appends of the string with which those nodes end. Each way is a list of
+        (write, node) pairs.
+        """
         ways = [
             list(zip(chosen, places, strict=True))
             for chosen in itertools.permutations(makers, len(places))

@@ -54,9 +54,10 @@ Ints = NDArray[np.int64]
 
 
 def check_versions(history: History, columns: Registers) -> tuple[Bytes, Shorts] | None:
-    """Return the result for each key, and up to two operations that show it (-1: none).
+    """Check that each register's operations agree with the version numbers that they report.
 
-    Return None if no operation reports a version.
+    Return two arrays, by key: a result code such as IN_ORDER or TWO_WRITES, and the two operations that prove
+    a violation (-1 where there are fewer). Return None if no operation reports a version.
     """
     if not (history.version >= 0).any():
         return None
@@ -87,10 +88,10 @@ class CrashedOperations(NamedTuple):
 
 @njit(cache=True, nogil=True)
 def _check_keys(operations: RegisterArrays, version: Ints, order: Ints) -> tuple[Bytes, Shorts]:
-    """Check every key, and return the arrays that `check_versions` describes.
+    """Check the versions of every key. Return each key's result code, and the operations that prove it.
 
-    `order` sorts the operations by key and version, with crashed operations (version -1) first and each
-    version's write before its reads.
+    `order` sorts the operations by key and version. Crashed operations (version -1) come first, and each
+    version's write comes before its reads.
     """
     kind, key, written, finish = operations.kind, operations.key, operations.written, operations.finish
     keys, values, horizon = operations.keys, operations.values, operations.horizon

@@ -94,10 +94,10 @@ def intern_values(key: NDArray[np.int32], value: NDArray[np.int64]) -> NDArray[n
 def drop_uncheckable_operations(
     kind: Bytes, key: Shorts, observed: Ints, written: Ints, keys: int, values: int
 ) -> tuple[NDArray[np.bool_], Bytes, Ints, Ints]:
-    """Remove what zones cannot check: values that are written more than once, and failed compare-and-sets.
+    """Hide failed compare-and-sets, and values that are written more than once, from the zone algorithm.
 
-    Return a mask of the affected keys, which zones check only in part, and the new `kind`, `observed` and
-    `written` columns. A removed value becomes -1. The input is not modified.
+    That algorithm cannot check them. Return a mask of the affected keys, which need a further check, and new
+    `kind`, `observed` and `written` columns in which a hidden value is -1. The input is not modified.
     """
     writers = np.zeros(values, np.int32)
     writers[:keys] = 1  # the initial values count as written
@@ -127,12 +127,15 @@ def drop_uncheckable_operations(
 
 
 def check_zones(columns: Registers) -> tuple[Bytes, Shorts, Ints]:
-    """Check every key. Each value must be written at most once (see `drop_uncheckable_operations`). Return
-    three arrays:
+    """Check in linear time that each register is linearizable. No value may be written twice.
 
-    - the result for each key, SOUND to CONFLICT;
-    - up to four operations that show it. -1 is no operation or, as f(A) of a CONFLICT, the initial value;
-    - each operation's finish after the crash reduction, or `horizon` if it is dropped.
+    Return three arrays:
+
+    - for each key, a result code such as NO_VIOLATION or CONFLICT;
+    - for each key, up to four operations that prove the violation, padded with -1. In a CONFLICT, a first
+      entry of -1 stands for the initial value;
+    - for each operation, its effective finish. A crashed write finishes when its value is first observed, or
+      at `horizon` if it never is.
     """
     found: tuple[Bytes, Shorts, Ints] = _check_zones(
         columns.kind, columns.key, columns.observed, columns.written, columns.start, columns.finish,
@@ -142,9 +145,10 @@ def check_zones(columns: Registers) -> tuple[Bytes, Shorts, Ints]:
 
 
 def contradicting_pair(found: int, shown: Sequence[int]) -> tuple[int, int]:
-    """Return, for a result of `check_zones`, the operation that completed and the one that later ignored it.
+    """Return the two operations at the core of a violation that `check_zones` found.
 
-    The first is -1 if the second is illegal at any time.
+    The first one completed, and the second one later ignored its effect. The first is -1 if the second would
+    be illegal at any time, like a read of a value that was never written.
     """
     if found == CONFLICT:
         return shown[2], shown[1]

@@ -22,8 +22,8 @@ Complexity
 
 Semantics
 ---------
-- A register is initially None, and other objects are empty, free or 0, unless `initial` is given. FOUND_OUT
-  infers the initial value from the history (`checkers._common.initial_values`).
+- A register is initially None, and other objects are empty, free or 0, unless `initial` is given.
+  INFER_INITIAL infers the initial value from the history (`checkers._common.initial_values`).
 - `info` and unfinished operations may take effect at any time after their invocation, or never.
 - With `failed_cas="dropped"`, the default, a failed cas is ignored, as in Jepsen. With "observed", the
   register must have differed from the expected value at some moment during the cas, as in Porcupine.
@@ -174,8 +174,10 @@ class Linearizable:
         return note_initial_values(verdict, {history.keys[key]: value for key, value in initial.items()})
 
     def _try_initial_values(self, history: History, columns: Registers, left: set[int]) -> dict[int, Any]:
-        """Return, for the keys in `left` that have one, an initial value with which the key is not
-        invalid."""
+        """Look for an initial value that removes the violation of each key in `left`.
+
+        Return a map from key to that value. Keys for which no value helps are left out.
+        """
         found: dict[int, Any] = {}
         ways = candidate_initial_values(history, columns, left)
         for values in zip_longest(*ways.values()):
@@ -197,7 +199,8 @@ def _unknown(summary: str) -> Verdict:
 
 @dataclass(frozen=True, slots=True)
 class _Object:
-    """The operations on one object that are left to the search."""
+    """The operations on one key that no fast algorithm could decide, so the general search must check
+    them."""
 
     key: int
     rows: NDArray[Any]
@@ -231,7 +234,11 @@ class _Check:
         return columns.only(np.isin(self.history.operations.invoke[columns.row], events))
 
     def registers(self, columns: Registers) -> Verdict:
-        """Check registers: by zones where they apply, then by reported versions, and the rest by search."""
+        """Check the register operations, and return the verdict.
+
+        The linear-time zone algorithm runs first, then the check of reported versions. The general search
+        gets the keys that remain undecided.
+        """
         from splitbrain.checkers.linearizability import _versioned, _zones
 
         general, kind, observed, written = _zones.drop_uncheckable_operations(
@@ -275,7 +282,10 @@ class _Check:
         return sound
 
     def _check_candidates(self, key: int, ways: Sequence[Registers], texts: Sequence[str]) -> None:
-        """Check one key, which is linearizable if any of the registers in `ways` is."""
+        """Check a `kv` key that has several possible translations to register operations, `ways`.
+
+        Record a violation only if none of them is linearizable.
+        """
         from splitbrain.checkers.linearizability import _zones
 
         results = [_zones.check_zones(way) for way in ways]
@@ -299,8 +309,11 @@ class _Check:
         self._add_invalid(key, 0, evidence)
 
     def check_objects(self, model: Model) -> Verdict:
-        """Check objects of a model with its specialized algorithm, and search whatever that leaves
-        undecided."""
+        """Check the history against a model other than a register, and return the verdict.
+
+        The model's fast algorithm runs first, if it has one. The general search gets the keys that remain
+        undecided.
+        """
         history, operations = self.history, self.history.operations
         strange = {history.fs[f] for f in np.unique(operations.f)} - model.functions
         if strange:
@@ -324,7 +337,10 @@ class _Check:
         return self._build_verdict(len(rows), len(keys))
 
     def _check_by_monitor(self, model: Model, by_key: Sequence[tuple[int, Rows]]) -> list[tuple[int, Rows]]:
-        """Check objects with the model's monitor. Return the keys and rows that are left to the search."""
+        """Check each key with the fast algorithm for the model's data type, if there is one.
+
+        Return the keys that remain undecided, each with the rows of its operations.
+        """
         monitor = monitor_of(model)
         if monitor is None:
             return list(by_key)
@@ -343,8 +359,10 @@ class _Check:
         return left
 
     def _check_strings(self, by_key: Sequence[tuple[int, Rows]]) -> list[tuple[int, Rows]]:
-        """Check `kv` strings as registers where possible. Return the keys and rows that are left to the
-        search."""
+        """Check the keys of a `kv` history by translating them to registers, where possible.
+
+        Return the keys that remain undecided, each with the rows of its operations.
+        """
         found = _kv.translate_strings(self.history, by_key)
         for violation in found.two_places:
             begun = int(self.history.operations.invoke[violation.reads[0]])
@@ -414,7 +432,11 @@ class _Check:
     def _add_invalid(
         self, key: int, event: int, evidence: Callable[[], Evidence], over: int | None = None
     ) -> None:
-        """Record a violation, at most one per key. `Candidate` describes `event` and `over`."""
+        """Record a violation on a key, unless it has one already.
+
+        `event` is the invocation of the offending operation. `over` is the event after which its result was
+        illegal, if known. Both are used to rank the violations.
+        """
         if not self.violations or self.violations[-1].key != key:  # else another part of the same object
             self.violations.append(Candidate(key, event, evidence, over))
 
@@ -463,7 +485,7 @@ class _Check:
 
 
 def _objects_to_search(columns: Registers, keys: NDArray[np.int64]) -> list[_Object]:
-    """Return the registers with these keys as objects for the search."""
+    """Group the register operations on `keys` into one search task per key."""
     if not len(keys):
         return []
     order = np.argsort(columns.key, kind="stable")
@@ -496,7 +518,10 @@ class _TooManyStates(Exception):
 
 
 class _TransitionTable:
-    """Numbers a model's states and classes of equal operations, and computes transitions for the search."""
+    """An adapter that presents a Python `Model` to the compiled search, which handles only integers.
+
+    It gives each state and each distinct operation a number, and computes transitions between them.
+    """
 
     def __init__(
         self, model: Model, history: History, rows: NDArray[np.int64], memory_bytes_max: int

@@ -103,14 +103,15 @@ class Model:
         raise NotImplementedError
 
     def holding(self, value: Any) -> Any:
-        """Convert an initial value, given as JSON by `--initial`, to a state.
+        """Return the state in which the object holds `value`, the JSON value of the option `--initial`.
 
         Raises ValueError if the value is unsuitable. By default, a model accepts no initial value.
         """
         raise ValueError("the model takes no initial value: it does not override `holding`")
 
     def beginning(self, value: Any) -> Self:
-        """Return a copy of the model whose initial state is `holding(value)`. Raises ValueError."""
+        """Return a copy of the model that initially holds `value`. Raises ValueError if the value is
+        unsuitable."""
         model = copy(self)
         object.__setattr__(model, "initial", self.holding(value))
         return model

@@ -84,7 +84,10 @@ class Follower(Protocol):
 
 
 class _Block:
-    """The version of a plain write that took effect, and the versions derived from it by cas."""
+    """A group of register values: one that a write stored, and those that compare-and-sets derived from it.
+
+    `first` is the earliest completion among the group's operations, and `last` the latest invocation.
+    """
 
     __slots__ = ("first", "last", "over")
 
@@ -132,7 +135,7 @@ class _Key:
         """The `first` of each stair, for binary search."""
 
     def begin(self, block: _Block) -> None:
-        """Add a block that has just taken effect."""
+        """Start tracking `block`, whose write has just been seen to take effect."""
         under = bisect_left(self.firsts, block.last) - 1
         if under >= 0 and (cover := self.stairs[under]).last > block.last:
             cover.over = min(cover.over, block.first)
@@ -151,7 +154,10 @@ class _Key:
         return stair is not block and stair.last > block.first
 
     def extend_zone(self, block: _Block, start: int) -> None:
-        """Extend the block's zone to `start`, the invocation of an operation that legally observed it."""
+        """Record that the register still held a value of `block` at the event `start` or later.
+
+        `start` is the invocation of an operation that legally observed such a value.
+        """
         block.last = start
         stairs, firsts = self.stairs, self.firsts
         under = bisect_left(firsts, start) - 1
@@ -173,8 +179,10 @@ class _Key:
         del stairs[at + 1 : above], firsts[at + 1 : above]
 
     def discard_before(self, horizon: int) -> None:
-        """Discard the versions and stairs that only operations invoked before `horizon` could legally
-        observe."""
+        """Free the records of values that had been overwritten before the event `horizon`.
+
+        No operation that begins at or after `horizon` can legally observe them.
+        """
         for value, version in list(self.versions.items()):
             block = version.block
             if version.open:
@@ -287,8 +295,10 @@ class RegisterFollower:
         return None
 
     def _mark_effective(self, key: _Key, version: _Version, op: Op) -> Violation | None:
-        """Record that the version, and any that its cas depends on, took effect. Return a resulting
-        violation."""
+        """Record that the write of `version` took effect, and return the violation that this causes, if any.
+
+        If that write is a cas, the write of its expected value must have taken effect too, and so on.
+        """
         chain = [version]
         while chain[-1].made_from is not _WRITE:
             before = key.versions.get(chain[-1].made_from)

@@ -296,9 +296,11 @@ class History:
         return [(events[i], events[i + 1] if i + 1 < len(events) else None) for i in range(0, len(events), 2)]
 
     def _pair_events(self) -> tuple[NDArray[np.int64], NDArray[np.int64]]:
-        """Return the client events sorted by process, and the index of each event's partner (or -1).
+        """Match each client invocation with its completion.
 
-        A process runs one operation at a time, so its next event after an invocation is the completion.
+        Return the indices of the client events sorted by process. Also return, for each event, the index of
+        the other event of its operation, or -1. A process runs one operation at a time, so its next event
+        after an invocation is the completion.
         """
         clients = np.flatnonzero(self.process >= 0)
         processes = self.process[clients]

@@ -12,7 +12,10 @@ from splitbrain.harness.history.roles import ROLES
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
-    """Add the options. The caller applies `--limit` with `limits.override_limits(arguments.limit)`."""
+    """Add the command-line options for reading a history, such as `--keyed` and `--field`, to the parser.
+
+    The caller must apply `--limit` itself, with `limits.override_limits(arguments.limit)`.
+    """
     add = parser.add_argument_group("reading histories (docs/reference/histories.md)").add_argument
     add("--keyed", action="store_true", help="values are [key value] tuples of jepsen.independent")
     add(
@@ -45,7 +48,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 
 def read_options(arguments: argparse.Namespace, model_functions: Collection[str] = ()) -> ReadOptions:
-    """Return the options that `add_arguments` added."""
+    """Build `ReadOptions` from the parsed command-line arguments."""
     fields: dict[str, list[str]] = {}
     for role, name in arguments.field:
         fields.setdefault(role, []).append(name)

@@ -16,7 +16,10 @@ _REMEDY = "sort the lines, or pass --field=time=index or --ignore-field=index"
 
 
 def check_indices(table: Table, indices: list[Any]) -> None:
-    """Raise BrokenHistory if the file's indices contradict the order of its lines, and no times decide."""
+    """Raise BrokenHistory if the events' index fields contradict the order of the file's lines.
+
+    That is no error if the events have timestamps, because those then determine the order.
+    """
     known = [index for index in indices if index is not None and index != -1]
     if set(map(type, known)) <= {int} and all(map(int.__lt__, known, known[1:])):
         skipped = known[-1] - known[0] + 1 - len(known) if len(known) == len(indices) else 0
@@ -52,7 +55,11 @@ def check_indices(table: Table, indices: list[Any]) -> None:
 
 
 def put_in_order(table: Table) -> None:
-    """Fill in missing times, and sort by time if times go back. Raises BrokenHistory."""
+    """Sort the events by time if they are out of order. Raises BrokenHistory.
+
+    An event without a time gets that of the previous one. If the times cannot be trusted, they are dropped
+    and the order of the lines is kept.
+    """
     untimed = table.time.count(None)
     if untimed:
         last = 0
@@ -91,7 +98,8 @@ def _process_codes(table: Table) -> list[int]:
 
 
 def _check_lines(table: Table, processes: list[int]) -> None:
-    """Raise BrokenHistory if an operation precedes another by the lines, and follows it by the times."""
+    """Raise BrokenHistory if the order of the lines and the timestamps disagree on which operation came
+    first."""
     latest = 0  # the latest start among the operations that have ended
     begun: dict[int, tuple[int, int]] = {}
     for at, process in enumerate(processes):

@@ -90,7 +90,7 @@ def build_columns(ops: Sequence[Op]) -> Columns:
 
 
 def process_code(process: int | str) -> int:
-    """Return the code of a process in `Columns.process`."""
+    """Return the integer that stands for a process: a client's own number, -1 for the nemesis, or else -2."""
     if isinstance(process, str):
         return NEMESIS_CODE if process == NEMESIS else OTHER_PROCESS_CODE
     return process if process >= 0 else OTHER_PROCESS_CODE

@@ -25,7 +25,7 @@ _RULE = re.compile(r"[-:=+ ]*")
 
 
 def separator_of(line: str, options: ReadOptions) -> str | None:
-    """Return the separator if the line is the header of a history."""
+    """Return the column separator, such as ",", if the line is the CSV header of a history, or else None."""
     if len(line) > 1 << 16:
         return None
     for separator in sorted(SEPARATORS, key=line.count, reverse=True):
@@ -77,7 +77,11 @@ def _column_names(path: Path, line: int, header: list[str]) -> list[str]:
 
 
 def _fit_row(path: Path, line: int, row: list[str], width: int, is_unfinished: bool) -> list[str]:
-    """Add or remove the empty cells at the end of a row, which editors and spreadsheets do too."""
+    """Pad the row with empty cells, or trim empty cells from its end, so that it has `width` cells.
+
+    Editors and spreadsheets often add or drop such cells. Raises BrokenHistory if an extra cell has content,
+    or if the file ends in the middle of the row.
+    """
     if "".join(row[width:]).strip():
         why = f"{len(row)} cells under {width} columns: quote a value that contains the separator"
         raise BrokenHistory(path, line, why)
@@ -88,9 +92,10 @@ def _fit_row(path: Path, line: int, row: list[str], width: int, is_unfinished: b
 
 
 def cell_value(cell: str, place: str) -> Any:
-    """Convert a cell to nothing, a boolean, a number, a collection in JSON, EDN or Python, or a string.
+    """Parse the text of a CSV cell as None, a boolean, a number or a collection. Other text stays a string.
 
-    Raises ValueError for a damaged collection, and LimitExceeded.
+    A collection may be written in JSON, EDN or Python syntax. Raises ValueError for a damaged collection, and
+    LimitExceeded.
     """
     text = cell.strip()
     if len(text) <= 5 and text.lower() in _CONSTANTS:

@@ -47,9 +47,9 @@ class Set(list[Any]):
 
 
 class Pairs(list[Any]):
-    """The [key, value] pairs of a map that no dict can hold, in a canonical order.
+    """An EDN map that a Python dict cannot represent, as a sorted list of [key, value] pairs.
 
-    A dict cannot hold a collection as a key, or both 1 and true.
+    Examples are a map with a vector as a key, and a map with both 1 and true as keys.
     """
 
 
@@ -138,10 +138,11 @@ def loads(
     digits_max: int = _DIGITS_MAX,
     map_lines: dict[int, int] | None = None,
 ) -> Iterator[tuple[int, Any]]:
-    """Yield each top-level element of the text with the line where it starts.
+    """Parse EDN text, and yield (line number, value) for each top-level value. Raises EdnError.
 
-    If `enclosed`, the text consists of vectors or lists, and their elements are yielded instead. `map_lines`,
-    if given, receives the line of every map by its `id`. Raises EdnError.
+    If `enclosed` is true, the top-level values must be vectors or lists, and their elements are yielded
+    instead. If `map_lines` is given, it is filled with the line number of every map, keyed by the map's
+    `id()`.
     """
     line_at = _Lines(text).at
     # The innermost open collection: its bracket, position, elements, the tags and discards that wait for an
@@ -227,7 +228,7 @@ def loads(
 
 
 class _Lines:
-    """Line numbers of positions in a text. Each lookup counts from the previous one."""
+    """A converter from offsets in a text to line numbers. It is fast if consecutive offsets are close."""
 
     def __init__(self, text: str) -> None:
         self._text = text
@@ -244,7 +245,11 @@ class _Lines:
 
 
 def _build_set_or_map(bracket: str, items: list[Any], exact: bool) -> Any:
-    """Build a set or a map. `exact`: elements that look equal are equal in EDN. Raises ValueError."""
+    """Build an EDN set or map from the items between its brackets. Raises ValueError.
+
+    Duplicates are refused only if `exact` is true. Otherwise they may be different EDN values that became
+    equal in Python, such as a symbol and a string.
+    """
     if bracket == "#{":
         texts = list(map(dumps, items))
         if exact:
@@ -274,7 +279,10 @@ def _refuse_duplicates(texts: list[str], what: str) -> None:
 
 
 def _qualify_key(key: Any, namespace: str) -> Any:
-    """Return a key of a namespaced map with its namespace. `:_/a` opts out of it."""
+    """Add the namespace of a map such as `#:ns{...}` to one of its keys: `:a` becomes `:ns/a`.
+
+    A key that has a namespace keeps it, and `:_/a` becomes `:a`.
+    """
     if not isinstance(key, str) or not key.startswith(":"):
         return key
     if key.startswith(":_/"):

@@ -24,7 +24,11 @@ _COMMENT = re.compile(r"\s*(?:#|//|;|\Z)")
 def load_elements(
     text: str, place: str, enclosed: bool = False, map_lines: dict[int, int] | None = None
 ) -> Iterator[tuple[int, Any]]:
-    """Run `edn.loads` within the limits. In `place`, "{line}" is the line. Raises EdnError, LimitExceeded."""
+    """Parse EDN text like `edn.loads`, with the harness's limits on nesting and on the length of numbers.
+
+    `place` names the text in errors, and "{line}" in it is replaced by the line number. Raises EdnError,
+    LimitExceeded.
+    """
     depth, digits = limits.NESTING.default, limits.NUMBER.default
     try:
         yield from edn.loads(text, enclosed, depth_max=depth, digits_max=digits, map_lines=map_lines)
@@ -34,9 +38,9 @@ def load_elements(
 
 
 def parse(path: Path, text: str, enclosed: bool, options: ReadOptions) -> Records:
-    """Return the maps of EDN text. `enclosed`: they are in a vector or a list.
+    """Parse the text of an EDN history file into records. Raises BrokenHistory, LimitExceeded.
 
-    Raises BrokenHistory, LimitExceeded.
+    `enclosed` says that the records are wrapped in a vector or a list.
     """
     records = Records(path, [], [])
     place = f"{path}:{{line}}"
@@ -60,12 +64,12 @@ def parse(path: Path, text: str, enclosed: bool, options: ReadOptions) -> Record
 
 
 def is_log(text: str) -> bool:
-    """Return whether the text has a line with an operation, as Jepsen logs it."""
+    """Return whether any line looks like an operation in a Jepsen log, such as "3 :ok :read 7"."""
     return any(map(_split_log_line, text.split("\n")))
 
 
 def parse_log(path: Path, text: str) -> Records:
-    """Return the operations in a log. Other lines are counted in a note.
+    """Parse the operations in a Jepsen log. Other lines are skipped, with a warning that counts them.
 
     Raises BrokenHistory, LimitExceeded.
     """
@@ -103,7 +107,10 @@ def parse_log(path: Path, text: str) -> Records:
 
 
 def _split_log_line(line: str) -> tuple[int | str, str, str] | None:
-    """Return the process, the type and the rest of a line with an operation."""
+    """Split a log line such as "3 :ok :read 7" into its process, its type and the remaining text.
+
+    Return None if the line is not an operation.
+    """
     match = _TYPE.search(line)
     if match is None:
         bare = _BARE_OPERATION.match(line)

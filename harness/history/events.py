@@ -65,7 +65,8 @@ _INT64 = np.iinfo(np.int64)
 
 
 def build_history(records: Records, options: ReadOptions) -> History:
-    """Interpret the records. Raises BrokenHistory, LimitExceeded."""
+    """Build a `History` from the records that were parsed from a file. Raises BrokenHistory,
+    LimitExceeded."""
     _check_maps(records, options)
     if not records.maps:
         return History([], source=records.path, warnings=records.notes)
@@ -97,7 +98,10 @@ def build_history(records: Records, options: ReadOptions) -> History:
 
 
 def _check_maps(records: Records, options: ReadOptions) -> None:
-    """Refuse values that are no maps, and skip a first or last map that describes the file."""
+    """Raise BrokenHistory if a record is not a map.
+
+    Also drop the first or the last record, with a warning, if it holds metadata instead of an event.
+    """
     maps = records.maps
     if not set(map(type, maps)) <= {dict}:
         at = next(at for at, one in enumerate(maps) if type(one) is not dict)
@@ -112,7 +116,7 @@ def _check_maps(records: Records, options: ReadOptions) -> None:
 
 
 def _build_table(fields: Fields) -> Table:
-    """Return one event for each record."""
+    """Convert records that each describe one event to a table of events."""
     records = fields.records
     type_ = _event_types(fields)
     fields.assign(EVENT)
@@ -191,7 +195,10 @@ def _event_types(fields: Fields) -> list[str]:
 
 
 def _number_processes(table: Table) -> None:
-    """Give every client process a number, and identify the nemesis (rule 3)."""
+    """Give every named client process a number.
+
+    A named process whose events are all `info` is taken to be the nemesis.
+    """
     process = table.process
     if set(map(type, process)) != {int} or min(process) < 0:
         if not set(map(type, process)) <= {int, str, type(None)}:
@@ -235,7 +242,12 @@ def _process_name(process: Any) -> int | str | None:
 
 
 def _pair_anonymous(table: Table, alone: bool) -> None:
-    """Give each operation without a process its own. `alone`: no client's event has a process."""
+    """Make up a process number for each operation in a file whose events name no process.
+
+    A completion is matched to the open invocation with the same function, key and value. Raises BrokenHistory
+    if there is not exactly one. Also raises it if `alone` is false, which means that other client events do
+    name a process.
+    """
     has_invocations = "invoke" in table.type
     open_: dict[tuple[Any, str], list[int]] = {}
     count = 0
@@ -259,7 +271,10 @@ def _pair_anonymous(table: Table, alone: bool) -> None:
 
 
 def _request_key(f: str | None, key: Any, value: Any) -> str:
-    """Return the part of an event that an invocation and its completion have in common."""
+    """Return a string that is equal for an invocation and its completion, so that they can be matched.
+
+    It has the key and the value, without the results of reads.
+    """
     value = None if f in READS else as_transaction(value)
     if is_transaction(value):
         value = [[f, key, None if f in ("r", "read") else written] for f, key, written in value]
@@ -331,7 +346,11 @@ def _renumber_after_info(table: Table) -> None:
 
 
 def _fill_in_omitted(table: Table, invocation: list[int], options: ReadOptions) -> None:
-    """Fill in omitted functions and keys (rule 5), and rename functions to the model's names."""
+    """Copy a missing function or key from the other event of the same operation.
+
+    An operation without any function becomes "txn". Synonyms are renamed for the model, such as "get" to
+    "read".
+    """
     for column in (table.f, table.key):
         if 0 < column.count(None) < len(column):
             for at, begun in enumerate(invocation):
@@ -351,16 +370,20 @@ def _fill_in_omitted(table: Table, invocation: list[int], options: ReadOptions) 
 
 
 def _as_tuple(f: str, value: Any) -> tuple[Any, Any] | None:
-    """Return the key and the value, if the value can be a tuple of jepsen.independent."""
+    """Split a `[key value]` tuple of jepsen.independent into its two parts. Return None for any other value.
+
+    A cas may also have the form `[key old new]`.
+    """
     if type(value) is not list or not (len(value) == 2 or (len(value) == 3 and f == "cas")):
         return None
     return value[0], value[1] if len(value) == 2 else value[1:]
 
 
 def _has_tuples(table: Table, clients: list[bool]) -> bool:
-    """Return whether the values are `[key value]` tuples (rule 6).
+    """Guess whether the events' values are `[key value]` tuples, as jepsen.independent writes them.
 
-    If only some writes have tuples, `_split_tuples` rejects the others.
+    The sign is that reads are invoked with `[key nil]`. If only some writes have tuples, the answer is True,
+    and `_split_tuples` rejects the others.
     """
     has_reads = False
     for at in compress(range(len(table)), map(READS.__contains__, table.f)):
@@ -390,7 +413,10 @@ def _has_tuples(table: Table, clients: list[bool]) -> bool:
 
 
 def _split_tuples(table: Table, invocation: list[int]) -> None:
-    """Move the keys of tuples to their column. One of an operation's two events may lack the tuple."""
+    """Split each `[key value]` tuple into the event's key and value, in place. Raises BrokenHistory.
+
+    It is enough if either the invocation or the completion of an operation has the tuple.
+    """
     failed = {begun for begun, type_ in zip(invocation, table.type, strict=True) if type_ == "fail"}
     for at, value in enumerate(table.value):
         if table.key[at] is not None or table.process[at] == NEMESIS:
@@ -407,12 +433,16 @@ def _split_tuples(table: Table, invocation: list[int]) -> None:
 
 
 def _is_bare_result(table: Table, completion: int, invocation: int) -> bool:
-    """Return whether a completion can only be a result for its invocation's key."""
+    """Return whether a completion has only a result, such as 7, although its invocation has a key."""
     return table.key[invocation] is not None and not isinstance(table.value[completion], list)
 
 
 def _reinterpret_false_results(table: Table, invocation: list[int]) -> None:
-    """Change `ok` with the value `false` to `fail` or `info`, depending on the function (rule 8)."""
+    """Change the type of `ok` events that returned the boolean `false`.
+
+    A cas or an acquire becomes `fail`. A write becomes `info`, because `false` may mean "refused" or "no
+    previous value".
+    """
     if bool not in set(map(type, table.value)):
         return
     changed: Counter[str] = Counter()
@@ -426,7 +456,7 @@ def _reinterpret_false_results(table: Table, invocation: list[int]) -> None:
 
 
 def is_transaction(value: Any) -> bool:
-    """Return whether the value is [[f key value] ...]."""
+    """Return whether the value is a list of transaction steps, such as [["r", "x", 1], ["w", "y", 2]]."""
     return isinstance(value, list) and all(
         isinstance(micro, list) and len(micro) == 3 and isinstance(micro[0], str) and micro[0] in _MICRO
         for micro in value
@@ -434,7 +464,10 @@ def is_transaction(value: Any) -> bool:
 
 
 def as_transaction(value: Any) -> Any:
-    """Normalise a transaction: plain function names, and a value in every read. Keep any other value."""
+    """Return a transaction in its standard form: [[":R", "x"]] becomes [["r", "x", None]].
+
+    A value that is not a transaction is returned unchanged.
+    """
     if type(value) is not list or not value:
         return value
     micros = []
@@ -449,7 +482,10 @@ def as_transaction(value: Any) -> Any:
 
 
 def _to_identifier(value: Any) -> Any:
-    """Return an identifier as an integer, a string or None. Spreadsheets write 1 as 1.0."""
+    """Convert a key or a process id to an integer, a string or None.
+
+    1.0 becomes 1, because spreadsheets write integers that way.
+    """
     if type(value) is float and value.is_integer():
         return int(value)
     return value if value is None or type(value) in (int, str) else edn.dumps(value)

@@ -44,12 +44,15 @@ _BYTE_ORDER_MARKS = {
 
 
 def find_history_file(directory: Path) -> Path | None:
-    """Return the history file of a run of splitbrain, Jepsen or Maelstrom, if the directory is one."""
+    """Return the history file in the directory of a splitbrain, Jepsen or Maelstrom run, or None."""
     return next((directory / name for name in NAMES if (directory / name).is_file()), None)
 
 
 def resolve_history_path(path: Path) -> Path:
-    """Return the history file that a path means. For a directory without one, that file does not exist."""
+    """Return `path` itself or, if it is a directory, the history file in it.
+
+    If the directory has none, return the path of its missing `history.jsonl`.
+    """
     return find_history_file(path) or path / NAMES[0] if path.is_dir() else path
 
 
@@ -65,14 +68,14 @@ def find_runs(directory: Path) -> list[Path]:
 
 
 class _TestRecord(msgspec.Struct):
-    """Fields that every test.json of splitbrain has."""
+    """The fields by which a `test.json` is recognised as one that splitbrain wrote."""
 
     world: str
     workload: str
 
 
 def is_stored_run(file: Path) -> bool:
-    """Return whether the file is the history of a run of splitbrain, in that run's directory."""
+    """Return whether the file is a `history.jsonl` with a splitbrain `test.json` in the same directory."""
     try:
         if file.name == NAMES[0]:
             msgspec.json.decode(file.with_name("test.json").read_bytes(), type=_TestRecord)
@@ -83,7 +86,7 @@ def is_stored_run(file: Path) -> bool:
 
 
 class GzipReader(io.RawIOBase):
-    """The content of a gzip stream. Reading raises LimitExceeded for a decompression bomb."""
+    """A stream that decompresses gzip data. Reading raises LimitExceeded for a decompression bomb."""
 
     def __init__(self, packed: IO[bytes], place: object) -> None:
         self._packed = _CountingReader(packed)
@@ -142,7 +145,10 @@ def _last_line_end(chunk: bytes) -> int:
 
 
 def _check_lines(path: Path) -> None:
-    """Enforce the line limit on a plain file. Reads only the last line of each stretch of that length."""
+    """Raise LimitExceeded if an uncompressed file has a line that is too long.
+
+    To be fast, it seeks ahead by the maximum line length, and searches backwards from there for a line end.
+    """
     start, longest, size = 0, limits.LINE.value, path.stat().st_size
     with path.open("rb") as file:
         while size - start > longest:
@@ -157,7 +163,7 @@ def _check_lines(path: Path) -> None:
 
 
 class _Stream(io.RawIOBase):
-    """The chunks of a file as a stream, without a byte-order mark of UTF-8."""
+    """A stream of a file's decompressed content, without a leading UTF-8 byte-order mark."""
 
     def __init__(self, path: Path) -> None:
         self._chunks = read_chunks(path)
@@ -178,8 +184,10 @@ class _Stream(io.RawIOBase):
 
 
 def open_unpacked(path: str | Path) -> io.BufferedReader:
-    """Open a file's unpacked content, after its byte-order mark. This and reading raise as `read_chunks`
-    does."""
+    """Open a file for reading, decompress it if it is gzipped, and skip a UTF-8 byte-order mark.
+
+    Opening and reading can raise BrokenHistory, LimitExceeded and OSError.
+    """
     path = Path(path)
     if not is_plain(path):
         return io.BufferedReader(_Stream(path))
@@ -191,10 +199,10 @@ def open_unpacked(path: str | Path) -> io.BufferedReader:
 
 
 def refuse_bomb(path: Path) -> None:
-    """Raise LimitExceeded for a decompression bomb, without keeping its content. Raises as `read_chunks`
-    does.
+    """Raise LimitExceeded if the file is a decompression bomb. May also raise BrokenHistory and OSError.
 
-    Only a file whose start is compressed unusually well is read to its end.
+    The whole file is read only if its first megabyte compresses unusually well. The content is not kept in
+    memory.
     """
     if path.is_file() and not is_plain(path):
         with open_unpacked(path) as file:
@@ -221,9 +229,9 @@ def load(path: Path) -> bytes:
 
 
 def as_utf8(path: Path, data: bytes, is_whole: bool = True) -> bytes:
-    """Convert UTF-16 and UTF-32, remove byte-order marks, and end lines with LF or CRLF.
+    """Convert a file's content to UTF-8 without byte-order marks, and with LF or CRLF line ends.
 
-    Raises BrokenHistory for archives and damaged text.
+    The input may also be UTF-16 or UTF-32. Raises BrokenHistory for archives and damaged text.
     """
     for magic, what in _OTHER_FILES.items():
         if data.startswith(magic):
@@ -254,9 +262,10 @@ def _wide_encoding(head: bytes) -> str | None:
 
 
 def decode(path: Path, data: bytes, notes: list[str] | None = None) -> str:
-    """Decode UTF-8. Raises BrokenHistory, unless `notes` is given: then other text is read as Latin-1.
+    """Decode a file's content as UTF-8. Raises BrokenHistory if it is not valid.
 
-    Spreadsheets and consoles write legacy encodings. Latin-1 keeps different bytes different, so it may
+    If `notes` is given, invalid text is instead read as Latin-1, and a warning is appended to `notes`.
+    Spreadsheets and consoles write such legacy encodings. Latin-1 keeps different bytes different, so it may
     garble a message but cannot change a verdict.
     """
     try:

@@ -95,7 +95,7 @@ def read(
 
 
 def read_with(path: str | Path, options: ReadOptions, *, keep: bool = False) -> History:
-    """Read a history as `read` does, with all options."""
+    """Read the history in a file or in a run's directory. Like `read`, but it takes a `ReadOptions`."""
     with _garbage_collection_paused():
         return _copy_written_values(_read(files.resolve_history_path(Path(path)), options, keep))
 
@@ -138,7 +138,8 @@ class Format:
 
 
 def detect(data: bytes, options: ReadOptions) -> Format:
-    """Find the format of UTF-8 text by the first line that is neither a comment nor a title."""
+    """Detect the format of a history file, such as JSON, EDN or CSV. Leading comments and titles are
+    skipped."""
     preamble: list[str] = []
     position = 0
     while len(preamble) <= _PREAMBLE_LINES:
@@ -169,7 +170,10 @@ def detect(data: bytes, options: ReadOptions) -> Format:
 
 
 def _is_row(data: bytes, position: int, separator: str, header: str) -> bool:
-    """Return whether the line at this position continues a header that looks like a comment."""
+    """Return whether the line at `position` is a CSV data row that fits `header`.
+
+    This tells a CSV header that starts with "#" from an ordinary comment.
+    """
     line = data[position : position + (1 << 16)].partition(b"\n")[0].decode(errors="replace")
     is_other = line.lstrip().startswith(("{", "[", "#")) or csv_text.separator_of(line, ReadOptions())
     return not is_other and line.count(separator) >= header.count(separator)
@@ -206,7 +210,10 @@ def _parse_log(path: Path, data: bytes, notes: list[str]) -> Records:
 
 
 def _copy_written_values(history: History) -> History:
-    """Copy a written value to its invocation if only the completion has it (Knossos: `complete`)."""
+    """Return the history with each write's value copied to its invocation, if only its completion has it.
+
+    Knossos does the same in its function `complete`.
+    """
     operations, values = history.operations, history.values
     writes = np.array([f in events.WRITES for f in history.fs] or [False])[operations.f]
     writes &= operations.outcome == OK

@@ -30,14 +30,18 @@ _decoder = msgspec.json.Decoder()
 
 @dataclass(frozen=True, slots=True)
 class _Outline:
-    """The brackets, colons and line feeds outside of strings. The decoder reports no positions."""
+    """The punctuation of a JSON text: its brackets, colons and line feeds outside of strings.
+
+    It is used to find the line number of each object, which the JSON decoder does not report.
+    """
 
     marks: NDArray[np.uint8]
     depth: NDArray[np.int8]
     """The number of open brackets after each mark."""
 
     def objects(self, depth: int) -> tuple[NDArray[np.int64], NDArray[np.int64]]:
-        """Return the line and the number of members of each object at this depth (1: top level)."""
+        """Return the line number and the number of fields of each JSON object at this depth. The top level is
+        1."""
         level = self.depth == depth
         starts = np.flatnonzero(level & (self.marks == ord("{")))
         colons = np.flatnonzero(level & (self.marks == ord(":")))
@@ -110,7 +114,10 @@ def parse(path: Path, data: bytes, options: ReadOptions) -> Records:
 
 
 def _check_enclosing(path: Path, outline: _Outline, document: Any, depth: int) -> None:
-    """Refuse a repeated field in the objects around the records, which are at `depth`."""
+    """Raise BrokenHistory if a JSON object that wraps the array of records has the same field twice.
+
+    `depth` is the nesting depth of the records.
+    """
     level = [document]
     for above in range(1, depth - 1):
         objects = [one for one in level if isinstance(one, dict)]
@@ -174,7 +181,10 @@ def _decode_leniently(path: Path, data: bytes, notes: list[str]) -> tuple[_Outli
 
 
 def _locate_array(array: list[Any], document: Any) -> tuple[int, int]:
-    """Return the depth of an array's elements in a document, and how many objects precede them there."""
+    """Find `array` in a parsed JSON document.
+
+    Return the nesting depth of its elements, and the number of objects at that depth that come before them.
+    """
     level, depth = [document], 1
     while True:
         below: list[Any] = []

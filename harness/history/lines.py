@@ -51,8 +51,11 @@ class ScannedLines(NamedTuple):
 
 
 def scan(data: bytes) -> tuple[ScannedLines, tuple[list[Any], list[Any], list[Any]]]:
-    """Return the columns of all lines, and the functions, keys and nodes by code. `data` ends with a
-    newline."""
+    """Parse JSON lines of events into columns with compiled code. `data` must end with a newline.
+
+    The columns hold functions, keys and nodes as integers. Also return the three lists that those integers
+    index.
+    """
     count = data.count(b"\n")
     scanned = ScannedLines(
         start=np.empty(count + 1, np.int64),
@@ -212,8 +215,11 @@ def _parse_type(data: Bytes, at: int) -> tuple[int, int]:
 
 @njit(cache=True, nogil=True)
 def _parse_value(data: Bytes, at: int) -> tuple[int, int, int, int]:
-    """Parse an event's value. Return its end offset (-1 if it is malformed), its kind and its two
-    integers."""
+    """Parse an event's value at offset `at`.
+
+    Return its end offset (-1 if it is malformed), and then `kind`, `first` and `second` as in
+    `columns.Values`.
+    """
     end = _integer_or_null_end(data, at)
     if end >= 0:
         return end, PLAIN, _parse_integer(data, at, end), 0

@@ -23,7 +23,10 @@ _OBJECT = re.compile(r"(?:input\.)?(?:.*key|item|entry|row|path|account|resource
 
 
 def refuse_missed_key(fields: Fields, table: Table) -> None:
-    """Raise BrokenHistory if the events have no keys, and a field without a role seems to hold them."""
+    """Raise BrokenHistory if the events have no key, but an unrecognised field looks like one.
+
+    Ignoring that field would check several objects as one, and report a false violation.
+    """
     exempt = {
         *fields.unassigned_fields_matching(IGNORABLE_FIELDS),
         *fields.unassigned_fields_matching(_NO_KEY),

@@ -34,17 +34,25 @@ _SAMPLE = 200
 
 
 class _NotNative(Exception):
-    """The file needs the general reader."""
+    """Raised if a file is not in splitbrain's own format, so the slower reader for all formats must read
+    it."""
 
 
 def read_run(path: Path, keep: bool) -> History | None:
-    """Read the history of a stored run. Return None if its clients answered with booleans."""
+    """Read the history of a stored splitbrain run.
+
+    Return None if an operation such as a cas is `ok` but returned `false`. The reader for all formats must
+    interpret that.
+    """
     history = History.read(path, keep=keep, load=files.load, inspect=partial(json_text.check_limits, path))
     return None if _has_refusals(history) else history
 
 
 def read_file(path: Path, data: bytes, options: ReadOptions) -> History | None:
-    """Read a file with this content, or return None if the general reader must. Raises LimitExceeded."""
+    """Read a large file in splitbrain's own format quickly. `data` is its content. Raises LimitExceeded.
+
+    Return None if the file is small or has another format. The reader for all formats then takes over.
+    """
 
     def inspect(lines: bytes, first: int) -> None:
         json_text.check_limits(path, lines, first)
@@ -87,7 +95,8 @@ def _needs_no_interpretation(history: History, options: ReadOptions) -> bool:
 
 
 def _has_refusals(history: History) -> bool:
-    """Return whether an `ok` has the value `false`, which may mean that the operation had no effect."""
+    """Return whether a write, cas or lock operation is `ok` but returned `false`, so it may have had no
+    effect."""
     operations = history.operations
     may_refuse = np.array([f in TRIES | AMBIGUOUS_IF_FALSE for f in history.fs] or [False])[operations.f]
     ended = operations.complete[may_refuse & (operations.outcome == OK)]

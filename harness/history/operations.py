@@ -49,7 +49,11 @@ _CODES = {
 
 
 def pair_events(records: Records) -> None:
-    """Join Porcupine's `Event` records (Kind, Id, Value) to operations, timed by their positions."""
+    """Merge each pair of Porcupine call and return events into one operation record, in place.
+
+    These events have no timestamps, so their positions in the file serve as times. Records in other formats
+    are left unchanged.
+    """
     names = {normalize_name(name): name for name in records.maps[0]}
     if not {"kind", "id", "value"} <= names.keys() or {"type", "f", "op"} & names.keys() or records.untyped:
         return
@@ -77,7 +81,10 @@ def pair_events(records: Records) -> None:
 
 
 def flatten(records: Records, options: ReadOptions) -> None:
-    """Replace the maps in `Input` and `Output`, and those that `--field` reaches into, by `Input.Key` etc."""
+    """Flatten nested maps in the records, in place: {"Input": {"Key": 1}} becomes {"Input.Key": 1}.
+
+    This applies to `Input` and `Output`, and to any map that a dotted name in `--field` refers to.
+    """
     dotted = {
         normalize_name(name).partition(".")[0]
         for names in options.fields.values()
@@ -110,10 +117,10 @@ def flatten(records: Records, options: ReadOptions) -> None:
 
 
 def _translate_etcd(record: dict[Any, Any]) -> None:
-    """Rewrite an operation of etcd's robustness tests (tests/robustness/model) in the generic form.
+    """Rewrite a record from etcd's robustness tests (tests/robustness/model) as a plain operation, in place.
 
-    A put, a delete and a current read of one key become `put` and `get`. Other requests keep their type as
-    their function and stay whole, for a custom model.
+    A put or a delete of one key becomes `put`, and a read of one key's latest value becomes `get`. Any other
+    request is kept as the operation's value, for a custom model to check.
     """
     request, response = record.get("Input"), record.get("Output")
     if not (isinstance(request, dict) and {"Type", "Range", "Txn"} <= request.keys()):
@@ -138,7 +145,8 @@ def _translate_etcd(record: dict[Any, Any]) -> None:
 
 
 def _etcd_value(value: Any) -> Any:
-    """Return a value in etcd's tests, or its hash, which those tests store in place of a long value."""
+    """Extract the value from a record of etcd's robustness tests. For a long value, they store only a
+    hash."""
     return value.get("Hash") or value.get("Value") if isinstance(value, dict) else value
 
 
@@ -152,7 +160,10 @@ def are_operations(fields: Fields) -> bool:
 
 
 def build_table(fields: Fields) -> Table:
-    """Return two events for each operation, in no particular order. Raises BrokenHistory, LimitExceeded."""
+    """Convert records of whole operations to a table with an invocation and a completion for each.
+
+    The events are not yet sorted by time. Raises BrokenHistory, LimitExceeded.
+    """
     fields.assign(OPERATION)
     records, count = fields.records, len(fields.records.maps)
     warnings: list[str] = []
@@ -206,7 +217,10 @@ def _read_intervals(fields: Fields, warnings: list[str]) -> tuple[list[Any], lis
 
 
 def _decode_functions(fields: Fields, f: list[Any], warnings: list[str]) -> list[Any]:
-    """Name functions that are numbers, if the records are those of one of Porcupine's own models."""
+    """Replace numeric function codes by names, such as 0 by "get", as Porcupine's example models define them.
+
+    Raises BrokenHistory if the records have numeric codes but fit none of those models.
+    """
     numbers = {one for one in set(f) if one is not None and (one.isdecimal() or one in ("true", "false"))}
     if not numbers:
         return f

@@ -52,11 +52,11 @@ def order_by_time(
 def order_with_ties_concurrent(
     time: NDArray[np.int64], process: NDArray[np.int64], type_: NDArray[np.int8]
 ) -> Order:
-    """Return an order in which, at each timestamp that `order_by_time` ordered arbitrarily, all invocations
-    come first.
+    """Return an order of the events in which operations overlap wherever equal timestamps hide their order.
 
-    The events must already be sorted by `order_by_time`. Operations of one process may overlap in the result.
-    The result is empty if no order was arbitrary.
+    At each such timestamp, all invocations are moved before all completions. So operations of one process may
+    overlap in the result. The events must already be sorted by `order_by_time`. The result is empty if no
+    timestamp is ambiguous.
     """
     clients = np.flatnonzero(process >= 0)
     if not len(clients):

@@ -24,16 +24,22 @@ _PARSED_LENGTH_MAX = 1 << 19
 
 
 class _NotPython(Exception):
-    """The text has Python's syntax only by chance."""
+    """Raised if text that looked like a Python literal turns out not to be one."""
 
 
 def to_json(text: str) -> str:
-    """Translate the strings and constants. The result is JSON if the collections are lists and maps."""
+    """Rewrite Python's strings and constants in JSON syntax: `['a', None]` becomes `["a", null]`.
+
+    The result is valid JSON only if all its collections are lists and dicts.
+    """
     return _TOKEN.sub(partial(_translate, null="null"), text)
 
 
 def to_edn(text: str) -> str:
-    """Translate a value of Python, and keep other text. Raises ValueError for an object such as a date."""
+    """Rewrite a Python literal in EDN syntax: `{1, 2}` becomes `#{1 2}`. Text that is already EDN is kept.
+
+    Raises ValueError for an object that is not a literal, such as a date.
+    """
     outline = re.sub(_STRING, "0", text)
     if _NEEDS_PARSER.search(outline) and not _EDN_ONLY.search(outline):
         if len(text) > _PARSED_LENGTH_MAX and "," in outline:

@@ -36,7 +36,10 @@ class ReadOptions:
 
 @dataclass(slots=True)
 class Records:
-    """The maps of a file, with the file's own field names. Each is an event or a whole operation."""
+    """The records that were parsed from a history file, as dicts with the file's own field names.
+
+    Each record describes either one event or a whole operation.
+    """
 
     path: Path
     maps: list[Any]
@@ -48,17 +51,17 @@ class Records:
     """All values are the text of CSV cells."""
 
     def broken(self, at: int, why: str) -> BrokenHistory:
-        """Return the error for the map at this position."""
+        """Return a `BrokenHistory` error that points to the line of record number `at`."""
         return BrokenHistory(self.path, self.lines[at], why)
 
 
 def quote_briefly(value: Any) -> str:
-    """Quote a value of a file in a message."""
+    """Return the value's `repr` for an error message, cut to 60 characters."""
     text = repr(value[:200] if isinstance(value, str | list) else value)
     return text if len(text) <= 60 else text[:57] + "..."
 
 
 def format_field_list(names: Iterable[Any]) -> str:
-    """Name the first few of some fields in a message."""
+    """Join up to eight field names with commas, for a message. Further names become "..."."""
     first = [str(name).removeprefix(":")[:40] for name in islice(names, 9)]
     return ", ".join(first[:8]) + (", ..." if len(first) > 8 else "")

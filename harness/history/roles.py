@@ -78,17 +78,21 @@ _MARKS_A_RECORD = re.compile(r"type|f|process|value|input|clientid|op")
 
 
 def normalize_name(name: Any) -> str:
-    """Return a field's name in the form in which names are compared."""
+    """Return a field's name in lower case and without separators: "Client_ID" becomes "clientid"."""
     return re.sub(r"[^\w.]|_", "", str(name).lower())
 
 
 def normalize_word(value: Any) -> str | None:
-    """Return a string or a keyword in lower case, without its colon."""
+    """Return a string in lower case and without a leading colon: ":OK" becomes "ok". Other types give
+    None."""
     return value.strip().removeprefix(":").lower() if isinstance(value, str) else None
 
 
 def is_header(cells: Sequence[str], options: ReadOptions) -> bool:
-    """Return whether the cells name at least three roles, or the type and one more."""
+    """Return whether the cells look like the column names of a history, such as process, type and value.
+
+    At least three must be recognised, or two if one of them is the event type.
+    """
     mapped = {normalize_name(name): role for role, names in options.fields.items() for name in names}
     roles = set()
     for name in map(normalize_name, cells[:200]):
@@ -153,7 +157,10 @@ def _members_named(record: Mapping[Any, Any], name: str) -> list[Any]:
 
 
 def is_inert(name: str) -> bool:
-    """Return whether a field of this name can be skipped, with at most a warning, in any complete event."""
+    """Return whether an extra field with this name is safe to ignore in an otherwise complete event.
+
+    It is not safe if the name suggests a standard field, as "result" or "timestamp" do.
+    """
     plain = normalize_name(name)
     if plain in ("type", *EVENT) or re.fullmatch(f"{_TYPE_FIELDS}|{EVENT['time']}|{EVENT['f']}", plain):
         return False
@@ -161,7 +168,10 @@ def is_inert(name: str) -> bool:
 
 
 def ignored_warning(path: Path, names: Iterable[Any]) -> list[str]:
-    """Return the warning about fields without a role, if any of them may matter."""
+    """Return a list with one warning that the unrecognised fields `names` are ignored.
+
+    The list is empty if all of them are known to be harmless, such as "latency".
+    """
     reported = [name for name in names if not IGNORABLE_FIELDS.fullmatch(normalize_name(name))]
     if not reported:
         return []
@@ -179,12 +189,15 @@ def ok_with_error_warning(records: Records, rows: Sequence[int]) -> str:
 
 
 def type_remedy(value: Any) -> str:
-    """Return the advice for a type that is not known."""
+    """Return advice on how to map the unknown event type `value` with the option `--type`."""
     return f"say what it means, as in --type=ok={shlex.quote(ascii(format_field_list([value]))[1:-1])}"
 
 
 class Fields:
-    """The fields of a file's records, by role."""
+    """A mapping from the field names in a file to their roles, and access to their values.
+
+    A role is the meaning of a field. For example, a field named "client" has the role "process".
+    """
 
     def __init__(self, records: Records, options: ReadOptions) -> None:
         self.records = records
@@ -213,13 +226,16 @@ class Fields:
             self.unused = [name for name in self.unused if name not in taken]
 
     def unassigned_fields_matching(self, pattern: str | re.Pattern[str]) -> list[Any]:
-        """Return the fields without a role whose normal names match."""
+        """Return the fields that have no role yet, and whose normalized names match the pattern."""
         return [
             name for name in self.unused if self._normal[name] and re.fullmatch(pattern, self._normal[name])
         ]
 
     def _find_type(self) -> None:
-        """Find the type by its values: in some files, `type` is the function and `status` the type."""
+        """Find the field that holds the event type, by looking for values such as "invoke" and "ok".
+
+        Names are not enough: in some files, `type` holds the function and `status` the event type.
+        """
         if self.has("type"):
             return
         states = self.unassigned_fields_matching("state") if self.options.types else []
@@ -245,11 +261,18 @@ class Fields:
             raise self.records.broken(0, "--type: no field is known to hold the type: pass --field=type=NAME")
 
     def type_of(self, value: Any) -> str | None:
-        """Return the type that a value of the file stands for. `--type` may name a number or a boolean."""
+        """Translate a value in the file to an event type, such as "success" to "ok". Return None if it is
+        unknown.
+
+        The option `--type` can add further words, numbers and booleans.
+        """
         return self.types.get(str(value).lower() if isinstance(value, int) else normalize_word(value) or "")
 
     def assign(self, roles: Mapping[str, str]) -> None:
-        """Give the remaining fields these roles: `EVENT` or `OPERATION`."""
+        """Give a role to each remaining field whose name matches one of the patterns in `roles`.
+
+        `roles` is `EVENT` or `OPERATION`, depending on what the records describe.
+        """
         if roles is EVENT:
             self._assign("value", self._sources.pop("result", []))
         for role in roles:
@@ -273,11 +296,14 @@ class Fields:
         return role in self._sources
 
     def names(self, role: str) -> list[str]:
-        """Return the normal names of the fields that have a role."""
+        """Return the normalized names of the file's fields that have this role."""
         return [self._normal[name] for name in self._sources.get(role, ())]
 
     def unit_ns(self, role: str) -> int | None:
-        """Return the unit that the name of a time field states, as in `time_ms`."""
+        """Return the unit of a time field in nanoseconds, going by its name: 1,000,000 for `time_ms`.
+
+        Return None if the name states no unit.
+        """
         for name in self.names(role)[:1]:
             match = re.fullmatch((EVENT | OPERATION)[role], name)
             if match and match["unit"]:
@@ -285,11 +311,14 @@ class Fields:
         return None
 
     def raw_column(self, name: Any) -> list[Any]:
-        """Return one field of every record, or None where it is absent."""
+        """Return each record's value for the field `name`, with None for records that lack it."""
         return [record.get(name) for record in self.records.maps]
 
     def column(self, role: str) -> list[Any]:
-        """Return the field with this role of every record. Raises BrokenHistory if two fields disagree."""
+        """Return each record's value for a role such as "process", whatever the file calls that field.
+
+        Raises BrokenHistory if two fields have the role and disagree.
+        """
         if not self.has(role):
             return [None] * len(self.records.maps)
         first, *others = self._sources[role]
@@ -313,9 +342,11 @@ class Fields:
     def check_unassigned_fields(
         self, source: Sequence[int], events: Iterable[tuple[str, str, Any]]
     ) -> list[str]:
-        """Apply rule 3, and return the warnings. Raises BrokenHistory.
+        """Check the fields that were not recognised, and return warnings about them.
 
-        `events` has the type, function and value of the clients' events, and `source` their records.
+        Raises BrokenHistory if one seems to hold a value, key, time or outcome that is otherwise missing.
+        `events` has the type, function and value of each client event, and `source` has the position of its
+        record.
         """
         path, maps = self.records.path, self.records.maps
         taken = [f"{name} as {role}" for name, role in self._customary.items()]
@@ -350,7 +381,11 @@ class Fields:
         return warnings + ignored_warning(path, self.unused)
 
     def _check_values(self, valueless: Mapping[str, list[int]], valued: Mapping[str, list[int]]) -> None:
-        """Refuse an unknown field on the operations of a function that never has a value."""
+        """Raise BrokenHistory if a function never has a value, and an unrecognised field seems to hold it.
+
+        `valueless` maps such functions to the positions of their records. `valued` does so for the other
+        functions.
+        """
         valueless = {f: rows for f, rows in valueless.items() if f not in _WITHOUT_VALUE}
         if not valueless:
             return
@@ -367,7 +402,7 @@ class Fields:
                     raise self.ambiguous_field_error(found[name], name, role)
 
     def _first_filled_rows(self, rows: Iterable[int], names: Collection[Any]) -> dict[Any, int]:
-        """Return, for each of the fields that has a value in these records, the first such record."""
+        """Map each field in `names` to the first of the records `rows` in which it is not empty."""
         found: dict[Any, int] = {}
         for at in rows:
             for name, value in self.records.maps[at].items():
@@ -378,7 +413,7 @@ class Fields:
         return found
 
     def ambiguous_field_error(self, at: int, name: Any, role: str) -> BrokenHistory:
-        """Return the error for a field without a role that seems to have this one."""
+        """Return an error that asks the user whether the unrecognised field `name` has the given role."""
         shown = format_field_list([name])
         meaning = "outcome" if role in ("ok", "type") else role
         return self.records.broken(

@@ -105,7 +105,7 @@ class Rows(Sequence[Op]):
 
 
 def parse(path: Path, data: bytes, warnings: list[str], inspect: Inspect | None = None) -> Events:
-    """Return the events of a file's content."""
+    """Parse the content of a `history.jsonl`. An incomplete last line is dropped, with a warning."""
     body = data[: data.rfind(b"\n") + 1]
     torn = data[len(body) :]
     if torn:
@@ -159,7 +159,10 @@ def _decode_event(path: Path, number: int, line: bytes) -> Op:
 
 
 def _scan_events(path: Path, body: bytes, inspect: Inspect | None = None) -> Events | None:
-    """Parse the lines with the compiled scanner. Return None if it leaves too many lines to the decoder."""
+    """Parse the lines with the fast compiled scanner. Unusual lines go through the JSON decoder instead.
+
+    Return None if so many lines are unusual that decoding the whole file is faster.
+    """
     from splitbrain.harness.history import (
         lines,  # numba takes longer to import than a small history to decode
     )

@@ -37,7 +37,8 @@ _COLUMNS = ("line", "source", "type", "process", "f", "key", "value", "time", "e
 
 @dataclass(slots=True)
 class Table:
-    """Events in columns of one length. `harness.history.events` turns them into a `History`."""
+    """The events of an imported history as parallel lists, which are cleaned up before they become a
+    `History`."""
 
     path: Path
     line: list[int]
@@ -73,7 +74,10 @@ class Table:
 
 
 def typed_values(fields: Fields, role: str) -> list[Any]:
-    """Return the values of a role. CSV cells are converted from text. Raises BrokenHistory, LimitExceeded."""
+    """Return each record's value for a role such as "key". The text of CSV cells is parsed, so "7" becomes 7.
+
+    Raises BrokenHistory, LimitExceeded.
+    """
     column, records = fields.column(role), fields.records
     if not records.untyped or not fields.has(role):
         return column
@@ -93,19 +97,25 @@ def typed_values(fields: Fields, role: str) -> list[Any]:
 
 
 def text_values(fields: Fields, role: str) -> list[Any]:
-    """Return the values of a role for the `kv` model, to which a CSV cell is always a string."""
+    """Return each record's value for a role such as "value", but leave CSV cells as strings.
+
+    The `kv` model needs this, because "7" is a string to it. An empty cell becomes None.
+    """
     column = fields.column(role)
     return [cell or None for cell in column] if fields.records.untyped else column
 
 
 def is_kv(functions: Collection[Any], options: ReadOptions) -> bool:
-    """Return whether the `kv` model will check these functions. Its values are strings, at first empty."""
+    """Return whether the functions are those of the `kv` model: get, put and append of strings."""
     clients = _BUILT_IN_FUNCTIONS.intersection(functions)
     return "get" in clients and clients <= _KV and "append" in {*clients, *options.model_functions}
 
 
 def timestamps(fields: Fields, role: str, column: Sequence[Any], warnings: list[str]) -> list[int | None]:
-    """Convert times to nanoseconds. `column` may hold several times per record, one role after another."""
+    """Convert a column of times to nanoseconds.
+
+    `column` may be several columns joined together, such as all start times followed by all end times.
+    """
     records = fields.records
     converted, assumed = times.to_nanoseconds(
         column, fields.unit_ns(role), lambda at, why: records.broken(at % len(records.lines), why)
@@ -118,7 +128,7 @@ def timestamps(fields: Fields, role: str, column: Sequence[Any], warnings: list[
 def function_names(
     column: Sequence[Any], options: ReadOptions, broken: Callable[[int, str], BrokenHistory]
 ) -> list[Any]:
-    """Return the functions as models spell them. A missing one is None."""
+    """Normalize each function name in the column, such as ":Read" to "read". A missing name becomes None."""
     if not set(map(type, column)) <= {str, type(None)}:
         column = [str(f).lower() if isinstance(f, int) else f for f in column]
         for at, f in enumerate(column):
@@ -129,7 +139,11 @@ def function_names(
 
 
 def function_name(f: str | None, options: ReadOptions) -> str | None:
-    """Apply `--function`, and fold the case of a name that the model or a built-in checker has."""
+    """Normalize a function name from a file, such as ":Read" to "read".
+
+    A mapping given by `--function` comes first. The case is changed only if the model or a built-in checker
+    knows the name.
+    """
     name = (f or "").strip().removeprefix(":")
     folded = name.lower()
     for theirs, ours in options.functions.items():
@@ -142,7 +156,10 @@ def function_name(f: str | None, options: ReadOptions) -> str | None:
 
 
 def function_synonyms(functions: Collection[str], options: ReadOptions) -> dict[str, str]:
-    """Return new names, such as read for get, if the model then has all the clients' functions."""
+    """Map the functions that the model lacks to synonyms that it has, such as {"get": "read"}.
+
+    Return {} if any of them has no such synonym.
+    """
     model = options.model_functions
     unknown = sorted(f for f in functions if f not in model)
     renamed = {f: _SYNONYMS.get(f.lower().replace("-", "").replace("_", ""), "") for f in unknown}

@@ -46,7 +46,11 @@ _UNITS = {10**9: "seconds", 10**6: "milliseconds", 10**3: "microseconds", 1: "na
 def to_nanoseconds(
     column: Sequence[Any], unit_ns: int | None, broken: Callable[[int, str], BrokenHistory]
 ) -> tuple[list[int | None], str | None]:
-    """Return the times from 0 up, and their unit if it was assumed. Raises what `broken` returns."""
+    """Convert a file's timestamps to non-negative nanoseconds.
+
+    `unit_ns` is the unit of numeric times, if known. Return the times, and the name of the unit if it had to
+    be guessed. For an invalid time, raise the error that `broken(position, reason)` builds.
+    """
     times: list[Any] = list(column)
     types = set(map(type, times)) - {type(None)}
     if not types <= {int}:
@@ -69,7 +73,10 @@ def to_nanoseconds(
 
 
 def _parse_all(times: list[Any], broken: Callable[[int, str], BrokenHistory]) -> str:
-    """Replace each time by a number, and return their kind. Dates become nanoseconds."""
+    """Replace each timestamp in the list by a number. Dates become nanoseconds.
+
+    Return the format that they share, such as "a number" or "a date with a zone".
+    """
     _check_decimal_points(times, broken)
     commas = [time for time in times if isinstance(time, str) and _DECIMAL_COMMA.fullmatch(time)]
     has_decimal_comma = not all(map(_THOUSANDS.fullmatch, commas))
@@ -98,7 +105,11 @@ def _parse_all(times: list[Any], broken: Callable[[int, str], BrokenHistory]) ->
 
 
 def _check_midnight(times: Sequence[int | None], broken: Callable[[int, str], BrokenHistory]) -> None:
-    """Refuse times of day that go back or skip over half a day. Sorting would put the next day first."""
+    """Raise BrokenHistory if times of day seem to cross midnight, because sorting would put the next day
+    first.
+
+    The sign is a jump of more than 12 hours.
+    """
     known = [(at, time) for at, time in enumerate(times) if time is not None]
     for (_, before), (at, time) in pairwise(known):
         if before - time > _HALF_DAY_NS:
@@ -112,7 +123,10 @@ def _check_midnight(times: Sequence[int | None], broken: Callable[[int, str], Br
 
 
 def _check_decimal_points(times: Sequence[Any], broken: Callable[[int, str], BrokenHistory]) -> None:
-    """Refuse times such as "900" and "1.500", whose order depends on whether the point groups thousands."""
+    """Raise BrokenHistory if the order of the times depends on whether "." is a thousands separator.
+
+    For example, "1.500" may be before or after "900".
+    """
     smallest: tuple[float, int] | None = None
     largest_whole = -1
     for at, time in enumerate(times):
@@ -132,7 +146,10 @@ def _check_decimal_points(times: Sequence[Any], broken: Callable[[int, str], Bro
 
 
 def _parse(time: Any) -> tuple[str, int | Decimal]:
-    """Return a timestamp's kind and its numeric value. Raises ValueError, OverflowError."""
+    """Parse one timestamp. Return its format, such as "a number" or "a date with a zone", and its value.
+
+    Raises ValueError, OverflowError.
+    """
     if type(time) is int:
         return "a number", time
     if type(time) is float and math.isfinite(time):
@@ -159,7 +176,10 @@ def _parse(time: Any) -> tuple[str, int | Decimal]:
 def _shift_to_zero(
     times: list[int | None], broken: Callable[[int, str], BrokenHistory], *, shift: bool
 ) -> list[int | None]:
-    """Count from the earliest time if `shift` is set or it is negative, and check that all fit 64 bits."""
+    """Subtract the earliest time from all times, if `shift` is true or if that time is negative.
+
+    Raises BrokenHistory if a time does not fit into 64 bits.
+    """
     known = [time for time in times if time is not None]
     earliest, latest = min(known, default=0), max(known, default=0)
     origin = earliest if shift or earliest < 0 else 0

@@ -62,8 +62,10 @@ def cache_directory() -> Path:
 
 
 def _prepare_directory(directory: Path) -> None:
-    """Create a cache directory if it is missing, and then evict the least recently used ones. Raises
-    OSError."""
+    """Create a cache directory if it is missing. Raises OSError.
+
+    Creating one also deletes the least recently used cache directories, so that `_STATES_KEPT` remain.
+    """
     if directory.is_dir():
         return
     directory.mkdir(parents=True, exist_ok=True)
@@ -82,7 +84,10 @@ def is_writable() -> bool:
 
 
 def count_compiled_kernels() -> int:
-    """Return the number of cached kernels, or the number that this process compiled if that is larger."""
+    """Return how many Numba functions have been compiled so far.
+
+    This counts the files in the cache. If this process has compiled more than that, it returns that number.
+    """
     return max(sum(1 for _ in cache_directory().glob("*.*.*")), COMPILATION.kernels)
 
 
@@ -146,7 +151,10 @@ class _KernelCache(_Cache):
 
 
 def _link_from_other_cache(file: Path) -> None:
-    """Hard-link a kernel from another cache directory, if one there was compiled from the same sources."""
+    """Create `file` as a hard link to a file of the same name in another cache directory, if there is one.
+
+    The name includes a digest of the sources, so that file has the same compiled code.
+    """
     for other in file.parent.parent.glob(f"*/{file.name}"):
         with contextlib.suppress(OSError):  # just evicted, or another process linked it first
             _prepare_directory(file.parent)
@@ -156,7 +164,8 @@ def _link_from_other_cache(file: Path) -> None:
 
 @functools.cache
 def _has_unchanged_sources(module: str) -> bool:
-    """Return whether the sources were unchanged when `module` first defined a kernel."""
+    """Return whether the source files on disk still match the loaded code. The answer is cached per
+    `module`."""
     return sources.is_unchanged()
 
 

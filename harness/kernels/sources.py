@@ -56,10 +56,10 @@ _IMPORT = re.compile(r"^ *from splitbrain\.([\w.]+) import (\((?:[^()#]|#.*\n)*\
 
 @cache
 def digest(module: str | None = None) -> str:
-    """Return a digest of the files that define kernels, and of everything that they import.
+    """Return a hash of the source files that define Numba functions, and of the files that they import.
 
-    If `module` names a source file, such as "splitbrain.checkers.linearizability.online", only that file and
-    its imports count. The digest describes the loaded code as long as `unchanged()` is true.
+    If `module` is given, such as "splitbrain.checkers.linearizability.online", only that file and its imports
+    count. The hash describes the loaded code as long as `is_unchanged()` is true.
     """
     texts = _read_sources()
     path = "" if module is None else module.removeprefix("splitbrain.").replace(".", "/")

@@ -35,7 +35,7 @@ __all__ = ["Ambiguous", "Calls", "Monitor", "Rows", "Violation", "monitor_of"]
 
 
 def monitor_of(model: Model) -> Monitor | None:
-    """Return the monitor for a model, or None if only the search can check it."""
+    """Return the fast checking function for the model's data type, or None if it needs the general search."""
     # Imported here because these modules import Numba, which is slow.
     from splitbrain.checkers.linearizability.monitors import (
         counter,

@@ -20,7 +20,10 @@ Rows = NDArray[np.int64]
 
 
 class Ambiguous(Exception):
-    """A monitor cannot decide some or all of a history. The general search must check each of `parts`."""
+    """Raised if a data type's fast algorithm cannot decide a history.
+
+    The general search then checks the undecided operations, `parts`.
+    """
 
     def __init__(self, why: str, parts: list[Rows] | None = None) -> None:
         super().__init__(why)

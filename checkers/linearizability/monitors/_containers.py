@@ -50,7 +50,10 @@ SHOWN_MAX = 30
 
 @dataclass(frozen=True, slots=True)
 class Elements:
-    """The elements of a container, as columns of equal length in the order of their puts."""
+    """The elements that were put into a queue or a stack, with the times of their puts and takes.
+
+    Each field is an array with one entry per element, in the order of the puts.
+    """
 
     put: Positions
     take: Positions
@@ -71,7 +74,7 @@ class Elements:
 
     @property
     def certainly_present(self) -> NDArray[np.bool_]:
-        """A mask of the elements that are certainly inside for some time."""
+        """A mask of the elements whose put finished before their take began."""
         return self.put_finish < self.take_start
 
     def only(self, which: NDArray[Any]) -> Elements:
@@ -107,7 +110,10 @@ class Container:
         return [int(at) for at in both if at >= 0]
 
     def describe_missing(self, missing: Sequence[int], crashed: Sequence[int]) -> str:
-        """Describe the missing elements, and how many of them the crashed takes can explain."""
+        """Describe, for a message, elements that were put in but that no take returned.
+
+        The text also says how many of them the `crashed` takes could have removed.
+        """
         names = ", ".join(self.name(element) for element in missing[:SHOWN_MAX])
         more = len(missing) - SHOWN_MAX
         text = f"no client took {names}" + (f" and {more} more" if more > 0 else "")
@@ -134,9 +140,10 @@ class Container:
 
 
 def check_container(calls: Calls) -> tuple[Container, NDArray[np.bool_]] | Violation:
-    """Run the checks that do not depend on the order in which a container returns its elements.
+    """Run the checks that queues, stacks and priority queues share, which ignore the order of the elements.
 
-    Returns the first violation, or else the container and its `possibly_empty_mask`. Raises Ambiguous.
+    Return the first violation. If there is none, return the container and a mask of the moments at which it
+    may have been empty. Raises Ambiguous.
     """
     box = build_container(calls)
     if isinstance(box, Violation):
@@ -146,7 +153,10 @@ def check_container(calls: Calls) -> tuple[Container, NDArray[np.bool_]] | Viola
 
 
 def build_container(calls: Calls) -> Container | Violation:
-    """Match the takes to the puts. Return a violation if that fails. Raises Ambiguous."""
+    """Pair each take, such as a dequeue, with the put of the same element.
+
+    Return a violation if that fails. Raises Ambiguous if an element was put in twice, or if a peek saw one.
+    """
     model = calls.model
     assert isinstance(model, Queue)
     puts = np.flatnonzero(calls.mask_of_function(model.puts))
@@ -249,7 +259,11 @@ def possibly_empty_mask(box: Container) -> NDArray[np.bool_]:
 
 
 def first_allowed_moment(allowed: NDArray[np.bool_], start: Moments, finish: Moments) -> Moments:
-    """Return the first allowed moment within each operation, or -1 if it has none."""
+    """Return, for each operation, the first moment between its start and finish that the mask `allowed`
+    marks.
+
+    The entry is -1 if there is no such moment.
+    """
     horizon = len(allowed)
     if not len(start):
         return np.empty(0, np.int64)
@@ -278,10 +292,13 @@ def check_emptiness(box: Container, allowed: NDArray[np.bool_]) -> Violation | N
 def covering_elements(
     box: Container, which: NDArray[np.int64], begin: int, end: int
 ) -> tuple[list[int], list[int], list[int]]:
-    """Select from `which` a few elements that keep the container non-empty from `begin` to `end`.
+    """Select from `which` a few elements that prove that the container was never empty from `begin` to `end`.
 
-    Return the elements that are certainly inside, the missing ones, and the crashed takes, which are too few
-    to explain the missing ones.
+    Return three lists:
+
+    - elements that were certainly in the container for part of that time;
+    - elements that were put in but that no take returned;
+    - the crashed takes, which are too few to have removed all elements of the second list.
     """
     elements = box.elements
     certain = which[~elements.missing[which]] if len(box.crashed) else which
@@ -295,8 +312,10 @@ def covering_elements(
 
 
 def find_minimal_cover(elements: Elements, begin: int, end: int) -> tuple[list[int], list[int]]:
-    """Return the fewest certainly-inside elements that cover `begin` to `end`, and the moments left
-    uncovered."""
+    """Select the fewest elements so that, from `begin` to `end`, one of them is always in the container.
+
+    Return those elements, and the moments at which no element is certainly in the container.
+    """
     order = np.argsort(elements.put_finish, kind="stable")
     order = order[elements.certainly_present[order]]
     put_finish, leaves = elements.put_finish[order], elements.take_start[order]
@@ -319,9 +338,10 @@ def find_minimal_cover(elements: Elements, begin: int, end: int) -> tuple[list[i
 def shrink_elements(
     box: Container, elements: list[int], kept: list[int], wrong: Callable[[Calls], bool]
 ) -> list[int]:
-    """Drop elements while they and the operations `kept` still form a violation: halves, quarters, and so on.
+    """Shrink a counterexample by removing elements, and return the ones that remain.
 
-    This is sound because a linearizable container history stays linearizable without any one element.
+    A removal is kept if `wrong` still finds a violation in the remaining elements and the operations `kept`.
+    This is sound because removing an element from a linearizable history leaves it linearizable.
     """
     calls = box.calls
     deadline = time.monotonic() + SMALLEST_SECONDS

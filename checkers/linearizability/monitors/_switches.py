@@ -41,8 +41,11 @@ def first_unlinearizable(
     capacity: int,
     horizon: int,
 ) -> int:
-    """Return the first operation to complete that cannot be linearized, or -1. `owner` has each one's
-    object."""
+    """Check operations that raise, lower or observe a count that must stay between 0 and `capacity`.
+
+    A semaphore is an example. There are `objects` independent counts, and `owner` says which one each
+    operation acts on. Return the first operation, in completion order, that cannot be linearized, or -1.
+    """
     count = len(kind)
     starting, finishing = np.full(horizon, -1, np.int64), np.full(horizon, -1, np.int64)
     for op in range(count):

@@ -21,8 +21,10 @@ EXCLUDED = 1 << 40
 
 @njit(cache=True, nogil=True)
 def build_tree(values: NDArray[np.int64], absent: int, greatest: bool) -> Tree:
-    """Build a maximum tree of the values, or a minimum tree if not `greatest`. Unused leaves hold
-    `absent`."""
+    """Build a segment tree for range maximum queries, or for range minimum queries if `greatest` is false.
+
+    Unused leaves hold `absent`.
+    """
     leaves = 1
     while leaves < len(values):
         leaves *= 2
@@ -76,9 +78,10 @@ def range_argmax(tree: Tree, first: int, end: int) -> int:
 
 @njit(cache=True, nogil=True)
 def decrement_cover(least: Tree, added: Tree, first: int, end: int) -> None:
-    """Decrement the cover count of every position in [first, end).
+    """Subtract 1 from every value in the range [first, end) of the minimum segment tree `least`.
 
-    Each node of `least` has the minimum of its leaves, excluding what was `added` to its ancestors.
+    Updates are lazy: `added` holds the amount that applies to a node's whole subtree. A node of `least`
+    excludes the amounts of its ancestors.
     """
     leaves = len(least) // 2
     left, right = first + leaves, end + leaves
@@ -102,7 +105,10 @@ def decrement_cover(least: Tree, added: Tree, first: int, end: int) -> None:
 
 @njit(cache=True, nogil=True)
 def take_uncovered(least: Tree, added: Tree, first: int, end: int) -> int:
-    """Return the first position in [first, end) with cover count 0, or -1. Later calls skip that position."""
+    """Return the first position in [first, end) whose value in the segment tree is 0, or -1 if there is none.
+
+    The position is marked, so that later calls skip it.
+    """
     if first >= end:  # `first` may then be past the last leaf, and Numba does not check bounds
         return -1
     leaves = len(least) // 2

@@ -94,7 +94,10 @@ def _adds_to_show(adds: NDArray[np.int64]) -> list[int]:
 def _regression_violation(
     calls: Calls, are_adds: NDArray[np.bool_], goal: NDArray[np.int64], stuck: int, higher: int
 ) -> Violation:
-    """Build the violation for a read that is within its bounds but contradicts earlier reads."""
+    """Build the violation for the counter read `stuck`, which contradicts the earlier read `higher`.
+
+    If `higher` is -1, the read instead returned a value that no number of adds can produce.
+    """
     begun = calls.start < calls.finish[stuck]
     adds = np.flatnonzero(begun & are_adds)
     if higher < 0:
@@ -122,9 +125,10 @@ def first_impossible_read(
     finish: NDArray[np.int64],
     horizon: int,
 ) -> tuple[int, int]:
-    """Return the first read to complete that cannot have seen its `goal` number of adds, or -1.
+    """Find the first read of a counter, in completion order, whose value is impossible.
 
-    Also return the earlier read that forced the count higher, or -1.
+    `goal` has the number of adds that each read must have seen. Return that read, and the earlier read that
+    proves that the count was already higher. Either is -1 if there is none.
     """
     starting, finishing = np.full(horizon, -1, np.int64), np.full(horizon, -1, np.int64)
     for op in range(len(goal)):

@@ -58,7 +58,11 @@ def _overlap_violation(calls: Calls, one: list[int], other: list[int]) -> Violat
 def _check_fencing_tokens(
     calls: Calls, holds: NDArray[np.int64], hold_of: NDArray[np.int64], order: NDArray[np.int64]
 ) -> Violation | None:
-    """Return a violation if a token changes within a hold, or is not greater than an earlier hold's token."""
+    """Return a violation if the lock's fencing tokens are wrong.
+
+    Each new holder must get a greater token than all earlier ones. A reentrant acquire must return the same
+    token again.
+    """
     acquired = np.flatnonzero(hold_of >= 0)
     place = np.empty(len(order), np.int64)
     place[order] = np.arange(len(order))
@@ -91,10 +95,15 @@ def group_into_holds(
     crashed: NDArray[np.bool_],
     reentrant: bool,
 ) -> tuple[int, int, int, NDArray[np.int64], NDArray[np.int64]]:
-    """Group acquires and releases into holds.
+    """Group acquires and releases into holds: the periods in which one process owns the lock.
 
-    Return a status, two operations that show a violation, the hold of each acquire (or -1), and each hold's
-    first acquire and last release (or -1).
+    Return five values:
+
+    - NO_VIOLATION, NOT_HELD or HELD_ALREADY;
+    - the offending operation, or -1;
+    - the earlier acquire that it conflicts with, or -1;
+    - for each operation, the hold that it acquires, or -1;
+    - for each hold, its first acquire and its last release (-1 if it was never released).
     """
     count = len(acquires)
     processes = process.max() + 1 if count else 0

@@ -59,7 +59,11 @@ class _Records:
 
 
 def _assign_offsets(calls: Calls) -> _Records | Violation:
-    """Assign an append to every offset. Return a violation if that fails. Raises Ambiguous."""
+    """Work out which append wrote each offset of the log.
+
+    Return a violation if no assignment fits the results. Raises Ambiguous if the results do not determine
+    one.
+    """
     appends = calls.mask_of_function("append")
     text = np.flatnonzero(appends & ~calls.crashed)
     reads, tails = (

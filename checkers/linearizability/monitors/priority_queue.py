@@ -94,7 +94,10 @@ def _order_violation(box: Container, order: NDArray[np.int64], element: int) -> 
 def _assign_crashed_takes(
     box: Container, order: NDArray[np.int64], moment: Moments, allowed: NDArray[np.bool_]
 ) -> None:
-    """Assign a crashed take to each missing element. Raises Ambiguous if the result is not linearizable."""
+    """Check that crashed takes can account for the elements that were inserted but never returned.
+
+    Only one pairing of takes and elements is tried. Raises Ambiguous if that one is not linearizable.
+    """
     elements, calls = box.elements, box.calls
     found_empty = first_allowed_moment(allowed, calls.start[box.empty], calls.finish[box.empty])
     deadline = removal_deadlines(
@@ -122,10 +125,13 @@ def earliest_take_times(
     crashed_start: Moments,
     horizon: int,
 ) -> Moments:
-    """Return, for each element, the first moment from `earliest` on at which it can have been taken.
+    """Return, for each element, the earliest moment at which it can have been removed from the priority
+    queue.
 
-    At that moment, the only smaller elements inside are missing ones, and at least as many crashed takes have
-    begun. The result is -1 if there is no such moment, and `horizon` for a missing element.
+    An element can be removed only when all smaller ones are gone. A smaller element that no take returned
+    counts as gone if a crashed take has begun for it. `earliest` has a lower bound for each element.
+
+    The entry is -1 if there is no such moment, and `horizon` for an element that no take returned.
     """
     following = np.arange(horizon + 1)  # union-find with path halving: the next moment with nothing inside
     moment = np.full(len(order), horizon, np.int64)
@@ -180,9 +186,11 @@ def removal_deadlines(
     found_empty: Moments,
     horizon: int,
 ) -> Moments:
-    """Return, for each missing element, the moment by which it must have left, or `horizon` if there is none.
+    """Return, for each element that no take returned, the moment by which a crashed take must have removed
+    it.
 
     That is the first moment after its put at which a greater element is taken or the queue is found empty.
+    The entry is `horizon` if there is no such moment.
     """
     events = np.zeros(horizon + 1, np.int64)  # the number of takes and empty results at each moment
     for at in found_empty:

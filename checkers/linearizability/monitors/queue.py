@@ -89,10 +89,10 @@ def find_overtaken_element(
     takers: NDArray[np.int64],
     horizon: int,
 ) -> tuple[int, int]:
-    """Return an element that was overtaken and the element that overtook it, or (-1, -1) if there are none.
+    """Find a violation of FIFO order: elements (a, b) where a was enqueued first, but b was dequeued first.
 
-    The first is -1 if the second overtook more missing elements than its `takers`, the crashed dequeues that
-    had begun.
+    Return (-1, -1) if there is none. Return (-1, b) if elements ahead of b were never dequeued, and crashed
+    dequeues cannot account for all of them. `takers[b]` is the number of crashed dequeues that began in time.
     """
     finishing = np.full(horizon, -1, np.int64)
     for element in range(len(put_start)):

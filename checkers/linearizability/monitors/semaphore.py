@@ -43,9 +43,11 @@ def monitor(calls: Calls) -> Violation | None:
 def _find_overfull_interval(
     calls: Calls, kind: NDArray[np.int8], stuck: int, permits: int
 ) -> tuple[list[int], list[int]]:
-    """Find the shortest interval, ending at the completion of `stuck`, with too many operations of its kind.
+    """Find the operations that show why the acquire or release `stuck` is illegal.
 
-    Return those operations, and the ones of the opposite kind that overlap the interval.
+    For an acquire, find the shortest interval up to its completion in which acquires outnumber releases by
+    more than `permits`. Return the acquires in that interval, and the releases that overlap it. For a
+    release, the roles are swapped.
     """
     end = int(calls.finish[stuck])
     side = kind[stuck]

@@ -73,7 +73,7 @@ def monitor(calls: Calls) -> Violation | None:
 
 @dataclass(frozen=True, slots=True)
 class _ElementOperations:
-    """Operations on single elements, as columns of equal length."""
+    """A set's add, remove and contains operations, as parallel arrays."""
 
     kind: NDArray[np.int8]
     """UP (added), DOWN (removed), SEES_UP (observed present) or SEES_DOWN (observed absent)."""
@@ -87,8 +87,11 @@ class _ElementOperations:
         return _ElementOperations(*(getattr(self, name)[which] for name in _ElementOperations.__slots__))
 
     def find_stuck(self, horizon: int) -> tuple[int, NDArray[np.bool_]]:
-        """Return an operation that cannot be linearized (or -1), and a mask of the elements left to the
-        search."""
+        """Check the operations of each element separately.
+
+        Return an operation that cannot be linearized, or -1. Also return a mask of the elements that this
+        check cannot decide.
+        """
         elements = int(self.element.max(initial=-1)) + 1
 
         def count(which: NDArray[np.bool_]) -> NDArray[np.int64]:
@@ -136,8 +139,10 @@ def _check_by_element(calls: Calls) -> Violation | None:
 
 
 def _element_violation(calls: Calls, presence: _ElementOperations, stuck: int) -> Violation:
-    """Build the violation from the operations on the stuck operation's element, without unneeded
-    observers."""
+    """Build the violation for the set operation `stuck`, which cannot be linearized.
+
+    It shows the operations on the same element, except for lookups that the proof does not need.
+    """
     mine = np.flatnonzero(presence.element == presence.element[stuck])
     if not presence.blind[mine].any():
         mine = mine[presence.start[mine] < presence.finish[stuck]]
@@ -165,9 +170,10 @@ def first_unlinearizable_operation(
     elements: int,
     horizon: int,
 ) -> int:
-    """Return an operation that cannot be linearized, or -1.
+    """Return a set operation that cannot be linearized, or -1.
 
-    Each element must have at most one add and one remove, or only blind adds.
+    `blind` marks the adds and removes that do not report whether they changed the set. Each element must have
+    at most one add and one remove, or else no removes and only blind adds.
     """
     taken = np.full(elements, -1, np.int64)
     # The first of several blind adds inserts the element, so none of them can finish before that.

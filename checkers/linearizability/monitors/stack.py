@@ -89,7 +89,11 @@ def _is_invalid(calls: Calls) -> bool:
 
 @dataclass(frozen=True, slots=True)
 class _BottomRemoval:
-    """The result of repeatedly removing the bottom elements of a stack's stretches, one per turn."""
+    """The result of checking a stack's LIFO order by removing one bottom element at a time.
+
+    A stretch is a period in which the stack is never empty. Each turn removes the element that was at the
+    bottom throughout one stretch. The history is not linearizable if a stretch has no such element.
+    """
 
     elements: Elements
     which: NDArray[np.int64]
@@ -111,7 +115,11 @@ class _BottomRemoval:
 
     @classmethod
     def from_certain_elements(cls, box: Container) -> _BottomRemoval:
-        """Run the removal on the solid elements. Missing elements are excluded if any pop crashed."""
+        """Check the LIFO order of the elements whose push finished before their pop began.
+
+        If any pop crashed, elements that no pop returned are left out, because that pop may have removed
+        them.
+        """
         elements = box.elements
         return cls.of(elements, elements.certainly_present & ~(elements.missing & (len(box.crashed) > 0)))
 
@@ -130,14 +138,19 @@ class _BottomRemoval:
         return cls(elements, which, removed, first, last, int(stuck), late, deadline, reason)
 
     def covering_elements_of_turn(self, turn: int) -> list[int]:
-        """Return the fewest elements that remained in this turn and cover its stretch."""
+        """Return the fewest elements that keep the stack non-empty throughout the period that step `turn`
+        checked.
+
+        Elements that earlier steps removed are not used.
+        """
         there = self.which[(self.removed < 0) | (self.removed >= turn)]
         chosen, _ = find_minimal_cover(self.elements.only(there), int(self.first[turn]), int(self.last[turn]))
         return [int(one) for one in there[chosen]]
 
 
 def _no_bottom_violation(box: Container, nest: _BottomRemoval) -> Violation:
-    """Build the violation for a stretch that has no possible bottom element."""
+    """Build the violation for a period in which the stack was never empty, but had no fixed bottom
+    element."""
     elements = box.elements
     chosen = shrink_elements(box, nest.covering_elements_of_turn(nest.stuck), [], _is_invalid)
     stuck = int(elements.take[chosen[0]])
@@ -170,9 +183,10 @@ def _describe_pop(box: Container, element: int) -> str:
 
 
 def _unexplained_missing(box: Container, nest: _BottomRemoval) -> NDArray[np.int64]:
-    """Return missing elements, earliest deadline first, that outnumber the crashed pops begun in time.
+    """Return elements that must have left the stack, but that are too many for the crashed pops to explain.
 
-    The result is empty if there are enough crashed pops.
+    They are sorted by the moment by which they must have left. The result is empty if enough crashed pops
+    began in time.
     """
     urgent = np.argsort(nest.deadline, kind="stable")
     takers = np.searchsorted(box.crashed_start, nest.deadline[urgent])
@@ -181,7 +195,7 @@ def _unexplained_missing(box: Container, nest: _BottomRemoval) -> NDArray[np.int
 
 
 def _check_missing_elements(box: Container, nest: _BottomRemoval) -> Violation | None:
-    """Return a violation if more missing elements must have left than crashed pops can have taken."""
+    """Return a violation if more elements vanished from the stack than crashed pops can have removed."""
     elements = box.elements
     urgent = _unexplained_missing(box, nest)
     if not len(urgent):
@@ -204,7 +218,10 @@ def _check_missing_elements(box: Container, nest: _BottomRemoval) -> Violation |
 def _assign_crashed_pops(
     box: Container, nest: _BottomRemoval, allowed: NDArray[np.bool_]
 ) -> Violation | None:
-    """Assign a crashed pop to each missing element. Raises Ambiguous if the result is not linearizable."""
+    """Check that crashed pops can account for the elements that were pushed but never returned.
+
+    Only one pairing of pops and elements is tried. Raises Ambiguous if that one is not linearizable.
+    """
     elements, calls = box.elements, box.calls
     chosen = first_allowed_moment(allowed, calls.start[box.empty], calls.finish[box.empty])
     chosen = np.append(np.unique(chosen) + 1, NEVER)  # a pop at or before that moment began before this
@@ -234,13 +251,15 @@ def remove_bottom_elements(
     late_finish: Moments,
     never: int,
 ) -> tuple[NDArray[np.int64], Moments, Moments, int, Moments, NDArray[np.int64]]:
-    """Remove bottom elements until none is left or a stretch has no bottom.
+    """Check a stack's LIFO order by repeatedly removing an element that lay at the bottom.
 
-    Return the fields `removed`, `first`, `last`, `stuck`, `deadline` and `reason` of `_BottomRemoval`.
+    Every period in which the stack is never empty must have such an element. The check stops when no element
+    is left, or when a period has none. Return the fields `removed`, `first`, `last`, `stuck`, `deadline` and
+    `reason` of `_BottomRemoval`.
 
-    The elements and the missing ("late") elements are sorted by the finish of their pushes. `order` sorts the
-    endpoints of the certainly-inside intervals: all push finishes, followed by all pop starts. Between two
-    consecutive endpoints there is a gap if no element is inside.
+    `late_start` and `late_finish` describe the pushes of the elements that no pop returned. Both groups of
+    elements must be sorted by the finish of their pushes. `order` sorts the concatenation of `put_finish` and
+    `take_start`.
     """
     count = len(put_start)
     removed = np.full(count, -1, np.int64)
@@ -337,8 +356,11 @@ def _set_deadlines(
     limit: int,
     cause: int,
 ) -> None:
-    """Set the deadline of the missing elements that can have been pushed in a gap to that of the enclosing
-    stretch."""
+    """Set the moment, `limit`, by which some elements that no pop returned must have left the stack.
+
+    This applies to the elements that have no deadline yet, and whose push overlaps the interval from `after`
+    to `before`. `cause` is recorded as the reason.
+    """
     first: int = np.searchsorted(late_finish, after, side="right")  # type: ignore[assignment]
     while True:
         element = range_argmax(unsettled, first, len(late_start))
