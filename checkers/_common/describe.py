@@ -61,12 +61,14 @@ def type_mismatch_hint(value: Any, written: Iterable[Any]) -> str:
     If "1" was read and 1 was written, the hint is ", only 1 (a string is not a number)".
     """
     for other in written:
-        if _type_name(other) != _type_name(value) and _untyped_text(other) == _untyped_text(value):
+        if _type_name(other) != _type_name(value) and _text_ignoring_type(other) == _text_ignoring_type(
+            value
+        ):
             return f", only {value_text(other)} (a {_type_name(value)} is not a {_type_name(other)})"
     return ""
 
 
-def _untyped_text(value: Any) -> str:
+def _text_ignoring_type(value: Any) -> str:
     return value.removeprefix(":") if isinstance(value, str) else json.dumps(value)
 
 

@@ -76,7 +76,7 @@ def infer_initial_values(history: History, columns: Registers) -> dict[int, Any]
     written = np.full(columns.values, columns.horizon, np.int64)
     writes = columns.written >= 0
     np.minimum.at(written, columns.written[writes], columns.start[writes])
-    early = _early_observers(columns)
+    early = _observers_before_first_write(columns)
     early = early[columns.finish[early] < written[columns.observed[early]]]
     if (columns.observed[early] < columns.keys).any():
         return None
@@ -97,7 +97,7 @@ def candidate_initial_values(
 
     These are the values observed by operations that began before any write completed.
     """
-    early = _early_observers(columns)
+    early = _observers_before_first_write(columns)
     early = early[(columns.observed[early] >= columns.keys) & np.isin(columns.key[early], list(keys))]
     found: dict[int, dict[Any, Any]] = {key: {} for key in keys}
     tried = _first_failed_writes(history)
@@ -108,7 +108,7 @@ def candidate_initial_values(
     return {key: list(values.values()) for key, values in found.items()}
 
 
-def _early_observers(columns: Registers) -> NDArray[np.int64]:
+def _observers_before_first_write(columns: Registers) -> NDArray[np.int64]:
     """Return the operations that observed a value and began before any write to their key completed."""
     over = np.full(columns.keys, columns.horizon, np.int64)
     writes = columns.written >= 0

@@ -125,10 +125,10 @@ def _swap_initial_values(history: History, values: Values, initial: Mapping[int,
     of_key[list(initial)] = list(initial.values())
     first = of_key[history.key]
 
-    def exchanged(column: NDArray[np.int64]) -> NDArray[np.int64]:
+    def swap_with_none(column: NDArray[np.int64]) -> NDArray[np.int64]:
         return np.where(column == first, NOTHING, np.where(column == NOTHING, first, column))
 
-    return Values(values.kind, exchanged(values.first), exchanged(values.second))
+    return Values(values.kind, swap_with_none(values.first), swap_with_none(values.second))
 
 
 def _build_columns(

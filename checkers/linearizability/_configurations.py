@@ -121,7 +121,7 @@ def run_search(
         if registers[STACKED] == 0:
             if registers[PARKED] == 0:
                 return EXHAUSTED
-            _restart_from_parked(configurations, links, index, stack, parked, guards, registers, stretch)
+            _start_next_round(configurations, links, index, stack, parked, guards, registers, stretch)
         row = registers[COUNT]
         if row == len(configurations) or registers[STACKED] + room > len(stack) or 2 * row >= len(index):
             return FULL
@@ -133,12 +133,12 @@ def run_search(
         if legal == _UNKNOWN:
             return MISSING
         registers[STACKED] -= 1
-        if legal == _ILLEGAL or not _add_if_new(row, configurations, links, index, guards):
+        if legal == _ILLEGAL or not _mark_visited_if_new(row, configurations, links, index, guards):
             continue
         links[row, PARENT], links[row, VIA] = parent, via
         registers[COUNT] += 1
-        frontier = _frontier(configurations, row)
-        if frontier > _frontier(configurations, registers[FURTHEST]):
+        frontier = _next_completion_of(configurations, row)
+        if frontier > _next_completion_of(configurations, registers[FURTHEST]):
             registers[FURTHEST] = row
             registers[REACHED] = max(registers[REACHED], frontier)
         if frontier == len(returns):
@@ -147,7 +147,7 @@ def run_search(
             parked[registers[PARKED]] = row
             registers[PARKED] += 1
         else:
-            _push_moves(
+            _push_candidate_operations(
                 row, ops, returns, crashed, begins_crashed, makers, makers_from, values, guards,
                 configurations, stack, window, stamps, demanded, registers,
             )  # fmt: skip
@@ -155,7 +155,7 @@ def run_search(
 
 
 @njit(cache=True, nogil=True)
-def _restart_from_parked(
+def _start_next_round(
     configurations: Words,
     links: Shorts,
     index: Shorts,
@@ -175,7 +175,7 @@ def _restart_from_parked(
     spent = np.zeros(count)  # of two comparable rows, the greater sum has used more
     frontier = 1 << 40
     for i in range(count):
-        frontier = min(frontier, _frontier(configurations, parked[i]))
+        frontier = min(frontier, _next_completion_of(configurations, parked[i]))
         for word in range(width, configurations.shape[1]):
             spent[i] += configurations[parked[i], word]
     seeds = configurations[parked[:count]][np.argsort(-spent, kind="mergesort")]
@@ -191,12 +191,12 @@ def _restart_from_parked(
 
 
 @njit(cache=True, nogil=True)
-def _frontier(configurations: Words, row: int) -> int:
+def _next_completion_of(configurations: Words, row: int) -> int:
     return int(np.int64(configurations[row, 0] >> np.uint64(32)))
 
 
 @njit(cache=True, nogil=True)
-def _state(configurations: Words, row: int) -> int:
+def _model_state_of(configurations: Words, row: int) -> int:
     return int(np.int64(configurations[row, 0] & np.uint64(0xFFFFFFFF)))
 
 
@@ -208,7 +208,7 @@ def _is_linearized(configurations: Words, row: int, slot: int) -> bool:
 
 
 @njit(cache=True, nogil=True)
-def _toggle_slot(configurations: Words, row: int, slot: int) -> None:
+def _toggle_linearized(configurations: Words, row: int, slot: int) -> None:
     configurations[row, 1 + (slot >> 6)] ^= np.uint64(1) << np.uint64(slot & 63)
 
 
@@ -236,10 +236,10 @@ def _linearize(
     Return 0 on success, or _ILLEGAL if the model forbids the operation. Return _UNKNOWN if the transition
     table lacks an entry. The caller must then add the entry and try again.
     """
-    frontier, state = _frontier(configurations, parent), _state(configurations, parent)
+    frontier, state = _next_completion_of(configurations, parent), _model_state_of(configurations, parent)
     for word in range(configurations.shape[1]):
         configurations[row, word] = configurations[parent, word]
-    _move_window(frontier, ops, returns, begins, begun, window, registers)
+    _update_open_operations(frontier, ops, returns, begins, begun, window, registers)
     if via != ENTER:
         move = ops[via] if via >= 0 else crashed[-2 - via]
         if move[KIND] == TABLE:
@@ -250,7 +250,7 @@ def _linearize(
         else:
             state = int(np.int64(move[WRITTEN]))
         if via >= 0:
-            _toggle_slot(configurations, row, ops[via, SLOT])
+            _toggle_linearized(configurations, row, ops[via, SLOT])
         else:
             configurations[row, first_word + move[WORD]] += np.uint64(1) << np.uint64(move[SHIFT])
         if move[KIND] == WRITE:
@@ -258,7 +258,7 @@ def _linearize(
                 op = window[i]
                 useless = ops[op, KIND] == WRITE and ops[op, LAST_USE] < frontier
                 if useless and not _is_linearized(configurations, row, ops[op, SLOT]):
-                    _toggle_slot(configurations, row, ops[op, SLOT])
+                    _toggle_linearized(configurations, row, ops[op, SLOT])
     fresh = True
     while fresh:
         # Linearize what is read-only and legal, and pass every completion whose operation is linearized.
@@ -280,19 +280,19 @@ def _linearize(
             else:
                 legal = False
             if legal:
-                _toggle_slot(configurations, row, ops[op, SLOT])
+                _toggle_linearized(configurations, row, ops[op, SLOT])
         while frontier < len(returns) and _is_linearized(configurations, row, ops[returns[frontier], SLOT]):
-            _toggle_slot(configurations, row, ops[returns[frontier], SLOT])
+            _toggle_linearized(configurations, row, ops[returns[frontier], SLOT])
             frontier += 1
             fresh = frontier < len(returns)
             if fresh:
-                _move_window(frontier, ops, returns, begins, begun, window, registers)
+                _update_open_operations(frontier, ops, returns, begins, begun, window, registers)
     configurations[row, 0] = (np.uint64(frontier) << np.uint64(32)) | np.uint64(state)
     return 0
 
 
 @njit(cache=True, nogil=True)
-def _move_window(
+def _update_open_operations(
     to: int, ops: Shorts, returns: Shorts, begins: Shorts, begun: Shorts, window: Shorts, registers: Ints
 ) -> None:
     """Update `window` to list the operations that are in progress at completion number `to`."""
@@ -328,7 +328,9 @@ def _move_window(
 
 
 @njit(cache=True, nogil=True)
-def _add_if_new(row: int, configurations: Words, links: Shorts, index: Shorts, guards: Words) -> bool:
+def _mark_visited_if_new(
+    row: int, configurations: Words, links: Shorts, index: Shorts, guards: Words
+) -> bool:
     """Add the configuration in `row` to the hash table of visited ones, and return whether it is new.
 
     A configuration is not new if a visited one is the same, or differs only by having used fewer crashed
@@ -371,7 +373,7 @@ def _add_if_new(row: int, configurations: Words, links: Shorts, index: Shorts, g
 
 
 @njit(cache=True, nogil=True)
-def _push_moves(
+def _push_candidate_operations(
     row: int,
     ops: Shorts,
     returns: Shorts,
@@ -392,7 +394,7 @@ def _push_moves(
 
     Open operations will be tried first, in completion order, and then crashed ones.
     """
-    frontier, state = registers[FRONTIER], _state(configurations, row)
+    frontier, state = registers[FRONTIER], _model_state_of(configurations, row)
     bottom = top = registers[STACKED]
     registers[STAMP] += 1
     stamp = registers[STAMP]
@@ -410,7 +412,7 @@ def _push_moves(
             continue
         stamps[class_] = stamp
         if register and kind in (READ, CAS) and ops[op, OBSERVED] != state:
-            wanting = _demand_value(ops[op, OBSERVED], wanting, stamps, demanded, registers)
+            wanting = _add_awaited_value(ops[op, OBSERVED], wanting, stamps, demanded, registers)
             continue
         if kind == FAILED_CAS:
             dislike = True
@@ -421,7 +423,7 @@ def _push_moves(
     if register and ops[first, KIND] != WRITE and ops[first, OBSERVED] != state:
         _move_writer_to_front(ops[first, OBSERVED], ops, stack, bottom, top)
     if len(crashed) and not held and successor == -1:
-        top = _push_crashed(
+        top = _push_crashed_candidates(
             row, crashed, begins_crashed, makers, makers_from, configurations,
             configurations.shape[1] - len(guards), stack, top, wanting, not register or dislike, stamps,
             demanded, registers,
@@ -446,7 +448,7 @@ def _move_writer_to_front(value: int, ops: Shorts, stack: Shorts, bottom: int, t
 
 
 @njit(cache=True, nogil=True)
-def _demand_value(value: int, wanting: int, stamps: Ints, demanded: Shorts, registers: Ints) -> int:
+def _add_awaited_value(value: int, wanting: int, stamps: Ints, demanded: Shorts, registers: Ints) -> int:
     """Record that an operation is waiting for the register to hold `value`.
 
     `demanded` lists such values without duplicates, and `wanting` is its length. Return the new length.
@@ -460,7 +462,7 @@ def _demand_value(value: int, wanting: int, stamps: Ints, demanded: Shorts, regi
 
 
 @njit(cache=True, nogil=True)
-def _push_crashed(
+def _push_crashed_candidates(
     row: int,
     crashed: Shorts,
     begins_crashed: Shorts,
@@ -483,8 +485,10 @@ def _push_crashed(
     """
     if any_will_do:
         for class_ in range(len(crashed)):
-            legal = crashed[class_, KIND] != CAS or crashed[class_, OBSERVED] == _state(configurations, row)
-            if legal and _is_available(
+            legal = crashed[class_, KIND] != CAS or crashed[class_, OBSERVED] == _model_state_of(
+                configurations, row
+            )
+            if legal and _can_linearize_crashed(
                 row, class_, crashed, begins_crashed, configurations, first_word, stamps, registers
             ):
                 stack[top, 0], stack[top, 1] = row, -2 - class_
@@ -494,13 +498,13 @@ def _push_crashed(
     while at < wanting:
         for place in range(makers_from[demanded[at]], makers_from[demanded[at] + 1]):
             class_ = makers[place]
-            if not _is_available(
+            if not _can_linearize_crashed(
                 row, class_, crashed, begins_crashed, configurations, first_word, stamps, registers
             ):
                 continue
             observed = crashed[class_, OBSERVED]
-            if crashed[class_, KIND] == CAS and observed != _state(configurations, row):
-                wanting = _demand_value(observed, wanting, stamps, demanded, registers)
+            if crashed[class_, KIND] == CAS and observed != _model_state_of(configurations, row):
+                wanting = _add_awaited_value(observed, wanting, stamps, demanded, registers)
             else:
                 stack[top, 0], stack[top, 1] = row, -2 - class_
                 top += 1
@@ -509,7 +513,7 @@ def _push_crashed(
 
 
 @njit(cache=True, nogil=True)
-def _is_available(
+def _can_linearize_crashed(
     row: int,
     class_: int,
     crashed: Shorts,
@@ -561,24 +565,26 @@ def _transition_slot(steps: Ints, state: int, class_: int) -> int:
 
 
 @njit(cache=True, nogil=True)
-def add_step(steps: Ints, state: int, class_: int, after: int) -> None:
+def add_transition(steps: Ints, state: int, class_: int, after: int) -> None:
     """Add a state transition to the table, which must have a free slot."""
     place = _transition_slot(steps, state, class_)
     steps[place, 0], steps[place, 1], steps[place, 2] = state, class_, after
 
 
 @njit(cache=True, nogil=True)
-def grow_steps(steps: Ints) -> Ints:
+def grow_transition_table(steps: Ints) -> Ints:
     """Return a copy of the transition table with twice the capacity."""
     larger = np.full((2 * len(steps), 3), _EMPTY, np.int64)
     for place in range(len(steps)):
         if steps[place, 0] != _EMPTY:
-            add_step(larger, steps[place, 0], steps[place, 1], steps[place, 2])
+            add_transition(larger, steps[place, 0], steps[place, 1], steps[place, 2])
     return larger
 
 
 @njit(cache=True, nogil=True)
-def reindex(configurations: Words, links: Shorts, index: Shorts, guards: Words, registers: Ints) -> None:
+def rebuild_visited_index(
+    configurations: Words, links: Shorts, index: Shorts, guards: Words, registers: Ints
+) -> None:
     """Insert all visited configurations into `index`, a new and empty hash table."""
     for row in range(registers[SEEDS], registers[COUNT]):
-        _add_if_new(row, configurations, links, index, guards)
+        _mark_visited_if_new(row, configurations, links, index, guards)

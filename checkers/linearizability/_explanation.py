@@ -70,20 +70,20 @@ class ZoneExplainer:
 
         at = [operation for operation in shown if operation >= 0 or found == _zones.CONFLICT]
         if found == _zones.PHANTOM:
-            kind, summary, operations = self._explain_phantom(*at)
+            kind, summary, operations = self._explain_unwritten_value(*at)
         elif found == _zones.TWO_SUCCESSORS:
             kind, summary, operations = self._explain_lost_update(*at)
         elif found == _zones.CYCLE:
             kind, summary, operations = self._explain_cycle(*at)
         elif found == _zones.ORDER:
-            kind, summary, operations = self._explain_order(*at)
+            kind, summary, operations = self._explain_order_violation(*at)
         else:
             kind, summary, operations = self._explain_conflict(*at)
         # If the operation crashed, accuse the one that observed its effect.
         accused = self._proving_operation(operations[0])
         operations = [one for one in operations if one >= 0]
         operations += [self._proving_operation(one) for one in operations]
-        operations += self._connecting_cas(operations)
+        operations += self._find_linking_cas_operations(operations)
         operations += [writer for one in operations for writer in self._writer_of(one)]
         rows = [int(self.columns.row[one]) for one in dict.fromkeys(operations)]
         name = self.history.keys[self.key]
@@ -112,7 +112,7 @@ class ZoneExplainer:
             details=details,
         )
 
-    def _connecting_cas(self, shown: Sequence[int]) -> list[int]:
+    def _find_linking_cas_operations(self, shown: Sequence[int]) -> list[int]:
         """Return the compare-and-sets that the evidence needs to link the values of the operations `shown`.
 
         For example, if one operation wrote 1 and another read 3, these may be cas(1, 2) and cas(2, 3). Links
@@ -186,7 +186,7 @@ class ZoneExplainer:
     # Each method below returns the kind of violation, the summary, and the operations that the summary names,
     # with the accused operation first.
 
-    def _explain_phantom(self, reader: int) -> tuple[str, str, list[int]]:
+    def _explain_unwritten_value(self, reader: int) -> tuple[str, str, list[int]]:
         operations = self.history.operations
         value = self._observed_text(reader)
         fs = [self.history.fs[f] for f in operations.f]
@@ -225,7 +225,7 @@ class ZoneExplainer:
         )
         return "Circular compare-and-sets", summary, [cas, *self._writer_of(cas)]
 
-    def _explain_order(self, finished: int, started: int) -> tuple[str, str, list[int]]:
+    def _explain_order_violation(self, finished: int, started: int) -> tuple[str, str, list[int]]:
         columns = self.columns
         finished = self._proving_operation(finished)
         if columns.written[started] == columns.observed[finished]:
@@ -422,7 +422,7 @@ class VersionExplainer:
         elif found == _versioned.BACKWARD:
             kind = "Versions against time"
             summary = f"{text[0]}, which completed before {text[1]}."
-            if accused in self._writer(shown[0]):  # it read a value that was not written yet
+            if accused in self._writer_of_read(shown[0]):  # it read a value that was not written yet
                 accused = shown[0]
         else:
             kind, summary = "Compare-and-set of another value", f"{text[0]}, but the version before it "
@@ -431,7 +431,7 @@ class VersionExplainer:
                 summary += f"has another value: {text[1]}."
             else:
                 summary += "is the initial value."
-        writers = [writer for at in shown if at != accused for writer in self._writer(at)]
+        writers = [writer for at in shown if at != accused for writer in self._writer_of_read(at)]
         rows = [int(self.columns.row[at]) for at in dict.fromkeys([*shown, *writers])]
         guilty = int(self.columns.row[accused])
         name = self.history.keys[self.key]
@@ -456,7 +456,7 @@ class VersionExplainer:
             },
         )
 
-    def _writer(self, read: int) -> list[int]:
+    def _writer_of_read(self, read: int) -> list[int]:
         """Return a list with the write whose value the read returned, or [] if there is none.
 
         A write with the same version as the read is preferred. Otherwise a write of unknown version is used.
@@ -468,17 +468,16 @@ class VersionExplainer:
         writers = np.flatnonzero((columns.written == value) & (columns.start < columns.finish[read]))
         versions = self.history.version[self.history.operations.complete[columns.row]]
         versions = np.where(columns.finish < columns.horizon, versions, -1)[writers]
-        same = np.flatnonzero(versions == self._version(read))
+        same = np.flatnonzero(versions == self._reported_version(read))
         found: list[int] = writers[same if len(same) else np.flatnonzero(versions < 0)][:1].tolist()
         return found
 
-    def _version(self, at: int) -> int:
+    def _reported_version(self, at: int) -> int:
         return int(self.history.version[self.history.operations.complete[self.columns.row[at]]])
 
     def _describe(self, at: int) -> str:
-        return (
-            f"{describe.describe(self.history, int(self.columns.row[at]))} with version {self._version(at)}"
-        )
+        text = describe.describe(self.history, int(self.columns.row[at]))
+        return f"{text} with version {self._reported_version(at)}"
 
 
 def _written_value(op: Op) -> Any:

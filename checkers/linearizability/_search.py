@@ -39,7 +39,7 @@ from splitbrain.checkers.linearizability._configurations import (
     TABLE_READ_ONLY,
     WRITE,
 )
-from splitbrain.checkers.linearizability._simplify import Plan, build_plan
+from splitbrain.checkers.linearizability._simplify import Plan, build_search_arrays
 
 __all__ = [
     "CAS",
@@ -125,7 +125,7 @@ def search(
     -1 if the operation is illegal in that state.
     """
     values = 1 + max(problem.initial, _max_or_zero(problem.observed), _max_or_zero(problem.written))
-    plan = build_plan(
+    plan = build_search_arrays(
         problem.kind, problem.observed, problem.written, problem.start, problem.finish, problem.horizon,
         problem.initial, values,
     )  # fmt: skip
@@ -137,10 +137,10 @@ def search(
         _SearchState(plan, problem.initial, steps, _STRETCH),
     ]
     outcome = _race_searches(runs, _HEAD_START * len(plan.returns), deadline, memory_bytes_max // 2)
-    passed = max(run.reached for run in runs)
+    passed = max(run.completions_passed for run in runs)
     stuck = -1 if passed == len(plan.returns) else int(plan.position[plan.returns[passed]])
     return Result(
-        _VERDICTS[outcome], sum(run.configurations_met for run in runs), stuck, passed, len(plan.returns)
+        _VERDICTS[outcome], sum(run.configurations_visited for run in runs), stuck, passed, len(plan.returns)
     )
 
 
@@ -172,7 +172,7 @@ def _race_searches(runs: list[_SearchState], patience: int, deadline: float, mem
         began = time.monotonic()
         if began > deadline:
             return kernel.RUNNING
-        first = runs[0] in spent and runs[0].configurations_met < patience
+        first = runs[0] in spent and runs[0].configurations_visited < patience
         run = runs[0] if first else min(spent, key=spent.__getitem__)
         outcome = run.advance(memory_bytes_max)
         if outcome in (kernel.LINEARIZABLE, kernel.EXHAUSTED):
@@ -208,8 +208,8 @@ class _TransitionTable:
             if (state, class_) not in self._known:
                 self._known.add((state, class_))
                 if 2 * len(self._known) > len(self.table):
-                    self.table = kernel.grow_steps(self.table)
-                kernel.add_step(self.table, state, class_, self._step(state, class_))
+                    self.table = kernel.grow_transition_table(self.table)
+                kernel.add_transition(self.table, state, class_, self._step(state, class_))
 
 
 class _SearchState:
@@ -241,12 +241,12 @@ class _SearchState:
         registers[kernel.OPEN] = len(at_once)
 
     @property
-    def reached(self) -> int:
+    def completions_passed(self) -> int:
         """The largest number of completions that any order found so far explains."""
         return int(self._registers[kernel.REACHED])
 
     @property
-    def configurations_met(self) -> int:
+    def configurations_visited(self) -> int:
         registers = self._registers
         return int(registers[kernel.ENTERED] + registers[kernel.COUNT] - registers[kernel.SEEDS])
 
@@ -285,7 +285,9 @@ class _SearchState:
             self._parked = _double_length(self._parked)
         if 2 * count >= len(self._index):
             self._index = np.full(2 * len(self._index), -1, np.int32)
-            kernel.reindex(self._configurations, self._links, self._index, self._plan.guards, self._registers)
+            kernel.rebuild_visited_index(
+                self._configurations, self._links, self._index, self._plan.guards, self._registers
+            )
         if len(self._stack) < max(stacked, len(self._configurations)) + self._room:
             self._stack = _double_length(self._stack)
         return True

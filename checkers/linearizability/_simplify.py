@@ -81,7 +81,7 @@ def simplify(
             if kind[i] != WRITE:
                 wanted[observed[i]] = True
             counts_failed = counts_failed or kind[i] == FAILED_CAS
-    _keep_crashed(kind, observed, written, finish, horizon, counts_failed, keep, wanted)
+    _keep_observed_crashed_writes(kind, observed, written, finish, horizon, counts_failed, keep, wanted)
 
     writers = np.zeros(values + 1, np.int64)
     writers[initial] = 1
@@ -94,7 +94,9 @@ def simplify(
     for value in range(values + 1):
         if not once[value]:
             writer[value] = -1
-    ends, after = _tighten_finishes(kind, observed, written, start, finish, keep, writer, horizon)
+    ends, after = _finish_writes_at_first_observer(
+        kind, observed, written, start, finish, keep, writer, horizon
+    )
 
     new = np.full(count, -1, np.int64)
     for i in range(count):
@@ -104,7 +106,7 @@ def simplify(
 
 
 @njit(cache=True, nogil=True)
-def _keep_crashed(
+def _keep_observed_crashed_writes(
     kind: NDArray[np.int8],
     observed: Ints,
     written: Ints,
@@ -150,7 +152,7 @@ def _keep_crashed(
 
 
 @njit(cache=True, nogil=True)
-def _tighten_finishes(
+def _finish_writes_at_first_observer(
     kind: NDArray[np.int8],
     observed: Ints,
     written: Ints,
@@ -219,7 +221,7 @@ class Plan(NamedTuple):
 
 
 @njit(cache=True, nogil=True)
-def build_plan(
+def build_search_arrays(
     kind: NDArray[np.int8],
     observed: Ints,
     written: Ints,
@@ -242,7 +244,7 @@ def build_plan(
         keep, written, finish, after, once = simplify(
             kind, observed, written, start, finish, horizon, initial, values
         )
-        classes, class_count = _operation_classes(kind, observed, written)
+        classes, class_count = _number_distinct_operations(kind, observed, written)
         values += 1
     else:
         keep = (kind != TABLE_READ_ONLY) | (finish < horizon)
@@ -259,7 +261,7 @@ def build_plan(
         at = position[i]
         ops[i, KIND], ops[i, OBSERVED], ops[i, WRITTEN] = kind[at], observed[at], written[at]
         ops[i, CLASS], ops[i, BEGIN] = classes[at], begin[i]
-    slots = _fill_slots(ops, returns)
+    slots = _assign_slots(ops, returns)
     table = np.full((values, VALUE_FIELDS), -1, np.int32)
     lost = np.flatnonzero(keep & (finish >= horizon))
     begin_lost = np.searchsorted(ends, start[lost])
@@ -281,8 +283,8 @@ def build_plan(
         crashed[used - 1, SIZE] += 1
     crashed = crashed[:used].copy()
     if register:
-        _fill_values(ops, once, table)
-        _fill_last_use(ops, crashed, values)
+        _fill_unique_value_table(ops, once, table)
+        _fill_last_observable_moment(ops, crashed, values)
     makers = np.argsort(crashed[:, WRITTEN], kind="mergesort")
     return Plan(
         position,
@@ -302,7 +304,7 @@ def build_plan(
 
 
 @njit(cache=True, nogil=True)
-def _fill_values(ops: Shorts, once: NDArray[np.bool_], table: Shorts) -> None:
+def _fill_unique_value_table(ops: Shorts, once: NDArray[np.bool_], table: Shorts) -> None:
     """Fill in `table` for each value that is written only once.
 
     The column LAST_BEGIN says when the last operation that observes the value begins. SUCCESSOR is the cas
@@ -317,7 +319,7 @@ def _fill_values(ops: Shorts, once: NDArray[np.bool_], table: Shorts) -> None:
 
 
 @njit(cache=True, nogil=True)
-def _fill_last_use(ops: Shorts, crashed: Shorts, values: int) -> None:
+def _fill_last_observable_moment(ops: Shorts, crashed: Shorts, values: int) -> None:
     """Fill in the column LAST_USE of `ops`: the last moment at which an operation can still observe each
     write.
 
@@ -369,7 +371,7 @@ def _fill_last_use(ops: Shorts, crashed: Shorts, values: int) -> None:
 
 
 @njit(cache=True, nogil=True)
-def _fill_slots(ops: Shorts, returns: Ints) -> int:
+def _assign_slots(ops: Shorts, returns: Ints) -> int:
     """Assign each operation a slot that it occupies while it is open. Return the number of slots."""
     free = np.empty(len(ops), np.int32)
     freed = used = passed = 0
@@ -409,7 +411,7 @@ def _assign_bit_fields(crashed: Shorts) -> NDArray[np.uint64]:
 
 
 @njit(cache=True, nogil=True)
-def _operation_classes(kind: NDArray[np.int8], observed: Ints, written: Ints) -> tuple[Ints, int]:
+def _number_distinct_operations(kind: NDArray[np.int8], observed: Ints, written: Ints) -> tuple[Ints, int]:
     """Number the operations from 0 so that identical ones share a number. Return the numbers and their
     count."""
     capacity = 16

@@ -47,7 +47,7 @@ def shrink_counterexample(problem: Problem, step: Step, stuck: int) -> Counterex
 
     `stuck` is the operation at which the search failed. The subset is taken from around its completion.
     """
-    return _Shrinker(problem, step).part(stuck)
+    return _Shrinker(problem, step).shrink(stuck)
 
 
 class _Shrinker:
@@ -64,7 +64,7 @@ class _Shrinker:
         completions = np.sort(problem.finish[problem.finish < problem.horizon])
         self.ends: NDArray[np.int64] = completions
 
-    def part(self, stuck: int) -> Counterexample:
+    def shrink(self, stuck: int) -> Counterexample:
         near = int(np.searchsorted(self.ends, self.problem.finish[stuck]))
         first, last = self._invalid_interval(near)
         begin = -1 if first <= 0 else int(self.ends[first - 1])

@@ -59,7 +59,7 @@ class MisplacedAppend:
 
 
 @dataclass(frozen=True, slots=True)
-class StringKeys:
+class TranslatedKvKeys:
     """The keys of a `kv` history, grouped by how they can be checked."""
 
     known: list[Registers]
@@ -86,12 +86,12 @@ class _Calls:
     finish: list[int]
 
 
-def translate_strings(history: History, by_key: Iterable[tuple[int, Rows]]) -> StringKeys:
+def translate_kv_to_registers(history: History, by_key: Iterable[tuple[int, Rows]]) -> TranslatedKvKeys:
     """Translate each key's get, put and append operations to register operations, where possible."""
-    found = StringKeys([], {}, [""] * len(history.keys), [], [])
+    found = TranslatedKvKeys([], {}, [""] * len(history.keys), [], [])
     known: _Columns = []
     for key, mine in by_key:
-        ways = _register_candidates(key, _calls_on_key(history, mine), found)
+        ways = _possible_register_translations(key, _calls_on_key(history, mine), found)
         if ways is None:
             found.left.append((key, mine))
         elif len(ways) == 1:
@@ -135,7 +135,9 @@ def _calls_on_key(history: History, rows: Rows) -> _Calls:
     return _Calls(rows, f, value, mine.invoke.tolist(), finish.tolist())
 
 
-def _register_candidates(key: int, calls: _Calls, found: StringKeys) -> list[_Columns] | None:
+def _possible_register_translations(
+    key: int, calls: _Calls, found: TranslatedKvKeys
+) -> list[_Columns] | None:
     """Translate one key's gets, puts and appends to register operations, in every possible way.
 
     There are several ways if equal strings were appended, because a read does not show which append came
@@ -153,7 +155,9 @@ def _register_candidates(key: int, calls: _Calls, found: StringKeys) -> list[_Co
     if len(put) < calls.f.count("put") or not _is_prefix_free(makers):
         return None
     tree = _PrefixTree(key, put, appended, found.texts)
-    nodes = [tree.node(value) if f == "get" else -1 for f, value in zip(calls.f, calls.value, strict=True)]
+    nodes = [
+        tree.add_read(value) if f == "get" else -1 for f, value in zip(calls.f, calls.value, strict=True)
+    ]
     choices = []
     for piece, places in tree.places.items():
         behind = [place for place in places if tree.before[place] != key]
@@ -161,7 +165,7 @@ def _register_candidates(key: int, calls: _Calls, found: StringKeys) -> list[_Co
             return None  # the object may have been in that state twice
         if len(behind) > len(makers[piece]) - (piece in put) or len(places) > len(makers[piece]):
             places = (behind + places)[:2]
-            found.two_places.append(_misplaced_append(key, calls, tree, nodes, makers[piece], places))
+            found.two_places.append(_build_misplaced_append(key, calls, tree, nodes, makers[piece], places))
             return []
         if math.perm(len(makers[piece]), len(places)) > CHOICES_MAX:
             return None
@@ -197,7 +201,7 @@ def _is_prefix_free(values: Iterable[str]) -> bool:
     )
 
 
-def _misplaced_append(
+def _build_misplaced_append(
     key: int,
     calls: _Calls,
     tree: _PrefixTree,
@@ -206,7 +210,7 @@ def _misplaced_append(
     places: Sequence[int],
 ) -> MisplacedAppend:
     saw = [
-        next(at for at, node in enumerate(nodes) if node >= 0 and place in tree.path(node))
+        next(at for at, node in enumerate(nodes) if node >= 0 and place in tree.path_to_root(node))
         for place in places[:2]
     ]
     return MisplacedAppend(
@@ -237,7 +241,7 @@ class _PrefixTree:
         """For each piece, the nodes that end with it."""
         self.last = ""
 
-    def node(self, text: str) -> int:
+    def add_read(self, text: str) -> int:
         """Add a string that was read to the tree, and return its node.
 
         If the string cannot be split into written strings, its node has no parent and no writer.
@@ -265,7 +269,7 @@ class _PrefixTree:
         self.texts.append(text)
         return node
 
-    def path(self, node: int) -> Iterator[int]:
+    def path_to_root(self, node: int) -> Iterator[int]:
         """Yield the node and then its ancestors."""
         yield node
         while node in self.before:
@@ -294,10 +298,12 @@ class _PrefixTree:
         # ended.
         window = {}
         for place in places:
-            older = set(self.path(self.before[place]))
+            older = set(self.path_to_root(self.before[place]))
             begin = max((calls.start[at] for at, node in enumerate(nodes) if node in older), default=-1)
             end = min(
-                calls.finish[at] for at, node in enumerate(nodes) if node >= 0 and place in self.path(node)
+                calls.finish[at]
+                for at, node in enumerate(nodes)
+                if node >= 0 and place in self.path_to_root(node)
             )
             window[place] = begin, end
         fitting = [

@@ -127,21 +127,23 @@ class Linearizable:
 
     def check(self, history: History) -> Verdict:
         if not len(history.operations):
-            return _unknown("There is nothing to judge: no client did anything.")
+            return _unknown_verdict("There is nothing to judge: no client did anything.")
         if self.model not in ("register", "cas-register"):
             try:
                 return _Check(self, history).check_objects(self._build_model(history))
             except (ModelFailed, NotARegister) as error:
-                return _unknown(f"Not judged: {error}.")
+                return _unknown_verdict(f"Not judged: {error}.")
         if self.model == "register" and "cas" in history.fs:
-            return _unknown("Operations cas: the model register has read and write; try cas-register.")
+            return _unknown_verdict(
+                "Operations cas: the model register has read and write; try cas-register."
+            )
         try:
             if self.initial is INFER_INITIAL:
                 return self._check_inferring_initial(history)
             columns = self._build_columns(history, specified_initial_values(history, self.initial))
         except NotARegister as error:
-            return _unknown(f"Not judged: {error}.")
-        return _Check(self, history).registers(columns)
+            return _unknown_verdict(f"Not judged: {error}.")
+        return _Check(self, history).check_registers(columns)
 
     def _build_model(self, history: History) -> Model:
         model = model_named(self.model)
@@ -162,15 +164,15 @@ class Linearizable:
         if initial:
             columns = self._build_columns(history, initial)
         keys = _Check(self, history)
-        verdict = keys.registers(columns)
+        verdict = keys.check_registers(columns)
         if initial is None or not (keys.violations or initial):
             return verdict
-        left = keys.invalid - initial.keys()
+        left = keys.invalid_keys - initial.keys()
         if left and self.stale_reads:  # any read may be of the initial value, which is too many to try
             columns = keys.evidence_operations(columns, left)
         if left and (more := self._try_initial_values(history, columns, left)):
             initial |= more
-            verdict = _Check(self, history).registers(self._build_columns(history, initial))
+            verdict = _Check(self, history).check_registers(self._build_columns(history, initial))
         return note_initial_values(verdict, {history.keys[key]: value for key, value in initial.items()})
 
     def _try_initial_values(self, history: History, columns: Registers, left: set[int]) -> dict[int, Any]:
@@ -188,17 +190,17 @@ class Linearizable:
             }
             some = self._build_columns(history, by_key).take(list(by_key))
             keys = _Check(replace(self, evidence_max=0), history)
-            keys.registers(some)
-            found |= {key: value for key, value in by_key.items() if key not in keys.invalid}
+            keys.check_registers(some)
+            found |= {key: value for key, value in by_key.items() if key not in keys.invalid_keys}
         return found
 
 
-def _unknown(summary: str) -> Verdict:
+def _unknown_verdict(summary: str) -> Verdict:
     return Verdict(checker="linearizable", valid="unknown", summary=summary)
 
 
 @dataclass(frozen=True, slots=True)
-class _Object:
+class _SearchTask:
     """The operations on one key that no fast algorithm could decide, so the general search must check
     them."""
 
@@ -224,7 +226,7 @@ class _Check:
     searched: int = 0
 
     @property
-    def invalid(self) -> set[int]:
+    def invalid_keys(self) -> set[int]:
         """The keys that are not linearizable."""
         return {one.key for one in self.violations}
 
@@ -233,7 +235,7 @@ class _Check:
         events = [event for one in self.violations if one.key in keys for event in one.evidence().operations]
         return columns.only(np.isin(self.history.operations.invoke[columns.row], events))
 
-    def registers(self, columns: Registers) -> Verdict:
+    def check_registers(self, columns: Registers) -> Verdict:
         """Check the register operations, and return the verdict.
 
         The linear-time zone algorithm runs first, then the check of reported versions. The general search
@@ -258,8 +260,8 @@ class _Check:
                 general[key] = False
                 if found[key] != _versioned.IN_ORDER:
                     last = max(int(columns.start[at]) for at in shown[key] if at >= 0)
-                    self._add_invalid(key, last, partial(evidence, key))
-        self._search_all(_objects_to_search(columns, np.flatnonzero(general & sound)))
+                    self._record_violation(key, last, partial(evidence, key))
+        self._search_all(_build_search_tasks(columns, np.flatnonzero(general & sound)))
         keys = np.bincount(columns.key, minlength=1)
         return self._build_verdict(len(columns.row), int(np.count_nonzero(keys)))
 
@@ -277,11 +279,13 @@ class _Check:
             finished, began = _zones.contradicting_pair(int(found[key]), shown[key].tolist())
             event = int(self.history.operations.invoke[columns.row[began]])
             over = PLAIN if finished < 0 else int(ends[finished])
-            self._add_invalid(key, event, partial(evidence, key), over)
+            self._record_violation(key, event, partial(evidence, key), over)
         sound: NDArray[np.bool_] = found == _zones.NO_VIOLATION
         return sound
 
-    def _check_candidates(self, key: int, ways: Sequence[Registers], texts: Sequence[str]) -> None:
+    def _check_alternative_translations(
+        self, key: int, ways: Sequence[Registers], texts: Sequence[str]
+    ) -> None:
         """Check a `kv` key that has several possible translations to register operations, `ways`.
 
         Record a violation only if none of them is linearizable.
@@ -306,7 +310,7 @@ class _Check:
                 operations=sorted({event for one in each for event in one.operations}),
             )
 
-        self._add_invalid(key, 0, evidence)
+        self._record_violation(key, 0, evidence)
 
     def check_objects(self, model: Model) -> Verdict:
         """Check the history against a model other than a register, and return the verdict.
@@ -317,7 +321,7 @@ class _Check:
         history, operations = self.history, self.history.operations
         strange = {history.fs[f] for f in np.unique(operations.f)} - model.functions
         if strange:
-            return _unknown(
+            return _unknown_verdict(
                 f"Not judged: operations {', '.join(sorted(strange))}; the model {self.checker.model} has "
                 f"{', '.join(sorted(model.functions))}."
             )
@@ -328,11 +332,11 @@ class _Check:
         keys, first = np.unique(operations.key[rows], return_index=True)
         by_key = list(zip(keys.tolist(), np.split(rows, first)[1:], strict=True))
         strings = type(model) is Kv and model.initial == Kv.initial
-        left = self._check_strings(by_key) if strings else self._check_by_monitor(model, by_key)
+        left = self._check_kv_strings(by_key) if strings else self._check_by_monitor(model, by_key)
         objects = []
         for key, part in left:
             table = _TransitionTable(model, history, part, self.checker.memory_limit)
-            objects.append(_Object(key, part, partial(table.problem, read_only[part]), table))
+            objects.append(_SearchTask(key, part, partial(table.build_problem, read_only[part]), table))
         self._search_all(objects)
         return self._build_verdict(len(rows), len(keys))
 
@@ -355,27 +359,29 @@ class _Check:
             if violation is not None:
                 name = self.history.keys[key]
                 begun = int(self.history.operations.invoke[violation.stuck])
-                self._add_invalid(key, begun, partial(build_evidence, self.history, model, violation, name))
+                self._record_violation(
+                    key, begun, partial(build_evidence, self.history, model, violation, name)
+                )
         return left
 
-    def _check_strings(self, by_key: Sequence[tuple[int, Rows]]) -> list[tuple[int, Rows]]:
+    def _check_kv_strings(self, by_key: Sequence[tuple[int, Rows]]) -> list[tuple[int, Rows]]:
         """Check the keys of a `kv` history by translating them to registers, where possible.
 
         Return the keys that remain undecided, each with the rows of its operations.
         """
-        found = _kv.translate_strings(self.history, by_key)
+        found = _kv.translate_kv_to_registers(self.history, by_key)
         for violation in found.two_places:
             begun = int(self.history.operations.invoke[violation.reads[0]])
-            self._add_invalid(
+            self._record_violation(
                 violation.key, begun, partial(misplaced_append_evidence, self.history, violation)
             )
         for known in found.known:
             self._check_by_zones(known, found.texts)
         for key, ways in found.choices.items():
-            self._check_candidates(key, ways, found.texts)
+            self._check_alternative_translations(key, ways, found.texts)
         return found.left
 
-    def _search_all(self, objects: Sequence[_Object]) -> None:
+    def _search_all(self, objects: Sequence[_SearchTask]) -> None:
         """Search the objects, smallest first. Each gets a fair share of the remaining time and of the
         memory."""
         if not objects:
@@ -388,7 +394,7 @@ class _Check:
         end = time.monotonic() + self.checker.time_limit
         objects = sorted(objects, key=lambda one: len(one.rows))
 
-        def search(place: int) -> tuple[Problem, Result]:
+        def search_object(place: int) -> tuple[Problem, Result]:
             one = objects[place]
             now = time.monotonic()
             deadline = now + min(1.0, workers / (len(objects) - place)) * (end - now)
@@ -401,14 +407,14 @@ class _Check:
             return problem, result
 
         if workers == 1:
-            results = [search(0)]
+            results = [search_object(0)]
         else:
             with ThreadPoolExecutor(workers) as pool:
-                results = list(pool.map(search, range(len(objects))))
+                results = list(pool.map(search_object, range(len(objects))))
         for one, (problem, result) in zip(objects, results, strict=True):
-            self._add_searched(one, problem, result)
+            self._record_search_result(one, problem, result)
 
-    def _add_searched(self, one: _Object, problem: Problem, result: Result) -> None:
+    def _record_search_result(self, one: _SearchTask, problem: Problem, result: Result) -> None:
         self.searched += 1
         self.configurations += result.configurations
         if result.verdict == "not linearizable":
@@ -417,11 +423,11 @@ class _Check:
             begun = int(problem.start[result.stuck])
             found = _repeated.find_stale_read(problem, result.stuck)
             if found is None:
-                evidence = partial(_search_evidence, self.history, one, problem, result.stuck)
-                self._add_invalid(one.key, begun, evidence)
+                evidence = partial(_build_search_evidence, self.history, one, problem, result.stuck)
+                self._record_violation(one.key, begun, evidence)
             else:
                 evidence = partial(_repeated.evidence, self.history, one.key, one.rows, found, one.initial)
-                self._add_invalid(one.key, begun, evidence, int(problem.finish[found.replaced]))
+                self._record_violation(one.key, begun, evidence, int(problem.finish[found.replaced]))
         elif result.verdict != "linearizable":
             why = f"{result.verdict} after {result.configurations} configurations"
             if result.stuck >= 0:
@@ -429,7 +435,7 @@ class _Check:
                 why += f", at completion {result.passed + 1} of {result.completions}: {text}"
             self.undecided[str(self.history.keys[one.key])] = why
 
-    def _add_invalid(
+    def _record_violation(
         self, key: int, event: int, evidence: Callable[[], Evidence], over: int | None = None
     ) -> None:
         """Record a violation on a key, unless it has one already.
@@ -484,7 +490,7 @@ class _Check:
         )
 
 
-def _objects_to_search(columns: Registers, keys: NDArray[np.int64]) -> list[_Object]:
+def _build_search_tasks(columns: Registers, keys: NDArray[np.int64]) -> list[_SearchTask]:
     """Group the register operations on `keys` into one search task per key."""
     if not len(keys):
         return []
@@ -494,7 +500,7 @@ def _objects_to_search(columns: Registers, keys: NDArray[np.int64]) -> list[_Obj
     for key in keys.tolist():
         which = order[bounds[key] : bounds[key + 1]]
         problem = partial(register_problem, columns, which, key)
-        objects.append(_Object(key, columns.row[which], problem, initial=columns.initial.get(key)))
+        objects.append(_SearchTask(key, columns.row[which], problem, initial=columns.initial.get(key)))
     return objects
 
 
@@ -547,7 +553,7 @@ class _TransitionTable:
                 self.classes.append(Call(fs[i], argument, result, process))
             self.class_of[i] = class_ids[token]
 
-    def problem(self, read_only: NDArray[np.bool_]) -> Problem:
+    def build_problem(self, read_only: NDArray[np.bool_]) -> Problem:
         from splitbrain.checkers.linearizability._search import TABLE, TABLE_READ_ONLY, Problem
 
         finish = np.where(self.operations.outcome >= INFO, self.horizon, self.operations.complete)
@@ -578,7 +584,7 @@ class _TransitionTable:
         return self.state_ids[after]
 
 
-def _search_evidence(history: History, one: _Object, problem: Problem, stuck_at: int) -> Evidence:
+def _build_search_evidence(history: History, one: _SearchTask, problem: Problem, stuck_at: int) -> Evidence:
     """Shrink a violation that the search found, and build its evidence."""
     from splitbrain.checkers.linearizability._smallest import shrink_counterexample
 

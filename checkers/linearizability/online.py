@@ -83,7 +83,7 @@ class Follower(Protocol):
         ...
 
 
-class _Block:
+class _WriteChain:
     """A group of register values: one that a write stored, and those that compare-and-sets derived from it.
 
     `first` is the earliest completion among the group's operations, and `last` the latest invocation.
@@ -108,7 +108,7 @@ class _Version:
         self.start = start
         self.made_from = made_from
         """The value that the cas expects, or `_WRITE` for a plain write."""
-        self.block: _Block | None = None
+        self.block: _WriteChain | None = None
         """The version's block, or None until the write is known to have taken effect."""
         self.replaced = NEVER
         """The event by which a cas had certainly replaced this version."""
@@ -119,7 +119,7 @@ class _Version:
 _WRITE: Final = object()
 
 
-class _Key:
+class _RegisterState:
     """The state of one register."""
 
     __slots__ = ("firsts", "name", "stairs", "versions")
@@ -127,14 +127,14 @@ class _Key:
     def __init__(self, name: int | str | None) -> None:
         self.name = name
         initial = _Version(None, -1, _WRITE)
-        initial.block = _Block(-1, -1)
+        initial.block = _WriteChain(-1, -1)
         initial.open = False
         self.versions: dict[Any, _Version] = {None: initial}
         self.stairs = [initial.block]
         self.firsts = [-1]
         """The `first` of each stair, for binary search."""
 
-    def begin(self, block: _Block) -> None:
+    def add_block(self, block: _WriteChain) -> None:
         """Start tracking `block`, whose write has just been seen to take effect."""
         under = bisect_left(self.firsts, block.last) - 1
         if under >= 0 and (cover := self.stairs[under]).last > block.last:
@@ -143,7 +143,7 @@ class _Key:
             self.stairs.append(block)
             self.firsts.append(block.first)
 
-    def is_overwritten_before(self, version: _Version, block: _Block, start: int) -> bool:
+    def is_overwritten_before(self, version: _Version, block: _WriteChain, start: int) -> bool:
         """Return whether the version had been overwritten before an operation that began at `start`."""
         if version.replaced < start or block.over < start:
             return True
@@ -153,7 +153,7 @@ class _Key:
         stair = self.stairs[under]
         return stair is not block and stair.last > block.first
 
-    def extend_zone(self, block: _Block, start: int) -> None:
+    def extend_zone(self, block: _WriteChain, start: int) -> None:
         """Record that the register still held a value of `block` at the event `start` or later.
 
         `start` is the invocation of an operation that legally observed such a value.
@@ -178,7 +178,7 @@ class _Key:
             above += 1
         del stairs[at + 1 : above], firsts[at + 1 : above]
 
-    def discard_before(self, horizon: int) -> None:
+    def discard_overwritten_before(self, horizon: int) -> None:
         """Free the records of values that had been overwritten before the event `horizon`.
 
         No operation that begins at or after `horizon` can legally observe them.
@@ -205,7 +205,7 @@ class RegisterFollower:
 
     def __init__(self) -> None:
         self.gave_up: str | None = None
-        self._keys: dict[int | str | None, _Key | None] = {}
+        self._keys: dict[int | str | None, _RegisterState | None] = {}
         """The state of each key, or None if the follower has given up on it."""
         self._open: dict[int | str, _Version | int] = {}
         """Each process's open operation: the version that it writes, or the invocation index of its read."""
@@ -243,11 +243,11 @@ class RegisterFollower:
             del key.versions[begun.value]
         return None
 
-    def _state_of_key(self, name: int | str | None) -> _Key | None:
+    def _state_of_key(self, name: int | str | None) -> _RegisterState | None:
         try:
             return self._keys[name]
         except KeyError:
-            key = self._keys[name] = _Key(name)
+            key = self._keys[name] = _RegisterState(name)
             return key
 
     def _begin_write(self, op: Op) -> None:
@@ -274,7 +274,7 @@ class RegisterFollower:
         if self._written >= self._forget_at:
             self._discard_old_versions(op.index)
 
-    def _check_read(self, key: _Key, op: Op, start: int) -> Violation | None:
+    def _check_read(self, key: _RegisterState, op: Op, start: int) -> Violation | None:
         version = key.versions.get(hashable(op.value))
         if version is None:
             return _unwritten_value_violation(op, op.value)
@@ -294,7 +294,7 @@ class RegisterFollower:
             key.extend_zone(block, start)
         return None
 
-    def _mark_effective(self, key: _Key, version: _Version, op: Op) -> Violation | None:
+    def _mark_effective(self, key: _RegisterState, version: _Version, op: Op) -> Violation | None:
         """Record that the write of `version` took effect, and return the violation that this causes, if any.
 
         If that write is a cas, the write of its expected value must have taken effect too, and so on.
@@ -313,8 +313,8 @@ class RegisterFollower:
             chain.append(before)
         else:
             root = chain.pop()
-            root.block = _Block(op.index, root.start)
-            key.begin(root.block)
+            root.block = _WriteChain(op.index, root.start)
+            key.add_block(root.block)
             before = root
         for made in reversed(chain):
             block = before.block
@@ -350,7 +350,7 @@ class RegisterFollower:
         horizon = min(starts, default=now)
         for key in self._keys.values():
             if key is not None:
-                key.discard_before(horizon)
+                key.discard_overwritten_before(horizon)
         self._written = 0
         self._forget_at = max(_FORGET_AFTER, self.kept)
 

@@ -31,7 +31,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         "--function",
         action="append",
         default=[],
-        type=_parse_pair,
+        type=_parse_name_mapping,
         metavar="FUNCTION=NAME",
         help="the file calls a function NAME, as in --function=read=lookup or --function=write=1",
     )
@@ -62,7 +62,7 @@ def read_options(arguments: argparse.Namespace, model_functions: Collection[str]
     )
 
 
-def _parse_pair(text: str) -> tuple[str, str]:
+def _parse_name_mapping(text: str) -> tuple[str, str]:
     ours, _, theirs = text.partition("=")
     if not ours or not theirs:
         raise argparse.ArgumentTypeError(f"{text!r}: give splitbrain's name, '=' and the name in the file")
@@ -70,14 +70,14 @@ def _parse_pair(text: str) -> tuple[str, str]:
 
 
 def _parse_type(text: str) -> tuple[str, str]:
-    type_, name = _parse_pair(text)
+    type_, name = _parse_name_mapping(text)
     if type_ not in TYPE_CODES:
         raise argparse.ArgumentTypeError(f"{text!r}: the name before '=' is one of {', '.join(TYPE_CODES)}")
     return type_, name
 
 
 def _parse_field(text: str) -> tuple[str, str]:
-    role, name = _parse_pair(text)
+    role, name = _parse_name_mapping(text)
     if role not in ROLES:
         raise argparse.ArgumentTypeError(f"{text!r}: the name before '=' is one of {', '.join(ROLES)}")
     return role, name

@@ -10,12 +10,12 @@ from splitbrain.harness.history import NEMESIS, edn
 from splitbrain.harness.history.op import TYPE_CODES
 from splitbrain.harness.history.order import order_by_time
 from splitbrain.harness.history.records import quote_briefly
-from splitbrain.harness.history.table import Table
+from splitbrain.harness.history.table import EventTable
 
 _REMEDY = "sort the lines, or pass --field=time=index or --ignore-field=index"
 
 
-def check_indices(table: Table, indices: list[Any]) -> None:
+def check_indices(table: EventTable, indices: list[Any]) -> None:
     """Raise BrokenHistory if the events' index fields contradict the order of the file's lines.
 
     That is no error if the events have timestamps, because those then determine the order.
@@ -37,11 +37,11 @@ def check_indices(table: Table, indices: list[Any]) -> None:
         if isinstance(index, str) and index.isascii() and index.isdecimal() and len(index) < 20:
             index = indices[at] = int(index)
         if not isinstance(index, int | float):
-            raise table.broken(
+            raise table.error_at(
                 at, f"the index {quote_briefly(index)} is no number: pass --ignore-field=index"
             )
         if index <= last.get(process, -np.inf):
-            raise table.broken(
+            raise table.error_at(
                 at, f"index {quote_briefly(index)} follows index {quote_briefly(last[process])}: {_REMEDY}"
             )
         if descent is None and index <= previous:
@@ -50,11 +50,11 @@ def check_indices(table: Table, indices: list[Any]) -> None:
     if descent is not None:
         numbers = [index for index in indices if index is not None and index != -1]
         if len(set(numbers)) == len(numbers):  # they may be the true order, or a range per client
-            raise table.broken(*descent)
+            raise table.error_at(*descent)
         table.warn("each process counts its own indices, so they do not order the events")
 
 
-def put_in_order(table: Table) -> None:
+def put_in_order(table: EventTable) -> None:
     """Sort the events by time if they are out of order. Raises BrokenHistory.
 
     An event without a time gets that of the previous one. If the times cannot be trusted, they are dropped
@@ -81,7 +81,7 @@ def put_in_order(table: Table) -> None:
         table.select(order)
         table.by_time = True
         return
-    _check_lines(table, process)
+    _check_line_order_matches_times(table, process)
     table.time = [0] * len(table)
     table.warn(
         "times go back, and some are missing, or a single process's own go back: they are left out, and the "
@@ -89,7 +89,7 @@ def put_in_order(table: Table) -> None:
     )
 
 
-def _process_codes(table: Table) -> list[int]:
+def _process_codes(table: EventTable) -> list[int]:
     codes: dict[Any, int] = {}
     return [
         codes.setdefault(one if type(one) in (int, str) else (edn.dumps(one),), len(codes))
@@ -97,7 +97,7 @@ def _process_codes(table: Table) -> list[int]:
     ]
 
 
-def _check_lines(table: Table, processes: list[int]) -> None:
+def _check_line_order_matches_times(table: EventTable, processes: list[int]) -> None:
     """Raise BrokenHistory if the order of the lines and the timestamps disagree on which operation came
     first."""
     latest = 0  # the latest start among the operations that have ended
@@ -112,5 +112,5 @@ def _check_lines(table: Table, processes: list[int]) -> None:
                     "the times and the order of the lines contradict each other here, and the times of one "
                     "process go back: sort the lines, or leave the times out (--ignore-field=time)"
                 )
-                raise table.broken(at, why)
+                raise table.error_at(at, why)
             latest = max(latest, start)

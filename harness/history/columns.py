@@ -68,21 +68,21 @@ class Values:
 def build_columns(ops: Sequence[Op]) -> Columns:
     """Convert events to columns."""
     count = len(ops)
-    fs: Codes[str] = Codes()
-    keys: Codes[int | str | None] = Codes()
-    nodes: Codes[str | None] = Codes()
+    fs: AutoNumbering[str] = AutoNumbering()
+    keys: AutoNumbering[int | str | None] = AutoNumbering()
+    nodes: AutoNumbering[str | None] = AutoNumbering()
 
-    def each(field: str) -> Iterable[Any]:
+    def field_values(field: str) -> Iterable[Any]:
         return map(attrgetter(field), ops)
 
     return Columns(
-        time=np.fromiter(each("time"), np.int64, count),
-        type=np.fromiter(map(TYPE_CODES.__getitem__, each("type")), np.int8, count),
-        process=np.fromiter(map(process_code, each("process")), np.int64, count),
-        f=np.fromiter(map(fs.__getitem__, each("f")), np.int32, count),
-        key=np.fromiter(map(keys.__getitem__, each("key")), np.int32, count),
-        node=np.fromiter(map(nodes.__getitem__, each("node")), np.int32, count),
-        version=np.fromiter([-1 if v is None else v for v in each("version")], np.int64, count),
+        time=np.fromiter(field_values("time"), np.int64, count),
+        type=np.fromiter(map(TYPE_CODES.__getitem__, field_values("type")), np.int8, count),
+        process=np.fromiter(map(process_code, field_values("process")), np.int64, count),
+        f=np.fromiter(map(fs.__getitem__, field_values("f")), np.int32, count),
+        key=np.fromiter(map(keys.__getitem__, field_values("key")), np.int32, count),
+        node=np.fromiter(map(nodes.__getitem__, field_values("node")), np.int32, count),
+        version=np.fromiter([-1 if v is None else v for v in field_values("version")], np.int64, count),
         fs=list(fs),
         keys=list(keys),
         nodes=list(nodes),
@@ -113,9 +113,14 @@ def build_value_columns(values: Sequence[Any]) -> Values:
             return Values(kind, first, second)
     first = np.full(count, NOTHING)
     for i, value in enumerate(values):
-        if _is_plain(value):
+        if _is_int64_or_none(value):
             first[i] = NOTHING if value is None else value
-        elif value.__class__ is list and len(value) == 2 and _is_plain(value[0]) and _is_plain(value[1]):
+        elif (
+            value.__class__ is list
+            and len(value) == 2
+            and _is_int64_or_none(value[0])
+            and _is_int64_or_none(value[1])
+        ):
             kind[i] = PAIR
             first[i], second[i] = [NOTHING if half is None else half for half in value]
         else:
@@ -123,7 +128,7 @@ def build_value_columns(values: Sequence[Any]) -> Values:
     return Values(kind, first, second)
 
 
-def _is_plain(value: Any) -> bool:
+def _is_int64_or_none(value: Any) -> bool:
     return value is None or (value.__class__ is int and NOTHING < value <= -(NOTHING + 1))
 
 
@@ -132,9 +137,13 @@ def empty_version_column(count: int) -> NDArray[np.int64]:
     return np.broadcast_to(np.int64(-1), count)
 
 
-class Codes(dict[_Value, int]):
+class AutoNumbering(dict[_Value, int]):
     """A dict that numbers its keys in order of first lookup. Looking up a new key adds it."""
 
     def __missing__(self, value: _Value) -> int:
         self[value] = code = len(self)
         return code
+
+
+# Earlier names.
+Codes = AutoNumbering

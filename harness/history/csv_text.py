@@ -58,7 +58,7 @@ def parse(path: Path, text: str, separator: str) -> Records:
                 header, names = row, _column_names(path, start, row)
                 continue
             if len(row) != len(names):
-                row = _fit_row(path, start, row, len(names), is_unfinished=line > line_feeds)
+                row = _pad_or_trim_row(path, start, row, len(names), is_unfinished=line > line_feeds)
             records.lines.append(start)
             records.maps.append(dict(zip(names, row, strict=True)))
     except csv.Error as error:
@@ -76,7 +76,7 @@ def _column_names(path: Path, line: int, header: list[str]) -> list[str]:
     return names
 
 
-def _fit_row(path: Path, line: int, row: list[str], width: int, is_unfinished: bool) -> list[str]:
+def _pad_or_trim_row(path: Path, line: int, row: list[str], width: int, is_unfinished: bool) -> list[str]:
     """Pad the row with empty cells, or trim empty cells from its end, so that it has `width` cells.
 
     Editors and spreadsheets often add or drop such cells. Raises BrokenHistory if an extra cell has content,

@@ -115,12 +115,12 @@ def parse_value(text: str) -> Any:
         if len(forms) != 1:
             raise EdnError(1, f"{len(forms)} values, not one") from None
         return forms[0][1]
-    if not _is_shallow(found):
+    if not _is_within_depth_limit(found):
         raise TooLarge(1, "depth")
     return found
 
 
-def _is_shallow(value: Any) -> bool:
+def _is_within_depth_limit(value: Any) -> bool:
     level = [value]
     for _ in range(_DEPTH_MAX):
         collections = (one for one in level if isinstance(one, list | dict))
@@ -144,7 +144,7 @@ def loads(
     instead. If `map_lines` is given, it is filled with the line number of every map, keyed by the map's
     `id()`.
     """
-    line_at = _Lines(text).at
+    line_at = _LineCounter(text).line_at
     # The innermost open collection: its bracket, position, elements, the tags and discards that wait for an
     # element, and the value of `conflated` at its start. `stack` has those around it.
     bracket, start, conflated_before = "", 0, 0
@@ -227,7 +227,7 @@ def loads(
         raise EdnError(line_at(len(text.rstrip())), f"nothing follows {prefixes[-1][:40]}", at_end=True)
 
 
-class _Lines:
+class _LineCounter:
     """A converter from offsets in a text to line numbers. It is fast if consecutive offsets are close."""
 
     def __init__(self, text: str) -> None:
@@ -235,7 +235,7 @@ class _Lines:
         self._position = 0
         self._line = 1
 
-    def at(self, position: int) -> int:
+    def line_at(self, position: int) -> int:
         if position >= self._position:
             self._line += self._text.count("\n", self._position, position)
         else:

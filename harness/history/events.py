@@ -31,7 +31,7 @@ import numpy as np
 
 from splitbrain.harness.history import NEMESIS, History, Op, edn, operations
 from splitbrain.harness.history.chronology import check_indices, put_in_order
-from splitbrain.harness.history.missed_key import refuse_missed_key
+from splitbrain.harness.history.missed_key import refuse_unrecognised_key_field
 from splitbrain.harness.history.op import TYPE_CODES
 from splitbrain.harness.history.records import ReadOptions, Records, format_field_list, quote_briefly
 from splitbrain.harness.history.roles import (
@@ -40,17 +40,17 @@ from splitbrain.harness.history.roles import (
     is_record,
     normalize_word,
     ok_with_error_warning,
-    type_remedy,
+    unknown_type_advice,
 )
 from splitbrain.harness.history.table import (
     READS,
-    Table,
-    function_names,
+    EventTable,
     function_synonyms,
     is_kv,
-    text_values,
+    normalize_function_names,
+    parsed_column,
+    string_column,
     timestamps,
-    typed_values,
 )
 
 WRITES = frozenset({"write", "cas", "add", "append", "enqueue", "push", "insert", "put"})
@@ -67,26 +67,28 @@ _INT64 = np.iinfo(np.int64)
 def build_history(records: Records, options: ReadOptions) -> History:
     """Build a `History` from the records that were parsed from a file. Raises BrokenHistory,
     LimitExceeded."""
-    _check_maps(records, options)
+    _check_records_are_maps(records, options)
     if not records.maps:
         return History([], source=records.path, warnings=records.notes)
     operations.pair_events(records)
-    operations.flatten(records, options)
+    operations.flatten_nested_fields(records, options)
     fields = Fields(records, options)
-    table = operations.build_table(fields) if operations.are_operations(fields) else _build_table(fields)
+    table = (
+        operations.build_table(fields) if operations.has_operation_records(fields) else _build_table(fields)
+    )
     records.maps = records.maps if fields.unused else []  # frees most of the memory
     put_in_order(table)
     _number_processes(table)
     _add_invocations(table)
     invocation = _match_invocations(table)
-    _fill_in_omitted(table, invocation, options)
+    _fill_in_functions_and_keys(table, invocation, options)
     clients = [process != NEMESIS for process in table.process]
     events = compress(zip(table.type, table.f, table.value, strict=True), clients)
     table.warnings += fields.check_unassigned_fields(list(compress(table.source, clients)), events)
-    if options.keyed or _has_tuples(table, clients):
-        _split_tuples(table, invocation)
-    refuse_missed_key(fields, table)
-    _reinterpret_false_results(table, invocation)
+    if options.keyed or _has_key_value_pairs(table, clients):
+        _split_key_value_pairs(table, invocation)
+    refuse_unrecognised_key_field(fields, table)
+    _reclassify_ok_returning_false(table, invocation)
     _renumber_after_info(table)
     return History(
         _build_ops(table),
@@ -97,7 +99,7 @@ def build_history(records: Records, options: ReadOptions) -> History:
     )
 
 
-def _check_maps(records: Records, options: ReadOptions) -> None:
+def _check_records_are_maps(records: Records, options: ReadOptions) -> None:
     """Raise BrokenHistory if a record is not a map.
 
     Also drop the first or the last record, with a warning, if it holds metadata instead of an event.
@@ -106,7 +108,7 @@ def _check_maps(records: Records, options: ReadOptions) -> None:
     if not set(map(type, maps)) <= {dict}:
         at = next(at for at, one in enumerate(maps) if type(one) is not dict)
         what = "a map with repeated keys" if isinstance(maps[at], edn.Pairs) else quote_briefly(maps[at])
-        raise records.broken(at, f"an event is a map of fields, not {what}")
+        raise records.error_at(at, f"an event is a map of fields, not {what}")
     for edge, neighbour in ((0, 1), (-1, -2)):
         if len(maps) > 2 and not records.untyped and is_record(maps[neighbour], options):
             shared = maps[edge].keys() & maps[neighbour].keys()
@@ -115,27 +117,27 @@ def _check_maps(records: Records, options: ReadOptions) -> None:
                 records.notes.append(f"{records.path}:{line}: not an event, and skipped: a map of {names}")
 
 
-def _build_table(fields: Fields) -> Table:
+def _build_table(fields: Fields) -> EventTable:
     """Convert records that each describe one event to a table of events."""
     records = fields.records
     type_ = _event_types(fields)
-    fields.assign(EVENT)
-    f = function_names(fields.column("f"), fields.options, records.broken)
+    fields.assign_roles(EVENT)
+    f = normalize_function_names(fields.column("f"), fields.options, records.error_at)
     warnings: list[str] = []
     is_text = records.untyped and is_kv(set(f), fields.options)
-    table = Table(
+    table = EventTable(
         path=records.path,
         line=records.lines,
         source=list(range(len(type_))),
         type=type_,
-        process=typed_values(fields, "process"),
+        process=parsed_column(fields, "process"),
         f=f,
-        key=typed_values(fields, "key"),
-        value=(text_values if is_text else typed_values)(fields, "value"),
+        key=parsed_column(fields, "key"),
+        value=(string_column if is_text else parsed_column)(fields, "value"),
         time=timestamps(fields, "time", fields.column("time"), warnings),
-        error=typed_values(fields, "error"),
-        node=typed_values(fields, "node"),
-        version=typed_values(fields, "version"),
+        error=parsed_column(fields, "error"),
+        node=parsed_column(fields, "node"),
+        version=parsed_column(fields, "version"),
         warnings=warnings,
     )
     if is_text:
@@ -158,14 +160,14 @@ def _build_table(fields: Fields) -> Table:
         doubtful = [at for at in compress(table.source, table.error) if table.type[at] == "ok"]
         if doubtful:
             warnings.append(ok_with_error_warning(records, doubtful))
-    if fields.has("index"):
-        check_indices(table, typed_values(fields, "index"))
+    if fields.has_role("index"):
+        check_indices(table, parsed_column(fields, "index"))
     return table
 
 
 def _event_types(fields: Fields) -> list[str]:
     names = fields.unassigned_fields_matching("type")
-    column = fields.column("type") if fields.has("type") or not names else fields.raw_column(names[0])
+    column = fields.column("type") if fields.has_role("type") or not names else fields.raw_column(names[0])
     if set(map(type, column)) <= {str, int}:
         known = {one: type_ for one in set(column) if (type_ := fields.type_of(one))}
         if len(known) == len(set(column)):
@@ -177,24 +179,24 @@ def _event_types(fields: Fields) -> list[str]:
     wrong = column[at]
     if wrong in (None, ""):
         present = format_field_list(fields.records.maps[at]) or "an empty map"
-        raise fields.records.broken(
+        raise fields.records.error_at(
             at,
             f"not an event: it has no type (invoke, ok, fail or info), only {present}; "
             "pass --field=type=NAME, or --field=start=NAME and --field=end=NAME",
         )
     wrong = wrong.removeprefix(":") if isinstance(wrong, str) else wrong
     meant = "".join(f": {near}?" for near in get_close_matches(str(wrong)[:40].lower(), TYPE_CODES, 1))
-    raise fields.records.broken(
+    raise fields.records.error_at(
         at,
         f"not an event: its type is {quote_briefly(wrong)}{meant} (invoke, "
-        f"ok, fail or info); {type_remedy(wrong)}",
+        f"ok, fail or info); {unknown_type_advice(wrong)}",
     )
 
 
 # --- Processes -----------------------------------------------------------------------------------------
 
 
-def _number_processes(table: Table) -> None:
+def _number_processes(table: EventTable) -> None:
     """Give every named client process a number.
 
     A named process whose events are all `info` is taken to be the nemesis.
@@ -215,7 +217,7 @@ def _number_processes(table: Table) -> None:
                 "info" if one == NEMESIS else was for one, was in zip(process, table.type, strict=True)
             ]
         if None in names.values():
-            _pair_anonymous(table, alone=not numbers and not named)
+            _assign_missing_processes(table, alone=not numbers and not named)
         given = {name: number for number, name in enumerate(named, max(numbers, default=-1) + 1)}
         table.process = [one if isinstance(one, int) else given.get(one, NEMESIS) for one in process]
         if given:
@@ -225,7 +227,7 @@ def _number_processes(table: Table) -> None:
             )
     largest = max((one for one in set(table.process) if one != NEMESIS), default=0)
     if largest > _INT64.max - len(table):
-        raise table.broken(table.process.index(largest), "the process number does not fit into 64 bits")
+        raise table.error_at(table.process.index(largest), "the process number does not fit into 64 bits")
 
 
 def _quote_name(name: str) -> str:
@@ -241,7 +243,7 @@ def _process_name(process: Any) -> int | str | None:
     return str(process) if process is not None and process < 0 else process
 
 
-def _pair_anonymous(table: Table, alone: bool) -> None:
+def _assign_missing_processes(table: EventTable, alone: bool) -> None:
     """Make up a process number for each operation in a file whose events name no process.
 
     A completion is matched to the open invocation with the same function, key and value. Raises BrokenHistory
@@ -255,9 +257,9 @@ def _pair_anonymous(table: Table, alone: bool) -> None:
         if process is not None:
             continue
         if not alone:
-            raise table.broken(at, "an event without a process, where others have one: it cannot be paired")
+            raise table.error_at(at, "an event without a process, where others have one: it cannot be paired")
         candidates = open_.setdefault(
-            (table.f[at], _request_key(table.f[at], table.key[at], table.value[at])), []
+            (table.f[at], _pairing_key(table.f[at], table.key[at], table.value[at])), []
         )
         if table.type[at] == "invoke" or not has_invocations:
             table.process[at] = count
@@ -267,10 +269,12 @@ def _pair_anonymous(table: Table, alone: bool) -> None:
             table.process[at] = candidates.pop()
         else:
             why = f"an event without a process, and {len(candidates) or 'no'} operations that it may end"
-            raise table.broken(at, f"{why}; pass --field=process=NAME if another field identifies the client")
+            raise table.error_at(
+                at, f"{why}; pass --field=process=NAME if another field identifies the client"
+            )
 
 
-def _request_key(f: str | None, key: Any, value: Any) -> str:
+def _pairing_key(f: str | None, key: Any, value: Any) -> str:
     """Return a string that is equal for an invocation and its completion, so that they can be matched.
 
     It has the key and the value, without the results of reads.
@@ -281,7 +285,7 @@ def _request_key(f: str | None, key: Any, value: Any) -> str:
     return edn.dumps([key, value])
 
 
-def _add_invocations(table: Table) -> None:
+def _add_invocations(table: EventTable) -> None:
     """Add invocations to a history that has only completions (rule 4)."""
     if "invoke" in table.type or set(table.process) == {NEMESIS}:
         return
@@ -308,7 +312,7 @@ def _add_invocations(table: Table) -> None:
     )
 
 
-def _match_invocations(table: Table) -> list[int]:
+def _match_invocations(table: EventTable) -> list[int]:
     """Return the position of each completion's invocation, and -1 for other events."""
     found = [-1] * len(table)
     open_: dict[Any, int] = {}
@@ -320,7 +324,7 @@ def _match_invocations(table: Table) -> list[int]:
     return found
 
 
-def _renumber_after_info(table: Table) -> None:
+def _renumber_after_info(table: EventTable) -> None:
     """Give a new number to each process that continues after an `info` (rule 7)."""
     crashed = set(compress(table.process, map("info".__eq__, table.type))) - {NEMESIS}
     if not crashed:
@@ -345,7 +349,7 @@ def _renumber_after_info(table: Table) -> None:
 # --- Functions, keys and values ------------------------------------------------------------------------
 
 
-def _fill_in_omitted(table: Table, invocation: list[int], options: ReadOptions) -> None:
+def _fill_in_functions_and_keys(table: EventTable, invocation: list[int], options: ReadOptions) -> None:
     """Copy a missing function or key from the other event of the same operation.
 
     An operation without any function becomes "txn". Synonyms are renamed for the model, such as "get" to
@@ -369,7 +373,7 @@ def _fill_in_omitted(table: Table, invocation: list[int], options: ReadOptions) 
         )
 
 
-def _as_tuple(f: str, value: Any) -> tuple[Any, Any] | None:
+def _as_key_value_pair(f: str, value: Any) -> tuple[Any, Any] | None:
     """Split a `[key value]` tuple of jepsen.independent into its two parts. Return None for any other value.
 
     A cas may also have the form `[key old new]`.
@@ -379,11 +383,11 @@ def _as_tuple(f: str, value: Any) -> tuple[Any, Any] | None:
     return value[0], value[1] if len(value) == 2 else value[1:]
 
 
-def _has_tuples(table: Table, clients: list[bool]) -> bool:
+def _has_key_value_pairs(table: EventTable, clients: list[bool]) -> bool:
     """Guess whether the events' values are `[key value]` tuples, as jepsen.independent writes them.
 
     The sign is that reads are invoked with `[key nil]`. If only some writes have tuples, the answer is True,
-    and `_split_tuples` rejects the others.
+    and `_split_key_value_pairs` rejects the others.
     """
     has_reads = False
     for at in compress(range(len(table)), map(READS.__contains__, table.f)):
@@ -397,7 +401,7 @@ def _has_tuples(table: Table, clients: list[bool]) -> bool:
         return False
     is_register = not {"write", "put", "cas"}.isdisjoint(table.f)
     are_tuples = {
-        _as_tuple(table.f[at], table.value[at]) is not None
+        _as_key_value_pair(table.f[at], table.value[at]) is not None
         for at in compress(range(len(table)), clients)
         if (
             table.type[at] == "ok" and not is_register if table.f[at] in READS else table.type[at] == "invoke"
@@ -412,7 +416,7 @@ def _has_tuples(table: Table, clients: list[bool]) -> bool:
     return True
 
 
-def _split_tuples(table: Table, invocation: list[int]) -> None:
+def _split_key_value_pairs(table: EventTable, invocation: list[int]) -> None:
     """Split each `[key value]` tuple into the event's key and value, in place. Raises BrokenHistory.
 
     It is enough if either the invocation or the completion of an operation has the tuple.
@@ -421,23 +425,23 @@ def _split_tuples(table: Table, invocation: list[int]) -> None:
     for at, value in enumerate(table.value):
         if table.key[at] is not None or table.process[at] == NEMESIS:
             continue
-        pair, begun = _as_tuple(table.f[at], value), invocation[at]
+        pair, begun = _as_key_value_pair(table.f[at], value), invocation[at]
         if pair is not None and (begun < 0 or table.type[at] == "ok" or table.key[begun] in (None, pair[0])):
             table.key[at], table.value[at] = pair
             if begun >= 0 and table.key[begun] is None:
                 table.key[begun] = pair[0]
-        elif begun >= 0 and (table.type[at] != "ok" or _is_bare_result(table, at, begun)):
+        elif begun >= 0 and (table.type[at] != "ok" or _is_result_without_key(table, at, begun)):
             table.key[at] = table.key[begun]
         elif begun >= 0 or (value is not None and at not in failed):
-            raise table.broken(at, f"not a [key value] tuple: {edn.dumps(value)}"[:120])
+            raise table.error_at(at, f"not a [key value] tuple: {edn.dumps(value)}"[:120])
 
 
-def _is_bare_result(table: Table, completion: int, invocation: int) -> bool:
+def _is_result_without_key(table: EventTable, completion: int, invocation: int) -> bool:
     """Return whether a completion has only a result, such as 7, although its invocation has a key."""
     return table.key[invocation] is not None and not isinstance(table.value[completion], list)
 
 
-def _reinterpret_false_results(table: Table, invocation: list[int]) -> None:
+def _reclassify_ok_returning_false(table: EventTable, invocation: list[int]) -> None:
     """Change the type of `ok` events that returned the boolean `false`.
 
     A cas or an acquire becomes `fail`. A write becomes `info`, because `false` may mean "refused" or "no
@@ -491,14 +495,14 @@ def _to_identifier(value: Any) -> Any:
     return value if value is None or type(value) in (int, str) else edn.dumps(value)
 
 
-def _build_ops(table: Table) -> list[Op]:
-    def has_only(column: list[Any], *types: type) -> bool:
+def _build_ops(table: EventTable) -> list[Op]:
+    def has_only_types(column: list[Any], *types: type) -> bool:
         return set(map(type, column)) <= {*types, type(None)}
 
-    key = table.key if has_only(table.key, int, str) else list(map(_to_identifier, table.key))
-    value = table.value if has_only(table.value, int, str) else list(map(as_transaction, table.value))
+    key = table.key if has_only_types(table.key, int, str) else list(map(_to_identifier, table.key))
+    value = table.value if has_only_types(table.value, int, str) else list(map(as_transaction, table.value))
     error, node = (
-        column if has_only(column, str) else [_to_text(one) for one in column]
+        column if has_only_types(column, str) else [_to_text(one) for one in column]
         for column in (table.error, table.node)
     )
     names = {one: one and one.removeprefix(":") for one in set(node)}
@@ -512,7 +516,7 @@ def _build_ops(table: Table) -> list[Op]:
                     f"the version {quote_briefly(one)} is no integer from 0 to 2^63: "
                     "pass --ignore-field=version"
                 )
-                raise table.broken(at, why)
+                raise table.error_at(at, why)
     columns = (table.time, table.type, table.process, table.f, key, value, error, node, version)
     return list(map(Op, range(len(table)), *columns))
 

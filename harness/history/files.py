@@ -144,7 +144,7 @@ def _last_line_end(chunk: bytes) -> int:
     return last
 
 
-def _check_lines(path: Path) -> None:
+def _check_line_lengths(path: Path) -> None:
     """Raise LimitExceeded if an uncompressed file has a line that is too long.
 
     To be fast, it seeks ahead by the maximum line length, and searches backwards from there for a line end.
@@ -162,7 +162,7 @@ def _check_lines(path: Path) -> None:
             start = position + last + 1
 
 
-class _Stream(io.RawIOBase):
+class _UnpackedStream(io.RawIOBase):
     """A stream of a file's decompressed content, without a leading UTF-8 byte-order mark."""
 
     def __init__(self, path: Path) -> None:
@@ -190,8 +190,8 @@ def open_unpacked(path: str | Path) -> io.BufferedReader:
     """
     path = Path(path)
     if not is_plain(path):
-        return io.BufferedReader(_Stream(path))
-    _check_lines(path)
+        return io.BufferedReader(_UnpackedStream(path))
+    _check_line_lengths(path)
     file = path.open("rb")
     if file.read(len(codecs.BOM_UTF8)) != codecs.BOM_UTF8:
         file.seek(0)
@@ -224,7 +224,7 @@ def load(path: Path) -> bytes:
     """Return the unpacked content of a file. Raises BrokenHistory, LimitExceeded, OSError."""
     if not is_plain(path):
         return b"".join(read_chunks(path))
-    _check_lines(path)
+    _check_line_lengths(path)
     return path.read_bytes()
 
 
@@ -238,7 +238,7 @@ def as_utf8(path: Path, data: bytes, is_whole: bool = True) -> bytes:
             raise BrokenHistory(path, 1, f"no history, but {what}")
     if data[257:263] in (b"ustar\0", b"ustar "):
         raise BrokenHistory(path, 1, "no history, but a tar archive: unpack it")
-    encoding = _wide_encoding(data[:4])
+    encoding = _detect_utf16_or_utf32(data[:4])
     if encoding is not None:
         try:
             data = codecs.getincrementaldecoder(encoding)().decode(data, is_whole).encode()
@@ -253,7 +253,7 @@ def as_utf8(path: Path, data: bytes, is_whole: bool = True) -> bytes:
     return data.removesuffix(b"\x1a")  # the end-of-file mark of Windows' `copy`
 
 
-def _wide_encoding(head: bytes) -> str | None:
+def _detect_utf16_or_utf32(head: bytes) -> str | None:
     for mark, encoding in _BYTE_ORDER_MARKS.items():
         if head.startswith(mark):
             return encoding

@@ -157,7 +157,7 @@ def detect(data: bytes, options: ReadOptions) -> Format:
         line = data[position : min(end, position + (1 << 17))].decode(errors="replace")
         comment = _COMMENT.match(data, position)
         separator = csv_text.separator_of(line, options) if not comment or line[0] in "#;" else None
-        if separator is not None and (not comment or _is_row(data, end + 1, separator, line)):
+        if separator is not None and (not comment or _is_csv_data_row(data, end + 1, separator, line)):
             return Format("csv", data.rfind(b"\n", 0, position) + 1, preamble, separator)
         if comment:
             position = comment.end()
@@ -169,7 +169,7 @@ def detect(data: bytes, options: ReadOptions) -> Format:
     return Format("unknown")
 
 
-def _is_row(data: bytes, position: int, separator: str, header: str) -> bool:
+def _is_csv_data_row(data: bytes, position: int, separator: str, header: str) -> bool:
     """Return whether the line at `position` is a CSV data row that fits `header`.
 
     This tells a CSV header that starts with "#" from an ordinary comment.

@@ -29,7 +29,7 @@ _decoder = msgspec.json.Decoder()
 
 
 @dataclass(frozen=True, slots=True)
-class _Outline:
+class _JsonPunctuation:
     """The punctuation of a JSON text: its brackets, colons and line feeds outside of strings.
 
     It is used to find the line number of each object, which the JSON decoder does not report.
@@ -39,7 +39,7 @@ class _Outline:
     depth: NDArray[np.int8]
     """The number of open brackets after each mark."""
 
-    def objects(self, depth: int) -> tuple[NDArray[np.int64], NDArray[np.int64]]:
+    def object_lines_and_sizes(self, depth: int) -> tuple[NDArray[np.int64], NDArray[np.int64]]:
         """Return the line number and the number of fields of each JSON object at this depth. The top level is
         1."""
         level = self.depth == depth
@@ -52,10 +52,10 @@ class _Outline:
 def check_limits(path: Path, data: bytes, first_line: int = 1) -> None:
     """Raise LimitExceeded if JSON text is nested too deeply or has too long a number."""
     if len(data) > limits.NUMBER.default or data.count(b"[") + data.count(b"{") > limits.NESTING.default:
-        _build_outline(path, data, first_line)
+        _scan_punctuation(path, data, first_line)
 
 
-def _build_outline(path: Path, data: bytes, first_line: int = 1) -> _Outline:
+def _scan_punctuation(path: Path, data: bytes, first_line: int = 1) -> _JsonPunctuation:
     """Return the bracket structure of JSON text. Raises LimitExceeded."""
     if b"\\" in data:
         data = data.replace(b"\\\\", b"").replace(b'\\"', b"")
@@ -84,7 +84,7 @@ def _build_outline(path: Path, data: bytes, first_line: int = 1) -> _Outline:
         depth, line = int(depths[-1]), line + structure.count(b"\n")
         all_marks.append(marks)
         all_depths.append(depths.clip(-1).astype(np.int8))
-    return _Outline(np.concatenate(all_marks), np.concatenate(all_depths))
+    return _JsonPunctuation(np.concatenate(all_marks), np.concatenate(all_depths))
 
 
 def parse(path: Path, data: bytes, options: ReadOptions) -> Records:
@@ -99,21 +99,25 @@ def parse(path: Path, data: bytes, options: ReadOptions) -> Records:
         depth, values = 2, [one for array in values for one in array]
     elif len(values) == 1 and (inner := find_record_array(path, values[0], options, notes)) is not None:
         depth, before = _locate_array(inner, values[0])
-        _check_enclosing(path, outline, values[0], depth)
+        _check_wrapper_for_duplicate_fields(path, outline, values[0], depth)
         values = inner
-    lines, members = (column[before : before + len(values)] for column in outline.objects(depth))
+    lines, members = (
+        column[before : before + len(values)] for column in outline.object_lines_and_sizes(depth)
+    )
     records = Records(path, values, lines.tolist(), notes)
     if set(map(type, values)) <= {dict}:
         repeated = members != np.fromiter(map(len, values), np.int64, len(values))
         if repeated.any():
-            raise records.broken(int(repeated.argmax()), "an object has the same field twice: remove one")
+            raise records.error_at(int(repeated.argmax()), "an object has the same field twice: remove one")
     else:  # an error follows, which names the line of the object before the stray value
         objects = np.cumsum([isinstance(one, dict) for one in values])
         records.lines = np.append(1, lines)[np.minimum(objects, len(lines))].tolist()
     return records
 
 
-def _check_enclosing(path: Path, outline: _Outline, document: Any, depth: int) -> None:
+def _check_wrapper_for_duplicate_fields(
+    path: Path, outline: _JsonPunctuation, document: Any, depth: int
+) -> None:
     """Raise BrokenHistory if a JSON object that wraps the array of records has the same field twice.
 
     `depth` is the nesting depth of the records.
@@ -124,15 +128,15 @@ def _check_enclosing(path: Path, outline: _Outline, document: Any, depth: int) -
         colons = outline.marks[outline.depth == above] == ord(":")
         if np.count_nonzero(colons) != sum(map(len, objects)):
             why = "the object around the history has the same field twice: join the two, or rename one"
-            raise BrokenHistory(path, int(outline.objects(above)[0][0]), why)
+            raise BrokenHistory(path, int(outline.object_lines_and_sizes(above)[0][0]), why)
         if above < depth - 2:
             arrays = [one for one in level if isinstance(one, list)]
             level = [member for one in (*map(dict.values, objects), *arrays) for member in one]
 
 
-def _decode(path: Path, data: bytes) -> tuple[_Outline, list[Any]]:
+def _decode(path: Path, data: bytes) -> tuple[_JsonPunctuation, list[Any]]:
     """Decode all top-level values. Raises BrokenHistory, LimitExceeded."""
-    outline = _build_outline(path, data)
+    outline = _scan_punctuation(path, data)
     try:
         return outline, _decoder.decode_lines(data)
     except RecursionError:  # an unpaired quote hid the brackets from the outline
@@ -152,7 +156,7 @@ def _decode(path: Path, data: bytes) -> tuple[_Outline, list[Any]]:
         raise BrokenHistory(path, line, f"not JSON: {why}") from error
 
 
-def _decode_leniently(path: Path, data: bytes, notes: list[str]) -> tuple[_Outline, list[Any]]:
+def _decode_leniently(path: Path, data: bytes, notes: list[str]) -> tuple[_JsonPunctuation, list[Any]]:
     """Decode text with comments, extra commas, or a last line that a killed program left unfinished."""
 
     def without_comment(match: re.Match[bytes]) -> bytes:

@@ -12,7 +12,7 @@ from typing import Any
 
 from splitbrain.harness.history import NEMESIS
 from splitbrain.harness.history.roles import IGNORABLE_FIELDS, Fields
-from splitbrain.harness.history.table import Table
+from splitbrain.harness.history.table import EventTable
 
 _SAMPLE_EVENTS = 10_000
 _NO_KEY = re.compile(
@@ -22,7 +22,7 @@ _OBJECT = re.compile(r"(?:input\.)?(?:.*key|item|entry|row|path|account|resource
 """Such a field may be the key even if each process keeps to one value."""
 
 
-def refuse_missed_key(fields: Fields, table: Table) -> None:
+def refuse_unrecognised_key_field(fields: Fields, table: EventTable) -> None:
     """Raise BrokenHistory if the events have no key, but an unrecognised field looks like one.
 
     Ignoring that field would check several objects as one, and report a false violation.
@@ -32,7 +32,7 @@ def refuse_missed_key(fields: Fields, table: Table) -> None:
         *fields.unassigned_fields_matching(_NO_KEY),
     }
     names = [name for name in fields.unused if name not in exempt]
-    if not names or fields.has("key") or table.key.count(None) < len(table):
+    if not names or fields.has_role("key") or table.key.count(None) < len(table):
         return
     # The start shows keys that are used briefly, and the rest shows keys that change seldom.
     count = len(table)
@@ -46,7 +46,7 @@ def refuse_missed_key(fields: Fields, table: Table) -> None:
     def values(name: Any, events: Sequence[int]) -> list[Any]:
         return [fields.records.maps[table.source[at]].get(name) for at in events]
 
-    def follows(name: Any, column: Sequence[Any], events: Sequence[int]) -> bool:
+    def is_determined_by(name: Any, column: Sequence[Any], events: Sequence[int]) -> bool:
         causes, effects = [column[at] for at in events], list(map(str, values(name, events)))
         return len(set(zip(causes, effects, strict=True))) == len(set(causes)) and len(set(effects)) > 1
 
@@ -58,8 +58,8 @@ def refuse_missed_key(fields: Fields, table: Table) -> None:
             continue
         if name in objects or not (
             len(distinct) > len(begun) * 3 / 4
-            or follows(name, table.process, begun)
-            or follows(name, table.f, begun)
-            or follows(name, table.type, ended)
+            or is_determined_by(name, table.process, begun)
+            or is_determined_by(name, table.f, begun)
+            or is_determined_by(name, table.type, ended)
         ):
             raise fields.ambiguous_field_error(table.source[begun[0]], name, "key")

@@ -26,14 +26,14 @@ from splitbrain.harness.history import (
 from splitbrain.harness.history.events import AMBIGUOUS_IF_FALSE, TRIES, as_transaction
 from splitbrain.harness.history.op import NotAnEvent, decode
 from splitbrain.harness.history.records import ReadOptions
-from splitbrain.harness.history.table import READS, function_name, function_synonyms
+from splitbrain.harness.history.table import READS, function_synonyms, normalize_function_name
 
 LARGE_BYTES = 4 << 20
 """Smaller files take the general reader less time than it takes to load Numba."""
 _SAMPLE = 200
 
 
-class _NotNative(Exception):
+class _ForeignFormat(Exception):
     """Raised if a file is not in splitbrain's own format, so the slower reader for all formats must read
     it."""
 
@@ -45,7 +45,7 @@ def read_run(path: Path, keep: bool) -> History | None:
     interpret that.
     """
     history = History.read(path, keep=keep, load=files.load, inspect=partial(json_text.check_limits, path))
-    return None if _has_refusals(history) else history
+    return None if _has_ok_returning_false(history) else history
 
 
 def read_file(path: Path, data: bytes, options: ReadOptions) -> History | None:
@@ -59,9 +59,9 @@ def read_file(path: Path, data: bytes, options: ReadOptions) -> History | None:
         try:
             names = [name for name, _ in json.loads(lines, object_pairs_hook=list)]
         except (ValueError, TypeError, RecursionError):  # also if it is given all lines
-            raise _NotNative from None
+            raise _ForeignFormat from None
         if len(names) != len(set(names).intersection(Op.__struct_fields__)):
-            raise _NotNative
+            raise _ForeignFormat
 
     if len(data) < LARGE_BYTES or not files.is_plain(path):
         return None
@@ -71,7 +71,7 @@ def read_file(path: Path, data: bytes, options: ReadOptions) -> History | None:
         inspect(first, 1)
         decode(first)
         history = History(stored.parse(path, data, warnings, inspect), source=path, warnings=warnings)
-    except (_NotNative, NotAnEvent, BrokenHistory):
+    except (_ForeignFormat, NotAnEvent, BrokenHistory):
         return None
     return history if _needs_no_interpretation(history, options) else None
 
@@ -79,9 +79,9 @@ def read_file(path: Path, data: bytes, options: ReadOptions) -> History | None:
 def _needs_no_interpretation(history: History, options: ReadOptions) -> bool:
     operations = history.operations
     functions = [history.fs[f] for f in np.flatnonzero(np.bincount(operations.f)).tolist()]
-    if history.time[0] < 0 or function_synonyms(functions, options) or _has_refusals(history):
+    if history.time[0] < 0 or function_synonyms(functions, options) or _has_ok_returning_false(history):
         return False
-    if any(function_name(f, options) != f for f in history.fs):
+    if any(normalize_function_name(f, options) != f for f in history.fs):
         return False
     if any(node.startswith(":") for node in history.nodes if node is not None):
         return False
@@ -94,7 +94,7 @@ def _needs_no_interpretation(history: History, options: ReadOptions) -> bool:
     return all(as_transaction(value) == value for value in sample)
 
 
-def _has_refusals(history: History) -> bool:
+def _has_ok_returning_false(history: History) -> bool:
     """Return whether a write, cas or lock operation is `ok` but returned `false`, so it may have had no
     effect."""
     operations = history.operations

@@ -25,16 +25,16 @@ from splitbrain.harness.history.roles import (
     normalize_name,
     normalize_word,
     ok_with_error_warning,
-    type_remedy,
+    unknown_type_advice,
 )
 from splitbrain.harness.history.table import (
     READS,
-    Table,
-    function_names,
+    EventTable,
     is_kv,
-    text_values,
+    normalize_function_names,
+    parsed_column,
+    string_column,
     timestamps,
-    typed_values,
 )
 
 _NEVER = 2**63 - 1
@@ -66,21 +66,21 @@ def pair_events(records: Records) -> None:
         identifier = edn.dumps(record.get(id_))
         if record.get(kind) == 0 or normalize_word(record.get(kind)) == "call":
             if identifier in open_:
-                raise records.broken(at, f"a second call with the Id {identifier[:40]}")
+                raise records.error_at(at, f"a second call with the Id {identifier[:40]}")
             open_[identifier] = rest | {"Input": record.get(value), "Call": at + 1, "Return": None}
             operations.append(open_[identifier])
             lines.append(records.lines[at])
         elif record.get(kind) != 1 and normalize_word(record.get(kind)) != "return":
-            raise records.broken(at, f"its Kind is {quote_briefly(record.get(kind))}, not call or return")
+            raise records.error_at(at, f"its Kind is {quote_briefly(record.get(kind))}, not call or return")
         elif identifier not in open_:
-            raise records.broken(at, f"a return with the Id {identifier[:40]}, which no open call has")
+            raise records.error_at(at, f"a return with the Id {identifier[:40]}, which no open call has")
         else:
             call = open_.pop(identifier)
             call.update(rest | call | {"Output": record.get(value), "Return": at + 1})
     records.maps, records.lines = operations, lines
 
 
-def flatten(records: Records, options: ReadOptions) -> None:
+def flatten_nested_fields(records: Records, options: ReadOptions) -> None:
     """Flatten nested maps in the records, in place: {"Input": {"Key": 1}} becomes {"Input.Key": 1}.
 
     This applies to `Input` and `Output`, and to any map that a dotted name in `--field` refers to.
@@ -150,47 +150,47 @@ def _etcd_value(value: Any) -> Any:
     return value.get("Hash") or value.get("Value") if isinstance(value, dict) else value
 
 
-def are_operations(fields: Fields) -> bool:
+def has_operation_records(fields: Fields) -> bool:
     """Return whether each record is a whole operation with a start and an end."""
     for role in ("start", "end"):
-        if not fields.has(role) and not fields.unassigned_fields_matching(OPERATION[role]):
+        if not fields.has_role(role) and not fields.unassigned_fields_matching(OPERATION[role]):
             return False
     types = {one for one in fields.column("type") if isinstance(one, str)}
     return all(fields.type_of(one) != "invoke" for one in types)
 
 
-def build_table(fields: Fields) -> Table:
+def build_table(fields: Fields) -> EventTable:
     """Convert records of whole operations to a table with an invocation and a completion for each.
 
     The events are not yet sorted by time. Raises BrokenHistory, LimitExceeded.
     """
-    fields.assign(OPERATION)
+    fields.assign_roles(OPERATION)
     records, count = fields.records, len(fields.records.maps)
     warnings: list[str] = []
-    start, end = _read_intervals(fields, warnings)
-    f = function_names(fields.column("f"), fields.options, records.broken)
-    f = _decode_functions(fields, f, warnings)
+    start, end = _extract_start_and_end_times(fields, warnings)
+    f = normalize_function_names(fields.column("f"), fields.options, records.error_at)
+    f = _name_numeric_functions(fields, f, warnings)
     error = [
         None if normalize_word(one) in _NO_ERROR[1:] or not one else one
-        for one in typed_values(fields, "error")
+        for one in parsed_column(fields, "error")
     ]
-    outcome = _read_outcomes(fields, f, end, error, warnings)
-    arguments, results = _read_values(fields, f)
+    outcome = _determine_outcomes(fields, f, end, error, warnings)
+    arguments, results = _extract_arguments_and_results(fields, f)
     end = [began if ended is None else ended for began, ended in zip(start, end, strict=True)]
     process = _assign_processes(fields, start, end, warnings)
-    table = Table(
+    table = EventTable(
         path=records.path,
         line=records.lines * 2,
         source=[*range(count)] * 2,
         type=["info" if one == NEMESIS else "invoke" for one in process] + outcome,
         process=process * 2,
         f=f * 2,
-        key=typed_values(fields, "key") * 2,
+        key=parsed_column(fields, "key") * 2,
         value=arguments + results,
         time=start + end,
         error=[None] * count + error,
-        node=typed_values(fields, "node") * 2,
-        version=[None] * count + typed_values(fields, "version"),
+        node=parsed_column(fields, "node") * 2,
+        version=[None] * count + parsed_column(fields, "version"),
         warnings=warnings,
         by_time=True,
     )
@@ -199,7 +199,7 @@ def build_table(fields: Fields) -> Table:
     return table
 
 
-def _read_intervals(fields: Fields, warnings: list[str]) -> tuple[list[Any], list[Any]]:
+def _extract_start_and_end_times(fields: Fields, warnings: list[str]) -> tuple[list[Any], list[Any]]:
     """Return the start of each operation, and its end or None."""
     starts, ends = fields.column("start"), fields.column("end")
     for at, (start, end) in enumerate(zip(starts, ends, strict=True)):
@@ -210,13 +210,13 @@ def _read_intervals(fields: Fields, warnings: list[str]) -> tuple[list[Any], lis
     starts, ends = both[: len(starts)], both[len(starts) :]
     for at, (start, end) in enumerate(zip(starts, ends, strict=True)):
         if start is None:
-            raise fields.records.broken(at, "the operation has no start time")
+            raise fields.records.error_at(at, "the operation has no start time")
         if end is not None and end < start:
-            raise fields.records.broken(at, "the operation ends before it starts")
+            raise fields.records.error_at(at, "the operation ends before it starts")
     return starts, ends
 
 
-def _decode_functions(fields: Fields, f: list[Any], warnings: list[str]) -> list[Any]:
+def _name_numeric_functions(fields: Fields, f: list[Any], warnings: list[str]) -> list[Any]:
     """Replace numeric function codes by names, such as 0 by "get", as Porcupine's example models define them.
 
     Raises BrokenHistory if the records have numeric codes but fit none of those models.
@@ -224,25 +224,25 @@ def _decode_functions(fields: Fields, f: list[Any], warnings: list[str]) -> list
     numbers = {one for one in set(f) if one is not None and (one.isdecimal() or one in ("true", "false"))}
     if not numbers:
         return f
-    present = {name for role in ("key", "value", "new") for name in fields.names(role)}
+    present = {name for role in ("key", "value", "new") for name in fields.names_with_role(role)}
     codes = next((codes for names, codes in _CODES.items() if present == set(names)), {})
     has_argument = {one for one, value in zip(f, fields.column("value"), strict=True) if value}
     if fields.options.functions or not numbers <= codes.keys() or "0" in has_argument:
         at = next(at for at, one in enumerate(f) if one in numbers)
         why = f"the function is {f[at][:40]}: name each code, as in --function=read=0 --function=write=1"
-        raise fields.records.broken(at, why)
+        raise fields.records.error_at(at, why)
     meanings = ", ".join(f"{code} is {name}" for code, name in codes.items())
     warnings.append(f"{fields.records.path}: functions are numbered as in Porcupine's tests: {meanings}")
     return [codes.get(one, one) for one in f]
 
 
-def _read_outcomes(
+def _determine_outcomes(
     fields: Fields, f: list[Any], end: list[Any], error: list[Any], warnings: list[str]
 ) -> list[str]:
     """Return the outcome of each operation: "ok", "fail" or "info" (rules 2 and 3)."""
-    ok, unknown = typed_values(fields, "ok"), typed_values(fields, "unknown")
+    ok, unknown = parsed_column(fields, "ok"), parsed_column(fields, "unknown")
     reports_ok = {one for one, succeeded in zip(f, ok, strict=True) if succeeded}
-    if not any(name.startswith("output.") for name in fields.names("ok")):
+    if not any(name.startswith("output.") for name in fields.names_with_role("ok")):
         reports_ok = set(f)
     outcomes = []
     inferred = 0
@@ -250,8 +250,8 @@ def _read_outcomes(
         stated = fields.type_of(type_)
         if stated is None and type_ not in (None, ""):
             why = f"its outcome is {quote_briefly(type_)}, not ok, fail (no effect) or info (unknown)"
-            why += f": {type_remedy(type_)}"
-            raise fields.records.broken(at, why)
+            why += f": {unknown_type_advice(type_)}"
+            raise fields.records.error_at(at, why)
         is_refused = ok[at] is not None and not ok[at]
         if stated in ("fail", "info"):
             outcomes.append(stated)
@@ -260,7 +260,7 @@ def _read_outcomes(
             inferred += 1
         elif is_refused and f[at] in _TRIES:
             outcomes.append("fail")
-        elif (is_refused and f[at] in reports_ok) or (stated is None and fields.has("type")):
+        elif (is_refused and f[at] in reports_ok) or (stated is None and fields.has_role("type")):
             outcomes.append("info")
             inferred += 1
         else:
@@ -276,19 +276,19 @@ def _read_outcomes(
     return outcomes
 
 
-def _read_values(fields: Fields, f: list[Any]) -> tuple[list[Any], list[Any]]:
+def _extract_arguments_and_results(fields: Fields, f: list[Any]) -> tuple[list[Any], list[Any]]:
     """Return the value of each invocation and of each completion."""
     kv = is_kv(set(f), fields.options)
     arguments, results, olds, news = (
-        (text_values if kv else typed_values)(fields, role) for role in ("value", "result", "old", "new")
+        (string_column if kv else parsed_column)(fields, role) for role in ("value", "result", "old", "new")
     )
-    found = typed_values(fields, "found")
+    found = parsed_column(fields, "found")
     # A single field holds both the argument of a write and the result of a read.
-    is_shared = not any(name.startswith(("input", "arg")) for name in fields.names("value"))
+    is_shared = not any(name.startswith(("input", "arg")) for name in fields.names_with_role("value"))
     for at, function in enumerate(f):
-        if function == "cas" and fields.has("old"):
-            arguments[at] = [olds[at], news[at] if fields.has("new") else arguments[at]]
-        elif function == "cas" and fields.has("new"):
+        if function == "cas" and fields.has_role("old"):
+            arguments[at] = [olds[at], news[at] if fields.has_role("new") else arguments[at]]
+        elif function == "cas" and fields.has_role("new"):
             arguments[at] = [arguments[at], news[at]]
         if function in READS:
             if is_shared and results[at] is None:
@@ -299,7 +299,7 @@ def _read_values(fields: Fields, f: list[Any]) -> tuple[list[Any], list[Any]]:
                 results[at] = ""
         elif function in ("write", "put", "cas") and results[at] is not False:
             results[at] = arguments[at] = "" if kv and arguments[at] is None else arguments[at]
-        elif results[at] is None and (is_shared or not fields.has("result") or function == "append"):
+        elif results[at] is None and (is_shared or not fields.has_role("result") or function == "append"):
             results[at] = arguments[at]
     return arguments, results
 
@@ -308,14 +308,14 @@ def _assign_processes(fields: Fields, start: list[int], end: list[int], warnings
     """Return the process of each operation. Overlapping operations of a client get separate processes (rule
     4)."""
     process: list[Any] = [
-        NEMESIS if normalize_word(one) == NEMESIS else one for one in typed_values(fields, "process")
+        NEMESIS if normalize_word(one) == NEMESIS else one for one in parsed_column(fields, "process")
     ]
     clients: dict[str, list[int]] = {}
     for at in sorted(range(len(process)), key=lambda at: (start[at], end[at])):
         if process[at] != NEMESIS:
             clients.setdefault(str(process[at]), []).append(at)
     overlap = any(start[after] < end[before] for rows in clients.values() for before, after in pairwise(rows))
-    is_default = clients.keys() <= {"0"} and fields.names("process") == ["clientid"]
+    is_default = clients.keys() <= {"0"} and fields.names_with_role("process") == ["clientid"]
     if not overlap and not is_default and None not in process:
         return process
     count = 0
@@ -327,7 +327,7 @@ def _assign_processes(fields: Fields, start: list[int], end: list[int], warnings
             else:
                 process[at], count = count, count + 1
             heapq.heappush(idle_from, (end[at], process[at]))
-    if count > len(clients) or not fields.has("process"):
+    if count > len(clients) or not fields.has_role("process"):
         warnings.append(
             f"{fields.records.path}: clients are missing or have overlapping operations: the operations are "
             f"spread over {count} processes"

@@ -32,7 +32,7 @@ def to_json(text: str) -> str:
 
     The result is valid JSON only if all its collections are lists and dicts.
     """
-    return _TOKEN.sub(partial(_translate, null="null"), text)
+    return _TOKEN.sub(partial(_translate_token, null="null"), text)
 
 
 def to_edn(text: str) -> str:
@@ -50,7 +50,7 @@ def to_edn(text: str) -> str:
                 return _as_edn(_parse(text))
         except (_NotPython, RecursionError):
             pass
-    return _TOKEN.sub(partial(_translate, null="nil"), text)
+    return _TOKEN.sub(partial(_translate_token, null="nil"), text)
 
 
 def _parse(text: str) -> ast.expr:
@@ -85,7 +85,7 @@ def _as_edn(node: ast.expr | None) -> str:
     raise _NotPython
 
 
-def _translate(match: re.Match[str], null: str) -> str:
+def _translate_token(match: re.Match[str], null: str) -> str:
     token = match[0]
     if match[1]:
         return null if token == "None" else token.lower()

@@ -50,7 +50,7 @@ class Records:
     untyped: bool = False
     """All values are the text of CSV cells."""
 
-    def broken(self, at: int, why: str) -> BrokenHistory:
+    def error_at(self, at: int, why: str) -> BrokenHistory:
         """Return a `BrokenHistory` error that points to the line of record number `at`."""
         return BrokenHistory(self.path, self.lines[at], why)
 

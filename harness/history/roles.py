@@ -117,11 +117,11 @@ def find_record_array(path: Path, document: Any, options: ReadOptions, notes: li
     Raises BrokenHistory if it has several.
     """
 
-    def arrays(parent: dict[Any, Any], prefix: str) -> Iterator[tuple[str, list[Any]]]:
+    def nested_arrays(parent: dict[Any, Any], prefix: str) -> Iterator[tuple[str, list[Any]]]:
         for name, member in parent.items():
             dotted = prefix + str(name).removeprefix(":")
             if isinstance(member, dict):
-                yield from arrays(member, f"{dotted}.")
+                yield from nested_arrays(member, f"{dotted}.")
             elif type(member) is list:
                 yield dotted, member
 
@@ -132,7 +132,7 @@ def find_record_array(path: Path, document: Any, options: ReadOptions, notes: li
     wanted = set(map(normalize_name, options.fields.get("events", ())))
     found = {
         name: array
-        for name, array in arrays(document, "")
+        for name, array in nested_arrays(document, "")
         if (normalize_name(name) in wanted if wanted else array and is_record(array[0], options))
     }
     if len(found) > 1:
@@ -188,7 +188,7 @@ def ok_with_error_warning(records: Records, rows: Sequence[int]) -> str:
     )
 
 
-def type_remedy(value: Any) -> str:
+def unknown_type_advice(value: Any) -> str:
     """Return advice on how to map the unknown event type `value` with the option `--type`."""
     return f"say what it means, as in --type=ok={shlex.quote(ascii(format_field_list([value]))[1:-1])}"
 
@@ -216,8 +216,8 @@ class Fields:
                 self._assign(role, [one for one in names if self._normal[one] == normalize_name(name)])
                 if normalize_name(name) not in self._normal.values():
                     why = f"--field={role}={name}: there is no such field, only {format_field_list(names)}"
-                    raise records.broken(0, why)
-        self._find_type()
+                    raise records.error_at(0, why)
+        self._find_type_field()
 
     def _assign(self, role: str, names: Sequence[Any]) -> None:
         if names:
@@ -231,12 +231,12 @@ class Fields:
             name for name in self.unused if self._normal[name] and re.fullmatch(pattern, self._normal[name])
         ]
 
-    def _find_type(self) -> None:
+    def _find_type_field(self) -> None:
         """Find the field that holds the event type, by looking for values such as "invoke" and "ok".
 
         Names are not enough: in some files, `type` holds the function and `status` the event type.
         """
-        if self.has("type"):
+        if self.has_role("type"):
             return
         states = self.unassigned_fields_matching("state") if self.options.types else []
         for name in dict.fromkeys(
@@ -258,7 +258,9 @@ class Fields:
                 self._record_renamed_fields("type")
                 return
         if self.options.types:
-            raise self.records.broken(0, "--type: no field is known to hold the type: pass --field=type=NAME")
+            raise self.records.error_at(
+                0, "--type: no field is known to hold the type: pass --field=type=NAME"
+            )
 
     def type_of(self, value: Any) -> str | None:
         """Translate a value in the file to an event type, such as "success" to "ok". Return None if it is
@@ -268,7 +270,7 @@ class Fields:
         """
         return self.types.get(str(value).lower() if isinstance(value, int) else normalize_word(value) or "")
 
-    def assign(self, roles: Mapping[str, str]) -> None:
+    def assign_roles(self, roles: Mapping[str, str]) -> None:
         """Give a role to each remaining field whose name matches one of the patterns in `roles`.
 
         `roles` is `EVENT` or `OPERATION`, depending on what the records describe.
@@ -277,10 +279,10 @@ class Fields:
             self._assign("value", self._sources.pop("result", []))
         for role in roles:
             # `--field=value=result` leaves the arguments of writes in `value`.
-            if not self.has(role) or role == "value":
+            if not self.has_role(role) or role == "value":
                 self._assign(role, self.unassigned_fields_matching(role))
         for role, pattern in roles.items():
-            if not self.has(role):
+            if not self.has_role(role):
                 names = self.unassigned_fields_matching(pattern)
                 if role == "f" and len(names) > 1:
                     names = [name for name in names if self._normal[name] not in ("type", "kind")] or names
@@ -292,10 +294,10 @@ class Fields:
             if self._normal[name] != role:
                 self._customary[format_field_list([name])] = role
 
-    def has(self, role: str) -> bool:
+    def has_role(self, role: str) -> bool:
         return role in self._sources
 
-    def names(self, role: str) -> list[str]:
+    def names_with_role(self, role: str) -> list[str]:
         """Return the normalized names of the file's fields that have this role."""
         return [self._normal[name] for name in self._sources.get(role, ())]
 
@@ -304,7 +306,7 @@ class Fields:
 
         Return None if the name states no unit.
         """
-        for name in self.names(role)[:1]:
+        for name in self.names_with_role(role)[:1]:
             match = re.fullmatch((EVENT | OPERATION)[role], name)
             if match and match["unit"]:
                 return _NANOSECONDS.get(match["unit"][:3]) or _NANOSECONDS[match["unit"][0]]
@@ -319,7 +321,7 @@ class Fields:
 
         Raises BrokenHistory if two fields have the role and disagree.
         """
-        if not self.has(role):
+        if not self.has_role(role):
             return [None] * len(self.records.maps)
         first, *others = self._sources[role]
         column = self.raw_column(first)
@@ -333,7 +335,7 @@ class Fields:
                         f"disagree about the {role}: choose one "
                         f"with --field={role}={format_field_list([name])}, or use --ignore-field"
                     )
-                    raise self.records.broken(at, why)
+                    raise self.records.error_at(at, why)
         return column
 
     def _is_empty(self, value: Any) -> bool:
@@ -354,15 +356,15 @@ class Fields:
             taken
         )
         if self.unused:
-            present = self._first_filled_rows(source, set(self.unused))
+            present = self._first_record_with_each_field(source, set(self.unused))
             self.unused = [name for name in self.unused if name in present]
         if not self.unused:
             return warnings
         for role in ("key", "time"):
-            if not self.has(role) and not self.has("start" if role == "time" else role):
+            if not self.has_role(role) and not self.has_role("start" if role == "time" else role):
                 for name in self.unassigned_fields_matching(_SIMILAR_NAMES[role]):
                     raise self.ambiguous_field_error(present[name], name, role)
-        for name in () if self.has("type") else self.unassigned_fields_matching("status|outcome|state"):
+        for name in () if self.has_role("type") else self.unassigned_fields_matching("status|outcome|state"):
             if len({str(maps[at].get(name)) for at in source}) > 1:
                 raise self.ambiguous_field_error(present[name], name, "type")
         succeeded: dict[str, list[int]] = {}
@@ -376,11 +378,17 @@ class Fields:
             for f, rows in succeeded.items():
                 for at in rows if f in valued and f not in ("read", "get") else ():
                     if maps[at].get(name) is False or normalize_word(maps[at].get(name)) == "false":
-                        raise self.ambiguous_field_error(at, name, "ok" if self.has("start") else "value")
-        self._check_values({f: rows for f, rows in succeeded.items() if f not in valued}, valued)
+                        raise self.ambiguous_field_error(
+                            at, name, "ok" if self.has_role("start") else "value"
+                        )
+        self._check_for_unrecognised_value_field(
+            {f: rows for f, rows in succeeded.items() if f not in valued}, valued
+        )
         return warnings + ignored_warning(path, self.unused)
 
-    def _check_values(self, valueless: Mapping[str, list[int]], valued: Mapping[str, list[int]]) -> None:
+    def _check_for_unrecognised_value_field(
+        self, valueless: Mapping[str, list[int]], valued: Mapping[str, list[int]]
+    ) -> None:
         """Raise BrokenHistory if a function never has a value, and an unrecognised field seems to hold it.
 
         `valueless` maps such functions to the positions of their records. `valued` does so for the other
@@ -391,17 +399,17 @@ class Fields:
             return
         unused = set(self.unused) - set(self.unassigned_fields_matching(IGNORABLE_FIELDS))
         # A field that also accompanies values, such as a region, is no value itself.
-        general = self._first_filled_rows((at for rows in valued.values() for at in rows), unused)
+        general = self._first_record_with_each_field((at for rows in valued.values() for at in rows), unused)
         value_like = set(self.unassigned_fields_matching(_SIMILAR_NAMES["value"]))
         for f, rows in valueless.items():
-            role = "result" if self.has("start") and f not in ("write", "put", "cas") else "value"
+            role = "result" if self.has_role("start") and f not in ("write", "put", "cas") else "value"
             is_stated = any(name in self.records.maps[rows[0]] for name in self._sources.get(role, ()))
-            found = self._first_filled_rows(rows, unused)
+            found = self._first_record_with_each_field(rows, unused)
             for name in sorted(found, key=lambda name: name not in value_like):
                 if name in value_like or not (is_stated or name in general):
                     raise self.ambiguous_field_error(found[name], name, role)
 
-    def _first_filled_rows(self, rows: Iterable[int], names: Collection[Any]) -> dict[Any, int]:
+    def _first_record_with_each_field(self, rows: Iterable[int], names: Collection[Any]) -> dict[Any, int]:
         """Map each field in `names` to the first of the records `rows` in which it is not empty."""
         found: dict[Any, int] = {}
         for at in rows:
@@ -416,7 +424,7 @@ class Fields:
         """Return an error that asks the user whether the unrecognised field `name` has the given role."""
         shown = format_field_list([name])
         meaning = "outcome" if role in ("ok", "type") else role
-        return self.records.broken(
+        return self.records.error_at(
             at,
             f"the unknown field {shown!r} may hold the {meaning}: pass --field={role}={shown} if it does, or "
             f"--ignore-field={shown}",

@@ -36,7 +36,7 @@ _COLUMNS = ("line", "source", "type", "process", "f", "key", "value", "time", "e
 
 
 @dataclass(slots=True)
-class Table:
+class EventTable:
     """The events of an imported history as parallel lists, which are cleaned up before they become a
     `History`."""
 
@@ -66,20 +66,20 @@ class Table:
         for name in _COLUMNS:
             setattr(self, name, list(map(getattr(self, name).__getitem__, positions)))
 
-    def broken(self, at: int, why: str) -> BrokenHistory:
+    def error_at(self, at: int, why: str) -> BrokenHistory:
         return BrokenHistory(self.path, self.line[at], why)
 
     def warn(self, text: str) -> None:
         self.warnings.append(f"{self.path}: {text}")
 
 
-def typed_values(fields: Fields, role: str) -> list[Any]:
+def parsed_column(fields: Fields, role: str) -> list[Any]:
     """Return each record's value for a role such as "key". The text of CSV cells is parsed, so "7" becomes 7.
 
     Raises BrokenHistory, LimitExceeded.
     """
     column, records = fields.column(role), fields.records
-    if not records.untyped or not fields.has(role):
+    if not records.untyped or not fields.has_role(role):
         return column
     if role in ("error", "node"):
         return [
@@ -91,12 +91,12 @@ def typed_values(fields: Fields, role: str) -> list[Any]:
             try:
                 known[cell] = csv_text.cell_value(cell, f"{records.path}:{records.lines[at]}")
             except ValueError as error:
-                raise records.broken(at, str(error)) from None
+                raise records.error_at(at, str(error)) from None
         column[at] = known[cell]
     return column
 
 
-def text_values(fields: Fields, role: str) -> list[Any]:
+def string_column(fields: Fields, role: str) -> list[Any]:
     """Return each record's value for a role such as "value", but leave CSV cells as strings.
 
     The `kv` model needs this, because "7" is a string to it. An empty cell becomes None.
@@ -118,14 +118,14 @@ def timestamps(fields: Fields, role: str, column: Sequence[Any], warnings: list[
     """
     records = fields.records
     converted, assumed = times.to_nanoseconds(
-        column, fields.unit_ns(role), lambda at, why: records.broken(at % len(records.lines), why)
+        column, fields.unit_ns(role), lambda at, why: records.error_at(at % len(records.lines), why)
     )
     if assumed is not None:
         warnings.append(f"{records.path}: times have fractions, so they are read as {assumed}")
     return converted
 
 
-def function_names(
+def normalize_function_names(
     column: Sequence[Any], options: ReadOptions, broken: Callable[[int, str], BrokenHistory]
 ) -> list[Any]:
     """Normalize each function name in the column, such as ":Read" to "read". A missing name becomes None."""
@@ -134,11 +134,11 @@ def function_names(
         for at, f in enumerate(column):
             if not isinstance(f, str | None):
                 raise broken(at, f"not an event: its function is {quote_briefly(f)}, not a name")
-    names = {f: function_name(f, options) for f in set(column)}
+    names = {f: normalize_function_name(f, options) for f in set(column)}
     return list(map(names.__getitem__, column))
 
 
-def function_name(f: str | None, options: ReadOptions) -> str | None:
+def normalize_function_name(f: str | None, options: ReadOptions) -> str | None:
     """Normalize a function name from a file, such as ":Read" to "read".
 
     A mapping given by `--function` comes first. The case is changed only if the model or a built-in checker

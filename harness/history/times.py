@@ -54,7 +54,7 @@ def to_nanoseconds(
     times: list[Any] = list(column)
     types = set(map(type, times)) - {type(None)}
     if not types <= {int}:
-        if _parse_all(times, broken) != "a number":
+        if _parse_timestamps(times, broken) != "a number":
             return _shift_to_zero(times, broken, shift=True), None
         types = set(map(type, times))
     known = [time for time in times if time is not None]
@@ -72,7 +72,7 @@ def to_nanoseconds(
     return _shift_to_zero(times, broken, shift=False), assumed
 
 
-def _parse_all(times: list[Any], broken: Callable[[int, str], BrokenHistory]) -> str:
+def _parse_timestamps(times: list[Any], broken: Callable[[int, str], BrokenHistory]) -> str:
     """Replace each timestamp in the list by a number. Dates become nanoseconds.
 
     Return the format that they share, such as "a number" or "a date with a zone".
@@ -90,7 +90,7 @@ def _parse_all(times: list[Any], broken: Callable[[int, str], BrokenHistory]) ->
             times[at] = None
             continue
         try:
-            kind, times[at] = _parse(time)
+            kind, times[at] = _parse_timestamp(time)
         except (ValueError, OverflowError):
             why = "use a number without separators, or a date such as 2026-01-31T12:00:00.5Z"
             raise broken(at, f"the time {quote_briefly(time)} is ambiguous or no time: {why}") from None
@@ -100,11 +100,13 @@ def _parse_all(times: list[Any], broken: Callable[[int, str], BrokenHistory]) ->
                 at, f"the time {quote_briefly(time)} is {kind}, but the first is {first}: use one kind"
             )
     if first and first.startswith("a time of day"):
-        _check_midnight(times, broken)
+        _refuse_midnight_crossing(times, broken)
     return first or "a number"
 
 
-def _check_midnight(times: Sequence[int | None], broken: Callable[[int, str], BrokenHistory]) -> None:
+def _refuse_midnight_crossing(
+    times: Sequence[int | None], broken: Callable[[int, str], BrokenHistory]
+) -> None:
     """Raise BrokenHistory if times of day seem to cross midnight, because sorting would put the next day
     first.
 
@@ -145,7 +147,7 @@ def _check_decimal_points(times: Sequence[Any], broken: Callable[[int, str], Bro
         raise broken(smallest[1], f"the time {time} is ambiguous beside {largest_whole}: {why}")
 
 
-def _parse(time: Any) -> tuple[str, int | Decimal]:
+def _parse_timestamp(time: Any) -> tuple[str, int | Decimal]:
     """Parse one timestamp. Return its format, such as "a number" or "a date with a zone", and its value.
 
     Raises ValueError, OverflowError.

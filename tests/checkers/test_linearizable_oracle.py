@@ -15,7 +15,7 @@ from splitbrain.checkers._common.register_columns import FailedCas, to_register_
 from splitbrain.checkers.linearizability import _search
 from splitbrain.checkers.linearizability._configurations import EXHAUSTED, LINEARIZABLE
 from splitbrain.checkers.linearizability._search import Problem, search
-from splitbrain.checkers.linearizability._simplify import build_plan
+from splitbrain.checkers.linearizability._simplify import build_search_arrays
 from splitbrain.checkers.linearizability._versioned import UNDECIDED, check_versions
 from splitbrain.checkers.linearizability._zones import NO_VIOLATION, check_zones, drop_uncheckable_operations
 from splitbrain.checkers.linearizability.linearizable import Linearizable, register_problem
@@ -182,12 +182,12 @@ def test_a_search_by_stretches_finds_what_one_in_depth_finds(
 
 
 def by_stretches(problem: Problem, stretch: int) -> str:
-    plan = build_plan(
+    plan = build_search_arrays(
         problem.kind, problem.observed, problem.written, problem.start, problem.finish, problem.horizon, 0, 99
     )
     if not len(plan.returns):
         return "linearizable"
-    outcome = _search._SearchState(plan, 0, _search._TransitionTable(plan, None), stretch).go_on(1 << 30)
+    outcome = _search._SearchState(plan, 0, _search._TransitionTable(plan, None), stretch).advance(1 << 30)
     return {LINEARIZABLE: "linearizable", EXHAUSTED: "not linearizable"}[outcome]
 
 

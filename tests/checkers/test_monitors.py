@@ -10,7 +10,7 @@ import pytest
 from splitbrain.checkers.linearizability.linearizable import Linearizable
 from splitbrain.checkers.linearizability.models import model_named
 from splitbrain.checkers.linearizability.monitors import Ambiguous, Calls, monitor_of
-from splitbrain.checkers.linearizability.monitors._trees import take_uncovered
+from splitbrain.checkers.linearizability.monitors._trees import pop_first_zero
 from splitbrain.harness import cli
 from splitbrain.harness.history import History, Op, encode
 from splitbrain.harness.store import EXIT_CODES
@@ -463,4 +463,4 @@ def test_a_search_whose_states_fill_the_memory_is_unknown(recorded: Recorded) ->
 def test_the_search_of_an_empty_range_stays_within_the_tree() -> None:
     """A stack with one element searches past its only leaf. The uncompiled function checks bounds."""
     tree = np.zeros(2, np.int64)
-    assert take_uncovered.py_func(tree, tree, 1, 1) == -1
+    assert pop_first_zero.py_func(tree, tree, 1, 1) == -1

@@ -249,11 +249,11 @@ def possibly_empty_mask(box: Container) -> NDArray[np.bool_]:
     inside = elements.only(elements.certainly_present & ~elements.missing)
     missing = elements.only(elements.missing)
 
-    def up_to(moments: Moments) -> NDArray[np.int64]:
+    def count_up_to(moments: Moments) -> NDArray[np.int64]:
         return np.cumsum(np.bincount(moments, minlength=horizon))
 
-    certain = up_to(inside.put_finish) - up_to(inside.take_start)
-    explained = up_to(missing.put_finish) <= up_to(box.crashed_start)
+    certain = count_up_to(inside.put_finish) - count_up_to(inside.take_start)
+    explained = count_up_to(missing.put_finish) <= count_up_to(box.crashed_start)
     allowed: NDArray[np.bool_] = explained & (certain == 0)
     return allowed
 
@@ -282,14 +282,14 @@ def check_emptiness(box: Container, allowed: NDArray[np.bool_]) -> Violation | N
         return None
     one = int(wrong[np.argmin((finish - start)[wrong])])
     at, begin, end = int(box.empty[one]), int(start[one]), int(finish[one])
-    inside, missing, crashed = covering_elements(box, np.arange(len(box.elements)), begin, end)
+    inside, missing, crashed = prove_never_empty(box, np.arange(len(box.elements)), begin, end)
     text = box.describe_contents(inside, missing, crashed)
     summary = f"{calls.describe(at)}, but it was never empty then: {text}."
     shown = [at, *box.operations_of([*inside, *missing]), *crashed]
     return calls.violation("Not empty", summary, shown, at)
 
 
-def covering_elements(
+def prove_never_empty(
     box: Container, which: NDArray[np.int64], begin: int, end: int
 ) -> tuple[list[int], list[int], list[int]]:
     """Select from `which` a few elements that prove that the container was never empty from `begin` to `end`.

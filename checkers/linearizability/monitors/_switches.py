@@ -92,18 +92,18 @@ def first_unlinearizable(
             if chosen < 0:
                 spare[helper, one] -= 1
             else:
-                _unlink(chosen, first_open[helper], one, following, preceding)
+                _remove_from_open_list(chosen, first_open[helper], one, following, preceding)
                 done[chosen] = True
-            _apply_step(helper, one, held, left, capacity, event)
+            _change_count(helper, one, held, left, capacity, event)
         if side <= DOWN:
-            _unlink(op, first_open[side], one, following, preceding)
-            _apply_step(side, one, held, left, capacity, event)
+            _remove_from_open_list(op, first_open[side], one, following, preceding)
+            _change_count(side, one, held, left, capacity, event)
         done[op] = True
     return -1
 
 
 @njit(cache=True, nogil=True)
-def _apply_step(
+def _change_count(
     side: int, one: int, held: NDArray[np.int64], left: NDArray[np.int64], capacity: int, event: int
 ) -> None:
     if side == UP:
@@ -117,7 +117,7 @@ def _apply_step(
 
 
 @njit(cache=True, nogil=True)
-def _unlink(
+def _remove_from_open_list(
     op: int,
     first_open: NDArray[np.int64],
     one: int,

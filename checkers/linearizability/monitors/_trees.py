@@ -77,7 +77,7 @@ def range_argmax(tree: Tree, first: int, end: int) -> int:
 
 
 @njit(cache=True, nogil=True)
-def decrement_cover(least: Tree, added: Tree, first: int, end: int) -> None:
+def decrement_range(least: Tree, added: Tree, first: int, end: int) -> None:
     """Subtract 1 from every value in the range [first, end) of the minimum segment tree `least`.
 
     Updates are lazy: `added` holds the amount that applies to a node's whole subtree. A node of `least`
@@ -104,7 +104,7 @@ def decrement_cover(least: Tree, added: Tree, first: int, end: int) -> None:
 
 
 @njit(cache=True, nogil=True)
-def take_uncovered(least: Tree, added: Tree, first: int, end: int) -> int:
+def pop_first_zero(least: Tree, added: Tree, first: int, end: int) -> int:
     """Return the first position in [first, end) whose value in the segment tree is 0, or -1 if there is none.
 
     The position is marked, so that later calls skip it.

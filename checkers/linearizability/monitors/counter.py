@@ -67,13 +67,13 @@ def _check_bounds(
     certain = np.searchsorted(calls.finish[adds][by_finish], calls.start[reads])
     possible = np.searchsorted(calls.start[adds], calls.finish[reads])
 
-    def total(amounts: NDArray[np.int64]) -> NDArray[np.int64]:
+    def prefix_sums(amounts: NDArray[np.int64]) -> NDArray[np.int64]:
         return np.concatenate([[0], np.cumsum(amounts)])
 
     done = amounts[by_finish]
     gains, losses = np.maximum(amounts, 0), np.minimum(amounts, 0)
-    least = total(np.maximum(done, 0))[certain] + total(losses)[possible]
-    most = total(np.minimum(done, 0))[certain] + total(gains)[possible]
+    least = prefix_sums(np.maximum(done, 0))[certain] + prefix_sums(losses)[possible]
+    most = prefix_sums(np.minimum(done, 0))[certain] + prefix_sums(gains)[possible]
     wrong = np.flatnonzero((counts < least) | (counts > most))
     if not len(wrong):
         return None

@@ -35,8 +35,8 @@ from splitbrain.checkers.linearizability.monitors._containers import (
     Elements,
     Moments,
     check_container,
-    covering_elements,
     first_allowed_moment,
+    prove_never_empty,
 )
 from splitbrain.harness.kernels.cache import njit
 
@@ -49,7 +49,7 @@ def monitor(calls: Calls) -> Violation | None:
     box, allowed = checked
     elements = box.elements
     order = _sort_order(box.values)
-    moment = _take_times(box, elements, order)
+    moment = _earliest_take_times_of(box, elements, order)
     late = np.flatnonzero(moment < 0)
     if len(late):
         return _order_violation(box, order, int(late[0]))
@@ -71,7 +71,7 @@ def _sort_order(values: list[Any]) -> NDArray[np.int64]:
     return np.array(sorted(range(len(values)), key=values.__getitem__), np.int64)
 
 
-def _take_times(box: Container, elements: Elements, order: NDArray[np.int64]) -> Moments:
+def _earliest_take_times_of(box: Container, elements: Elements, order: NDArray[np.int64]) -> Moments:
     earliest = np.maximum(elements.put_start, elements.take_start)
     return earliest_take_times(
         order, elements.put_finish, elements.take_start, earliest, elements.take_finish,
@@ -83,7 +83,7 @@ def _order_violation(box: Container, order: NDArray[np.int64], element: int) -> 
     elements = box.elements
     lesser = order[: int(np.flatnonzero(order == element)[0])]
     begin = int(max(elements.put_start[element], elements.take_start[element]))
-    inside, missing, crashed = covering_elements(box, lesser, begin, int(elements.take_finish[element]))
+    inside, missing, crashed = prove_never_empty(box, lesser, begin, int(elements.take_finish[element]))
     text = box.describe_contents(inside, missing, crashed)
     summary = f"{box.describe_take(element)}, but a smaller element was inside all that time: {text}."
     shown = [*box.operations_of([*inside, *missing, element]), *crashed]
@@ -111,7 +111,9 @@ def _assign_crashed_takes(
     left = elements.take_start.copy()
     left[urgent] = box.crashed_start[: len(urgent)]
     explained = replace(elements, take_start=left)
-    if (_take_times(replace(box, crashed_start=box.crashed_start[:0]), explained, order) < 0).any():
+    if (
+        _earliest_take_times_of(replace(box, crashed_start=box.crashed_start[:0]), explained, order) < 0
+    ).any():
         raise Ambiguous(doubt)
 
 

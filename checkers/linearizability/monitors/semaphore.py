@@ -26,7 +26,7 @@ def monitor(calls: Calls) -> Violation | None:
     if stuck < 0:
         return None
     rising = bool(kind[stuck] == UP)
-    same, opposite = _find_overfull_interval(calls, kind, int(stuck), model.permits)
+    same, opposite = _find_excess_operations(calls, kind, int(stuck), model.permits)
     listed = "; ".join(calls.describe(at) for at in same[-4:])
     if len(same) > 4:
         listed = f"{len(same)} times {'acquired' if rising else 'released'}: ... {listed}"
@@ -40,7 +40,7 @@ def monitor(calls: Calls) -> Violation | None:
     return calls.violation(name, summary, [*same, *opposite], int(stuck))
 
 
-def _find_overfull_interval(
+def _find_excess_operations(
     calls: Calls, kind: NDArray[np.int8], stuck: int, permits: int
 ) -> tuple[list[int], list[int]]:
     """Find the operations that show why the acquire or release `stuck` is illegal.

@@ -65,7 +65,7 @@ def monitor(calls: Calls) -> Violation | None:
     adds = np.flatnonzero(calls.mask_of_function("add"))
     if len(reads) + len(adds) < len(calls) or any(type(returned) is bool for returned in calls.results(adds)):
         raise Ambiguous("reads of the whole set, and more than adds")
-    return _check_by_reads(calls, adds, reads)
+    return _check_whole_set_reads(calls, adds, reads)
 
 
 # --- By element ----------------------------------------------------------------------------------------
@@ -86,7 +86,7 @@ class _ElementOperations:
     def only(self, which: NDArray[Any]) -> _ElementOperations:
         return _ElementOperations(*(getattr(self, name)[which] for name in _ElementOperations.__slots__))
 
-    def find_stuck(self, horizon: int) -> tuple[int, NDArray[np.bool_]]:
+    def find_unlinearizable(self, horizon: int) -> tuple[int, NDArray[np.bool_]]:
         """Check the operations of each element separately.
 
         Return an operation that cannot be linearized, or -1. Also return a mask of the elements that this
@@ -127,7 +127,7 @@ def _check_by_element(calls: Calls) -> Violation | None:
     watches = contains | (text == 0)
     kind = np.where(watches, np.where(inside, SEES_UP, SEES_DOWN), np.where(adds, UP, DOWN)).astype(np.int8)
     presence = _ElementOperations(kind, (text < 0) & ~calls.crashed, element, calls.start, calls.finish)
-    stuck, unclear = presence.find_stuck(calls.horizon)
+    stuck, unclear = presence.find_unlinearizable(calls.horizon)
     if stuck >= 0:
         return _element_violation(calls, presence, stuck)
     if unclear.any():
@@ -150,7 +150,7 @@ def _element_violation(calls: Calls, presence: _ElementOperations, stuck: int) -
     watching = np.flatnonzero(presence.kind[mine] >= SEES_UP)
     for at in watching if len(watching) <= WATCHERS_MAX else ():
         needed[at] = False
-        if presence.only(mine[needed]).find_stuck(calls.horizon)[0] < 0:
+        if presence.only(mine[needed]).find_unlinearizable(calls.horizon)[0] < 0:
             needed[at] = True
     shown = mine[needed].tolist()
     stuck = max(shown, key=lambda at: int(presence.finish[at]) % calls.horizon)  # the last to complete
@@ -224,7 +224,7 @@ def first_unlinearizable_operation(
 # --- By whole reads ------------------------------------------------------------------------------------
 
 
-def _check_by_reads(calls: Calls, adds: Positions, reads: Positions) -> Violation | None:
+def _check_whole_set_reads(calls: Calls, adds: Positions, reads: Positions) -> Violation | None:
     views: list[list[Any]] = [list(view or ()) for view in calls.results(reads)]
     sizes = np.array([len(view) for view in views], np.int64)
     ids = assign_value_ids(calls.arguments(adds) + [element for view in views for element in view])

@@ -53,10 +53,10 @@ from splitbrain.checkers.linearizability.monitors._trees import (
     NONE,
     Tree,
     build_tree,
-    decrement_cover,
+    decrement_range,
+    pop_first_zero,
     range_argmax,
     set_value,
-    take_uncovered,
 )
 from splitbrain.harness.kernels.cache import njit
 
@@ -67,7 +67,7 @@ def monitor(calls: Calls) -> Violation | None:
     if isinstance(checked, Violation):
         return checked
     box, allowed = checked
-    nest = _BottomRemoval.from_certain_elements(box)
+    nest = _LifoCheck.from_certain_elements(box)
     if nest.stuck >= 0:
         return _no_bottom_violation(box, nest)
     if not len(nest.late):
@@ -83,12 +83,12 @@ def _is_invalid(calls: Calls) -> bool:
         return False
     if isinstance(box, Violation) or check_emptiness(box, possibly_empty_mask(box)) is not None:
         return True
-    nest = _BottomRemoval.from_certain_elements(box)
-    return nest.stuck >= 0 or len(_unexplained_missing(box, nest)) > 0
+    nest = _LifoCheck.from_certain_elements(box)
+    return nest.stuck >= 0 or len(_find_lost_elements(box, nest)) > 0
 
 
 @dataclass(frozen=True, slots=True)
-class _BottomRemoval:
+class _LifoCheck:
     """The result of checking a stack's LIFO order by removing one bottom element at a time.
 
     A stretch is a period in which the stack is never empty. Each turn removes the element that was at the
@@ -114,7 +114,7 @@ class _BottomRemoval:
     """For each missing element, the turn whose stretch sets its deadline, or -1."""
 
     @classmethod
-    def from_certain_elements(cls, box: Container) -> _BottomRemoval:
+    def from_certain_elements(cls, box: Container) -> _LifoCheck:
         """Check the LIFO order of the elements whose push finished before their pop began.
 
         If any pop crashed, elements that no pop returned are left out, because that pop may have removed
@@ -124,7 +124,7 @@ class _BottomRemoval:
         return cls.of(elements, elements.certainly_present & ~(elements.missing & (len(box.crashed) > 0)))
 
     @classmethod
-    def of(cls, elements: Elements, certain: NDArray[np.bool_]) -> _BottomRemoval:
+    def of(cls, elements: Elements, certain: NDArray[np.bool_]) -> _LifoCheck:
         which = np.flatnonzero(certain)
         which = which[np.argsort(elements.put_finish[which], kind="stable")]
         late = np.flatnonzero(elements.missing & ~certain)
@@ -137,7 +137,7 @@ class _BottomRemoval:
         )  # fmt: skip
         return cls(elements, which, removed, first, last, int(stuck), late, deadline, reason)
 
-    def covering_elements_of_turn(self, turn: int) -> list[int]:
+    def elements_covering_turn(self, turn: int) -> list[int]:
         """Return the fewest elements that keep the stack non-empty throughout the period that step `turn`
         checked.
 
@@ -148,11 +148,11 @@ class _BottomRemoval:
         return [int(one) for one in there[chosen]]
 
 
-def _no_bottom_violation(box: Container, nest: _BottomRemoval) -> Violation:
+def _no_bottom_violation(box: Container, nest: _LifoCheck) -> Violation:
     """Build the violation for a period in which the stack was never empty, but had no fixed bottom
     element."""
     elements = box.elements
-    chosen = shrink_elements(box, nest.covering_elements_of_turn(nest.stuck), [], _is_invalid)
+    chosen = shrink_elements(box, nest.elements_covering_turn(nest.stuck), [], _is_invalid)
     stuck = int(elements.take[chosen[0]])
     if len(chosen) == 2 and stuck >= 0:
         lower, upper = chosen
@@ -182,7 +182,7 @@ def _describe_pop(box: Container, element: int) -> str:
     return f"it was popped only later: {box.describe_take(element)}"
 
 
-def _unexplained_missing(box: Container, nest: _BottomRemoval) -> NDArray[np.int64]:
+def _find_lost_elements(box: Container, nest: _LifoCheck) -> NDArray[np.int64]:
     """Return elements that must have left the stack, but that are too many for the crashed pops to explain.
 
     They are sorted by the moment by which they must have left. The result is empty if enough crashed pops
@@ -194,14 +194,14 @@ def _unexplained_missing(box: Container, nest: _BottomRemoval) -> NDArray[np.int
     return urgent[: short[0] + 1] if len(short) else urgent[:0]
 
 
-def _check_missing_elements(box: Container, nest: _BottomRemoval) -> Violation | None:
+def _check_missing_elements(box: Container, nest: _LifoCheck) -> Violation | None:
     """Return a violation if more elements vanished from the stack than crashed pops can have removed."""
     elements = box.elements
-    urgent = _unexplained_missing(box, nest)
+    urgent = _find_lost_elements(box, nest)
     if not len(urgent):
         return None
     turns = sorted({int(turn) for turn in nest.reason[urgent]})
-    around = [one for turn in turns for one in nest.covering_elements_of_turn(turn)]
+    around = [one for turn in turns for one in nest.elements_covering_turn(turn)]
     crashed = box.crashed_takes_before(int(nest.deadline[urgent[-1]]) - 1)
     missing = nest.late[urgent].tolist()
     chosen = shrink_elements(box, [*around, *missing], crashed, _is_invalid)
@@ -215,9 +215,7 @@ def _check_missing_elements(box: Container, nest: _BottomRemoval) -> Violation |
     return box.calls.violation("Lost element", summary, shown, int(elements.take[last]))
 
 
-def _assign_crashed_pops(
-    box: Container, nest: _BottomRemoval, allowed: NDArray[np.bool_]
-) -> Violation | None:
+def _assign_crashed_pops(box: Container, nest: _LifoCheck, allowed: NDArray[np.bool_]) -> Violation | None:
     """Check that crashed pops can account for the elements that were pushed but never returned.
 
     Only one pairing of pops and elements is tried. Raises Ambiguous if that one is not linearizable.
@@ -235,7 +233,7 @@ def _assign_crashed_pops(
     left = elements.take_start.copy()
     left[nest.late[urgent[: len(given)]]] = given
     explained = replace(elements, take_start=left)
-    if _BottomRemoval.of(explained, explained.certainly_present).stuck >= 0:
+    if _LifoCheck.of(explained, explained.certainly_present).stuck >= 0:
         raise Ambiguous(doubt)
     return None
 
@@ -255,7 +253,7 @@ def remove_bottom_elements(
 
     Every period in which the stack is never empty must have such an element. The check stops when no element
     is left, or when a period has none. Return the fields `removed`, `first`, `last`, `stuck`, `deadline` and
-    `reason` of `_BottomRemoval`.
+    `reason` of `_LifoCheck`.
 
     `late_start` and `late_finish` describe the pushes of the elements that no pop returned. Both groups of
     elements must be sorted by the finish of their pushes. `order` sorts the concatenation of `put_finish` and
@@ -297,7 +295,7 @@ def remove_bottom_elements(
         # Divide stretches[split] at its gaps.
         begin, end, limit, cause = stretches[split]
         while True:
-            gap = take_uncovered(least, added, search_first, search_end)
+            gap = pop_first_zero(least, added, search_first, search_end)
             if gap < 0:
                 break
             _set_deadlines(
@@ -338,7 +336,7 @@ def remove_bottom_elements(
         removed[bottom] = turn
         set_value(ready, bottom, NONE)
         search_first, search_end = rank[bottom], rank[count + bottom]
-        decrement_cover(least, added, search_first, search_end)
+        decrement_range(least, added, search_first, search_end)
         if take_finish[bottom] < limit:
             stretches[split, 2], stretches[split, 3] = take_finish[bottom], turn
         turn += 1
