@@ -38,10 +38,12 @@ def record_of(spec: Spec) -> TestRecord:
 
 
 def test_of(record: TestRecord, *, from_record: bool = False) -> Test:
-    """Build the test that a record describes. Raises `registry.UnknownName` or `nemesis.NemesisError`.
+    """Build the runnable `Test` that a record describes. Raises `registry.UnknownName` or
+    `nemesis.NemesisError`.
 
-    If `from_record` is set, the record's declarations replace the adapter and the world. No code that the
-    record names is imported then, so the record may be untrusted.
+    With `from_record`, the adapter and the world are not loaded: their promise, time bounds and capabilities
+    are read from the record instead. That imports no module that the record names, so it is safe for an
+    untrusted record.
     """
     from splitbrain import nemesis
     from splitbrain.harness import registry
@@ -91,10 +93,10 @@ def test_of(record: TestRecord, *, from_record: bool = False) -> Test:
 
 
 def test_to_judge(record: TestRecord, *, untrusted: bool = False) -> Test:
-    """Return a test that judges a stored run as it was judged when it ran. The test cannot be run.
+    """Build a `Test` for checking a stored run again, with the same settings as its original check.
 
-    `record` must have `said` and `judging`. If `untrusted`, no code that it names is imported.
-    Raises `registry.UnknownName`.
+    The result cannot be run. The record's fields `said` and `judging` must be set. With `untrusted`, no
+    module that the record names is imported. Raises `registry.UnknownName`.
     """
     from splitbrain import nemesis, workloads
     from splitbrain.harness import registry
@@ -131,9 +133,10 @@ def test_to_judge(record: TestRecord, *, untrusted: bool = False) -> Test:
 
 
 def probe_capabilities(world: World, nemesis: str) -> dict[str, Any]:
-    """Return the record fields that list the hosts' extra capabilities, and why others are unavailable.
+    """Ask the world's hosts which optional faults they support, and return the answer as `TestRecord` fields.
 
-    The hosts are only probed if the nemesis may need such a capability. Raises SetupError.
+    `besides` lists the supported capabilities, and `forbidden` gives the reason for each unsupported one. The
+    result is empty if `nemesis` needs no such capability. Raises SetupError.
     """
     from splitbrain.harness.worlds import HostDependent
 
@@ -182,7 +185,7 @@ def _recorded_parts(record: TestRecord) -> tuple[System, Workload, frozenset[str
 
 
 def _recorded_system(record: TestRecord, chosen: Workload) -> System:
-    """Return a stand-in for the adapter that declares what the record says."""
+    """Return a stub adapter that reports the promise and time bounds stored in the record."""
     from splitbrain.harness.store.recorded_system import RecordedReplicatedSystem, RecordedSystem
 
     assert record.said is not None
@@ -191,7 +194,11 @@ def _recorded_system(record: TestRecord, chosen: Workload) -> System:
 
 
 def complete_record(record: TestRecord, test: Test, world: World) -> TestRecord:
-    """Return the record as it is stored: with everything that the run's verdict and report depend on."""
+    """Return a copy of the record with everything that is needed to check the run and render its report
+    later.
+
+    This adds the system's promise, the faults' chart marks and the software versions, among other fields.
+    """
     from splitbrain.harness.store import MarkRecord, versions
 
     return msgspec.structs.replace(
@@ -210,7 +217,7 @@ def complete_record(record: TestRecord, test: Test, world: World) -> TestRecord:
 
 
 def record_declarations(test: Test, world: World) -> SaidRecord:
-    """Return what the adapter and the world declare about themselves."""
+    """Collect the adapter's and the world's properties that affect the verdict, for storing in test.json."""
     from splitbrain.harness.systems import Replicated
 
     system, options = test.system, test.options
@@ -225,7 +232,8 @@ def record_declarations(test: Test, world: World) -> SaidRecord:
 
 
 def judging_of(test: Test) -> JudgingRecord:
-    """Return what the checkers read from the test's script and nemesis. `test_to_judge` restores it."""
+    """Collect the settings of the test's script and nemesis that affect the verdict, for storing in
+    test.json."""
     return JudgingRecord(
         final=test.script is None or test.script.final,
         safety_only=test.nemesis.safety_only,
@@ -257,13 +265,13 @@ def find_workload(name: str) -> Workload:
 
 
 def checkers_of(test: Test) -> list[Checker]:
-    """Return the workload's checkers, plus those of every run, such as replica convergence and fault
-    coverage."""
+    """Return the workload's checkers, plus the checkers that all runs share, such as replica convergence."""
     return _with_common_checkers(test, test.workload.checkers(test))
 
 
 def in_process_checkers(test: Test) -> list[Checker]:
-    """Return the test's checkers without process isolation, which is too slow for many short runs."""
+    """Return the test's checkers, set up to run in this process. Subprocesses are too slow for many short
+    runs."""
     from splitbrain.checkers.isolation import Isolation
 
     return _with_common_checkers(
@@ -272,7 +280,11 @@ def in_process_checkers(test: Test) -> list[Checker]:
 
 
 def _with_common_checkers(test: Test, own: Sequence[Checker]) -> list[Checker]:
-    """Limit the workload's checkers (`own`) to the promise, and add the checkers of every run."""
+    """Return the workload's checkers (`own`), plus the checkers that all runs share, such as fault coverage.
+
+    The workload's checkers are wrapped so that only an anomaly that breaks the system's promise fails the
+    run.
+    """
     from splitbrain.checkers.faults import Faults
     from splitbrain.checkers.replicas import Replicas
     from splitbrain.checkers.total_availability import TotalAvailability

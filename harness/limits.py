@@ -93,7 +93,11 @@ OPTION_HELP = "change a limit, such as line=1G or log=1G (docs/limits.md); may b
 
 
 def check_unpacked(unpacked: int, packed: int, place: object) -> None:
-    """Raise LimitExceeded if `packed` bytes must not grow to `unpacked` bytes."""
+    """Guard against decompression bombs: raise LimitExceeded if compressed data expands too much.
+
+    `packed` and `unpacked` are the sizes in bytes before and after. Data with an ordinary compression ratio
+    always passes. Other data must stay within the `UNPACKED` limit.
+    """
     if unpacked > ORDINARY_COMPRESSION * packed:
         UNPACKED.check(unpacked, place)
 

@@ -63,8 +63,10 @@ def world(name: str) -> World:
 
 
 def known(names: Sequence[str]) -> Iterator[tuple[str, Known]]:
-    """Yield each known result of the named systems (default: all) with its system's name. Raises
-    UnknownName."""
+    """Yield (system name, expected test result) for each result that the named systems' adapters declare.
+
+    With no names, cover all systems. Raises UnknownName.
+    """
     for name in names or SYSTEMS:
         for one in getattr(sys.modules[type(system(name)).__module__], "KNOWN", ()):
             yield name, one
@@ -77,9 +79,11 @@ def system(name: str) -> System:
 
 
 def find(kind: str, name: str, table: Mapping[str, str], protocol: type) -> Any:
-    """Instantiate the class that `name` has in `table`, or that it names as `module:Class`.
+    """Return a new instance of the class called `name`, which is a key of `table` or has the form
+    `module:Class`.
 
-    Raises UnknownName if there is no such class, or if it lacks a member of `protocol`.
+    `kind` is a word for error messages, such as "system". Raises UnknownName if there is no such class, or if
+    it lacks a member of `protocol`.
     """
     if name not in table and ":" not in name:
         raise UnknownName(f"no {kind} {name!r}; there are {', '.join(table)}, or your own as module:Class")
@@ -105,15 +109,16 @@ def find(kind: str, name: str, table: Mapping[str, str], protocol: type) -> Any:
 
 
 def is_implementation(named: object, protocol: type) -> bool:
-    """Return whether `named` is a class with all methods of the protocol. It is not called."""
+    """Return whether `named` is a class that has all methods of the protocol, without instantiating it."""
     methods = [n for n, member in vars(protocol).items() if inspect.isfunction(member) and n[0] != "_"]
     return inspect.isclass(named) and all(hasattr(named, method) for method in methods)
 
 
 def load(kind: str, name: str, target: str | None = None, *, search_here: bool) -> Callable[[], Any]:
-    """Import the `module:Class` in `target`, or else in `name`, and return the class. Raises UnknownName.
+    """Import and return a class given as `module:Class`. Raises UnknownName.
 
-    If `search_here`, the current directory is added to the import path when the module has to be imported.
+    That text is `target`, or `name` if there is no target. With `search_here`, the module is also looked for
+    in the current directory, which then stays on `sys.path`.
     """
     module_name, _, class_name = (target or name).partition(":")
     here = os.getcwd()
@@ -151,9 +156,10 @@ def no_module(kind: str, name: str, module: str) -> UnknownName:
 
 @contextmanager
 def also_searching(directories: Sequence[Path]) -> Iterator[None]:
-    """Let `load` look in these directories last, within a block.
+    """Within a block, make `load` also look for modules in these directories, after all others.
 
-    Their modules are forgotten afterwards, because the next file may bring others of the same names.
+    Modules imported from them are removed from `sys.modules` afterwards, because a later call may use other
+    modules with the same names.
     """
     global _also_searched
     own = {Path(entry).resolve() for entry in ("", *sys.path)}
@@ -173,7 +179,8 @@ def also_searching(directories: Sequence[Path]) -> Iterator[None]:
 
 
 def also_used() -> list[Path]:
-    """Return the directories of `also_searching` in which a module was found."""
+    """Return those directories passed to the current `also_searching` block from which a module was
+    imported."""
     return [directory for directory in _also_searched if str(directory) in sys.path]
 
 

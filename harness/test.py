@@ -144,9 +144,11 @@ class Workload(Protocol):
         ...
 
     def long_fault_seconds(self, system: System, options: Options) -> float:
-        """Return the minimum length of every second fault, for effects that are slow to appear.
+        """Return how many seconds a long fault must last, for workloads that test slow effects such as an
+        expiry.
 
-        The other faults are brief. The default, 0, leaves all lengths to the nemesis.
+        The nemesis then alternates between long and brief faults. The default, 0, lets the nemesis choose all
+        lengths.
         """
         return 0.0
 
@@ -167,10 +169,10 @@ class Workload(Protocol):
         ...
 
     def recovery_seconds(self, test: Test) -> float:
-        """Return the minimum time that `generator` continues after the last heal, so checkers see the
-        recovery.
+        """Return the minimum number of seconds for which clients keep running after the last fault is healed.
 
-        With the default, 0, it only continues until every node has responded again.
+        This lets checkers observe the recovery. With the default, 0, clients stop once every node has
+        responded again.
         """
         return 0.0
 
@@ -269,7 +271,8 @@ class Mark:
 
 @dataclass(frozen=True, slots=True)
 class SpareFaults:
-    """More faults of one kind, for a run in which that kind has not taken effect."""
+    """A source of extra faults of one type, such as partitions. They are injected if none of the scheduled
+    ones took effect."""
 
     draw: Callable[[int, int], Source]
     """Takes the number of the attempt and the run's time in nanoseconds, and returns a schedule."""
@@ -279,7 +282,11 @@ class SpareFaults:
 
 @dataclass(frozen=True, slots=True)
 class Package:
-    """A nemesis with its schedule, its healing operations and its chart marks. See `nemesis.compose`."""
+    """A nemesis bundled with its fault schedule, the operations that undo its faults, and their style in
+    charts.
+
+    See `nemesis.compose`.
+    """
 
     name: str
     capabilities: frozenset[str]
@@ -419,9 +426,9 @@ class Test:
         return self.promise is None or self.promise.fresh
 
     def shaped_by(self, world: World) -> str | None:
-        """Return the name of the mechanism that shapes links in this run. Raises SetupError.
+        """Return the name of the mechanism that adds network delay and loss in this run. Raises SetupError.
 
-        Returns None if the run shapes no link, or if the world has only one mechanism.
+        Returns None if the run has no such faults, or if the world has only one mechanism for them.
         """
         shaped = (
             self.options.distances()

@@ -25,8 +25,11 @@ _CHECKERS: Mapping[str, Collection[str]] = {
 
 
 class UnknownVerdictChecker:
-    """A checker that returns `unknown`. It replaces the default model if the history may not be of a
-    register."""
+    """A checker that always returns `unknown`.
+
+    `splitbrain check` uses it instead of the default register model if the history does not look like a
+    register test.
+    """
 
     name = "linearizable"
 
@@ -35,9 +38,10 @@ class UnknownVerdictChecker:
 
 
 def advise(history: History, model: str, models: Mapping[str, Collection[str]]) -> str | None:
-    """Suggest an option for a history that uses functions which `model` lacks, or else return None.
+    """Return advice on which option to use if the history has operations that `model` does not support.
 
-    `models` maps each linearizability model to its functions.
+    Return None if there is no advice. `models` maps each model's name to the operations that it supports,
+    such as "read".
     """
     functions = {**_CHECKERS, **{name: known for name, known in models.items() if known}}
     used = {history.fs[f] for f in set(history.operations.f.tolist())}
@@ -56,9 +60,10 @@ def advise(history: History, model: str, models: Mapping[str, Collection[str]]) 
 
 
 def advise_if_not_register(history: History) -> str | None:
-    """Return advice if the history's reads and writes are probably not those of a register, or else None.
+    """Return advice on choosing a `--model` if the history does not look like a register test, or else None.
 
-    Jepsen's long-fork, comments and sequential tests use the same functions, and would all be `invalid`.
+    Jepsen's long-fork, comments and sequential tests also call their operations "read" and "write". The
+    register model would wrongly report them as `invalid`.
     """
     ops = list(islice(history.ops, _SAMPLE_MAX))
     asked = [op.value for op in ops if op.type == "invoke" and op.f == "read"]
@@ -78,7 +83,10 @@ def advise_if_not_register(history: History) -> str | None:
 
 
 def _suitable_models(history: History, used: set[str], functions: Mapping[str, Collection[str]]) -> list[str]:
-    """Return the checkers and models that have these functions and fit the values, the likeliest first."""
+    """Return the names of the checkers and models that could check this history, the best guess first.
+
+    They must support the operations in `used`, and suit the history's values.
+    """
     names = [name for name in functions if used.issubset(functions[name])]
     values = (op.value for op in history.ops if op.type == "ok" and op.f in ("read", "txn"))
     unfit: Collection[str] = ()

@@ -9,8 +9,10 @@ Command = Callable[[argparse.Namespace], int]
 
 
 def add_trust(parser: argparse.ArgumentParser, command: Command, allows: str) -> None:
-    """Make `command` the parser's action, and add `--trust`. `allows` is the start of the option's help
-    text."""
+    """Add the `--trust` option to a subcommand's parser, and register `command` as the function that runs it.
+
+    The option's help text begins with `allows`, which says what the option permits.
+    """
 
     def run(options: argparse.Namespace) -> int:
         from splitbrain.harness.store import paths

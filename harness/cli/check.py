@@ -182,7 +182,7 @@ def _run_check(options: argparse.Namespace) -> int:
 
 
 def _is_custom_model(model: str) -> bool:
-    """Return whether `--model` names a class, which may be in the current directory."""
+    """Return whether the `--model` value is a user's class, written as `module:Class`."""
     from splitbrain.checkers.catalogue import NAMES
     from splitbrain.checkers.linearizability.models import MODELS
 
@@ -191,7 +191,11 @@ def _is_custom_model(model: str) -> bool:
 
 
 def _validate_stored_run(path: Path) -> None:
-    """Raise StoreError if a run, or the run of a history file, has newer formats or links that leave it."""
+    """Raise StoreError if the run at `path` is unsafe to read.
+
+    That is so if a newer release wrote it, or if it has a symbolic link that points outside its directory.
+    `path` is a run's directory or its history.jsonl. Other paths are not checked.
+    """
     from splitbrain.harness.store import formats, paths
 
     directory = path.parent if path.name == "history.jsonl" else path
@@ -201,7 +205,10 @@ def _validate_stored_run(path: Path) -> None:
 
 
 def _summary_lines(results: Results) -> list[str]:
-    """Return the summary, and for transactions the first anomaly. The checker is named only once."""
+    """Return the lines to print for a check's results.
+
+    The first line is the summary. The transaction checker's first anomaly follows on a second line.
+    """
     if len(results.verdicts) != 1 or results.problems:
         return [results.summary]
     [verdict] = results.verdicts
@@ -219,9 +226,9 @@ def _find_histories(path: Path) -> list[Path]:
 def _build_checker(
     options: argparse.Namespace, default: str = _DEFAULT_MODEL, *, is_own_run: bool = False
 ) -> Checker:
-    """Build the checker for `--model`. Raises UnknownModel or ValueError.
+    """Build the checker that `--model` selects. Raises UnknownModel or ValueError.
 
-    `is_own_run` means that splitbrain recorded the history, so its objects began empty.
+    `is_own_run` means that splitbrain recorded the history, so every key is known to have started empty.
     """
     from splitbrain.checkers._common.values import FOUND_OUT
     from splitbrain.checkers.catalogue import checker_named, holding
@@ -256,7 +263,10 @@ def _build_checker(
 
 
 def _model_functions(model: str) -> Collection[str]:
-    """Return the functions of a linearizability model. Other checkers declare none."""
+    """Return the operations that a linearizability model supports, such as "read" and "write".
+
+    The result is empty if `model` names another type of checker.
+    """
     from splitbrain.checkers.catalogue import NAMES
     from splitbrain.checkers.linearizability.models import model_named
 
@@ -264,9 +274,10 @@ def _model_functions(model: str) -> Collection[str]:
 
 
 def _default_model(history: History) -> str:
-    """Return `kv` for a history of gets and appends, or else the register model.
+    """Return the name of the model to use when `--model` is not given.
 
-    The reader has already renamed plain gets and puts to a register's reads and writes.
+    That is `kv` for a history of gets and appends, and otherwise the register model. A history of only gets
+    and puts counts as a register's: they were renamed to reads and writes when it was loaded.
     """
     functions = {history.fs[f] for f in set(history.operations.f.tolist())} if "get" in history.fs else set()
     return "kv" if functions and functions <= set(_model_functions("kv")) else _DEFAULT_MODEL
@@ -293,9 +304,10 @@ def _check_path(path: Path, options: argparse.Namespace) -> tuple[Results, str |
 def _check_run_or_history(
     path: Path, options: argparse.Namespace, *, untrusted: bool = False
 ) -> tuple[Results, str | None]:
-    """Check one run or history. A run that was killed before its check gets its results written.
+    """Check a stored run or a history file. Return the results, and advice if the model did not fit.
 
-    If `untrusted` is set, nothing that the run names is imported.
+    If the run has no verdicts.json because it was killed, write that file. If `untrusted` is set, do not
+    import any module that the run's test.json names.
     """
     from splitbrain.harness import index, store
     from splitbrain.harness.assembly import checkers_of

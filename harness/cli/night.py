@@ -132,7 +132,8 @@ def interrupt_on_sigterm(number: int, frame: FrameType | None) -> None:
 
 
 def plan_night(options: Options, path: Path | None) -> NightRecord:
-    """Return the record of a night that has not begun, and has no hunts. Raises PlanError."""
+    """Read the plan file, and return a new `NightRecord` with its runs but without its hunts. Raises
+    PlanError."""
     from splitbrain.harness.night.plan import PlanError
 
     night, hunts = _plan_with_hunts(options, path)
@@ -142,7 +143,8 @@ def plan_night(options: Options, path: Path | None) -> NightRecord:
 
 
 def _plan_with_hunts(options: Options, path: Path | None) -> tuple[NightRecord, list[NightRecord]]:
-    """Return the records of a night that has not begun, and of its hunts. Raises PlanError."""
+    """Read the plan file, and return a new record for the night and one for each of its hunts. Raises
+    PlanError."""
     from splitbrain.harness import store
     from splitbrain.harness.hunt import nightly
     from splitbrain.harness.night import order, plan
@@ -217,7 +219,10 @@ def check_trust(writer: RecordWriter, entries: Iterable[EntryRecord]) -> None:
 
 
 def how_to_resume(command: str, root: Path, check: Callable[[], None]) -> str:
-    """Return the advice that names the resuming command. `check` raises Untrusted if it needs `--trust`."""
+    """Return a hint such as "continue it with splitbrain night --resume".
+
+    The hint includes `--trust` if calling `check` raises Untrusted.
+    """
     from splitbrain.harness import trust
 
     store = [] if root == Path("store") else [f"--store={root}"]

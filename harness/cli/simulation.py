@@ -114,7 +114,10 @@ def add(commands: Any) -> None:
 
 
 class _RecordGivenOption(argparse.Action):
-    """Stores an option's value, and adds the option to `given` even if the value is its default."""
+    """An argparse action that stores an option's value, and also appends the option to `namespace.given`.
+
+    This distinguishes an option that the user set to its default value from one that the user left out.
+    """
 
     def __call__(
         self,
@@ -135,7 +138,8 @@ def _run_with_scenario_modules(command: Command, options: argparse.Namespace) ->
 
 
 def _build_plan(options: argparse.Namespace) -> Plan:
-    """Return the sweep's plan, with only the workloads that the system makes a promise for.
+    """Build the sweep's plan from the command line. Workloads for which the system promises nothing are left
+    out.
 
     Raises WrongOption, UnknownName or NemesisError.
     """

@@ -40,7 +40,7 @@ _DIFFERS, _UNTRIED, _USAGE_ERROR, _INTERRUPTED = 1, 2, 64, 130
 
 
 class Run(msgspec.Struct, kw_only=True):
-    """One run of a row. The first has seed 1, the second seed 2, and so on."""
+    """The result of one test run in a survey. The runs of a survey row use the seeds 1, 2, 3 and so on."""
 
     folder: str
     """The run's directory, relative to the store."""
@@ -53,7 +53,8 @@ class Run(msgspec.Struct, kw_only=True):
 
 
 class Row(msgspec.Struct, kw_only=True):
-    """A known result, and the runs that tried to reproduce it."""
+    """One row of the survey table: a system's expected result for one test, and the runs that tried to
+    reproduce it."""
 
     system: str
     known: Known
@@ -63,7 +64,10 @@ class Row(msgspec.Struct, kw_only=True):
 
     @property
     def is_contradicted(self) -> bool:
-        """Whether a run did not confirm a promise, or accused a system that is known to keep its promises."""
+        """Whether any run contradicts the expected result.
+
+        If `valid` is expected, every run must match it. If `allowed` is expected, no run may be `invalid`.
+        """
         if self.known.expected == "valid":
             return not all(run.matches for run in self.runs)
         return self.known.expected == "allowed" and any(run.outcome == "invalid" for run in self.runs)
@@ -143,7 +147,10 @@ def _usage_error(reason: str) -> int:
 
 
 def _run_row(row: Row, runs: int, root: Path) -> None:
-    """Add runs to the row until it is decided. Raises KeyboardInterrupt."""
+    """Run the row's test up to `runs` times, and append the results to `row.runs`.
+
+    If the row expects an anomaly, stop as soon as a run shows it. Raises KeyboardInterrupt.
+    """
     from splitbrain.harness import assembly
     from splitbrain.harness.execution import Missing, execute
 
@@ -200,10 +207,10 @@ def _list_findings(results: Results) -> Iterator[str]:
 
 
 def save_row(new: Row, root: Path, table: Path) -> None:
-    """Save the row in the store's survey, and rewrite the table in the page `table`.
+    """Save the row in the store's survey file, and rewrite the survey table in the Markdown file `table`.
 
-    A table in the store links to the runs' reports. A table elsewhere is published without the store, so it
-    links to short reports, which are written beside it.
+    If `table` is in the store, it links to the runs' HTML reports. Otherwise its readers cannot reach those,
+    so it links to short reports in a second Markdown file in the same directory.
     """
     stored = {(row.system, row.known.run): row for row in _read_rows(root)}
     if new.runs or (new.system, new.known.run) not in stored:

@@ -54,15 +54,15 @@ def execute(
     is_trial: bool = False,
     crowding: Crowding | None = None,
 ) -> tuple[Path, Results]:
-    """Perform the run that the record describes, show its progress, and return its directory and results.
+    """Run the test with a progress display, check its history, and return the run's directory and results.
 
-    `soon`: the workloads of the next runs, whose kernels are compiled meanwhile.
-    `began`: called with the run's directory, before the first operation.
-    `is_trial`: a run that passes gets no report and no scenario. The caller refreshes the index.
-    `crowding`: excuses time bounds that are missed on a saturated machine.
+    `soon` lists the workloads of the next runs. Their checkers are compiled in the background.
+    `began` is called with the run's directory before the first operation.
+    `is_trial` marks a hunt's run: if it passes, it gets no report or scenario. The caller updates the index.
+    `crowding` measures the CPU load, so that a timeout on an overloaded machine is not blamed on the system.
 
-    Raises Missing; StoreError or Unwritable if not even one event can be written; and KeyboardInterrupt after
-    Ctrl-C before the first operation, or a second Ctrl-C.
+    Raises Missing if a dependency is not installed, and StoreError or Unwritable if no event can be written.
+    Raises KeyboardInterrupt on Ctrl-C before the first operation, and on a second Ctrl-C.
     """
     if (missing := find_missing(test, world)) is not None:
         raise Missing(missing)
@@ -103,7 +103,7 @@ def execute(
 def _check_trial(
     test: Test, history: History, problems: Sequence[Problem], crowding: Crowding | None
 ) -> Results:
-    """Check the history of a trial. It is short, so no checker needs a process of its own."""
+    """Check the history of a hunt's trial. The history is short, so all checkers run in this process."""
     results = judge(history, in_process_checkers(test), problems, test.nemesis.safety_only)
     if results.outcome != "no liveness" or crowding is None or not crowding.was_saturated():
         return results

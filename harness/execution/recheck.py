@@ -17,10 +17,10 @@ from splitbrain.harness.test import Test
 
 
 def stored_test(directory: Path, *, untrusted: bool = False, own_code_only: bool = False) -> Test:
-    """Return the test with which the run in `directory` was checked. It can be checked, but not run.
+    """Rebuild the `Test` of the stored run in `directory`, in order to check its history again.
 
-    If `untrusted`, no code that the record names is imported. If `own_code_only`, only the user's own
-    adapters are (`harness.trust`).
+    The result cannot be run. test.json may name Python modules. With `untrusted`, none of them is imported.
+    With `own_code_only`, only the user's own are, as `harness.trust` defines them.
 
     Raises StoreError, `trust.Untrusted`, `registry.UnknownName` or `nemesis.NemesisError`.
     """
@@ -37,14 +37,18 @@ def stored_test(directory: Path, *, untrusted: bool = False, own_code_only: bool
 
 
 def trust_flag(directory: Path, record: TestRecord) -> list[str]:
-    """Return `["--trust"]` if `splitbrain check` needs it for this run, which the user has just made."""
+    """Return `["--trust"]` if `splitbrain check` would refuse this run without that flag, and otherwise `[]`.
+
+    Use it only to suggest a command for a run that the user has just made.
+    """
     return trust.trust_flag_for(lambda: _may_import(directory / "test.json", record))
 
 
 def _may_import(file: Path, record: TestRecord) -> bool:
-    """Return whether the code that the record names is both needed and the user's own.
+    """Return whether to import the adapter and workload that a stored run names.
 
-    Raises `trust.Untrusted` or `registry.UnknownName` if the run cannot be checked without other code.
+    Return True if checking the run needs them and they are the user's own code. Return False if the run can
+    be checked without them. Otherwise raise `trust.Untrusted` or `registry.UnknownName`.
     """
     is_self_contained = record.said is not None and ":" not in record.workload
     if is_self_contained and record.judging is not None:
@@ -68,7 +72,11 @@ def _may_import(file: Path, record: TestRecord) -> bool:
 
 
 def _migrate(record: TestRecord, results: Results | None, untrusted: bool) -> TestRecord:
-    """Complete a record of format 1 from its rebuilt test and, if the run was checked, from its verdicts."""
+    """Upgrade a test.json record of format 1 by filling in the fields `said` and `judging`.
+
+    The values come from rebuilding the test, and are corrected to agree with the stored `results`, if there
+    are any.
+    """
     try:
         test = assembly.test_of(record, from_record=untrusted)
     except registry.UnknownName:

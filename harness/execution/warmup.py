@@ -33,8 +33,10 @@ last."""
 
 
 class WarmUp:
-    """A handle on the warm-up process, which compiles the workloads' kernels in order. None starts if all are
-    cached."""
+    """A background process that compiles the Numba functions which the given workloads' checkers need.
+
+    No process is started if all of them are already cached.
+    """
 
     def __init__(self, workloads: Sequence[str]) -> None:
         self._process: subprocess.Popen[bytes] | None = None
@@ -69,9 +71,10 @@ class WarmUp:
 
 @contextmanager
 def serialize_compilation(workload: str) -> Iterator[None]:
-    """Let one trial at a time check its history until the workload's kernels are cached.
+    """Hold a lock shared by all trials within a block, unless the workload's Numba functions are already
+    cached.
 
-    Otherwise all trials of a new machine would compile the same kernels side by side.
+    Without the lock, parallel trials on a new machine would all compile the same functions.
     """
     is_cached = ":" in workload or _marker_path(workload).exists() or not cache.keeps()
     with nullcontext() if is_cached else _lock("trials"):
@@ -134,8 +137,10 @@ def _lock(workload: str) -> Iterator[None]:
 
 
 def _check_sample_run(workload: str) -> None:
-    """Check a short run of the workload. The run loses writes, because producing evidence needs further
-    kernels."""
+    """Check a short sample run of the workload, so that its checkers get compiled.
+
+    The sample loses writes on purpose, so that the code that explains an anomaly is compiled too.
+    """
     from splitbrain.harness import registry, store
     from splitbrain.harness.assembly import checkers_of, test_of
     from splitbrain.harness.history import History

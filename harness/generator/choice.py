@@ -30,7 +30,10 @@ from splitbrain.harness.history import NEMESIS, Op
 
 # --- Choosing a generator ----------------------------------------------------------------------------
 class _EarliestStep:
-    """A selector of the earliest step offered. Ties are broken at random, in proportion to their weights."""
+    """A helper that picks, from several generators' next operations, the one with the earliest time.
+
+    Ties are broken at random, in proportion to the weights passed to `offer`.
+    """
 
     __slots__ = ("context", "pending", "step", "weight", "which")
 
@@ -204,7 +207,10 @@ def nemesis(source: Source) -> Generator:
 
 
 class _CopyPerThread(msgspec.Struct, frozen=True):
-    """A generator that gives each thread or process its own copy of `fresh`, created on first use."""
+    """A generator that gives each thread or process its own copy of the generator `fresh`.
+
+    A copy is created when it is first needed.
+    """
 
     fresh: Generator
     by: Literal["thread", "process"]

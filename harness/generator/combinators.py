@@ -92,7 +92,8 @@ class _Repeat(Wrapper, frozen=True):
 def repeat(source: Source, count: int = -1) -> Generator:
     """Emit the source's first operation `count` times, or forever by default.
 
-    The source is called each time but never advances. A function may thus return a new operation each time.
+    For example, `repeat(Operation("read"), 3)` emits three reads. If the source is a function, it is called
+    again for each repetition, so it can return a different operation each time.
     """
     return _Repeat(lift(source), count)
 
@@ -272,9 +273,10 @@ class _Keyed(Wrapper, frozen=True):
 
 
 def keyed(name: str, source: Source) -> Generator:
-    """Give the source its own random stream, named `name`, with a new position for each operation.
+    """Emit the source, drawing its random numbers from a separate stream called `name`.
 
-    Its draws then depend neither on other generators' draws, nor on how many of its steps were discarded.
+    The numbers for its n-th operation depend only on the seed, `name` and n. Other generators cannot change
+    them, and neither can operations that were generated but then discarded.
     """
     return _Keyed(lift(source), name, 0)
 

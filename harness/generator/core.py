@@ -169,7 +169,10 @@ class Context(msgspec.Struct, frozen=True, gc=False):
         return msgspec.structs.replace(self, free=self.free | self.bit(thread))
 
     def crashed(self, thread: Thread) -> Context:
-        """Return a copy in which the thread has its next process. The nemesis keeps its process."""
+        """Return a copy in which the thread has a new process number, as it needs after an `info` outcome.
+
+        The new number is the old one plus `concurrency`. The nemesis thread is left unchanged.
+        """
         if isinstance(thread, str):
             return self
         processes = list(self.processes)
@@ -205,7 +208,8 @@ class Context(msgspec.Struct, frozen=True, gc=False):
         return 1 << self.concurrency
 
     def is_free(self, process: int | str) -> bool:
-        """Return whether the process is its thread's current process, and that thread is free."""
+        """Return whether the process can start an operation: it has not been replaced, and its thread is
+        idle."""
         if isinstance(process, str):
             return process == NEMESIS and bool(self.free & self.nemesis_mask)
         thread = process % self.concurrency
@@ -389,7 +393,7 @@ class IterableGenerator(msgspec.Struct, frozen=True):
 
 
 class FunctionGenerator(msgspec.Struct, frozen=True):
-    """A generator that calls a function for each next source, until the function returns None."""
+    """A generator that calls a function and emits what it returns, over and over, until it returns None."""
 
     function: Callable[..., Any]
     takes_context: bool
@@ -451,7 +455,10 @@ def replace_at(sources: tuple[Generator, ...], index: int, source: Generator) ->
 
 
 def update_all(sources: tuple[Generator, ...], context: Context, event: Op) -> tuple[Generator, ...]:
-    """Pass the event to each source, and return the results; the same tuple if none has changed."""
+    """Call `update` on each generator, and return the updated generators.
+
+    If none of them has changed, return the original tuple.
+    """
     for index, source in enumerate(sources):
         updated = source.update(context, event)
         if updated is not source:

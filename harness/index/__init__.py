@@ -41,10 +41,10 @@ _RECENT_PAGES = 30
 
 
 def update(root: Path, *, again: bool = False) -> Path:
-    """Add the new runs to the index, rewrite the affected pages, and return the last night's. Raises
-    StoreError.
+    """Add new runs to the store's index, and rewrite the HTML pages that they affect. Raises StoreError.
 
-    `again`: rewrite the pages of all recent nights, for example after reports were deleted.
+    Return the path of the store's main page, which shows the last night. With `again`, rewrite the pages of
+    all recent nights, as is needed after reports were deleted.
     """
     with digests.open_locked(root) as kept:
         seen = nights.read_store(root, kept)
@@ -72,8 +72,11 @@ def refresh(root: Path, terminal: TextIO, *, again: bool = False) -> None:
 
 
 def _list_stale_nights(seen: Store, again: bool) -> Sequence[str]:
-    """Return the nights whose pages are out of date: those with new runs or a newer record, and the last
-    one."""
+    """Return the names of the recent nights whose HTML pages must be rewritten.
+
+    A page is stale if it is missing, or if its night has new runs or a changed night.json. The last night is
+    always included, and with `again` all recent nights are.
+    """
     late = [night.name for night in seen.nights[-_RECENT_PAGES:]]
     # A killed night could not update its page, so the first run of the next night does.
     before = late[-_CONCURRENT_NIGHTS_MAX:] if late and late[-1] not in seen.pages else late[-1:]

@@ -54,7 +54,7 @@ Status = Literal["new", "back", "goes on", "mended", "not seen", "not looked for
 
 @dataclass(frozen=True, slots=True)
 class Bug:
-    """One bug, as it is known at the end of a night."""
+    """A bug's status and the runs that showed it, as of the end of one night."""
 
     system: str
     symptom: str
@@ -85,7 +85,8 @@ class Bug:
 
     @property
     def doubt(self) -> bool:
-        """Whether this is a reason for unknown outcomes, and not a failure of the system."""
+        """Whether this item only explains why runs were inconclusive, and is not a failure of the tested
+        system."""
         return self.last.outcome not in FAILED
 
 
@@ -117,8 +118,11 @@ def bugs(nights: Sequence[Night]) -> list[Bug]:
 
 
 def _is_doubt_resolved(doubt: Bug, since: Sequence[Digest]) -> bool:
-    """Return whether a reason for unknown outcomes is to be hidden (rule 5). `since`: the runs after its last
-    one."""
+    """Return whether a cause of inconclusive runs should no longer be shown.
+
+    It is hidden if no run of this night had it. A failed set-up is also hidden once the same system has
+    started in the same world. `since` has the runs after its last occurrence.
+    """
     if not doubt.runs:
         return True
     last = doubt.last
@@ -137,7 +141,11 @@ def _sort_key(bug: Bug) -> tuple[object, ...]:
 
 
 def _estimate_silence_probability(seen: int, tried: int, quiet: int) -> float:
-    """Return the probability of `quiet` clean runs after a bug showed in `seen` of `tried` runs (rule 3)."""
+    """Return the probability that a bug which is still present stays hidden for `quiet` runs in a row.
+
+    The bug's rate is estimated from the past, when it showed in `seen` of `tried` runs. See rule 3 of this
+    module.
+    """
     missed = tried - seen + 0.5
     return math.exp(
         math.lgamma(missed + quiet) - math.lgamma(missed) + math.lgamma(tried) - math.lgamma(tried + quiet)
@@ -145,8 +153,11 @@ def _estimate_silence_probability(seen: int, tried: int, quiet: int) -> float:
 
 
 def _count_runs_until_fixed(seen: int, tried: int, quiet: int) -> int | None:
-    """Return after how many of the `quiet` clean runs the bug counts as fixed, or None if they are too
-    few."""
+    """Return how many clean runs in a row it takes for a bug to count as fixed.
+
+    The bug showed in `seen` of `tried` runs, and `quiet` clean runs have followed. Return None if those are
+    not yet enough.
+    """
     if _estimate_silence_probability(seen, tried, quiet) >= CHANCE:
         return None
     return bisect_left(
@@ -157,8 +168,11 @@ def _count_runs_until_fixed(seen: int, tried: int, quiet: int) -> int | None:
 def _track_bug(
     system: str, symptom: str, runs: Sequence[Digest], hits: IntArray, tries: IntArray, night: Night
 ) -> Bug:
-    """Build a `Bug`. `hits` are the indexes of the runs that showed it, and `tries` of those that could
-    have."""
+    """Build the `Bug` for one symptom of one system.
+
+    `hits` has the positions in `runs` of the runs that showed the symptom. `tries` has those of the runs that
+    could have shown it.
+    """
     shows = np.searchsorted(tries, hits).tolist()  # the positions of the hits within `tries`
     begun, seen, again = shows[0], 1, False
     for earlier, later in pairwise(shows):

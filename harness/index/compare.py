@@ -113,7 +113,10 @@ def _describe_series(series: tuple[str, ...]) -> str:
 
 
 def _compare_symptoms(old: _Runs, new: _Runs, both: set[tuple[str, ...]]) -> Iterator[str]:
-    """Yield a line for each symptom whose frequency differs, over the common tests that ever showed it."""
+    """Yield a line of text for each failure symptom that is more or less frequent in `new` than in `old`.
+
+    Only tests that both sides ran, and that showed the symptom at least once, are counted.
+    """
     shown = dict.fromkeys(
         symptom
         for runs in (old, new)
@@ -140,8 +143,10 @@ def _count_sightings(runs: _Runs, where: Sequence[tuple[str, ...]], symptom: str
 
 
 def fisher_p_value(seen: int, tried: int, again: int, tried_again: int) -> float:
-    """Return the two-sided p-value of Fisher's exact test, for `seen` of `tried` against `again` of
-    `tried_again`."""
+    """Return the two-sided p-value of Fisher's exact test for the difference between two failure rates.
+
+    The rates are `seen / tried` and `again / tried_again`.
+    """
     total, hits = tried + tried_again, seen + again
     ways = [comb(tried, k) * comb(tried_again, hits - k) for k in range(min(tried, hits) + 1)]
     return sum(way for way in ways if way <= ways[seen]) / comb(total, hits)

@@ -106,7 +106,11 @@ def digest(run: str, night: str, test: TestRecord, results: Results) -> Digest:
 
 
 def _is_allowed_staleness(test: TestRecord, results: Results) -> bool:
-    """Return whether the first release, which had no `allowed`, called unpromised freshness `invalid`."""
+    """Return whether a run stored by the first release is `invalid` only for stale reads that the system
+    permits.
+
+    That release did not have the outcome `allowed`, which such a run gets today.
+    """
     failed = {verdict.checker for verdict in results.verdicts if verdict.valid != "valid"}
     return (
         test.said is None
@@ -129,8 +133,10 @@ def version_of(test: TestRecord) -> str:
 
 
 def format_distinguishing_options(options: Iterable[str]) -> str:
-    """Return, as one text, the options that change what a run tests. Those for its length and speed are left
-    out."""
+    """Join the options that change what a run tests, such as `--reads=stale`, into one string.
+
+    Options that only set the run's length or speed are left out.
+    """
     return " ".join(sorted(one for one in options if one.startswith(_DISTINGUISHING)))
 
 
@@ -173,7 +179,7 @@ def _extract_metrics(results: Results) -> Iterator[tuple[str, float]]:
 
 
 class Digests:
-    """The open and locked runs.jsonl."""
+    """The store's runs.jsonl file, which has a summary line for each run, opened and locked for appending."""
 
     def __init__(self, path: Path, file: IO[bytes]) -> None:
         self._file = file
@@ -227,7 +233,7 @@ _decoder = msgspec.json.Decoder(Digest)
 
 
 def _decode_lines(path: Path, lines: bytes) -> list[Digest]:
-    """Return the undamaged lines. Raises NewerFormat."""
+    """Decode the lines of runs.jsonl into digests, skipping damaged lines. Raises NewerFormat."""
     try:
         found = _decoder.decode_lines(lines)
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):

@@ -47,8 +47,11 @@ class Line:
 
     @property
     def worse(self) -> bool | None:
-        """True if the last night was far worse than all of `before`, False if far better, and otherwise
-        None."""
+        """Whether the last night's value is far worse (True) or far better (False) than those of all recent
+        nights.
+
+        None if it is neither, or if there are too few values.
+        """
         if self.last is None or len(self.before) < 2:
             return None
         high, low = self.last > _BEYOND * max(self.before), self.last * _BEYOND < min(self.before)
@@ -60,7 +63,8 @@ def key(run: Digest) -> Key:
 
 
 def medians(runs: Sequence[Digest]) -> dict[Key, dict[str, float]]:
-    """Return the median of each metric over these runs, by `Key`."""
+    """Group the runs by system, world, workload and options, and return each metric's median in each
+    group."""
     found: defaultdict[Key, defaultdict[str, list[float]]] = defaultdict(lambda: defaultdict(list))
     for run in runs:
         mine = found[key(run)]
@@ -70,7 +74,10 @@ def medians(runs: Sequence[Digest]) -> dict[Key, dict[str, float]]:
 
 
 def lines(nights: Sequence[Night]) -> Mapping[Key, Sequence[Line]]:
-    """Return the series of each metric that was measured in the last of the nights."""
+    """Return the night-by-night values of each metric that the last night measured.
+
+    They are grouped by system, world, workload and options.
+    """
     each = [medians(night.runs) for night in nights]
     found = {}
     for one, mine in each[-1].items():

@@ -62,8 +62,11 @@ _Series = tuple[str, str, str, str, str]
 
 
 def grids(nights: Sequence[Night], planned: NightRecord | None) -> list[Grid]:
-    """Return a table for each system and world of the recent nights, those with failures in the last night
-    first."""
+    """Return one workload-by-nemesis table of outcomes for each system and world that the recent nights
+    tested.
+
+    Tables with failures in the last night come first.
+    """
     if not nights:
         return []
     tonight: defaultdict[_Series, list[Digest]] = defaultdict(list)
@@ -101,7 +104,7 @@ def _sort_key(cells: Iterable[Cell | None]) -> tuple[int, ...]:
 
 
 def _index_entries(planned: NightRecord) -> dict[_Series, EntryRecord]:
-    """Return the planned entries by the series of their runs."""
+    """Return the night's planned entries, keyed by (system, world, workload, nemesis, options)."""
     return {
         (
             entry.system,

@@ -17,7 +17,7 @@ from splitbrain.harness.store.night import EntryRecord, NightRecord, TrialRecord
 
 @dataclass(frozen=True, slots=True)
 class Cause:
-    """The trials that failed, or came to no verdict, for one reason."""
+    """A group of a hunt's trials that failed, or were inconclusive, for the same reason."""
 
     name: str
     trials: Sequence[EntryRecord]
@@ -37,8 +37,8 @@ class Cause:
 
     @property
     def story(self) -> str:
-        """A text on how many trials had this cause, when the first one did, and how often reruns repeated
-        it."""
+        """A description of this cause: how many trials had it, when it first appeared, and how often reruns
+        reproduced it."""
         first = min(one.judged_seconds for one in self.trials)
         reruns = len(self.example.trial_runs) - 1
         repeats = (
@@ -51,7 +51,10 @@ class Cause:
 
 @dataclass(frozen=True, slots=True)
 class Summary:
-    """What a hunt has found and tried. Reruns count in the faults, but not as trials."""
+    """The results of a hunt: its failures, and what it did and did not test.
+
+    Reruns of failed trials add to the fault counts, but not to the trial counts.
+    """
 
     seconds: float
     outcomes: Counter[Outcome]
@@ -72,7 +75,10 @@ class Summary:
 
     @property
     def outcome(self) -> Outcome:
-        """The most severe failure. Without one, `valid` if most trials passed, and otherwise `unknown`."""
+        """The hunt's overall outcome, which is that of its most severe failure.
+
+        If no trial failed, it is `valid` when most trials passed, and `unknown` otherwise.
+        """
         if self.failures:
             return most_severe(FAILED.intersection(self.outcomes))
         return "valid" if 2 * self.judged > self.outcomes.total() else "unknown"
@@ -93,7 +99,7 @@ class Summary:
 
     @property
     def coverage(self) -> Iterator[tuple[str, str]]:
-        """Yield a heading and a text for what was tried, and for what was not."""
+        """Yield (heading, text) pairs that list what the hunt tested and what it did not."""
         if self.outcomes:
             rate = 60 * self.faults.total() / max(self.seconds, 1.0)
             kinds = f": {_format_counts(self.faults)}" if self.faults else ""
@@ -166,7 +172,10 @@ def format_summary(summary: Summary, root: Path) -> Iterator[str]:
 
 
 def progress_line(record: NightRecord, number: int, position: int) -> str:
-    """Describe a run that was just judged. `position` 0 is the trial itself, and the others are reruns."""
+    """Return the progress line for a hunt's run that has just been checked.
+
+    `number` identifies the trial. `position` is 0 for its first run, and 1 or more for a rerun.
+    """
     entry = record.entries[number]
     run = entry.trial_runs[position]
     assert run.trial is not None
@@ -202,7 +211,8 @@ def _list_choices(entry: EntryRecord) -> Iterator[tuple[str, str]]:
 
 
 def _list_moments(entry: EntryRecord) -> list[str]:
-    """Return the trial's moment without its delay, if it has one."""
+    """Return the trial's `--moment` value without its "+seconds" delay, in a list that is empty if there is
+    none."""
     return [re.sub(r"^(\w+)\+[\d.]+", r"\1", moment) for moment in _list_option_values(entry, "moment")]
 
 
@@ -217,13 +227,13 @@ def _get_first_trial(entry: EntryRecord) -> TrialRecord:
 
 
 def _count_repeats(entry: EntryRecord) -> int:
-    """Count the reruns that show the cause of the trial's failure."""
+    """Count the reruns of a failed trial that failed with the same cause."""
     reruns = [run.trial for run in entry.trial_runs[1:] if run.trial is not None]
     return sum(_get_first_trial(entry).cause in trial.symptoms for trial in reruns)
 
 
 def _build_causes(trials: Mapping[str, Sequence[EntryRecord]]) -> list[Cause]:
-    """Return a cause for each group, the most frequent first."""
+    """Build a `Cause` from each name and its trials. Those with the most trials come first."""
     causes = [
         Cause(
             name,
@@ -237,7 +247,7 @@ def _build_causes(trials: Mapping[str, Sequence[EntryRecord]]) -> list[Cause]:
 
 
 def _find_others(cause: str, trials: Sequence[EntryRecord]) -> dict[str, list[str]]:
-    """Return the directories of the failed runs by symptom, except for the symptom `cause`."""
+    """Map each symptom of these trials, other than `cause`, to the directories of the runs that showed it."""
     others: defaultdict[str, list[str]] = defaultdict(list)
     for run in (run for entry in trials for run in entry.trial_runs if run.outcome in FAILED):
         for symptom in run.trial.symptoms if run.trial is not None else ():

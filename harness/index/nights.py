@@ -92,13 +92,15 @@ class Store:
     """The nights that have gained a run since the index was last updated."""
 
     def with_pages(self, names: Iterable[str]) -> Store:
-        """Return a copy in which these nights have a page too."""
+        """Return a copy with `names` added to the set of nights that have an HTML page."""
         return replace(self, pages=self.pages | frozenset(names))
 
 
 def read_store(root: Path, kept: Digests | None = None) -> Store:
-    """Return a snapshot of the store. If `kept` is given, append the digests of new runs to it. Raises
-    StoreError."""
+    """Scan the store, and return a snapshot of its runs and nights. Raises StoreError.
+
+    `kept` is the open runs.jsonl file. If it is given, summaries of newly found runs are appended to it.
+    """
     paths.check(root / FOLDER)
     there = frozenset(_list_run_directories(root))
     known = digests.read(root) if kept is None else kept.by_run
@@ -147,7 +149,7 @@ def _list_run_directories(root: Path) -> Iterator[str]:
 
 
 def _list_nights_with_pages(root: Path) -> frozenset[str]:
-    """Return the nights that have a page."""
+    """Return the names of the nights whose HTML page exists."""
     try:
         with os.scandir(root / FOLDER) as found:
             return frozenset(
@@ -160,7 +162,10 @@ def _list_nights_with_pages(root: Path) -> frozenset[str]:
 def _read_new_runs(
     root: Path, there: frozenset[str], known: dict[str, Digest]
 ) -> tuple[list[Digest], list[Unjudged]]:
-    """Read the runs that have no digest. Return the digests of those with a verdict, and the others."""
+    """Read the runs that are not in runs.jsonl yet.
+
+    Return two lists: summaries of the runs that have a verdict, and the runs that have none.
+    """
     new: list[Digest] = []
     unjudged: list[Unjudged] = []
     unread = sorted(there - known.keys(), key=lambda run: run.rpartition("/")[2])
@@ -243,7 +248,8 @@ def _make_night_finder(root: Path, known: Iterable[Digest]) -> Callable[[str], s
 
 
 def _last_noon_date(stamp: str) -> str:
-    """Return the date of the last noon before a timestamp."""
+    """Return the date of the most recent noon before `stamp`. An evening and the next morning get the same
+    date."""
     return (time_of(stamp) - timedelta(hours=12)).strftime("%Y%m%d")
 
 

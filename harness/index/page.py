@@ -26,10 +26,10 @@ _LATE = 10
 
 
 def page(view: View, *, within: bool, live: bool = False) -> str:
-    """Return the HTML of the night's page.
+    """Render a night's overview page as HTML.
 
-    `within`: the page is for the night's directory, and not the store's. `live`: the page polls its server
-    for updates.
+    Set `within` if the page goes into the night's own directory instead of the store's root, which changes
+    its relative links. With `live`, the page polls its server for updates.
     """
     word, tone, why = words.headline(view)
     root, up = view.store.root, "../../" if within else ""

@@ -103,7 +103,10 @@ class _Handler(SimpleHTTPRequestHandler):
         self.send_error(HTTPStatus.NOT_FOUND, "Only the store's pages and logs are served")
 
     def _resolve_file(self) -> Path | None:
-        """Return the requested page or log, which may not exist; None for any other request (rule 5)."""
+        """Return the path of the page or log that the request asks for. The file may not exist.
+
+        Return None if the request is for anything else, which must not be served.
+        """
         try:
             asked = Path(self.translate_path(self.path))
             if asked.is_dir():
@@ -117,7 +120,7 @@ class _Handler(SimpleHTTPRequestHandler):
         return file if is_public and paths.may_follow(file, self._pages.root) else None
 
     def _check_host(self) -> bool:
-        """Return whether the request names this machine as its host. If not, refuse it (rule 4)."""
+        """Return whether the request's Host header names this machine. If it does not, respond with 403."""
         if self.headers.get("Host", "").partition(":")[0] in _HERE:
             return True
         self.send_error(HTTPStatus.FORBIDDEN, f"The host name must be {' or '.join(_HERE)}")
@@ -142,7 +145,10 @@ class _Handler(SimpleHTTPRequestHandler):
             self.send_error(HTTPStatus.INTERNAL_SERVER_ERROR, explain=str(error))
 
     def _is_unfinished_report(self, file: Path) -> bool:
-        """Return whether the file is an unwritten report that can be made from files of the store."""
+        """Return whether `file` is a run's report.html that does not exist yet and can be rendered on demand.
+
+        It cannot if the run's directory has an untrusted symbolic link that points outside the store.
+        """
         if file.name != REPORT or file.exists() or not (file.parent / "test.json").is_file():
             return False
         return all(paths.may_follow(part, self._pages.root) for part in file.parent.iterdir())

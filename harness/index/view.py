@@ -26,7 +26,7 @@ SCENARIO = "scenario.json"
 
 @dataclass(frozen=True, slots=True)
 class View:
-    """The data about one night, in the context of the nights before it."""
+    """Everything that a night's overview page shows: its runs, its bugs, and trends from earlier nights."""
 
     store: Store
     nights: Sequence[Night]
@@ -94,9 +94,10 @@ class Step(NamedTuple):
 
 
 def next_step(root: Path, bug: Bug) -> Step | None:
-    """Return the best command for a bug: its regression test, or else shrinking it, or else a rerun.
+    """Return the most useful command for investigating a bug, or None if all its runs were deleted.
 
-    Return None if all its runs were deleted.
+    In order of preference, the command runs the bug's regression test, shrinks its scenario, or repeats its
+    run.
     """
     there = [root / run.run for run in [*bug.runs, bug.last] if (root / run.run).is_dir()]
     for name, title, words in (
@@ -120,7 +121,11 @@ def next_step(root: Path, bug: Bug) -> Step | None:
 
 
 def _may_need_trust(folder: Path) -> bool:
-    """Return whether the run names a command or a setting. The exact check would import its adapter."""
+    """Return whether commands on this stored run may need `--trust`, because it has a custom program or
+    settings.
+
+    This is a guess: an exact answer would require importing the run's adapter.
+    """
     try:
         test = store.read_test(folder)
     except (StoreError, FileNotFoundError):

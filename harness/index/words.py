@@ -45,7 +45,8 @@ NOTHING_TESTED = "Nothing was tested"
 
 
 def headline(view: View) -> tuple[str, Tone, str]:
-    """Return the night's headline, its tone, and a sentence on the outcomes of its runs."""
+    """Return the night's headline, the tone that selects its colour, and a sentence that counts the runs'
+    outcomes."""
     runs, bugs = view.runs, view.bugs
     if not runs and view.planned is not None and not _has_unfinished_entries(view.planned):
         return NOTHING_TESTED, "doubt", "No run has come to a verdict."
@@ -160,8 +161,8 @@ def _describe_unseen(bugs: Sequence[Bug]) -> str:
 
 
 def story(bug: Bug) -> str:
-    """Return sentences on when and in which version a bug appeared and how often it shows, or on its
-    absence."""
+    """Describe a bug's history in a sentence or two, such as "Present since 2026-03-04 22:00, in 3 of 8 runs
+    ..."."""
     often = often_text(bug.seen, bug.tried)
     match bug.status:
         case "new" | "back":
@@ -248,8 +249,10 @@ def mark(outcome: Outcome) -> str:
 
 
 def cell_text(cell: Cell) -> str:
-    """Return a cell's notes: how many of the night's runs had its outcome, and how many recent runs
-    failed."""
+    """Return the note in a cell of the workload-by-nemesis table.
+
+    It says how many of the night's runs had the cell's outcome, and how many recent runs failed.
+    """
     parts = []
     if len(cell.runs) > 1:
         failed = sum(run.outcome == cell.outcome for run in cell.runs)
@@ -303,7 +306,8 @@ def trend_text(line: Line) -> str:
 
 
 def change_text(line: Line) -> str:
-    """Compare a night's value with the earlier ones: "12 ms, 2.1 ms at most in the 10 nights before"."""
+    """Compare a metric's latest value with earlier nights, as in "12 ms, 2.1 ms at most in the 10 nights
+    before"."""
     before = f"{len(line.before)} nights before"
     most = max(line.before) if line.last is not None and line.last > max(line.before) else min(line.before)
     bound = "at most" if most == max(line.before) else "at least"

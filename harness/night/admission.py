@@ -29,10 +29,15 @@ MEMORY_RESERVE_BYTES = 2 << 30
 
 
 class SharedMachine:
-    """This machine, for the trials of a hunt. Implements `harness.night.process.Machines`."""
+    """The local machine as a pool of workers for a hunt. It runs more trials at once while it has spare
+    capacity.
+
+    Implements `harness.night.process.Machines`.
+    """
 
     def __init__(self, workloads: Sequence[str], jobs: int | None = None) -> None:
-        """`jobs`: a fixed number of trials at a time, whatever the load."""
+        """Create the pool. If `jobs` is given, always run that many trials at once, regardless of the
+        load."""
         self._workloads = workloads
         self._is_fixed = jobs is not None
         self._least = ThisMachine(jobs).count_slots()

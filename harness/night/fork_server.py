@@ -33,10 +33,11 @@ _MESSAGE_BYTES_MAX = 4096
 
 
 class ForkServer:
-    """The scheduler's handle on the server. The server loads the given parts of a run."""
+    """A handle on the fork server: a process that imports a system, a world and workloads once, and then
+    forks workers."""
 
     def __init__(self, system: str, world: str, workloads: Sequence[str]) -> None:
-        """Raises OSError."""
+        """Start the server process. Raises OSError."""
         self._socket, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         with theirs:
             self._process = subprocess.Popen(
@@ -79,7 +80,7 @@ class ForkServer:
         return process
 
     def close(self) -> None:
-        """End the server. Its workers go on."""
+        """Stop the server process. Workers that it has forked keep running."""
         self._socket.close()
         self._process.kill()
         self._process.wait()
@@ -107,7 +108,10 @@ class ForkedProcess:
 
 
 def _receive_number(status: socket.socket) -> int | None:
-    """Return the monitor's next message, or None if the monitor has died."""
+    """Read the next number, a worker's process id or exit code, from the process that monitors the worker.
+
+    Return None if that process has died.
+    """
     with suppress(ConnectionError):
         if message := status.recv(_MESSAGE_BYTES_MAX):
             return msgspec.json.decode(message, type=int)
@@ -137,7 +141,11 @@ def _serve(system: str, world: str, *workloads: str) -> None:
 
 
 def _preload(system: str, world: str, workloads: Sequence[str]) -> None:
-    """Do once what every worker would do. A user's module is left alone, because it may start threads."""
+    """Import the built-in system, world and workloads, and initialize Numba, so that forked workers start
+    quickly.
+
+    Users' modules are not imported, because they may start threads, which makes forking unsafe.
+    """
     from numba.core.registry import cpu_target
 
     from splitbrain.harness import assembly, registry

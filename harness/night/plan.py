@@ -100,7 +100,7 @@ class PlanError(Exception):
 
 @dataclass(frozen=True)
 class PlannedHunt:
-    """One combination of a [[hunts]] table."""
+    """One hunt of a night's plan. A [[hunts]] table gives one for each combination of its values."""
 
     number: int
     """The table's place in the file, from 1."""
@@ -288,15 +288,16 @@ def _list_hunts(tables: Any, given: Sequence[str]) -> list[PlannedHunt]:
 
 
 def _names_simulator(table: dict[str, Any]) -> bool:
-    """Return whether the simulator is among the table's worlds. The command line may override them."""
+    """Return whether the `world` key of a plan's table includes the simulator. `--world` is not
+    considered."""
     return [f"--world={SIMULATED_WORLD}"] in _to_arguments("world", table.get("world", ""))
 
 
 def _list_survey_entries(given: Sequence[str], seed: int) -> Iterator[EntryRecord]:
-    """Yield an entry for each row of the survey that has the `given` options.
+    """Yield a plan entry for each test whose expected result an adapter declares.
 
-    A row's result is known only for its own options, so `given` selects rows and does not change
-    them.
+    `given` has the command line's options. They filter the tests and do not override their options, because
+    an expected result holds only for its own options.
     """
     for system, known in registry.known(()):
         words = [f"--system={system}", f"--world={REAL_WORLD}", *shlex.split(known.run)]
@@ -308,7 +309,11 @@ def _list_survey_entries(given: Sequence[str], seed: int) -> Iterator[EntryRecor
 
 
 def _to_arguments(key: str, item: Any) -> list[list[str]]:
-    """Return the command-line words for each alternative value of a key."""
+    """Convert a key of a plan's table to a list of alternatives, each a list of command-line arguments.
+
+    For example, `nodes = [3, 5]` gives `[["--nodes=3"], ["--nodes=5"]]`. The values of `setting` all apply
+    together.
+    """
     items = item if isinstance(item, list) else [item]
     if not items or any(isinstance(one, dict | list) for one in items):
         raise PlanError(f"{key}: must be a value or a non-empty list, not {item!r}")
@@ -317,7 +322,11 @@ def _to_arguments(key: str, item: Any) -> list[list[str]]:
 
 
 def entry_of(options: Options, workload: str, seed: int, seeds: int = 1) -> EntryRecord:
-    """Return the entry for one run: planned, or skipped if it cannot be done. Raises PlanError."""
+    """Build the plan entry for one run. Raises PlanError.
+
+    The entry is marked as skipped if the system promises nothing for the workload, or the world cannot run
+    the nemesis.
+    """
     from splitbrain.harness import assembly
     from splitbrain.nemesis import NemesisError
 

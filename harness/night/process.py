@@ -64,7 +64,7 @@ class Machines(Protocol):
 
 
 class ThisMachine:
-    """This machine, with a fixed number of entries at a time. Implements `Machines`."""
+    """The local machine as a pool that runs a fixed number of plan entries at once. Implements `Machines`."""
 
     def __init__(self, jobs: int | None = None) -> None:
         """Allow `jobs` entries at a time; by default one for each core, if there is enough memory."""

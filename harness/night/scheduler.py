@@ -57,7 +57,10 @@ _FAILED_ON_REAL_PROCESSES = "failed on real processes"
 
 
 class Scheduler:
-    """The scheduler of one night. It closes the writer when the night ends."""
+    """The scheduler that runs a night's plan entries in worker processes.
+
+    It saves their results through a `RecordWriter`, which it closes when the night ends.
+    """
 
     OUT_OF_TIME = "the night's time budget ran out"
 
@@ -70,8 +73,11 @@ class Scheduler:
         drawn: Iterator[EntryRecord] | None = None,
         on_change: Callable[[int], None] = lambda number: None,
     ) -> None:
-        """Prepare the night. `drawn` yields a hunt's trials, and `on_change` gets the number of each updated
-        entry."""
+        """Prepare to run the night in `writer`.
+
+        For a hunt, `drawn` supplies the random trials. `on_change` is called with an entry's index whenever
+        that entry changes.
+        """
         self._drawn = drawn
         self._on_change = on_change
         self.record = writer.record
@@ -139,7 +145,8 @@ class Scheduler:
         self._is_saved = True
 
     def _save_change(self, entry: EntryRecord) -> None:
-        """Save the record. A hunt may put that off, unless the entry has failed (rule 3)."""
+        """Save night.json after an entry has changed. A hunt saves only periodically, or when the entry has
+        failed."""
         self.record.spent_seconds = round(self._spent_seconds(), 1)
         self._is_saved = False
         if self.record.hunt is None or entry.failures or time.monotonic() >= self._next_save:
@@ -199,7 +206,10 @@ class Scheduler:
         ]
 
     def _draw_trial(self) -> list[int]:
-        """Add a trial that fits in the remaining time, and return its number. Stop drawing if none fits."""
+        """Draw random trials until one fits in the remaining time, and append it to the hunt's entries.
+
+        Return a list with its index. If none fits, return an empty list, and draw no more in this hunt.
+        """
         for entry in itertools.islice(self._drawn or (), _DRAWS_MAX):
             demand = _Requirements.of(entry, self._root)
             if demand.seconds <= self.remaining_seconds():
@@ -223,8 +233,11 @@ class Scheduler:
         return min(possible, key=rank, default=None)
 
     def _prioritize_simulation(self, over: EntryRecord) -> None:
-        """If the entry failed on real processes, move the matching simulated entries to the front (rule
-        2)."""
+        """After an entry fails on real processes, schedule the simulated entries for its system and workload
+        next.
+
+        A failure in the simulator is more useful, because it can be shrunk.
+        """
         if over.world == SIMULATED_WORLD or over.outcome not in ("invalid", "crashed", "no liveness"):
             return
         for entry in self.record.entries:
@@ -249,8 +262,10 @@ class Scheduler:
             self._save()
 
     def _receive_updates(self) -> Iterator[tuple[int, Worker | None]]:
-        """Wait for updates, and put them into the record. Yield each entry's number and worker; None if it
-        has exited."""
+        """Wait for messages from the workers, and update their entries in memory.
+
+        Yield (entry index, worker) for each message, or (entry index, None) if the worker has exited.
+        """
         for key, _ in self._selector.select(None if self.record.hunt is None else _POLL_SECONDS):
             number: int = key.data
             worker = self._workers[number]

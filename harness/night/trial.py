@@ -20,7 +20,10 @@ _RECORDS = ("test.json", "verdicts.json")
 
 
 def observe(directory: Path, results: Results, events: Mapping[str, str]) -> TrialRecord:
-    """Return the statistics of a checked run. `events`: texts to look for in the logs, by name."""
+    """Collect the symptoms, fault counts and log events of a hunt's finished run.
+
+    `events` maps each event's name to the text to search for in the nodes' logs.
+    """
     faults: Counter[str] = Counter()
     aimed = 0
     for fault in effective_faults(History.read(directory / "history.jsonl")):

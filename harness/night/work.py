@@ -56,7 +56,7 @@ RERUNS = 3
 
 
 class Trial(msgspec.Struct, kw_only=True):
-    """The part of a hunt's state that a trial needs."""
+    """The information about a hunt that a worker needs to run one of its trials."""
 
     known_causes: list[str]
     """The symptoms of the trials that had failed when this one began."""
@@ -80,7 +80,7 @@ class Job(msgspec.Struct, kw_only=True):
 
 
 class Work:
-    """The execution of one entry. It passes the entry to `send_update` after each change."""
+    """A worker's execution of one entry of a night's plan. It reports each change through `send_update`."""
 
     def __init__(self, job: Job, send_update: Callable[[EntryRecord], None]) -> None:
         self.entry = job.entry
@@ -115,7 +115,8 @@ class Work:
         self._send_update(entry)
 
     def _mark_interrupted(self, reason: str) -> None:
-        """Mark the entry as interrupted, so that a resumed night repeats it, unless it has an outcome."""
+        """Mark the entry as interrupted, so that `--resume` runs it again. Do nothing if it already has an
+        outcome."""
         if self.entry.outcome is None:
             self.entry.state, self.entry.reason = "interrupted", reason
 
@@ -129,7 +130,10 @@ class Work:
         return resolve.record(self._options, self.entry.workload, self.entry.nemesis)
 
     def _run_once(self, test_record: TestRecord, failed: sweep.SeedRun | None = None) -> RunRecord:
-        """Do one run, and record it. `failed` is the swept run that it repeats, if that failed."""
+        """Run the test once, and add the result to the entry.
+
+        If this run repeats a seed that failed in a simulator sweep, `failed` is that earlier result.
+        """
         entry, done, began = self.entry, RunRecord(seed=test_record.seed), time.monotonic()
 
         def on_begin(directory: Path) -> None:
@@ -227,7 +231,10 @@ class Work:
         return None
 
     def _store_failure(self, test_record: TestRecord, failed: sweep.SeedRun) -> None:
-        """Store a swept run that its rerun did not repeat, and list it before the rerun."""
+        """Save a sweep's failed run in the store, because rerunning its seed gave a different outcome.
+
+        The failed run is inserted before the rerun in the entry's list of runs.
+        """
         entry, result = self.entry, failed.result
         run = RunRecord(seed=result.seed, outcome=result.outcome, seconds=round(result.seconds, 3))
         entry.runs.insert(-1, run)
@@ -239,7 +246,8 @@ class Work:
         store_run(directory, test_record, failed)
 
     def _shrink(self, folder: Path) -> None:
-        """Shrink the failure, and write the smallest scenario beside its report."""
+        """Shrink the failed run's scenario, and write the smallest one that still fails into the run's
+        directory."""
         smallest = scenario.read(folder / "scenario.json")
         deadline = min(self._deadline, time.monotonic() + SHRINK_SECONDS)
 

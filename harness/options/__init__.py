@@ -61,7 +61,7 @@ def _unchanged(value: Any) -> Any:
 
 @dataclass(frozen=True, slots=True)
 class Option:
-    """One row of the table."""
+    """The definition of one command-line option: its name, help text, parser and default."""
 
     name: str
     """The flag without its dashes, and the key in a night's plan."""
@@ -89,7 +89,8 @@ class Option:
 
     @property
     def destination(self) -> str:
-        """The attribute in `Options`. Its prefix avoids the options of other pytest plugins."""
+        """The name of the attribute that holds the parsed value. It has a prefix, to avoid clashes with other
+        pytest plugins."""
         return _destination(self.name)
 
     def default_for(self, command: Command) -> Any:
@@ -331,7 +332,7 @@ TABLE: Sequence[Option] = (
 
 
 def options_for(command: Command) -> list[Option]:
-    """Return the rows that `command` accepts."""
+    """Return the definitions of the options that `command` accepts."""
     return [option for option in TABLE if command in option.commands]
 
 
@@ -364,7 +365,8 @@ def add_options(
 
 
 def add_limit_option(add: Callable[..., Any]) -> None:
-    """Declare `--limit`. It is not in the table, because it holds for the process and describes no run."""
+    """Declare the `--limit` option. It is separate from `TABLE` because it configures the process, not a
+    run."""
     add("--limit", dest=_LIMIT, action="append", default=[], metavar="NAME=VALUE", help=OPTION_HELP)
 
 

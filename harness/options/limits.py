@@ -16,10 +16,11 @@ def check_nodes(nodes: int, world: str, place: str) -> None:
 
 
 def check_schedule(seconds: float, interval: float | None, place: str) -> None:
-    """Raise LimitExceeded for too long a schedule of faults.
+    """Raise LimitExceeded if a run of `seconds` with a fault every `interval` seconds would have too many
+    faults.
 
-    A nemesis draws its whole schedule before the run: a fault per interval, and at most one step a second
-    besides.
+    The limit exists because the nemesis builds its whole schedule before the run. The schedule has one fault
+    per interval, plus at most one other step per second.
     """
     steps = seconds / min(interval or 1.0, 1.0)
     if not math.isfinite(steps) or steps > limits.SCHEDULE.value:

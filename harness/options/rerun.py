@@ -27,7 +27,8 @@ def command(spec: Spec, prefix: Sequence[str] | None = None) -> list[str]:
 
 
 def words(spec: Spec) -> list[str]:
-    """Return the options that describe the run: its workload, its nemesis, and whatever is not a default."""
+    """Return the command-line options that reproduce the run: `--workload`, `--nemesis`, and all non-default
+    values."""
     from splitbrain.harness.assembly import find_workload
 
     nodes, defaults = len(spec.nodes) // spec.datacenters, find_workload(spec.workload)
@@ -65,9 +66,10 @@ def isolated_pytest_arguments() -> list[str]:
 
 
 def recover_pytest_command(arguments: Sequence[str], *, load_plugin: bool) -> list[str]:
-    """Return the command that started pytest with `arguments`, without the options of a run.
+    """Reconstruct the pytest command line from pytest's `arguments`, leaving out splitbrain's own options.
 
-    With `load_plugin`, the command loads the plugin early enough for pytest to accept those options.
+    With `load_plugin`, add `-p splitbrain.harness.plugin`, so that pytest accepts those options if they are
+    appended.
     """
     ours = isolated_pytest_arguments()
     if list(arguments[: len(ours)]) == ours:
@@ -77,7 +79,7 @@ def recover_pytest_command(arguments: Sequence[str], *, load_plugin: bool) -> li
 
 
 def program() -> list[str]:
-    """Return the words that start `splitbrain test` from the current directory."""
+    """Return the argv prefix that invokes `splitbrain test` from the current directory."""
     return [*_find_script("splitbrain", "splitbrain.harness.cli"), "test"]
 
 

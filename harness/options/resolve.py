@@ -31,9 +31,10 @@ if TYPE_CHECKING:
 
 
 def choose_world(options: Options) -> str | None:
-    """Set the world if the options name none: the world that another option implies, or else the real one.
+    """Choose a world and store it in `options`, unless `--world` was given.
 
-    If this machine lacks the real world, chooses the simulator and returns the reason.
+    An option such as `--hosts` implies its world. Otherwise prefer real processes, and fall back to the
+    simulator if this machine cannot run them. Return the reason for that fallback, or None.
     """
     if value(options, "world") is not None:
         return None
@@ -86,9 +87,10 @@ def is_adopting(options: Options) -> bool:
 
 
 def nodes(options: Options) -> list[str]:
-    """Return the nodes' names, one datacenter after the other. By default each place is one node.
+    """Return the names of the run's nodes, ordered by datacenter.
 
-    Raises SetupError if the places cannot be divided evenly among the datacenters.
+    Without `--nodes`, there is one node for each host or container that the options list. Raises SetupError
+    if those cannot be divided evenly among the datacenters.
     """
     from splitbrain.harness.store.spec import node_names
     from splitbrain.harness.worlds import SetupError
@@ -106,7 +108,8 @@ def nodes(options: Options) -> list[str]:
 
 
 def fields(options: Options) -> dict[str, Any]:
-    """Return the fields of `Spec` that the options set, without the defaults that depend on the workload."""
+    """Convert the parsed options to keyword arguments for `Spec`. Defaults that depend on the workload are
+    left out."""
     given = {
         option.field: option.to_field(parsed)
         for option in TABLE
@@ -117,7 +120,8 @@ def fields(options: Options) -> dict[str, Any]:
 
 
 def spec(options: Options, workload: str, nemesis: str) -> Spec:
-    """Return the run of one workload under one nemesis. Raises `registry.UnknownName`."""
+    """Build the `Spec` of one run from the options, a workload and a nemesis. Raises
+    `registry.UnknownName`."""
     from splitbrain.harness import assembly
     from splitbrain.harness.store.spec import Spec
 
@@ -134,7 +138,8 @@ def spec(options: Options, workload: str, nemesis: str) -> Spec:
 
 
 def record(options: Options, workload: str, nemesis: str) -> TestRecord:
-    """Return the record of a run that starts now: its `spec`, and what its nodes can do.
+    """Build the `TestRecord` of a run that starts now. It adds the start time and the hosts' capabilities to
+    the `Spec`.
 
     Raises WrongOption if the hosts have to be asked for their capabilities and do not respond.
     """

@@ -14,7 +14,8 @@ _USUAL_TIME_LIMIT_SECONDS = 60.0
 
 
 def check(options: Options) -> None:
-    """Raise WrongOption if the options are invalid for every workload. The world must have been chosen."""
+    """Raise WrongOption if the options are invalid, whichever workload is run. Call `resolve.choose_world`
+    first."""
     from splitbrain.harness import registry
     from splitbrain.harness.worlds import SetupError
 
@@ -34,7 +35,8 @@ def check(options: Options) -> None:
 
 
 def check_night(options: Options) -> None:
-    """Raise WrongOption for an option of a night without `--nightly`, or of a single run with it."""
+    """Raise WrongOption if `--plan` or `--budget` is given without `--nightly`, or `--stop-on-violation` with
+    it."""
     if value(options, "nightly"):
         if value(options, "stop-on-violation"):
             raise WrongOption("--stop-on-violation: a night runs unattended; leave it out, or --nightly")
@@ -45,9 +47,10 @@ def check_night(options: Options) -> None:
 
 
 def explain_unused_interval(options: Options) -> str | None:
-    """Return a message if `--interval` or `--fault-duration` is given and there are no faults.
+    """Return a message if `--interval` or `--fault-duration` is given for a run without faults, or else None.
 
-    `check` accepts that, because a night applies one interval to all its nemeses, including `none`.
+    This is not an error in `check`, because a nightly plan applies one interval to all its nemeses, including
+    `none`.
     """
     for name in ("interval", "fault-duration"):
         if value(options, name) is not None and _list_nemeses(options) == {"none"}:
@@ -77,7 +80,8 @@ def _list_nemeses(options: Options) -> set[str]:
 
 
 def _check_faults(options: Options) -> None:
-    """Reject options that need another nemesis."""
+    """Raise WrongOption if an option about faults, such as `--moment`, conflicts with `--nemesis` or
+    `--interval`."""
     nemeses = _list_nemeses(options)
     if value(options, "moment") and nemeses == {"none"}:
         raise WrongOption("--moment: it sets the timing of faults, so it needs a --nemesis")
@@ -107,7 +111,7 @@ def _check_settings(options: Options) -> None:
 
 
 def _check_bug(options: Options) -> None:
-    """Reject a bug that the system cannot have."""
+    """Raise WrongOption if `--bug` names a bug that cannot be injected into the selected system."""
     from splitbrain.harness import registry
     from splitbrain.harness.systems import unknown_bug
 
@@ -145,7 +149,11 @@ def _check_datacenters(options: Options) -> None:
 
 
 def _check_world(options: Options) -> None:
-    """Reject another world's options, more nodes than places, and a system that cannot run in the world."""
+    """Raise WrongOption if the options do not suit the selected world.
+
+    That is so if an option belongs to another world, if `--nodes` exceeds the listed hosts or containers, or
+    if the system cannot run in the world.
+    """
     from splitbrain.harness import registry
     from splitbrain.harness.worlds import Configurable
 

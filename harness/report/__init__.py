@@ -188,7 +188,11 @@ def _build_history_content(run: Run, data: dict[str, Any]) -> dict[str, Any]:
 
 
 def _encode_times(operations: series.Operations) -> dict[str, dict[str, str]]:
-    """Encode start times as deltas, and durations, in whole microseconds. Small numbers compress well."""
+    """Encode the operations' times for the page, in whole microseconds.
+
+    `since` is the time since the previous operation's start, and `took` is the duration. Such small numbers
+    compress better than absolute times.
+    """
     import numpy as np
 
     start, end = (np.rint(times * 1e6).astype(np.int64) for times in (operations.start, operations.end))

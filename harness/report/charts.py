@@ -249,7 +249,10 @@ class _Charts:
         return plot
 
     def draw_membership(self, bands: Sequence[series.StatusInterval], nodes: Sequence[str]) -> Figure:
-        """Draw each member's status, with one line per observer. A large cluster gets one line per member."""
+        """Draw a timeline of each member's status, with one line for each node that observes it.
+
+        In a large cluster, the observers are merged into one line per member.
+        """
         single = len(nodes) > series.OBSERVERS_MAX
         pairs = {(band.target, band.observer) for band in bands}
         order = {node: place for place, node in enumerate(nodes)}

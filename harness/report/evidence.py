@@ -40,7 +40,7 @@ _MARKS = {
 
 @dataclass(frozen=True, slots=True)
 class Bar:
-    """One operation: position and size in pixels."""
+    """The position and size, in pixels, of the bar that represents one operation in a diagram."""
 
     x: float
     y: float
@@ -85,7 +85,8 @@ class Diagram:
 
 
 def lay_out(history: History, evidence: Evidence, faults: Sequence[LabelledFault] = ()) -> Diagram | None:
-    """Lay out the evidence's operations. Return None if it names no client operation of the history."""
+    """Compute a timeline diagram of the operations in the evidence. Return None if it has no client
+    operations."""
     all_places = operation_indices(history, evidence)
     if not all_places:
         return None
@@ -203,10 +204,10 @@ def _bar_label(history: History, place: int, evidence: Evidence, culprit: bool) 
 
 
 def _find_culprit(evidence: Evidence, named: list[int], invoke: NDArray[np.int64]) -> int | None:
-    """Return the index of the operation to highlight, if there is one.
+    """Return the index of the operation to highlight as the anomaly, or None.
 
-    This is the operation that the evidence accuses. Otherwise, if the checker describes each operation in
-    order of invocation, it is the one that the summary mentions first.
+    That is `evidence.accused`, if it is set. Otherwise it is the operation that `evidence.summary` mentions
+    first, found by searching for the descriptions in `evidence.details["operations"]`.
     """
     if evidence.accused is not None:
         return next((place for place in named if invoke[place] == evidence.accused), None)

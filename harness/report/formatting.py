@@ -58,7 +58,8 @@ _NOT_JUDGED = "The run ended before it was judged. The history up to then is sho
 
 
 def headline(results: Results | None) -> tuple[str, Tone, str]:
-    """Return the report's headline, its tone, and a sentence of explanation that omits the evidence."""
+    """Return the report's headline, the tone that selects its colour, and one sentence that explains the
+    outcome."""
     if results is None:
         return "Unfinished", "doubt", _NOT_JUDGED
     words, tone = _HEADLINES[results.outcome]
@@ -106,8 +107,10 @@ def model_text(name: str) -> str:
 
 
 def models_texts(results: Results | None) -> Iterator[str]:
-    """Yield a paragraph for each promised consistency model that held, and which stronger models also
-    held."""
+    """Yield a paragraph for each passing verdict that checked consistency models.
+
+    It lists the promised models, the others that also held, and those that did not.
+    """
     for verdict in results.verdicts if results is not None else ():
         models = verdict.models
         if models is None or verdict.valid not in ("valid", "allowed"):
@@ -186,7 +189,11 @@ def operation_text(invoke: Op, complete: Op | None, outcome: int) -> str:
 
 
 def _transaction_text(value: Any, known: bool) -> str | None:
-    """Format a list of micro-operations; None for any other value. `known` means that the reads completed."""
+    """Format a transaction as, for example, "r x [1 2], append y 3". Return None if `value` is not a
+    transaction.
+
+    `known` says whether the reads' results are known. If not, they are shown as "…".
+    """
     if not isinstance(value, list) or not value:
         return None
     parts = []

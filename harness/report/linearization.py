@@ -64,7 +64,8 @@ class _RecordedLinearization(msgspec.Struct):
 
 @dataclass(frozen=True, slots=True)
 class Step:
-    """A linearization point: its numbered dot, and the resulting state in the lane above."""
+    """One linearization point in the diagram. It is drawn as a numbered dot, with the resulting state above
+    it."""
 
     number: int
     x: float
@@ -199,7 +200,11 @@ class _Layout:
                     yield round(time), x[moment]
 
     def _select_operations(self) -> list[int]:
-        """Return the operations to draw, which are those nearest to the stuck one, in order of invocation."""
+        """Return the indices of the operations to draw, in order of invocation.
+
+        If there are more than OPERATIONS_MAX, keep those closest in time to the operation that could not be
+        linearized.
+        """
         indices = range(len(self.operations))
         if len(indices) <= OPERATIONS_MAX:
             return sorted(indices, key=lambda at: self.moments[at][0])
@@ -217,8 +222,11 @@ class _Layout:
     def _place_events(
         self, labels: dict[int, str]
     ) -> tuple[dict[_Moment, float], dict[int, float], list[AxisBreak], float]:
-        """Return the x of each start and end, the x of each step, the breaks in the axis, and the total
-        width."""
+        """Compute the diagram's horizontal layout.
+
+        Return the x coordinates of the operations' starts and ends, those of the linearization points, the
+        breaks in the time axis, and the total width.
+        """
         owner = {moment: at for at in self.shown for moment in self.moments[at] if moment is not None}
         moments = sorted(owner)
         waiting = [at for at in self.order if at in labels]
@@ -257,7 +265,8 @@ class _Layout:
         return self.moments[at][1] is not None
 
     def _seconds_between(self, one: _Moment | None, other: _Moment, owner: dict[_Moment, int]) -> float:
-        """Return the seconds between two adjacent starts or ends, or 0 if a time is unknown."""
+        """Return the seconds between two consecutive events, each an operation's start or end. Return 0 if a
+        time is unknown."""
         if one is None:
             return 0.0
         before, after = (self._time_of(moment, owner[moment]) for moment in (one, other))
@@ -300,7 +309,8 @@ class _Layout:
 
 
 def _format_states(states: list[Any], steps: int) -> list[str]:
-    """Format the initial state and the state after each step. Return `[]` if their number is wrong."""
+    """Format the initial state and the state after each step. Return `[]` unless there are `steps + 1`
+    states."""
     texts = [value_text(state, 400) for state in states]
     if len(texts) == steps:
         texts.insert(0, "unknown")

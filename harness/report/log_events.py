@@ -43,7 +43,8 @@ def _kill_steps(history: History) -> Iterator[Step]:
 
 
 def _match_event(event: str, line: str) -> re.Match[str] | None:
-    """Match the line against every system's pattern for one field of `LogPatterns`."""
+    """Match a log line against each known system's pattern for `event`, which is a field name of
+    `LogPatterns`."""
     for patterns in _PATTERNS:
         pattern: re.Pattern[str] | None = getattr(patterns, event)
         if pattern is not None and (found := pattern.search(line)):

@@ -61,9 +61,10 @@ class Log:
 
 
 def read(path: Path, node: str, logs: int, began: datetime | None, seconds: float) -> Log:
-    """Read one node's log, within its share of the budget. `logs` is the number of logs that share it.
+    """Read one node's log for the report. If it is too long, keep only its head and tail.
 
-    `began` is the run's start, with a time zone, and `seconds` is its length.
+    `logs` is the number of logs in the report, which share `BUDGET_BYTES` equally. `began` is the run's
+    start, with a time zone, and `seconds` is the run's length.
     """
     relative = f"nodes/{node}/log"
     keep = min(NODE_BYTES_MAX, BUDGET_BYTES // max(logs, 1))

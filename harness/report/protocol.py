@@ -112,8 +112,11 @@ def _fault_end(fault: LabelledFault, history: History | None) -> float:
 
 
 def _violation_time(steps: Sequence[Step], results: Results | None, history: History | None) -> float | None:
-    """Return the time of the violation: the last step if it stopped the run, or the accused operation's
-    end."""
+    """Return the time at which the violation happened, in seconds, or None if there was none.
+
+    If the violation stopped the run, that is the time of the last protocol step. Otherwise it is when the
+    offending operation completed.
+    """
     if results is None:
         return None
     if any(problem.kind == "violation" for problem in results.problems):

@@ -134,7 +134,11 @@ def operation_columns(history: History, test: TestRecord | None, nodes: Sequence
 def _assign_rows(
     history: History, test: TestRecord | None, nodes: Sequence[str]
 ) -> tuple[NDArray[np.uint16], list[str]]:
-    """Return each operation's row, and each row's node. Rows are per thread, or per node above ROWS_MAX."""
+    """Assign the operations to rows of the timeline chart. Return each operation's row, and each row's node
+    name.
+
+    There is one row per client thread. If that would exceed ROWS_MAX, there is one row per node.
+    """
     columns = history.operations
     order = {node: place for place, node in enumerate(nodes)}
     place = np.array([order.get(history.ops[i].node or "", len(order)) for i in columns.invoke.tolist()], int)
@@ -153,9 +157,10 @@ def _assign_rows(
 def fault_intervals(
     history: History, marks: Sequence[MarkRecord], nodes: Sequence[str]
 ) -> list[FaultInterval]:
-    """Return the intervals of all faults, sorted by start.
+    """Return the interval during which each fault was active, sorted by start.
 
-    A fault lasts from when it took effect until its mark's next `stop` or `start` completes, or the run ends.
+    A fault begins when it takes effect. It ends when the next operation that stops or starts the same type of
+    fault completes, or else with the run.
     """
     found: list[FaultInterval] = []
     for number, mark in enumerate(marks):
@@ -234,10 +239,11 @@ def latency_table(history: History) -> list[Latencies]:
 
 
 def membership_intervals(history: History, nodes: Sequence[str]) -> list[StatusInterval]:
-    """Return the intervals of each observer's view of each member, from the `members` operations.
+    """Return the intervals during which one node saw another with a given status, such as alive or failed.
 
-    A status lasts until the observer's next sample. After a failed sample, it is unknown until the next one.
-    In a cluster of more than OBSERVERS_MAX nodes, only each member's worst status is returned.
+    The statuses come from the history's `members` operations. Each lasts until the observing node's next such
+    operation, and is unknown after one that failed. With more than OBSERVERS_MAX nodes, only the worst status
+    reported for each member is returned.
     """
     if "members" not in history.fs:
         return []
@@ -290,7 +296,7 @@ def datacenter_intervals(history: History) -> list[StatusInterval]:
 
 
 def _merge_worst_status(bands: list[StatusInterval]) -> list[StatusInterval]:
-    """Merge the observers' bands into one row per target, with the worst status that any other node
+    """Merge all observers' intervals into one timeline per member, with the worst status that another node
     reported."""
     changes: dict[str, dict[float, list[tuple[str, int]]]] = {}
     for band in bands:

@@ -50,7 +50,11 @@ def label_faults(faults: Iterable[FaultInterval], marks: Sequence[MarkRecord]) -
 def lay_out_shades(
     events: Iterable[tuple[int, float]], width: float, faults: Iterable[LabelledFault]
 ) -> list[Shade]:
-    """Return the bands of the faults that overlap the diagram. `events` has the time and x of each event."""
+    """Return the shaded bands that show faults in a diagram. Faults outside the diagram are left out.
+
+    `events` has the (time, x coordinate) of each event in the diagram, and is used to convert times to
+    pixels.
+    """
     ordered = sorted(events)
     times = [time for time, _ in ordered]
 

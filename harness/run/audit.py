@@ -43,7 +43,7 @@ _RETRY_SECONDS = 0.02
 
 
 class Audit:
-    """The audit of one run."""
+    """A verifier that checks that each fault of a run really took effect, and was really undone."""
 
     def __init__(self, cluster: Cluster) -> None:
         self._cluster = cluster
@@ -57,7 +57,10 @@ class Audit:
         self._checks = 0
 
     async def calibrate(self) -> None:
-        """Find the links that can be probed. Call it before the first fault of links."""
+        """Send test packets over the links between nodes, and remember which links deliver them.
+
+        Only those links can be verified later. Call it before the first network fault.
+        """
         if self._probed is None:
             return
         links = list(permutations(self._cluster.nodes, 2))
@@ -73,9 +76,10 @@ class Audit:
         )
 
     async def verify(self, f: str, value: Mapping[str, Any]) -> str:
-        """Check a start or a stop that has completed with this value. Raises InjectionError.
+        """Verify that the nemesis operation `f`, such as "start-partition", had the effect that `value`
+        describes.
 
-        Returns what could not be checked, or "".
+        Raises InjectionError if it did not. Returns a note on what could not be verified, or "".
         """
         kind, starts = kind_of(kind_name(f)), is_start(f)
         if kind.degrades_links and starts:
@@ -158,7 +162,10 @@ class Audit:
             )
 
     async def _probe_links(self, links: Set[Link], expected: Set[Link], seconds: float) -> set[Link]:
-        """Return the links that a probe crosses. Probe again until the expected ones are among them."""
+        """Send test packets over `links`, and return the links that delivered one.
+
+        Retry for up to `seconds`, until all `expected` links between running nodes have delivered.
+        """
         crossed: set[Link] = set()
         if not links:
             return crossed

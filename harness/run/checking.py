@@ -63,10 +63,10 @@ def judge(
     problems: Sequence[Problem | ProblemRecord],
     safety_only: bool = False,
 ) -> Results:
-    """Check the history, and combine the verdicts and the problems into the results.
+    """Run the checkers on the history, and combine their verdicts with the run's problems into `Results`.
 
-    `safety_only`: the faults were beyond what a system has to recover from, so only safety and the harness's
-    own problems count.
+    Set `safety_only` if the faults were so severe that the system need not recover. Then only safety
+    violations and errors of the harness affect the outcome.
     """
     verdicts = [check(checker, history, CHECK_TIMEOUT) for checker in checkers]
     outcome, summary = decide_outcome(verdicts, problems, safety_only)
@@ -124,13 +124,15 @@ def conclude(
 ) -> Results:
     """Check the history, and write verdicts.json and the report.
 
-    A failed write does not hide a failure, but it keeps the run from passing.
+    If a file cannot be written, a run that failed keeps its outcome, and a run that would have passed does
+    not pass.
     """
     return publish(directory, judge(history, checkers, problems, safety_only))
 
 
 def publish(directory: Path, results: Results) -> Results:
-    """Write verdicts.json and the report. Return the results, with a problem for what was not written."""
+    """Write verdicts.json and report.html, and return the results. A write error is added to their
+    problems."""
     try:
         store.write_results(directory, results)
         try:

@@ -24,10 +24,12 @@ CROWDED = "A time bound was missed while the processors were saturated, which sa
 
 
 class Crowding:
-    """The load of the machine during one run's waits for the system."""
+    """A monitor of CPU load during one run. It tells whether a timeout may be due to an overloaded
+    machine."""
 
     def __init__(self, *, is_overbooked: bool = False) -> None:
-        """`is_overbooked`: whether the hunt starts more trials than there are cores, whatever the load."""
+        """Start measuring. `is_overbooked` means that the hunt is set to run more trials at once than there
+        are cores."""
         self.is_overbooked = is_overbooked
         self._first = self._sample = load.take_sample()
         self._has_saturated_wait = False
@@ -37,7 +39,10 @@ class Crowding:
         self._sample, self._waits_left = load.take_sample(), EXTRA_WAITS
 
     def should_wait_again(self) -> bool:
-        """End a wait that has timed out, and return whether to repeat it."""
+        """Return whether to retry a wait that has just timed out.
+
+        It is retried if the CPUs were saturated during the wait, at most EXTRA_WAITS times.
+        """
         earlier, self._sample = self._sample, load.take_sample()
         is_saturated = _is_saturated(earlier, self._sample)
         self._has_saturated_wait |= is_saturated

@@ -13,11 +13,12 @@ from splitbrain.harness.run.recorder import Recorder, Unwritable
 
 
 class Frozen(Exception):
-    """A promise was broken, so the run stops and leaves the cluster as it is."""
+    """An exception that stops the run at a violation, and leaves the cluster untouched for inspection."""
 
 
 class Driver:
-    """The interpreter, the recorder and the problems that all phases of a run share."""
+    """The state that all phases of a run share: the interpreter, the history recorder and the list of
+    problems."""
 
     def __init__(
         self,
@@ -51,9 +52,10 @@ class Driver:
         await_clients: bool = True,
         patient: bool = False,
     ) -> Generator | None:
-        """Perform a source's operations, and return what is left of it.
+        """Perform a generator's operations, and return the generator of those that were not started.
 
-        A bug in the source becomes a problem of the run, and the result is None.
+        If the generator raises an exception, add it to the run's problems and return None. `Interpreter.run`
+        describes the other parameters.
         """
         try:
             return await self.interpreter.run(

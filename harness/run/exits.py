@@ -10,7 +10,7 @@ from splitbrain.harness.worlds import Cluster, Exit
 
 
 class Exits:
-    """Remembers the time and the last log line of each crash, by node and exit status."""
+    """A record of the nodes' unexpected exits, with the time and the last log line of each."""
 
     def __init__(self) -> None:
         self._crashed_at: dict[tuple[str, str], float] = {}

@@ -56,9 +56,9 @@ def final_operations(test: Test, running: Set[str]) -> Generator:
 
 
 def final_operations_of_others(test: Test, running: Set[str]) -> Generator:
-    """Return the final operations of the threads that are added for `nodes_without_clients`.
+    """Return the final operations for the running nodes that had no client during the main phase.
 
-    The recovery has not waited for these nodes, so each is probed until it answers.
+    The recovery phase did not wait for these nodes, so each is first probed until it responds.
     """
     threads = {test.nodes.index(node) for node in nodes_without_clients(test) if node in running}
     probe = test.workload.probe()
@@ -77,7 +77,7 @@ def _pace(test: Test, source: Source) -> Generator:
 
 
 class LastOutcomes:
-    """Keeps the last completion of each node."""
+    """A record of the most recently completed operation on each node."""
 
     def __init__(self) -> None:
         self._latest: dict[str, Op] = {}

@@ -73,7 +73,11 @@ class Injector:
         return value
 
     async def _observe(self, f: str, value: dict[str, Any]) -> dict[str, Any]:
-        """Verify the fault, and return the fields that the run adds to its value."""
+        """Verify that a nemesis operation took effect, and return extra fields for its history event.
+
+        The fields list the nodes that were restarted, the leader lookups that were made, and what could not
+        be verified.
+        """
         cluster = self._environment.cluster
         started = {*self._environment.started}
         self._environment.started.clear()
@@ -97,18 +101,23 @@ class Injector:
         self._events.append(msgspec.structs.replace(event, index=len(self._events)))
 
     def describe_unfinished(self) -> Operation | None:
-        """Return the operation under way, if there is one, with what it has done so far as the value."""
+        """Return the nemesis operation in progress, or None. Its value describes what it has done so far."""
         if len(self._events) % 2 == 0:
             return None
         return Operation(self._events[-1].f, self._describe_progress())
 
     def _describe_progress(self) -> dict[str, Any]:
-        """Return what a scenario needs to repeat the operation under way."""
+        """Return the planned steps and leader lookups of the nemesis operation in progress, so that a replay
+        can repeat it."""
         plans = [[round(at - self._began, 9), f, value] for at, f, value in self._environment.plans]
         return {PLANNED: plans, "lookups": self._environment.lookups.take()}
 
     def repeat(self, lookups: Sequence[Lookup]) -> None:
-        """Begin to send a script's requests for the leader. They matter only in virtual time."""
+        """Replay, in the background, the queries with which the recorded run asked the nodes who the leader
+        is.
+
+        Outside the simulator this does nothing, because only a simulated replay depends on them.
+        """
         environment = self._environment
         if lookups and isinstance(asyncio.get_running_loop(), VirtualTime):
             self._repeating = asyncio.create_task(
@@ -118,10 +127,10 @@ class Injector:
             )
 
     def list_missed_kinds(self) -> list[str]:
-        """Return the requested kinds of fault that have not taken effect, and that another draw may still
-        achieve.
+        """Return the types of fault, such as "partition", that were requested but never took effect.
 
-        Call it after the heal, when the outcome of every fault is known.
+        Types for which another attempt is impossible or pointless are left out. Call it after all faults are
+        healed, when their outcomes are known.
         """
         history = History(list(self._events))
         effective = {fault.kind for fault in effective_faults(history)}

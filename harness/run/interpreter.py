@@ -81,7 +81,11 @@ class FailedFault(InjectionError):
 
 
 class Interpreter:
-    """The workers of one run. Threads, processes and clients persist across calls of `run`."""
+    """The executor of generators: it hands each operation to a client's or the nemesis's task, and records
+    the result.
+
+    Threads, process numbers and open clients persist from one call of `run` to the next.
+    """
 
     def __init__(
         self,
@@ -141,16 +145,19 @@ class Interpreter:
         await_clients: bool = True,
         patient: bool = False,
     ) -> Generator:
-        """Perform the source's operations, and return what is left of the source. Raises what the generator
-        raises.
+        """Perform a generator's operations, and return the generator of those that were not started.
 
-        No further operation begins once the source is exhausted, `deadline` (nanoseconds of the recorder's
-        clock) has passed, `stop_when` is true of a completion, or `stop` is called. The call returns when all
-        operations under way have ended; without `await_clients`, only those of the nemesis. `purpose` names
-        the stream of random numbers, so draws do not depend on earlier calls.
+        No new operation starts once the generator is exhausted, `deadline` has passed, `stop_when` returns
+        True for a completion, or `stop` is called. `deadline` is in nanoseconds on the recorder's clock. The
+        call then waits for the operations in progress. If `await_clients` is False, it waits only for the
+        nemesis.
 
-        `patient`: threads wait for the full operation timeout. This is for large reads, which would only get
-        slower if each was begun several times.
+        `purpose` names the random stream to use, so that random choices do not depend on earlier calls.
+
+        A thread normally moves on when its operation is slow. With `patient`, it waits for the full operation
+        timeout. Use this for large reads, which only get slower if they are started several times.
+
+        Exceptions from the generator propagate.
         """
         assert self._finished is None, "one run at a time"
         if not self._workers:
@@ -178,9 +185,10 @@ class Interpreter:
             self._cancel_timer()
 
     def add_threads(self, nodes: Sequence[str]) -> None:
-        """Add a thread for each of these nodes. Call it between two runs, while no operation is under way.
+        """Add one client thread for each of these nodes. Call it between calls of `run`, with no operation in
+        progress.
 
-        A thread is its process modulo the number of threads, so every thread continues as a new process.
+        All threads get new process numbers, because a process's thread is its number modulo the thread count.
         """
         old = self._context
         assert self._finished is None and old.free == old.threads and not self._overdue
@@ -378,8 +386,11 @@ class Interpreter:
             self.fail(failure)
 
     async def _run_client_worker(self, thread: int) -> None:
-        """Perform a client thread's operations, until one is overdue and another worker takes the thread
-        over."""
+        """Perform one client thread's operations, one after another.
+
+        If an operation is too slow, a new task takes over the thread. This task then ends when that operation
+        does.
+        """
         client: Client | None = None
         overdue_timer: asyncio.TimerHandle | None = None
         try:
@@ -412,7 +423,7 @@ class Interpreter:
                 self._discard_client(thread, client)
 
     def _take_over(self, thread: int, operation: Operation) -> None:
-        """Let the thread go on without waiting for the operation any longer."""
+        """Stop waiting for a slow operation: continue its thread with a new process number and a new task."""
         if self._patient:
             return
         assert operation.process is not None

@@ -55,7 +55,7 @@ class Leaders:
             self.close()
 
     def take_changes(self) -> list[tuple[float, str | None]]:
-        """Return the changes of leader since the last call."""
+        """Return the leader changes seen since the previous call, as (time, new leader), and forget them."""
         changes, self._changes = self._changes, []
         return changes if self._has_named_leader else []
 

@@ -86,7 +86,8 @@ class Observer(Protocol):
     """A receiver of a run's phases and events. It is called on the event loop, so it must not block."""
 
     def phase(self, name: str) -> None:
-        """Note the beginning of a phase, of `stopping` (after Ctrl-C), or of `inspect`."""
+        """Handle the start of a phase of the run. `name` may also be "stopping", after Ctrl-C, or
+        "inspect"."""
         ...
 
     def event(self, event: Op) -> None: ...
@@ -125,7 +126,10 @@ def run_in(
     inspect: Inspect | None = None,
     crowding: Crowding | None = None,
 ) -> Sequence[Problem]:
-    """Call `run` on the world's own event loop, and return the problems. A WorldError becomes one of them."""
+    """Run the test synchronously on the world's event loop, and return the run's problems.
+
+    A WorldError is returned as a problem instead of being raised.
+    """
     running = run(test, world, directory, observer, followers=followers, inspect=inspect, crowding=crowding)
     try:
         return world.run(running).problems

@@ -31,7 +31,8 @@ REDRAWS = 3
 
 
 class Phases:
-    """Runs the clients and the nemesis on a system that has started."""
+    """The sequence of a run's phases after start-up: the main phase with faults, healing, recovery and final
+    operations."""
 
     def __init__(
         self,
@@ -92,7 +93,7 @@ class Phases:
             self.driver.last_success_ns = event.time
 
     def stop(self) -> None:
-        """Begin no more operations in this phase, unless it is the heal."""
+        """Start no more operations in the current phase. This is ignored while faults are being healed."""
         if not self.healing:
             self.driver.interpreter.stop()
 
@@ -141,7 +142,11 @@ class Phases:
         return None if left is None else gen.clients(left)
 
     async def _redraw(self, clients: Generator, kind: str, attempt: int) -> Generator | None:
-        """Run the clients with spare faults of one kind, and heal. Returns what is left of the clients."""
+        """Inject extra faults of a type that has not taken effect yet, while the clients keep running. Then
+        heal them.
+
+        Returns the generator of the clients' remaining operations.
+        """
         self.driver.begin("redraw")
         spare, now = self.test.nemesis.spare[kind], self.driver.now()
         try:
@@ -155,7 +160,8 @@ class Phases:
         return None if left is None else gen.clients(left)
 
     async def _heal(self) -> None:
-        """Undo all faults. Only cancellation stops this; a first Ctrl-C and a failed step do not."""
+        """Undo all faults. This continues after a failed step or a first Ctrl-C; only cancellation stops
+        it."""
         if self.problems.has("violation"):
             return
         self.driver.begin("heal")
@@ -168,7 +174,8 @@ class Phases:
             self.healing = False
 
     async def _recover_without(self, clients: Generator) -> Generator | None:
-        """Take some nodes out, have the others recover, and bring them back."""
+        """Check that the cluster recovers while some of its nodes are kept down, and then bring those nodes
+        back."""
         self.driver.begin("core")
         self.reducing = True
         try:

@@ -79,5 +79,6 @@ class Problems:
         return any(problem.kind in kinds for problem in self._problems)
 
     def is_fatal(self) -> bool:
-        """Return whether further operations are pointless: a promise is broken, or the faults are unknown."""
+        """Return whether the run should stop: a violation was found, a fault injection failed, or the harness
+        hit an error."""
         return self.has("injection", "harness", "violation")

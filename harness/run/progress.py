@@ -69,8 +69,10 @@ class Progress:
             self._print_status()
 
     def _note_fault(self, event: Op) -> None:
-        """Update the list of active faults. A fault counts only from its completion, the second of its two
-        events."""
+        """Update the displayed list of active faults from a nemesis event.
+
+        Each nemesis operation has an invocation and a completion event. Only the completion changes the list.
+        """
         completed = self._orders.pop(event.f, False)
         if not completed:
             self._orders[event.f] = True

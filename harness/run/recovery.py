@@ -25,7 +25,8 @@ _POLL_SECONDS = 0.1
 
 
 class Recovery:
-    """One recovery of the cluster, without the nodes that are `left_out`."""
+    """The phase that waits for the cluster to serve clients again after faults. Nodes in `left_out` are not
+    awaited."""
 
     def __init__(
         self,
@@ -54,8 +55,13 @@ class Recovery:
             settling.cancel()
 
     async def _await_recovery(self, settling: asyncio.Task[int], clients: Generator) -> Generator | None:
-        """Run the clients until each of their nodes has served one, the system has settled, and the
-        workload's `recovery_seconds` have passed. Add a problem if the system's bound passes first."""
+        """Run the clients until the system has recovered, and return the generator of their remaining
+        operations.
+
+        Recovery needs three things: every node with a client has served a request, the task `settling` has
+        finished, and the workload's `recovery_seconds` have passed. If that takes longer than the system's
+        `recovery_bound`, add a problem to the run.
+        """
         test = self.test
         healed = self.driver.now()
         lasting = (

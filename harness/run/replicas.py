@@ -33,9 +33,10 @@ Copy = Mapping[str, Versioned]
 async def compare(
     system: Replicated, cluster: Cluster, options: Options, seconds: float, on_bug: Callable[[str], None]
 ) -> dict[str, Any]:
-    """Compare the copies repeatedly, until they are equal or `seconds` have passed.
+    """Read and compare all replicas' data repeatedly, until they agree or `seconds` have passed.
 
-    Return the value of the completion, in the form that `checkers.replicas` describes.
+    Return the result of the last comparison. It is recorded in the history, where `checkers.replicas` checks
+    it.
     """
     loop = asyncio.get_running_loop()
     began = loop.time()

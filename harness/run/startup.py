@@ -20,8 +20,11 @@ READY_TIMEOUT = 60.0
 
 
 async def bring_up(test: Test, cluster: Cluster) -> None:
-    """Install, start and form the system, unless it is adopted. Wait until every node serves. Raises
-    SetupError."""
+    """Install and start the system, form its cluster, and wait until every node serves requests. Raises
+    SetupError.
+
+    If the test uses a cluster that is already running, only wait.
+    """
     system, options = test.system, test.options
     if distances := options.distances():
         await cluster.shape(distances)

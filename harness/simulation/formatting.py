@@ -82,7 +82,7 @@ def _format_fault_value(value: Any) -> str:
 
 
 def _format_links(links: Any) -> str:
-    """Format a list of links, or a name for some, such as "all"."""
+    """Format a list of links as "n1>n2, n2>n3". Any other value, such as "all", is converted with `str`."""
     if not _are_lists_of(links, 2):
         return str(links)
     return ", ".join(f"{sender}>{receiver}" for sender, receiver in links)
@@ -124,7 +124,8 @@ def format_pytest(scenario: Scenario) -> str:
 
 
 def _to_identifier(text: str) -> str:
-    """Return the text as the end of a Python name. Some word characters, such as "²", are not allowed."""
+    """Convert the text so that it can end a Python identifier. Characters such as "²" match `\\\\w` but are
+    not allowed."""
     allowed = "".join(one if f"_{one}".isidentifier() else " " for one in text.lower())
     return re.sub(r"\W+", "_", allowed).strip("_")
 

@@ -18,9 +18,9 @@ RecordedFault = tuple[int, str, Any]
 
 @dataclass(frozen=True, slots=True)
 class PhaseTimes:
-    """When a run went from one phase to the next, in seconds since its first operation.
+    """The times at which a run's phases changed, in seconds since its first operation.
 
-    The run waits for events that a scenario does not list, so a replay takes these times from the scenario.
+    A replay uses these times, because a scenario does not list the events that the original run waited for.
     """
 
     heal_event: int
@@ -52,7 +52,10 @@ class PhaseTimes:
 
 
 def recorded_faults(history: History, heal_event: int) -> tuple[list[RecordedFault], list[str]]:
-    """Return the faults before the heal, and the nodes that were kept down after it."""
+    """Extract a run's faults from its history. `heal_event` is the index of the event at which healing began.
+
+    Return the faults before that event, and the nodes that were deliberately kept down during the recovery.
+    """
     faults: list[RecordedFault] = []
     left_out: list[str] = []
     for begun, completed in history.nemesis:

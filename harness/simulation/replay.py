@@ -24,12 +24,15 @@ from splitbrain.harness.worlds.sim import Sim
 def replay(
     scenario: Scenario, world_name: str, root: Path, *, trusted: bool = False
 ) -> tuple[Path, Results, list[str]]:
-    """Run the scenario, and return the run's directory, its results and notes for the user.
+    """Run the scenario in the named world, and return the run's directory, its results and notes for the
+    user.
 
-    The notes say what this world could not repeat. The last says whether the recorded failure returned.
-    If `trusted`, the run's command to repeat it has `--trust`.
+    The notes list the parts of the scenario that this world could not reproduce. The last note says whether
+    the recorded failure happened again. If `trusted`, the stored command for repeating the run includes
+    `--trust`.
 
-    Raises what `Scenario.test` raises (a fault that the world cannot do is a NemesisError), and StoreError.
+    Raises StoreError, `registry.UnknownName`, or NemesisError if the world does not support one of the
+    faults.
     """
     test = scenario.test(world_name)
     world: World = Sim(scenario.departed()) if world_name == Sim.name else registry.world(world_name)

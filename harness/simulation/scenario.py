@@ -78,9 +78,11 @@ class Fault(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=
 
 
 class Departed(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
-    """An injected deviation, such as a dropped packet, stored as `[place, number, kind, delay_ms]`.
+    """A small fault that the simulator injects into one event, such as dropping a packet or delaying a disk
+    sync.
 
-    It applies to event `number`, counted from 1, at a `place` such as "n1>n2 datagram" or "n1 sync".
+    It is stored as `[place, number, kind, delay_ms]`. For example, the place "n1>n2 datagram" and the number
+    3 mean the third datagram from n1 to n2.
     """
 
     place: str
@@ -187,7 +189,7 @@ class Scenario(BaseSpec, frozen=True, kw_only=True, forbid_unknown_fields=True):
         )
 
     def departed(self) -> dict[tuple[str, int], Departure]:
-        """Return the departures by (place, number), as the simulated world expects them."""
+        """Return the scenario's packet and disk faults, keyed by (place, event number), for the simulator."""
         return {
             (one.place, one.number): Departure(one.kind, round(one.delay_ms * MILLISECOND_NS))
             for one in self.departures
@@ -327,9 +329,10 @@ def check_trust(scenario: Scenario, path: Path, world: str | None = None) -> Non
 
 
 def trust_flag(path: Path, scenario: Scenario | None = None) -> list[str]:
-    """Return `["--trust"]` if `replay` and `shrink` need it for a scenario that the user has just made.
+    """Return `["--trust"]` if `replay` and `shrink` would refuse the scenario without that flag, and
+    otherwise `[]`.
 
-    It is read from `path` unless it is given.
+    Use it only for a scenario that the user has just made. If `scenario` is None, it is read from `path`.
     """
     try:
         return trust.trust_flag_for(lambda: check_trust(scenario or read(path), path))
@@ -359,14 +362,17 @@ class RunResult:
 
     @property
     def evidence(self) -> Evidence | None:
-        """The first evidence of the checker that `shown` names."""
+        """The first piece of evidence from the checker that reported the run's anomaly, or None."""
         named = (one for one in self.results.verdicts if self.shown == f"{one.valid}: {one.checker}")
         return next((evidence for verdict in named for evidence in verdict.evidence), None)
 
     @property
     def reason(self) -> tuple[str | None, object]:
-        """A finer signature than `shown`. It tells a stale read from a lost write, and one crash from
-        another."""
+        """A key that identifies the failure more precisely than `failure` does.
+
+        For example, it differs for a stale read and a lost write, and for two crashes with different
+        messages.
+        """
         if self.evidence is not None:
             return self.shown, self.evidence.details.get("kind")
         return self.shown, symptoms(self.results)[0] if self.shown in ("crashed", "unknown") else None
@@ -403,7 +409,10 @@ def simulate(scenario: Scenario) -> SimulatedRun:
 
 
 def simulate_seed(record: TestRecord) -> SimulatedRun:
-    """Simulate the run that the record's seed draws. Raises the same exceptions as `simulate`."""
+    """Simulate the run whose operations and faults are generated from the record's seed.
+
+    Raises the same exceptions as `simulate`.
+    """
     with disable_automatic_gc():
         return _simulate(test_of(record), record, None)
 
@@ -440,9 +449,10 @@ def _run_and_check(test: Test, record: TestRecord, world: World) -> RunResult:
 
 
 def failure_signature(results: Results, safety_only: bool = False) -> str | None:
-    """Return the failure signature: the outcome, with the checker that caused it. None means no failure.
+    """Return a short name for the run's failure, such as "invalid: linearizable", or None if it did not fail.
 
-    With `safety_only`, the faults are not survivable, so unanswered final reads are not a failure.
+    `safety_only` means that the system need not recover from the run's faults. Unanswered final reads are
+    then not a failure.
     """
     if results.outcome == "valid" or (safety_only and is_unanswered(results)):
         return None

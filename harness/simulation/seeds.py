@@ -48,7 +48,10 @@ class Plan(BaseSpec, frozen=True, kw_only=True):
         return cls(**fields | {"workloads": tuple(workloads), "nodes": len(given["nodes"])})
 
     def record(self, workload: str, seed: int) -> TestRecord:
-        """Return the record of one run. The seed draws the rate and the settings that are left open."""
+        """Return the `TestRecord` for one workload and seed.
+
+        The rate and system settings that the plan does not fix are chosen at random from the seed.
+        """
         random = Random(f"{seed}/knobs")
         knobs = registry.system(self.system).knobs(random)
         fields = msgspec.structs.asdict(self) | {
@@ -135,7 +138,7 @@ def _crash_result(workload: str, seed: int, failure: str, summary: str, seconds:
 
 
 def count_faults(played: SimulatedRun) -> dict[str, int]:
-    """Count the run's effective faults and departures by kind."""
+    """Count, by type, the run's faults that took effect, including the simulator's packet and disk faults."""
     faults = [fault for fault in played.scenario.faults if is_start(fault.f)]
     counts = Counter(fault.kind for fault in faults if hits(fault.value))
     counts.update(departed.kind for departed in played.scenario.departures)

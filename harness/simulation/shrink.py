@@ -108,15 +108,21 @@ class Shrinker:
         return candidate != self.best and self.try_candidate(candidate)
 
     def try_smaller(self, candidate: Scenario) -> bool:
-        """Try a smaller candidate with its own entropy, then with each of `entropies`. Return whether one
-        failed."""
+        """Run a smaller scenario, and keep it as `best` if it still fails for the same reason. Return whether
+        it does.
+
+        If it does not, retry it with each alternative random seed in `entropies`.
+        """
         return self.try_candidate(candidate) or any(
             self.try_candidate(msgspec.structs.replace(candidate, entropy=entropy))
             for entropy in self.entropies
         )
 
     def try_removal(self, **fields: Any) -> bool:
-        """Call `try_smaller` on `best` with these fields replaced. The new values must be smaller."""
+        """Try the best scenario with these fields replaced by smaller values. Return whether it still fails.
+
+        Unlike `try_change`, this also retries with other random seeds.
+        """
         return self.try_smaller(msgspec.structs.replace(self.best, **fields))
 
 
@@ -202,10 +208,11 @@ def _drop_other_keys(state: Shrinker) -> None:
 
 
 def _keep_only_evidence(state: Shrinker) -> None:
-    """Try keeping only the operations in the evidence, and the faults that began before their end.
+    """Try a scenario with only the operations that the evidence names, and the faults that began before they
+    ended.
 
-    The operations are first tried sequentially: ordered by completion, and then by invocation. A sequential
-    scenario depends on no race, and is easy to read.
+    The first attempts run the operations one at a time, in order of completion and then in order of
+    invocation. Such a scenario depends on no race, and is easy to read.
     """
     played, scenario = state.played, state.best
     events = {*played.evidence.operations} if played.evidence is not None else set()
@@ -258,7 +265,8 @@ def _keep_near_evidence(state: Shrinker) -> None:
 
 
 def _close_gaps(state: Shrinker) -> None:
-    """Shorten the idle time between steps to almost nothing, or else to enough for an election."""
+    """Try shortening the idle time between steps: first to almost nothing, and then to 3 s, enough for an
+    election."""
     for longest in (STEP_SECONDS, 3.0):
         sooner = _clamp_gaps(state.best, 0.0, longest)
         if sooner.time_limit < state.best.time_limit - longest and state.try_candidate(sooner):
@@ -288,7 +296,10 @@ def _drop_final_phases(state: Shrinker) -> None:
 
 
 def _drop_departures(state: Shrinker) -> None:
-    """Remove the departures of one place at a time, and then chunks. Chunks get smaller as the list does."""
+    """Try removing the simulator's packet and disk faults.
+
+    First remove all those of one link or disk at a time. Then remove chunks of the remaining list.
+    """
     for place in dict.fromkeys(one.place for one in state.best.departures):
         kept = [one for one in state.best.departures if one.place != place]
         if len(kept) < len(state.best.departures):

@@ -21,7 +21,7 @@ class NewerFormat(StoreError):
 
 
 class UnwritableStore(StoreError):
-    """The store cannot be written. The message advises `--store`, as suits a command that starts runs."""
+    """The store cannot be written. The message suggests choosing another directory with `--store`."""
 
     in_place = ""
     """The message for a command that must write into this very store."""
@@ -39,5 +39,6 @@ def make_unwritable_error(path: Path, error: OSError) -> StoreError:
 
 
 def describe_in_place(error: BaseException) -> str:
-    """Return the message of an error for a command that cannot choose another store."""
+    """Return the error's message without the advice to use `--store`, for commands that must write to this
+    store."""
     return error.in_place if isinstance(error, UnwritableStore) else str(error)

@@ -38,13 +38,18 @@ class _Header(msgspec.Struct):
 
 
 def check(place: object, data: bytes, known: int) -> None:
-    """Raise NewerFormat if the JSON object has a `format` above `known`. Its reader reports other damage."""
+    """Raise NewerFormat if the `format` field of the JSON in `data` is greater than `known`. Malformed JSON
+    is ignored."""
     if (found := _parse_header(data).format) > known:
         raise NewerFormat(place, found, known)
 
 
 def check_file(path: Path, data: bytes) -> None:
-    """Raise NewerFormat if a record, or a file whose version it holds, is of a newer release."""
+    """Raise NewerFormat if a store file, such as test.json, was written in a newer format than this release
+    reads.
+
+    The file may also give the formats of history.jsonl and protocol.jsonl, which are checked too.
+    """
     if path.name not in _BY_FILE:
         return
     header = _parse_header(data)

@@ -69,7 +69,7 @@ class TrialRecord(msgspec.Struct, kw_only=True):
 
     @property
     def cause(self) -> str:
-        """The symptom that explains the others; "" if the run passed."""
+        """The run's first symptom, which is taken as the cause of any others; "" if the run passed."""
         return next(iter(self.symptoms), "")
 
 
@@ -128,13 +128,13 @@ class EntryRecord(msgspec.Struct, kw_only=True):
 
     @property
     def command(self) -> list[str]:
-        """The command that does its first run, without secrets."""
+        """The command line that repeats the entry's first run, with secrets redacted."""
         words = [f"--{name}={getattr(self, name)}" for name in ("system", "world", "workload", "nemesis")]
         return ["splitbrain", "test", *words, *self.shown, f"--seed={self.seed}"]
 
     @property
     def trial_runs(self) -> list[RunRecord]:
-        """The judged runs of a hunt's entry: the trial, and then its reruns."""
+        """The runs of a hunt's entry that have been checked: first the trial, and then its reruns."""
         return [run for run in self.runs if run.trial is not None]
 
     @property
@@ -163,7 +163,8 @@ class PlanRecord(msgspec.Struct, kw_only=True):
 
 
 class HuntRecord(msgspec.Struct, kw_only=True):
-    """How the entries of a hunt are drawn (`harness.hunt`)."""
+    """The settings from which a hunt draws its random trials, and how many it has drawn. See
+    `harness.hunt`."""
 
     options: list[str]
     """The user's options, which hold for every trial."""
@@ -208,7 +209,10 @@ class NightRecord(msgspec.Struct, kw_only=True):
         return frozenset(run.folder for entry in self.entries for run in entry.runs if run.folder)
 
     def list_symptoms(self, before: str | None = None) -> set[str]:
-        """Return the symptoms of a hunt's failed trials. `before`: of those judged before this run only."""
+        """Return the symptoms of a hunt's failed trials.
+
+        If `before` is the directory of a trial's run, include only the trials that were checked before it.
+        """
         symptoms: set[str] = set()
         judged = [entry for entry in self.entries if entry.trial_runs]
         for entry in sorted(judged, key=lambda one: one.judged_seconds):
@@ -225,7 +229,8 @@ class _HuntField(msgspec.Struct):
 
 
 def is_hunt(folder: Path) -> bool:
-    """Return whether the night is a hunt. A night without a readable record is none."""
+    """Return whether the directory holds a hunt instead of a planned night. Return False if its record is
+    unreadable."""
     try:
         return store.read(folder / "night.json", _HuntField).hunt is not None
     except (StoreError, FileNotFoundError):
@@ -263,8 +268,11 @@ def read_earlier(root: Path) -> list[NightRecord]:
 
 
 def read(folder: Path) -> NightRecord:
-    """Return a night's record with its true state (rule 2). Raises StoreError; FileNotFoundError if it has
-    none."""
+    """Read a night's record. If its process was killed, entries stored as running are returned as
+    interrupted.
+
+    Raises StoreError, or FileNotFoundError if there is no record.
+    """
     before = is_running(folder)
     record = _load(folder)
     if not before:  # a night that ends after the check has saved its final states itself

@@ -25,7 +25,8 @@ _is_trusted = False
 
 @contextmanager
 def trust_links(is_trusted: bool) -> Iterator[None]:
-    """Follow all symbolic links within a block, in all threads, if `is_trusted`."""
+    """Within a block, allow symbolic links that point outside the store, if `is_trusted`. This affects all
+    threads."""
     global _is_trusted
     before, _is_trusted = _is_trusted, is_trusted
     try:
@@ -40,14 +41,16 @@ def is_inside(path: Path, directory: Path) -> bool:
 
 
 def may_follow(path: Path, directory: Path) -> bool:
-    """Return whether the path stays in the directory, or the user trusts its links."""
+    """Return whether the path may be opened: it resolves to a place in `directory`, or `trust_links` is in
+    force."""
     return _is_trusted or is_inside(path, directory)
 
 
 def check(path: Path) -> Path:
-    """Return the path, which need not exist.
+    """Check that a path in the store is safe to open, and return it. The path need not exist.
 
-    Raises StoreError if it is a link that leaves its directory, or a pipe or a device, which could block.
+    Raises StoreError for an untrusted symbolic link that points outside its directory. Also raises it for a
+    pipe or a device, which could block.
     """
     if os.path.islink(path) and not may_follow(path, path.parent):
         raise StoreError(

@@ -18,8 +18,12 @@ FILE = "protocol.jsonl"
 
 
 class Step(msgspec.Struct, frozen=True, omit_defaults=True):
-    """One event of a node. It is a change of state (`role` to `commit`), a message (`to` to `arrived`), a
-    change in its view of a `member`, or the end of its process (`ended`)."""
+    """One event in a node's protocol trace. There are four types, and each sets different fields.
+
+    A change of Raft state sets `role`, `term` and the log's fields. A sent message sets `to`, `about`, `says`
+    and `arrived`. A change in the node's view of another node sets `member`. The end of the node's process
+    sets `ended`.
+    """
 
     at: float
     node: str

@@ -38,7 +38,8 @@ FORMAT = formats.TEST
 
 
 class MarkRecord(msgspec.Struct, kw_only=True):
-    """How to draw one kind of fault: shaded from an event of `start` to the next one of `stop`."""
+    """How charts draw one type of fault: a shaded band from an operation named in `start` to the next one in
+    `stop`."""
 
     name: str
     start: list[str]
@@ -47,8 +48,10 @@ class MarkRecord(msgspec.Struct, kw_only=True):
 
 
 class SaidRecord(msgspec.Struct, kw_only=True):
-    """The declarations of the adapter and the world that the verdict depends on. With them, a run can be
-    checked without its adapter (`harness.store.recorded_system`)."""
+    """The properties of the adapter and the world that affect a run's verdict, as stored in test.json.
+
+    They allow a stored run to be checked without importing its adapter (see `harness.store.recorded_system`).
+    """
 
     promise: Promise | None
     recovery_bound: float
@@ -60,7 +63,7 @@ class SaidRecord(msgspec.Struct, kw_only=True):
 
 
 class JudgingRecord(msgspec.Struct, kw_only=True):
-    """What the verdict depends on besides the `Spec` and the `SaidRecord`."""
+    """The settings of a run's nemesis and final phase that affect its verdict, as stored in test.json."""
 
     final: bool
     """Whether the run was to end with final operations and a comparison of the replicas."""

@@ -55,9 +55,9 @@ _NAME_MAX = 120
 
 
 def symptoms(results: Results) -> list[str]:
-    """Return the run's symptoms, the cause first; none if it passed.
+    """Return short names for the ways in which a run failed, with the likely cause first.
 
-    The reasons for an unknown outcome are returned only if nothing has failed.
+    The list is empty if the run passed. If the run was only inconclusive, it has the reasons for that.
     """
     if results.outcome in KEPT:
         return []
@@ -98,10 +98,10 @@ def _name_broken_promises(results: Results) -> list[str]:
 
 
 def _name_violation(problem: ProblemRecord) -> str:
-    """Return the symptom of a violation that was seen during the run.
+    """Return the short failure name for a violation that was detected while the run was in progress.
 
-    The message is from an online checker ("event 12: Stale read on key r3, ...") or from the simulator
-    ("Leader completeness: ...").
+    The name is derived from the problem's message. That comes from an online checker ("event 12: Stale read
+    on key r3, ...") or from the simulator ("Leader completeness: ...").
     """
     match = re.match(r"(?:event \d+: )?(.*?)(?: on key |, |:|$)", problem.message)
     assert match is not None  # it matches everything

@@ -18,7 +18,7 @@ from splitbrain.harness.systems import Options, Reads
 
 
 class BaseSpec(msgspec.Struct, frozen=True, kw_only=True):
-    """The fields that have the same name and meaning in a `Spec`, a sweep's plan and a scenario."""
+    """The run settings that `Spec`, a sweep's `Plan` and `Scenario` have in common."""
 
     system: str = "proconsul"
     agent: list[str] | None = None
@@ -42,11 +42,12 @@ class BaseSpec(msgspec.Struct, frozen=True, kw_only=True):
     """The event that each fault waits for (`nemesis.moments`). If empty, faults follow their schedule."""
 
     def shared(self) -> dict[str, Any]:
-        """Return the fields of `BaseSpec`, to copy them into another description of the run."""
+        """Return the fields of `BaseSpec` as keyword arguments, for constructing another of its
+        subclasses."""
         return {name: getattr(self, name) for name in BaseSpec.__struct_fields__}
 
     def options(self, nodes: Sequence[str], *, adopted: bool = False) -> Options:
-        """Return the part that the adapter sees."""
+        """Return the `Options` that are passed to the system's adapter."""
         return Options(
             nodes=tuple(nodes),
             servers=self.servers,

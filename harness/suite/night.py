@@ -20,7 +20,10 @@ from splitbrain.harness.suite.run import explain_failure, record_outcome
 
 
 class Night:
-    """The night of a pytest session. It starts with the first test, and runs only the selected entries."""
+    """The nightly test plan that a pytest session runs under `--nightly`.
+
+    It starts when the first test does, and runs only the plan entries whose tests pytest has selected.
+    """
 
     def __init__(self, config: pytest.Config) -> None:
         """Plan the night from pytest's options. Raises PlanError."""

@@ -126,7 +126,8 @@ def _report_path(directory: Path) -> Path:
 
 
 def explain_failure(record: TestRecord, directory: Path, results: Results) -> str:
-    """Describe a failed run, which the user has just made, and the next steps."""
+    """Return the failure message for a run that has just ended: what went wrong, and how to investigate
+    it."""
     from splitbrain.harness.report.formatting import strip_evidence
     from splitbrain.harness.simulation.scenario import trust_flag
 
@@ -179,7 +180,8 @@ def _disk_usage_warning(directory: Path) -> list[str]:
 
 
 def _fault_lines(results: Results) -> list[str]:
-    """Return one line for each of the first few faults, which says what was tested during it."""
+    """Return a one-line summary of each of the run's first `_FAULTS_SHOWN` faults, and a count of the
+    rest."""
     from splitbrain.harness.report.formatting import fault_line, faults_of
 
     faults = faults_of(results)

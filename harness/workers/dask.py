@@ -25,7 +25,9 @@ def connect(address: str) -> Any:
 
 
 def threads(client: Any) -> int:
-    """Return the number of the workers' threads. Without a worker return 1, so that one task waits for the
-    first."""
+    """Return the total number of threads on the Dask cluster's workers.
+
+    The result is at least 1, so that a task is queued even before any worker has joined.
+    """
     of_workers: dict[str, int] = client.nthreads()
     return max(1, sum(of_workers.values()))

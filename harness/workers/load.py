@@ -15,7 +15,7 @@ STAT = Path("/proc/stat")
 
 @dataclass(frozen=True, slots=True)
 class Sample:
-    """The kernel's counters of processor time at one moment. They include other programs."""
+    """A reading of the operating system's CPU time counters, which cover other programs too."""
 
     seconds: float
     """The monotonic clock."""
