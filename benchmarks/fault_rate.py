@@ -17,7 +17,7 @@ from tempfile import TemporaryDirectory
 
 from benchmarks.known_bugs.hunts import SPLITBRAIN
 from splitbrain.harness import store
-from splitbrain.harness.night.trial import observe
+from splitbrain.harness.night.trial import collect_statistics
 from splitbrain.harness.store import night
 
 _JUDGED = store.KEPT | store.FAILED
@@ -30,7 +30,11 @@ def count_faults(root: Path) -> list[int]:
         trials = [run.trial for run in runs if run.trial is not None and run.outcome in _JUDGED]
     else:
         results = {directory: store.read_results(directory) for directory in store.runs(root)}
-        trials = [observe(directory, one, {}) for directory, one in results.items() if one.outcome in _JUDGED]
+        trials = [
+            collect_statistics(directory, one, {})
+            for directory, one in results.items()
+            if one.outcome in _JUDGED
+        ]
     return [sum(trial.faults.values()) for trial in trials]
 
 

@@ -32,7 +32,7 @@ from splitbrain.harness.assembly import checkers_of, test_of
 from splitbrain.harness.history import History
 from splitbrain.harness.run.checking import judge
 from splitbrain.harness.run.loop import run_in
-from splitbrain.harness.run.progress import Phases
+from splitbrain.harness.run.progress import PhaseRecorder
 from splitbrain.harness.simulation.sweep import Plan, parse_seeds
 from splitbrain.harness.store import TestRecord, write_results, write_test
 from splitbrain.harness.worlds.sim import Sim
@@ -67,7 +67,7 @@ def measure(record: TestRecord) -> Run:
         directory = Path(folder)
         with measured.phase("simulation"):
             world, test = Sim(), test_of(record)
-            problems = run_in(test, world, directory, Phases())
+            problems = run_in(test, world, directory, PhaseRecorder())
         with measured.phase("checks"):
             history = History.read(directory / "history.jsonl")
             results = judge(history, checkers_of(test), problems, test.nemesis.safety_only)

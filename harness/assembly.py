@@ -31,7 +31,7 @@ if TYPE_CHECKING:
     from splitbrain.harness.worlds import World
 
 
-def record_of(spec: Spec) -> TestRecord:
+def new_test_record(spec: Spec) -> TestRecord:
     """Return the record of a run that has not started. Raises `registry.UnknownName`."""
     name = re.sub(r"[^\w.-]+", "-", f"{find_workload(spec.workload).name}-{spec.nemesis}")
     return TestRecord(**msgspec.structs.asdict(spec), name=name, started="", command=[], promise="", marks=[])
@@ -51,7 +51,9 @@ def test_of(record: TestRecord, *, from_record: bool = False) -> Test:
     from splitbrain.nemesis import schedule
 
     options = record.options(record.nodes, adopted=record.adopted)
-    system, chosen, capabilities = _recorded_parts(record) if from_record else _load_parts(record)
+    system, chosen, capabilities = (
+        _stub_adapter_and_workload(record) if from_record else _load_adapter_and_workload(record)
+    )
     timing = nemesis.Timing(
         record.time_limit, system.fault_seconds(options), chosen.long_fault_seconds(system, options)
     )
@@ -92,7 +94,7 @@ def test_of(record: TestRecord, *, from_record: bool = False) -> Test:
     return test
 
 
-def test_to_judge(record: TestRecord, *, untrusted: bool = False) -> Test:
+def build_test_for_recheck(record: TestRecord, *, untrusted: bool = False) -> Test:
     """Build a `Test` for checking a stored run again, with the same settings as its original check.
 
     The result cannot be run. The record's fields `said` and `judging` must be set. With `untrusted`, no
@@ -105,7 +107,7 @@ def test_to_judge(record: TestRecord, *, untrusted: bool = False) -> Test:
     judging = record.judging
     assert judging is not None
     if untrusted or record.workload in workloads.registry():
-        system, chosen, _ = _recorded_parts(record)
+        system, chosen, _ = _stub_adapter_and_workload(record)
     else:
         chosen = find_workload(record.workload)
         system = _recorded_system(record, chosen)
@@ -157,7 +159,7 @@ def _adapter_capabilities(system: System, options: Options) -> frozenset[str]:
     return frozenset(able | own | ({"upgrade"} if options.upgrade_to else set()))
 
 
-def _load_parts(record: TestRecord) -> tuple[System, Workload, frozenset[str]]:
+def _load_adapter_and_workload(record: TestRecord) -> tuple[System, Workload, frozenset[str]]:
     """Return the record's adapter, workload and world capabilities, looked up in the registry."""
     from splitbrain.harness import registry
 
@@ -165,7 +167,7 @@ def _load_parts(record: TestRecord) -> tuple[System, Workload, frozenset[str]]:
     return registry.system(record.system), find_workload(record.workload), world.capabilities
 
 
-def _recorded_parts(record: TestRecord) -> tuple[System, Workload, frozenset[str]]:
+def _stub_adapter_and_workload(record: TestRecord) -> tuple[System, Workload, frozenset[str]]:
     """Return a stand-in adapter, the workload and the capabilities, without importing users' code."""
     from splitbrain import workloads
     from splitbrain.harness import registry
@@ -212,7 +214,7 @@ def complete_record(record: TestRecord, test: Test, world: World) -> TestRecord:
         skipped={**record.skipped, **test.nemesis.skipped},
         versions=versions(),
         said=record_declarations(test, world),
-        judging=judging_of(test),
+        judging=build_judging_record(test),
     )
 
 
@@ -231,7 +233,7 @@ def record_declarations(test: Test, world: World) -> SaidRecord:
     )
 
 
-def judging_of(test: Test) -> JudgingRecord:
+def build_judging_record(test: Test) -> JudgingRecord:
     """Collect the settings of the test's script and nemesis that affect the verdict, for storing in
     test.json."""
     return JudgingRecord(

@@ -98,7 +98,7 @@ def _read_plan(data: bytes) -> None:
     except plan.PlanError as error:
         assert str(error).isprintable() and str(error).startswith(str(path)), error
         return
-    plan.options_of(entries[0], Path("store"))
+    plan.parse_entry_options(entries[0], Path("store"))
 
 
 def _read_scenario(data: bytes) -> None:

@@ -92,12 +92,12 @@ def _build_parser() -> argparse.ArgumentParser:
     )
     run_options.add_options(test.add_argument)
 
-    night.add(commands)
-    hunt.add(commands)
+    night.add_night_command(commands)
+    hunt.add_hunt_command(commands)
 
-    check.add_check(commands)
+    check.add_check_command(commands)
 
-    simulation.add(commands)
+    simulation.add_simulation_commands(commands)
 
     bugs = commands.add_parser(
         "bugs",
@@ -113,12 +113,12 @@ def _build_parser() -> argparse.ArgumentParser:
     )
     bugs.set_defaults(run=_list_bugs)
 
-    check.add_export(commands)
-    index.add(commands)
-    survey.add(commands)
-    hosts.add(commands)
+    check.add_export_command(commands)
+    index.add_index_commands(commands)
+    survey.add_survey_command(commands)
+    hosts.add_hosts_command(commands)
 
-    clean.add(commands)
+    clean.add_clean_command(commands)
     return parser
 
 

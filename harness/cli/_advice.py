@@ -37,7 +37,7 @@ class UnknownVerdictChecker:
         return Verdict(checker=self.name, valid="unknown", summary="Not judged: this may be no register.")
 
 
-def advise(history: History, model: str, models: Mapping[str, Collection[str]]) -> str | None:
+def suggest_model_option(history: History, model: str, models: Mapping[str, Collection[str]]) -> str | None:
     """Return advice on which option to use if the history has operations that `model` does not support.
 
     Return None if there is no advice. `models` maps each model's name to the operations that it supports,

@@ -8,7 +8,7 @@ from collections.abc import Callable
 Command = Callable[[argparse.Namespace], int]
 
 
-def add_trust(parser: argparse.ArgumentParser, command: Command, allows: str) -> None:
+def add_trust_option(parser: argparse.ArgumentParser, command: Command, allows: str) -> None:
     """Add the `--trust` option to a subcommand's parser, and register `command` as the function that runs it.
 
     The option's help text begins with `allows`, which says what the option permits.

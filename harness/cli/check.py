@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any
 
 from splitbrain.harness import limits
 from splitbrain.harness.cli._output import BROKEN_INPUT, USAGE_ERROR
-from splitbrain.harness.cli._trust import add_trust
+from splitbrain.harness.cli._trust import add_trust_option
 from splitbrain.harness.history import BrokenHistory, History, arguments, edn, files, formats
 from splitbrain.harness.terminal import printable
 
@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 _DEFAULT_MODEL = "cas-register"
 
 
-def add_check(commands: Any) -> None:
+def add_check_command(commands: Any) -> None:
     """Add `check` to the subparsers of `splitbrain`."""
     check = commands.add_parser(
         "check",
@@ -65,14 +65,14 @@ def add_check(commands: Any) -> None:
         help="a run's directory or report.html, a store, or a history file",
     )
     arguments.add_arguments(check)
-    add_trust(
+    add_trust_option(
         check,
         partial(_run_with_limits, "check", _run_check),
         "import any code that a run names, and follow its symbolic links",
     )
 
 
-def add_export(commands: Any) -> None:
+def add_export_command(commands: Any) -> None:
     """Add `export` to the subparsers of `splitbrain`."""
     export = commands.add_parser(
         "export",
@@ -87,7 +87,7 @@ def add_export(commands: Any) -> None:
         help="the output file; its extension selects the format",
     )
     arguments.add_arguments(export)
-    add_trust(
+    add_trust_option(
         export, partial(_run_with_limits, "export", _run_export), "follow symbolic links that leave a run"
     )
 
@@ -126,7 +126,7 @@ def _run_check(options: argparse.Namespace) -> int:
     from splitbrain.harness.run.checking import most_severe
     from splitbrain.harness.run.progress import show_compilation
     from splitbrain.harness.store import EXIT_CODES, StoreError
-    from splitbrain.harness.store.errors import describe_in_place
+    from splitbrain.harness.store.errors import format_without_store_advice
     from splitbrain.harness.trust import Untrusted, search_path
     from splitbrain.nemesis import NemesisError
 
@@ -168,7 +168,7 @@ def _run_check(options: argparse.Namespace) -> int:
                 OSError,
             ) as error:
                 broken = True
-                _warn(f"{history}: broken: {describe_in_place(error) or 'out of memory'}")
+                _warn(f"{history}: broken: {format_without_store_advice(error) or 'out of memory'}")
                 continue
             outcomes.append(results.outcome)
             headline, *details = _summary_lines(results)
@@ -230,14 +230,14 @@ def _build_checker(
 
     `is_own_run` means that splitbrain recorded the history, so every key is known to have started empty.
     """
-    from splitbrain.checkers._common.values import FOUND_OUT
+    from splitbrain.checkers._common.values import INFER_INITIAL
     from splitbrain.checkers.catalogue import checker_named, holding
     from splitbrain.checkers.coarse_clocks import CoarseClocks
     from splitbrain.checkers.linearizability.linearizable import Linearizable
     from splitbrain.checkers.linearizability.models import model_named
 
     name = options.model or default
-    initial = None if is_own_run else FOUND_OUT
+    initial = None if is_own_run else INFER_INITIAL
     if options.initial is not None:
         try:
             initial = edn.value(options.initial)
@@ -285,9 +285,9 @@ def _default_model(history: History) -> str:
 
 def _suggest_model(history: History, model: str) -> str | None:
     from splitbrain.checkers.linearizability.models import MODELS
-    from splitbrain.harness.cli._advice import advise
+    from splitbrain.harness.cli._advice import suggest_model_option
 
-    return advise(history, model, {name: _model_functions(name) for name in (*MODELS, model)})
+    return suggest_model_option(history, model, {name: _model_functions(name) for name in (*MODELS, model)})
 
 
 def _check_path(path: Path, options: argparse.Namespace) -> tuple[Results, str | None]:
@@ -312,7 +312,7 @@ def _check_run_or_history(
     from splitbrain.harness import index, store
     from splitbrain.harness.assembly import checkers_of
     from splitbrain.harness.execution.recheck import stored_test
-    from splitbrain.harness.run.checking import conclude, judge
+    from splitbrain.harness.run.checking import check_and_write_results, judge
 
     _validate_stored_run(path)
     is_own_run = (path / "test.json").exists() and (path / "history.jsonl").exists()
@@ -339,7 +339,7 @@ def _check_run_or_history(
     try:
         earlier = store.read_results(path)
     except FileNotFoundError:
-        results = conclude(path, history, checkers, [], safety_only)
+        results = check_and_write_results(path, history, checkers, [], safety_only)
         if index.exists(root := path.resolve().parents[1]):
             index.refresh(root, sys.stderr)
         return results, None

@@ -13,7 +13,7 @@ from splitbrain.harness.cli._output import BROKEN_INPUT, USAGE_ERROR, print_erro
 from splitbrain.harness.terminal import printable
 
 
-def add(commands: argparse._SubParsersAction[Any]) -> None:
+def add_clean_command(commands: argparse._SubParsersAction[Any]) -> None:
     clean = commands.add_parser(
         "clean",
         help="delete old runs from a store",

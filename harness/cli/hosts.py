@@ -11,7 +11,7 @@ from splitbrain.harness.options import add_limit_option
 _BROKEN_INPUT = 65
 
 
-def add(commands: Any) -> None:
+def add_hosts_command(commands: Any) -> None:
     """Add `hosts` to the subparsers of `splitbrain`."""
     parser = commands.add_parser(
         "hosts",

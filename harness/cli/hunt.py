@@ -13,9 +13,9 @@ from typing import TYPE_CHECKING, Any
 
 from splitbrain.harness.cli import night
 from splitbrain.harness.cli._output import USAGE_ERROR
-from splitbrain.harness.cli._trust import add_trust
+from splitbrain.harness.cli._trust import add_trust_option
 from splitbrain.harness.options import WrongOption, add_options, list_non_defaults, value
-from splitbrain.harness.options.numbers import count
+from splitbrain.harness.options.numbers import parse_count
 from splitbrain.harness.terminal import printable
 
 if TYPE_CHECKING:
@@ -27,7 +27,7 @@ _HUNT_OPTION_PREFIXES = ("--seed=", "--store=", "--budget=")
 """The options that do not describe a trial."""
 
 
-def add(commands: Any) -> None:
+def add_hunt_command(commands: Any) -> None:
     """Add the `hunt` subcommand."""
     hunt = commands.add_parser(
         "hunt",
@@ -39,12 +39,12 @@ def add(commands: Any) -> None:
         "leave out.",
     )
     night.add_machine_options(hunt, "as many as the load and the memory allow")
-    hunt.add_argument("--trials", type=count, metavar="N", help="stop after N trials, or at the budget")
+    hunt.add_argument("--trials", type=parse_count, metavar="N", help="stop after N trials, or at the budget")
     hunt.add_argument(
         "--resume", action="store_true", help="resume the last hunt; with --budget, also a finished one"
     )
     add_options(hunt.add_argument, "hunt")
-    add_trust(
+    add_trust_option(
         hunt, _run_command, "with --resume: use any code, commands and hosts that the hunt's record names"
     )
 
@@ -133,8 +133,8 @@ def _check_trust(writer: RecordWriter) -> None:
     night.check_trust(writer, [*stand_ins(writer.record.hunt.options), *unfinished])
 
 
-def _how_to_resume(writer: RecordWriter, root: Path) -> str:
-    return night.how_to_resume("hunt", root, lambda: _check_trust(writer))
+def _format_resume_hint(writer: RecordWriter, root: Path) -> str:
+    return night.format_resume_hint("hunt", root, lambda: _check_trust(writer))
 
 
 def _run_and_report(writer: RecordWriter, space: Space, root: Path, machines: Machines) -> int:
@@ -148,13 +148,13 @@ def _run_and_report(writer: RecordWriter, space: Space, root: Path, machines: Ma
     try:
         session.run(writer, space, root, machines, _print_line)
     except KeyboardInterrupt:
-        stopped = f"stopped by Ctrl-C: {_how_to_resume(writer, root)}", night.INTERRUPTED
+        stopped = f"stopped by Ctrl-C: {_format_resume_hint(writer, root)}", night.INTERRUPTED
     except StoreError as error:
-        stopped = f"{error}; {_how_to_resume(writer, root)}", EXIT_CODES["setup failed"]
+        stopped = f"{error}; {_format_resume_hint(writer, root)}", EXIT_CODES["setup failed"]
     except (Obstacle, PlanError) as error:
         stopped = str(error), EXIT_CODES["setup failed"]
     summary = summarize(writer.record)
-    if stopped is None or summary.judged:
+    if stopped is None or summary.conclusive_trials:
         for line in [*session.describe_result(writer.record, root), f"Index: {root / 'index.html'}"]:
             _print_line(line)
     if stopped is None and not writer.record.entries:

@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Any
 
 from splitbrain.harness.cli._output import BROKEN_INPUT, USAGE_ERROR
-from splitbrain.harness.cli._trust import add_trust
+from splitbrain.harness.cli._trust import add_trust_option
 from splitbrain.harness.terminal import printable
 
 PORT = 8700
@@ -20,14 +20,14 @@ _STORE = "the directory of results (default: store)"
 _TRUST = "follow symbolic links that leave the store"
 
 
-def add(commands: Any) -> None:
+def add_index_commands(commands: Any) -> None:
     """Add `index`, `serve` and `compare` to the subparsers of `splitbrain`."""
     index = commands.add_parser(
         "index",
         help="rebuild the index pages of a store",
         description="Rebuild the HTML pages that list a store's runs, and print the path of the index.",
     )
-    add_trust(index, _rebuild_index, _TRUST)
+    add_trust_option(index, _rebuild_index, _TRUST)
 
     serve = commands.add_parser(
         "serve",
@@ -37,7 +37,7 @@ def add(commands: Any) -> None:
     serve.add_argument(
         "--port", type=int, default=PORT, help=f"the port to listen on; 0 picks a free one (default: {PORT})"
     )
-    add_trust(serve, _serve, _TRUST)
+    add_trust_option(serve, _serve, _TRUST)
     for one in (index, serve):
         one.add_argument("store", nargs="?", type=Path, default=Path("store"), metavar="STORE", help=_STORE)
 
@@ -53,13 +53,13 @@ def add(commands: Any) -> None:
         help="the baseline: a run's directory, a night (2026-03-04), or a version (1.3)",
     )
     compare.add_argument("after", metavar="B", help="the run, night or version to compare with A")
-    add_trust(compare, _compare, _TRUST)
+    add_trust_option(compare, _compare, _TRUST)
 
 
 def _rebuild_index(options: argparse.Namespace) -> int:
     from splitbrain.harness import index
     from splitbrain.harness.store import StoreError, formats
-    from splitbrain.harness.store.errors import describe_in_place
+    from splitbrain.harness.store.errors import format_without_store_advice
 
     if not options.store.is_dir():
         return _report_missing_store("index", options.store)
@@ -67,7 +67,7 @@ def _rebuild_index(options: argparse.Namespace) -> int:
         formats.check_store(options.store)
         _print(str(index.update(options.store, again=True)))
     except StoreError as error:
-        return _fail(f"splitbrain index: {describe_in_place(error)}", BROKEN_INPUT)
+        return _fail(f"splitbrain index: {format_without_store_advice(error)}", BROKEN_INPUT)
     return 0
 
 
@@ -98,14 +98,14 @@ def _serve(options: argparse.Namespace) -> int:
 
 def _compare(options: argparse.Namespace) -> int:
     from splitbrain.harness.index import nights
-    from splitbrain.harness.index.compare import NoSuchSide, format_differences, select_side
+    from splitbrain.harness.index.compare import UnknownRunSelection, format_differences, select_side
     from splitbrain.harness.store import StoreError, formats
 
     try:
         formats.check_store(options.store)
         seen = nights.read_store(options.store)
         sides = [select_side(seen, name) for name in (options.before, options.after)]
-    except NoSuchSide as error:
+    except UnknownRunSelection as error:
         return _fail(f"splitbrain compare: {error}", USAGE_ERROR)
     except StoreError as error:
         return _fail(f"splitbrain compare: {error}", BROKEN_INPUT)

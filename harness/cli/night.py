@@ -19,9 +19,9 @@ from types import FrameType
 from typing import TYPE_CHECKING, Any
 
 from splitbrain.harness.cli._output import USAGE_ERROR
-from splitbrain.harness.cli._trust import add_trust
+from splitbrain.harness.cli._trust import add_trust_option
 from splitbrain.harness.options import Options, WrongOption, add_options, value
-from splitbrain.harness.options.numbers import count
+from splitbrain.harness.options.numbers import parse_count
 from splitbrain.harness.terminal import printable
 
 if TYPE_CHECKING:
@@ -34,7 +34,7 @@ INTERRUPTED = 130
 """The exit code after Ctrl-C. Shells use the same code for a process that SIGINT has killed."""
 
 
-def add(commands: Any) -> None:
+def add_night_command(commands: Any) -> None:
     """Add the `night` subcommand."""
     night = commands.add_parser(
         "night",
@@ -56,7 +56,7 @@ def add(commands: Any) -> None:
         "--list", action="store_true", help="list the planned runs in order, without running them"
     )
     add_options(night.add_argument, "night")
-    add_trust(
+    add_trust_option(
         night, _run_command, "with --resume: use any code, commands and hosts that the night's record names"
     )
 
@@ -66,7 +66,9 @@ def add_machine_options(parser: argparse.ArgumentParser, default_jobs: str = "on
     parser.add_argument(
         "--on", metavar="ADDRESS", help="run on the workers of a Dask cluster: tcp://scheduler:8786"
     )
-    parser.add_argument("--jobs", type=count, metavar="N", help=f"runs at a time (default: {default_jobs})")
+    parser.add_argument(
+        "--jobs", type=parse_count, metavar="N", help=f"runs at a time (default: {default_jobs})"
+    )
 
 
 def choose_machines(options: argparse.Namespace) -> Machines:
@@ -155,7 +157,7 @@ def _plan_with_hunts(options: Options, path: Path | None) -> tuple[NightRecord, 
         seed = zlib.crc32(os.urandom(4))
     made = plan.read(path, plan.list_overrides(options), seed)
     budget = value(options, "budget")
-    earlier = record.read_earlier(Path(value(options, "store")))
+    earlier = record.read_recent_nights(Path(value(options, "store")))
     night = record.NightRecord(
         started=store.now(),
         plan=made.record,
@@ -201,7 +203,7 @@ def check_trust(writer: RecordWriter, entries: Iterable[EntryRecord]) -> None:
 
     file = writer.folder / "night.json"
     for entry in entries:
-        options = plan.options_of(entry, writer.folder)
+        options = plan.parse_entry_options(entry, writer.folder)
         for setting in value(options, "setting"):
             if "=" not in setting:
                 raise WrongOption(f"{file}: --setting={setting}: must be NAME=VALUE")
@@ -218,7 +220,7 @@ def check_trust(writer: RecordWriter, entries: Iterable[EntryRecord]) -> None:
         trust.check_nemesis(file, f"{entry.nemesis},{fields['nemesis']}")
 
 
-def how_to_resume(command: str, root: Path, check: Callable[[], None]) -> str:
+def format_resume_hint(command: str, root: Path, check: Callable[[], None]) -> str:
     """Return a hint such as "continue it with splitbrain night --resume".
 
     The hint includes `--trust` if calling `check` raises Untrusted.
@@ -236,8 +238,8 @@ def _check_night_trust(writer: RecordWriter) -> None:
     check_trust(writer, [*writer.record.entries, *nightly.list_stand_ins(writer)])
 
 
-def _how_to_resume(writer: RecordWriter, root: Path) -> str:
-    return how_to_resume("night", root, lambda: _check_night_trust(writer))
+def _format_night_resume_hint(writer: RecordWriter, root: Path) -> str:
+    return format_resume_hint("night", root, lambda: _check_night_trust(writer))
 
 
 def _run_and_report(
@@ -253,10 +255,11 @@ def _run_and_report(
         for entry in scheduler.run_entries():
             _print_line(format_entry(entry))
     except KeyboardInterrupt:
-        return _print_error(f"stopped by Ctrl-C: {_how_to_resume(writer, root)}", INTERRUPTED)
+        return _print_error(f"stopped by Ctrl-C: {_format_night_resume_hint(writer, root)}", INTERRUPTED)
     except StoreError as error:
         return _print_error(
-            f"splitbrain night: {error}; {_how_to_resume(writer, root)}", EXIT_CODES["setup failed"]
+            f"splitbrain night: {error}; {_format_night_resume_hint(writer, root)}",
+            EXIT_CODES["setup failed"],
         )
     if not of_hunts and all(outcome == "setup failed" for entry in entries for outcome in entry.outcomes):
         _print_line("Nothing was tested: every run was skipped, interrupted or could not be set up.")

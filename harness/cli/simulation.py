@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from splitbrain.harness.cli._output import BROKEN_INPUT, USAGE_ERROR
-from splitbrain.harness.cli._trust import Command, add_trust
+from splitbrain.harness.cli._trust import Command, add_trust_option
 from splitbrain.harness.options import (
     SIMULATED_WORLD,
     WrongOption,
@@ -27,7 +27,7 @@ from splitbrain.harness.options import (
     validate,
     value,
 )
-from splitbrain.harness.options.numbers import count
+from splitbrain.harness.options.numbers import parse_count
 from splitbrain.harness.terminal import printable
 
 if TYPE_CHECKING:
@@ -40,7 +40,7 @@ INTERRUPTED = 130
 _TRUST = "run any code and commands that the scenario names"
 
 
-def add(commands: Any) -> None:
+def add_simulation_commands(commands: Any) -> None:
     """Add `sweep`, `replay` and `shrink` to the subparsers of `splitbrain`."""
     sweep = commands.add_parser(
         "sweep",
@@ -54,7 +54,9 @@ def add(commands: Any) -> None:
         metavar="A:B",
         help="the seeds from A up to B, excluding B; or a single seed",
     )
-    sweep.add_argument("--jobs", type=count, help="the number of worker processes (default: one per core)")
+    sweep.add_argument(
+        "--jobs", type=parse_count, help="the number of worker processes (default: one per core)"
+    )
     sweep.add_argument(
         "--on", metavar="ADDRESS", help="run on the workers of a Dask cluster: tcp://scheduler:8786"
     )
@@ -86,7 +88,7 @@ def add(commands: Any) -> None:
         help="the directory of results (default: store)",
     )
     add_limit_option(replay.add_argument)
-    add_trust(replay, partial(_run_with_scenario_modules, _replay), _TRUST)
+    add_trust_option(replay, partial(_run_with_scenario_modules, _replay), _TRUST)
 
     shrink = commands.add_parser(
         "shrink",
@@ -97,7 +99,7 @@ def add(commands: Any) -> None:
     shrink.add_argument("scenario", metavar="SCENARIO|SEED", help="a scenario's JSON file, or a seed")
     shrink.add_argument(
         "--runs",
-        type=count,
+        type=parse_count,
         metavar="N",
         help="the maximum number of runs (default: 1500; 80 with real processes)",
     )
@@ -109,7 +111,7 @@ def add(commands: Any) -> None:
     )
     of_seed = shrink.add_argument_group("options of the run, only with a SEED")
     add_options(of_seed.add_argument, "shrink", store=_RecordGivenOption)
-    add_trust(shrink, partial(_run_with_scenario_modules, _shrink), _TRUST)
+    add_trust_option(shrink, partial(_run_with_scenario_modules, _shrink), _TRUST)
     shrink.set_defaults(splitbrain_world=SIMULATED_WORLD, given=())
 
 
@@ -198,7 +200,7 @@ def _sweep(options: argparse.Namespace) -> int:
     from splitbrain.harness.registry import UnknownName
     from splitbrain.harness.run.checking import most_severe
     from splitbrain.harness.simulation.scenario import trust_flag
-    from splitbrain.harness.simulation.sweep import SeedResult, Tally, parse_seeds, sweep
+    from splitbrain.harness.simulation.sweep import SeedResult, SweepTotals, parse_seeds, sweep
     from splitbrain.harness.store import EXIT_CODES
     from splitbrain.harness.workers.dask import NoCluster
     from splitbrain.nemesis import NemesisError
@@ -216,10 +218,10 @@ def _sweep(options: argparse.Namespace) -> int:
         return _fail(f"splitbrain sweep: --failures={options.failures}: is not a directory", USAGE_ERROR)
     console = Console(highlight=False, markup=False, emoji=False)
     last_printed = 0.0
-    tally, interrupted = Tally(), False
+    tally, interrupted = SweepTotals(), False
     with Live("", console=console, transient=True, refresh_per_second=4) as live:
 
-        def on_seed(seed: SeedResult, tally: Tally) -> None:
+        def on_seed(seed: SeedResult, tally: SweepTotals) -> None:
             nonlocal last_printed
             if seed.failure is not None:
                 found = f"{seed.workload}, seed {seed.seed}: {seed.failure}: {seed.summary}"

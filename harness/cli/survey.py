@@ -25,7 +25,7 @@ import msgspec
 from splitbrain.harness import options as run_options
 from splitbrain.harness import registry
 from splitbrain.harness.options import resolve, validate
-from splitbrain.harness.options.numbers import count
+from splitbrain.harness.options.numbers import parse_count
 from splitbrain.harness.systems.known import Known
 
 if TYPE_CHECKING:
@@ -39,7 +39,7 @@ _TABLE_HEADER = "| system | known result |"
 _DIFFERS, _UNTRIED, _USAGE_ERROR, _INTERRUPTED = 1, 2, 64, 130
 
 
-class Run(msgspec.Struct, kw_only=True):
+class SurveyRun(msgspec.Struct, kw_only=True):
     """The result of one test run in a survey. The runs of a survey row use the seeds 1, 2, 3 and so on."""
 
     folder: str
@@ -52,13 +52,13 @@ class Run(msgspec.Struct, kw_only=True):
     """A short summary of the run's problems and verdicts."""
 
 
-class Row(msgspec.Struct, kw_only=True):
+class SurveyRow(msgspec.Struct, kw_only=True):
     """One row of the survey table: a system's expected result for one test, and the runs that tried to
     reproduce it."""
 
     system: str
     known: Known
-    runs: list[Run] = []
+    runs: list[SurveyRun] = []
     missing: str = ""
     """The reason why the row could not be run, if any."""
 
@@ -81,7 +81,7 @@ class Row(msgspec.Struct, kw_only=True):
         return f"splitbrain test --system={self.system} {self.known.run}"
 
 
-def add(commands: Any) -> None:
+def add_survey_command(commands: Any) -> None:
     """Add `survey` to the subparsers of `splitbrain`."""
     survey = commands.add_parser(
         "survey",
@@ -97,7 +97,10 @@ def add(commands: Any) -> None:
     survey.add_argument("--list", action="store_true", help="print the rows without running them")
     survey.add_argument("--short", action="store_true", help="select only a few quick rows")
     survey.add_argument(
-        "--runs", type=count, default=RUNS, help=f"the maximum number of runs for each row (default: {RUNS})"
+        "--runs",
+        type=parse_count,
+        default=RUNS,
+        help=f"the maximum number of runs for each row (default: {RUNS})",
     )
     survey.add_argument(
         "--store", type=Path, default=Path("store"), help="the directory of results (default: store)"
@@ -114,7 +117,7 @@ def add(commands: Any) -> None:
 def _run_survey(options: argparse.Namespace) -> int:
     try:
         rows = [
-            Row(system=name, known=known)
+            SurveyRow(system=name, known=known)
             for name, known in registry.known(options.systems)
             if (known.short or not options.short) and options.k in f"{known.sentence} {known.run}"
         ]
@@ -146,13 +149,13 @@ def _usage_error(reason: str) -> int:
     return _USAGE_ERROR
 
 
-def _run_row(row: Row, runs: int, root: Path) -> None:
+def _run_row(row: SurveyRow, runs: int, root: Path) -> None:
     """Run the row's test up to `runs` times, and append the results to `row.runs`.
 
     If the row expects an anomaly, stop as soon as a run shows it. Raises KeyboardInterrupt.
     """
     from splitbrain.harness import assembly
-    from splitbrain.harness.execution import Missing, execute
+    from splitbrain.harness.execution import MissingDependency, execute
 
     for seed in range(1, runs + 1):
         words = [f"--system={row.system}", *shlex.split(row.known.run), f"--seed={seed}", f"--store={root}"]
@@ -164,7 +167,7 @@ def _run_row(row: Row, runs: int, root: Path) -> None:
             directory, results = execute(
                 record, assembly.test_of(record), resolve.world(options), root, sys.stdout
             )
-        except (Missing, run_options.WrongOption) as missing:
+        except (MissingDependency, run_options.WrongOption) as missing:
             row.missing = str(missing)
             return
         if any(problem.kind == "interrupted" for problem in results.problems):
@@ -174,10 +177,10 @@ def _run_row(row: Row, runs: int, root: Path) -> None:
             return
 
 
-def _summarize_run(row: Row, directory: Path, results: Results) -> Run:
+def _summarize_run(row: SurveyRow, directory: Path, results: Results) -> SurveyRun:
     from splitbrain.harness.store import read_test
 
-    return Run(
+    return SurveyRun(
         folder="/".join(directory.parts[-2:]),
         version=read_test(directory).versions.get(row.system, "").partition(" ")[0],
         outcome=results.outcome,
@@ -206,7 +209,7 @@ def _list_findings(results: Results) -> Iterator[str]:
 # --- The table ---------------------------------------------------------------------------------------------
 
 
-def save_row(new: Row, root: Path, table: Path) -> None:
+def save_row(new: SurveyRow, root: Path, table: Path) -> None:
     """Save the row in the store's survey file, and rewrite the survey table in the Markdown file `table`.
 
     If `table` is in the store, it links to the runs' HTML reports. Otherwise its readers cannot reach those,
@@ -230,15 +233,19 @@ def save_row(new: Row, root: Path, table: Path) -> None:
     table.write_text(before + "\n".join(_format_table(rows, links)) + "\n" + after)
 
 
-def _read_rows(root: Path) -> list[Row]:
-    return msgspec.json.decode((root / FILE).read_bytes(), type=list[Row]) if (root / FILE).exists() else []
+def _read_rows(root: Path) -> list[SurveyRow]:
+    return (
+        msgspec.json.decode((root / FILE).read_bytes(), type=list[SurveyRow])
+        if (root / FILE).exists()
+        else []
+    )
 
 
-def _format_report_links(row: Row, root: str) -> str:
+def _format_report_links(row: SurveyRow, root: str) -> str:
     return " ".join(f"[{seed}]({root}/{run.folder}/report.html)" for seed, run in enumerate(row.runs, 1))
 
 
-def _format_table(rows: Sequence[Row], links: Sequence[str]) -> Iterator[str]:
+def _format_table(rows: Sequence[SurveyRow], links: Sequence[str]) -> Iterator[str]:
     yield f"{_TABLE_HEADER} options | expected | found, run by run | report |"
     yield "|---|---|---|---|---|---|"
     for row, link in zip(rows, links, strict=True):
@@ -256,7 +263,7 @@ def _format_table(rows: Sequence[Row], links: Sequence[str]) -> Iterator[str]:
         yield f"| {' | '.join(cell.replace('|', '/') for cell in cells)} |"
 
 
-def _format_outcomes(row: Row) -> str:
+def _format_outcomes(row: SurveyRow) -> str:
     if not row.runs:
         return f"not run: {row.missing}"
     outcomes = ", ".join(
@@ -268,7 +275,7 @@ def _format_outcomes(row: Row) -> str:
     return outcomes if row.is_confirmed else f"**{outcomes}; expected {row.known.expected}**"
 
 
-def _format_reports(rows: Sequence[Row], table: Path) -> Iterator[str]:
+def _format_reports(rows: Sequence[SurveyRow], table: Path) -> Iterator[str]:
     yield "# Reports of the survey\n"
     yield f"`splitbrain survey` writes this page: the verdicts of each run in [the table]({table.name})."
     for number, row in enumerate(rows, 1):

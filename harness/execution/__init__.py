@@ -17,11 +17,11 @@ from splitbrain.harness.execution.inspection import hold_for_inspection
 from splitbrain.harness.execution.recheck import trust_flag
 from splitbrain.harness.execution.warmup import WarmUp, serialize_compilation
 from splitbrain.harness.history import History
-from splitbrain.harness.run.checking import decide_outcome, judge, publish
-from splitbrain.harness.run.crowding import CROWDED, Crowding
+from splitbrain.harness.run.checking import decide_outcome, judge, write_results_and_report
+from splitbrain.harness.run.crowding import CROWDED, CpuLoadMonitor
 from splitbrain.harness.run.loop import run_in
 from splitbrain.harness.run.problems import Problem
-from splitbrain.harness.run.progress import Phases, Progress, show_compilation
+from splitbrain.harness.run.progress import PhaseRecorder, Progress, show_compilation
 from splitbrain.harness.run.recorder import Unwritable
 from splitbrain.harness.store import ProblemRecord, Results, TestRecord
 from splitbrain.harness.test import Test
@@ -29,7 +29,7 @@ from splitbrain.harness.test import online_checkers as followers_of
 from splitbrain.harness.worlds import Cluster, Configurable, SetupError, World
 
 
-class Missing(Exception):
+class MissingDependency(Exception):
     """A dependency of the world or the system is missing. The message says how to install it."""
 
 
@@ -52,7 +52,7 @@ def execute(
     stop_on_violation: bool = False,
     began: Callable[[Path], None] = lambda directory: None,
     is_trial: bool = False,
-    crowding: Crowding | None = None,
+    crowding: CpuLoadMonitor | None = None,
 ) -> tuple[Path, Results]:
     """Run the test with a progress display, check its history, and return the run's directory and results.
 
@@ -61,15 +61,15 @@ def execute(
     `is_trial` marks a hunt's run: if it passes, it gets no report or scenario. The caller updates the index.
     `crowding` measures the CPU load, so that a timeout on an overloaded machine is not blamed on the system.
 
-    Raises Missing if a dependency is not installed, and StoreError or Unwritable if no event can be written.
-    Raises KeyboardInterrupt on Ctrl-C before the first operation, and on a second Ctrl-C.
+    Raises MissingDependency if a dependency is not installed, and StoreError or Unwritable if no event can be
+    written. Raises KeyboardInterrupt on Ctrl-C before the first operation, and on a second Ctrl-C.
     """
     if (missing := find_missing(test, world)) is not None:
-        raise Missing(missing)
+        raise MissingDependency(missing)
     try:
         record = msgspec.structs.replace(record, shaped_by=test.shaped_by(world))
     except SetupError as error:
-        raise Missing(str(error)) from error
+        raise MissingDependency(str(error)) from error
     directory = store.create(root, record.name).resolve()
     with store.hold_run_lock(directory):
         began(directory)
@@ -77,7 +77,9 @@ def execute(
         store.write_test(directory, record)
         write_sources(directory, test)
         with nullcontext() if is_trial else closing(WarmUp([record.workload, *soon])):
-            problems, phases = _drive(record, test, world, directory, terminal, stop_on_violation, crowding)
+            problems, phases = _run_with_progress(
+                record, test, world, directory, terminal, stop_on_violation, crowding
+            )
         with show_compilation(record.name, terminal):
             history = History.read(directory / "history.jsonl", keep=not is_trial)
             if is_trial:
@@ -88,7 +90,7 @@ def execute(
                     return directory, results
             else:
                 results = judge(history, checkers_of(test), problems, test.nemesis.safety_only)
-            results = publish(directory, results)
+            results = write_results_and_report(directory, results)
         # Other worlds need more than a scenario has: hosts, an image.
         if record.world == "sim" or (record.world == "netns" and results.outcome in ("invalid", "allowed")):
             try:
@@ -101,7 +103,7 @@ def execute(
 
 
 def _check_trial(
-    test: Test, history: History, problems: Sequence[Problem], crowding: Crowding | None
+    test: Test, history: History, problems: Sequence[Problem], crowding: CpuLoadMonitor | None
 ) -> Results:
     """Check the history of a hunt's trial. The history is short, so all checkers run in this process."""
     results = judge(history, in_process_checkers(test), problems, test.nemesis.safety_only)
@@ -116,20 +118,20 @@ def _check_trial(
     return results
 
 
-def _drive(
+def _run_with_progress(
     record: TestRecord,
     test: Test,
     world: World,
     directory: Path,
     terminal: TextIO,
     stop_on_violation: bool,
-    crowding: Crowding | None = None,
-) -> tuple[Sequence[Problem], Phases]:
+    crowding: CpuLoadMonitor | None = None,
+) -> tuple[Sequence[Problem], PhaseRecorder]:
     """Run the test with a progress display, and return its problems and the boundaries of its phases."""
     progress = Progress(test.name, test.nemesis.marks, terminal)
     if isinstance(world, Configurable):
         world.tell = progress.print_line
-    phases = Phases(progress)
+    phases = PhaseRecorder(progress)
     followers = followers_of(test) if stop_on_violation else ()
 
     async def inspect(broken: str, cluster: Cluster) -> None:
@@ -168,7 +170,7 @@ def _write_scenario(
     world: World,
     directory: Path,
     history: History,
-    phases: Phases,
+    phases: PhaseRecorder,
     results: Results,
 ) -> None:
     """Write the run as a scenario, which can be replayed and shrunk."""

@@ -32,8 +32,8 @@ def stored_test(directory: Path, *, untrusted: bool = False, own_code_only: bool
             results = store.read_results(directory)
         except FileNotFoundError:
             results = None
-        record = _migrate(record, results, untrusted)
-    return assembly.test_to_judge(record, untrusted=untrusted)
+        record = _upgrade_record(record, results, untrusted)
+    return assembly.build_test_for_recheck(record, untrusted=untrusted)
 
 
 def trust_flag(directory: Path, record: TestRecord) -> list[str]:
@@ -71,7 +71,7 @@ def _may_import(file: Path, record: TestRecord) -> bool:
     return True
 
 
-def _migrate(record: TestRecord, results: Results | None, untrusted: bool) -> TestRecord:
+def _upgrade_record(record: TestRecord, results: Results | None, untrusted: bool) -> TestRecord:
     """Upgrade a test.json record of format 1 by filling in the fields `said` and `judging`.
 
     The values come from rebuilding the test, and are corrected to agree with the stored `results`, if there
@@ -84,7 +84,7 @@ def _migrate(record: TestRecord, results: Results | None, untrusted: bool) -> Te
             raise
         test = assembly.test_of(record, from_record=True)
     said = record.said or assembly.record_declarations(test, registry.world(record.world))
-    judging = assembly.judging_of(test)
+    judging = assembly.build_judging_record(test)
     if results is not None:
         verdicts = {verdict.checker: verdict.valid for verdict in results.verdicts}
         if said.replicated and "replicas" not in verdicts:

@@ -41,7 +41,7 @@ class WarmUp:
     def __init__(self, workloads: Sequence[str]) -> None:
         self._process: subprocess.Popen[bytes] | None = None
         built_in = [name for name in dict.fromkeys(workloads) if ":" not in name]
-        missing = [name for name in [*built_in, _SEARCH] if not _marker_path(name).exists()]
+        missing = [name for name in [*built_in, _SEARCH] if not _compiled_marker_path(name).exists()]
         if not missing or not cache.keeps():
             return
         path = os.pathsep.join([str(ROOT), *filter(None, sys.path)])
@@ -76,7 +76,7 @@ def serialize_compilation(workload: str) -> Iterator[None]:
 
     Without the lock, parallel trials on a new machine would all compile the same functions.
     """
-    is_cached = ":" in workload or _marker_path(workload).exists() or not cache.keeps()
+    is_cached = ":" in workload or _compiled_marker_path(workload).exists() or not cache.keeps()
     with nullcontext() if is_cached else _lock("trials"):
         yield
 
@@ -89,7 +89,7 @@ def _kill_group(leader: int) -> None:
         os.kill(leader, signal.SIGTERM)
 
 
-def _marker_path(workload: str) -> Path:
+def _compiled_marker_path(workload: str) -> Path:
     return cache.folder() / f"{workload}.done"
 
 
@@ -109,11 +109,11 @@ def _main(workloads: Sequence[str]) -> None:
     cache.folder().mkdir(parents=True, exist_ok=True)
     for workload in workloads:
         with _lock(workload):
-            if not _marker_path(workload).exists():
+            if not _compiled_marker_path(workload).exists():
                 try:
                     _check_sample_search() if workload == _SEARCH else _check_sample_run(workload)
                 finally:  # a failure would only repeat
-                    _marker_path(workload).touch()
+                    _compiled_marker_path(workload).touch()
 
 
 def _end_with_parent() -> None:
@@ -144,9 +144,9 @@ def _check_sample_run(workload: str) -> None:
     from splitbrain.harness import registry, store
     from splitbrain.harness.assembly import checkers_of, test_of
     from splitbrain.harness.history import History
-    from splitbrain.harness.run.checking import conclude
+    from splitbrain.harness.run.checking import check_and_write_results
     from splitbrain.harness.run.loop import run_in
-    from splitbrain.harness.run.progress import Phases
+    from splitbrain.harness.run.progress import PhaseRecorder
     from splitbrain.harness.simulation.sweep import Plan
 
     plan = Plan(
@@ -162,9 +162,9 @@ def _check_sample_run(workload: str) -> None:
     with tempfile.TemporaryDirectory() as name:
         directory = Path(name)
         store.write_test(directory, record)
-        problems = run_in(test, registry.world(record.world), directory, Phases())
+        problems = run_in(test, registry.world(record.world), directory, PhaseRecorder())
         history = History.read(directory / "history.jsonl", keep=True)
-        conclude(directory, history, checkers_of(test), problems)
+        check_and_write_results(directory, history, checkers_of(test), problems)
 
 
 def _check_sample_search() -> None:

@@ -263,13 +263,17 @@ def on_update(function: Callable[[Generator, Context, Op], Source], source: Sour
     return _OnUpdate(lift(source), function)
 
 
-class _Keyed(Wrapper, frozen=True):
+class _WithOwnRandomStream(Wrapper, frozen=True):
     name: str
     position: int
 
     def op(self, context: Context) -> Step:
         step = self.source.op(context.using(context.streams.at(self.name, self.position)))
-        return (step[0], _Keyed(step[1], self.name, self.position + 1)) if isinstance(step, tuple) else step
+        return (
+            (step[0], _WithOwnRandomStream(step[1], self.name, self.position + 1))
+            if isinstance(step, tuple)
+            else step
+        )
 
 
 def keyed(name: str, source: Source) -> Generator:
@@ -278,7 +282,7 @@ def keyed(name: str, source: Source) -> Generator:
     The numbers for its n-th operation depend only on the seed, `name` and n. Other generators cannot change
     them, and neither can operations that were generated but then discarded.
     """
-    return _Keyed(lift(source), name, 0)
+    return _WithOwnRandomStream(lift(source), name, 0)
 
 
 # --- Debugging ---------------------------------------------------------------------------------------

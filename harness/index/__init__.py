@@ -23,11 +23,11 @@ from typing import TYPE_CHECKING, TextIO
 from splitbrain.harness import store
 from splitbrain.harness.index import digests, nights
 from splitbrain.harness.store import StoreError, formats, paths
-from splitbrain.harness.store.errors import describe_in_place
+from splitbrain.harness.store.errors import format_without_store_advice
 
 if TYPE_CHECKING:
-    from splitbrain.harness.index.nights import Store
-    from splitbrain.harness.index.view import View
+    from splitbrain.harness.index.nights import StoreSnapshot
+    from splitbrain.harness.index.view import NightView
 
 __all__ = ["exists", "refresh", "update"]
 
@@ -66,12 +66,12 @@ def refresh(root: Path, terminal: TextIO, *, again: bool = False) -> None:
     try:
         update(root, again=again)
     except StoreError as error:
-        terminal.write(f"splitbrain: no index: {describe_in_place(error)}\n")
+        terminal.write(f"splitbrain: no index: {format_without_store_advice(error)}\n")
     except Exception as error:  # no error may hide the run's outcome
         terminal.write(f"splitbrain: no index of {root}: {type(error).__name__}: {error}\n")
 
 
-def _list_stale_nights(seen: Store, again: bool) -> Sequence[str]:
+def _list_stale_nights(seen: StoreSnapshot, again: bool) -> Sequence[str]:
     """Return the names of the recent nights whose HTML pages must be rewritten.
 
     A page is stale if it is missing, or if its night has new runs or a changed night.json. The last night is
@@ -99,8 +99,8 @@ def _is_page_older_than_record(root: Path, night: str) -> bool:
         return False
 
 
-def _write_pages(seen: Store, names: Sequence[str]) -> None:
-    from splitbrain.harness.index.view import view
+def _write_pages(seen: StoreSnapshot, names: Sequence[str]) -> None:
+    from splitbrain.harness.index.view import build_night_view
 
     folders = [seen.root / nights.FOLDER / name for name in names]
     for folder in folders:
@@ -109,19 +109,19 @@ def _write_pages(seen: Store, names: Sequence[str]) -> None:
         folder.mkdir(parents=True, exist_ok=True)
     seen = seen.with_pages(names)
     for name, folder in zip(names[:-1], folders, strict=False):
-        _write_into(folder, view(seen, name), within=True)
-    last = view(seen)
+        _write_night_files(folder, build_night_view(seen, name), within=True)
+    last = build_night_view(seen)
     for folder in folders[-1:]:
-        _write_into(folder, last, within=True)
-    _write_into(seen.root, last, within=False)
+        _write_night_files(folder, last, within=True)
+    _write_night_files(seen.root, last, within=False)
 
 
-def _write_into(folder: Path, shown: View, *, within: bool) -> None:
+def _write_night_files(folder: Path, shown: NightView, *, within: bool) -> None:
     # Imported here: templates take longer than a command line should take to start.
     from splitbrain.harness.index import junit, summary
-    from splitbrain.harness.index.page import page
+    from splitbrain.harness.index.page import render_night_page
     from splitbrain.harness.report import pages
 
     pages.write(folder / JUNIT, junit.format_junit(shown))
     pages.write(folder / SUMMARY, summary.format_markdown(shown))
-    pages.write(folder / nights.PAGE, page(shown, within=within))
+    pages.write(folder / nights.PAGE, render_night_page(shown, within=within))

@@ -84,13 +84,13 @@ class Bug:
     """The night in which the bug was declared fixed, or ""."""
 
     @property
-    def doubt(self) -> bool:
+    def is_inconclusive(self) -> bool:
         """Whether this item only explains why runs were inconclusive, and is not a failure of the tested
         system."""
         return self.last.outcome not in FAILED
 
 
-def bugs(nights: Sequence[Night]) -> list[Bug]:
+def track_bugs(nights: Sequence[Night]) -> list[Bug]:
     """Return the bugs that are known after the last of these nights.
 
     They are ordered by status (new, known, absent, fixed), and then by how many runs show them.
@@ -137,10 +137,18 @@ _ORDER: Sequence[Status] = ("new", "back", "goes on", "not seen", "not looked fo
 
 def _sort_key(bug: Bug) -> tuple[object, ...]:
     newest = -int(bug.mended_in[:8]) if bug.mended_in else 0
-    return bug.doubt, _ORDER.index(bug.status), newest, -len(bug.runs), -bug.seen, bug.system, bug.symptom
+    return (
+        bug.is_inconclusive,
+        _ORDER.index(bug.status),
+        newest,
+        -len(bug.runs),
+        -bug.seen,
+        bug.system,
+        bug.symptom,
+    )
 
 
-def _estimate_silence_probability(seen: int, tried: int, quiet: int) -> float:
+def _probability_of_clean_streak(seen: int, tried: int, quiet: int) -> float:
     """Return the probability that a bug which is still present stays hidden for `quiet` runs in a row.
 
     The bug's rate is estimated from the past, when it showed in `seen` of `tried` runs. See rule 3 of this
@@ -158,10 +166,10 @@ def _count_runs_until_fixed(seen: int, tried: int, quiet: int) -> int | None:
     The bug showed in `seen` of `tried` runs, and `quiet` clean runs have followed. Return None if those are
     not yet enough.
     """
-    if _estimate_silence_probability(seen, tried, quiet) >= CHANCE:
+    if _probability_of_clean_streak(seen, tried, quiet) >= CHANCE:
         return None
     return bisect_left(
-        range(quiet), True, key=lambda less: _estimate_silence_probability(seen, tried, less) < CHANCE
+        range(quiet), True, key=lambda less: _probability_of_clean_streak(seen, tried, less) < CHANCE
     )
 
 
@@ -206,7 +214,7 @@ def _track_bug(
         tried=tried,
         silent=runs[tries[last + 1]] if quiet else None,
         quiet=quiet,
-        chance=_estimate_silence_probability(seen, tried, quiet),
+        chance=_probability_of_clean_streak(seen, tried, quiet),
         lately=[(runs[tries[at]], at in shows[-LATELY:]) for at in lately],
         mended_in="" if enough is None else runs[tries[last + enough]].night,
     )

@@ -17,46 +17,46 @@ from splitbrain.harness import store
 from splitbrain.harness.index import digests, figures, words
 from splitbrain.harness.index.bugs import CHANCE, FAILED
 from splitbrain.harness.index.digests import FIGURES, Digest
-from splitbrain.harness.index.nights import Store
+from splitbrain.harness.index.nights import StoreSnapshot
 
 REPORTED_FACTOR = 1.2
 """The factor by which a metric must differ to be reported."""
 
 
-class NoSuchSide(Exception):
+class UnknownRunSelection(Exception):
     """The store has no run, night or version of that name. The message lists those that it has."""
 
 
 @dataclass(frozen=True, slots=True)
-class Side:
+class ComparedRuns:
     """One side of a comparison: a set of runs with a name."""
 
     name: str
     runs: Sequence[Digest]
 
 
-def select_side(seen: Store, name: str) -> Side:
+def select_side(seen: StoreSnapshot, name: str) -> ComparedRuns:
     """Return the runs that a name selects: the directory of a run or a night, a night's date, or a version.
 
-    Raises NoSuchSide; StoreError if the run cannot be read.
+    Raises UnknownRunSelection; StoreError if the run cannot be read.
     """
     path = Path(name)
     if (path / "test.json").is_file():
-        return Side(name, [_read_digest(path)])
+        return ComparedRuns(name, [_read_digest(path)])
     wanted = path.resolve().name if path.is_dir() else name
     plain = re.sub(r"\D", "", wanted)
     for night in reversed(seen.nights):
         dated = len(plain) >= 8 and re.sub(r"\D", "", night.name).startswith(plain)
         if night.name == wanted or (dated and re.fullmatch(r"[\dT:\- ]+", wanted)):
-            return Side(f"night of {words.date_text(night.name)}", night.runs)
+            return ComparedRuns(f"night of {words.date_text(night.name)}", night.runs)
     runs = [
         run for night in seen.nights for run in night.runs if name in (run.version, words.version_text(run))
     ]
     if runs:
-        return Side(words.version_text(runs[-1]), runs)
+        return ComparedRuns(words.version_text(runs[-1]), runs)
     there = list(dict.fromkeys(words.version_text(run) for night in seen.nights for run in night.runs))
     late = ", ".join(night.name for night in seen.nights[-3:])
-    raise NoSuchSide(
+    raise UnknownRunSelection(
         f"{name}: neither a run's directory, nor a night, nor a version in {seen.root}; "
         + (
             f"there are the nights {late} and the versions {', '.join(there[-5:])}"
@@ -71,11 +71,13 @@ def _read_digest(folder: Path) -> Digest:
     try:
         results = store.read_results(folder)
     except FileNotFoundError:
-        raise NoSuchSide(f"{folder}: this run has no verdict; run `splitbrain check {folder}`") from None
-    return digests.digest(f"{run.parent.name}/{run.name}", run.name, store.read_test(folder), results)
+        raise UnknownRunSelection(
+            f"{folder}: this run has no verdict; run `splitbrain check {folder}`"
+        ) from None
+    return digests.summarize_run(f"{run.parent.name}/{run.name}", run.name, store.read_test(folder), results)
 
 
-def format_differences(before: Side, after: Side) -> Iterator[str]:
+def format_differences(before: ComparedRuns, after: ComparedRuns) -> Iterator[str]:
     """Yield the differences between the two sides, as lines of text."""
     yield f"{_describe_side(before)} → {_describe_side(after)}"
     old, new = _group_by_series(before.runs), _group_by_series(after.runs)
@@ -93,8 +95,8 @@ def format_differences(before: Side, after: Side) -> Iterator[str]:
             yield f"Only in {name}: {'; '.join(sorted(_describe_series(series) for series in alone))}"
 
 
-def _describe_side(one: Side) -> str:
-    return f"{one.name} ({words.counted(len(one.runs), 'run')})"
+def _describe_side(one: ComparedRuns) -> str:
+    return f"{one.name} ({words.pluralize(len(one.runs), 'run')})"
 
 
 _Runs = Mapping[tuple[str, ...], Sequence[Digest]]
@@ -109,7 +111,8 @@ def _group_by_series(runs: Sequence[Digest]) -> _Runs:
 
 def _describe_series(series: tuple[str, ...]) -> str:
     system, world, workload, nemesis, options = series
-    return f"{', '.join(filter(None, (workload, nemesis, options)))} ({words.place_text(system, world)})"
+    test = ", ".join(filter(None, (workload, nemesis, options)))
+    return f"{test} ({words.system_and_world_text(system, world)})"
 
 
 def _compare_symptoms(old: _Runs, new: _Runs, both: set[tuple[str, ...]]) -> Iterator[str]:
@@ -131,7 +134,7 @@ def _compare_symptoms(old: _Runs, new: _Runs, both: set[tuple[str, ...]]) -> Ite
         if seen * tried_again == again * tried:
             continue
         chance = fisher_p_value(seen, tried, again, tried_again)
-        doubt = f", which may be chance ({words.percent(chance)})" if chance >= CHANCE else ""
+        doubt = f", which may be chance ({words.percent_text(chance)})" if chance >= CHANCE else ""
         yield f"{symptom}: in {seen} of {tried} runs before, in {again} of {tried_again} now{doubt}"
 
 
@@ -153,12 +156,12 @@ def fisher_p_value(seen: int, tried: int, again: int, tried_again: int) -> float
 
 
 def _compare_metrics(old: Sequence[Digest], new: Sequence[Digest]) -> Iterator[str]:
-    before, after = figures.medians(old), figures.medians(new)
+    before, after = figures.median_metrics(old), figures.median_metrics(new)
     for key in sorted(before.keys() & after.keys()):
         for name, (label, _) in FIGURES.items():
             one, other = before[key].get(name), after[key].get(name)
             if one and other and max(one / other, other / one) >= REPORTED_FACTOR:
                 yield (
-                    f"{words.key_text(key)}, {words.place_text(key[0], key[1])}: {label} "
-                    f"{words.figure_text(name, one)} → {words.figure_text(name, other)}"
+                    f"{words.series_label(key)}, {words.system_and_world_text(key[0], key[1])}: {label} "
+                    f"{words.metric_text(name, one)} → {words.metric_text(name, other)}"
                 )

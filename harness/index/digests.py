@@ -82,7 +82,7 @@ FIGURES = {
 heal until every node serves, and "detection" the longest time until a failure was noticed."""
 
 
-def digest(run: str, night: str, test: TestRecord, results: Results) -> Digest:
+def summarize_run(run: str, night: str, test: TestRecord, results: Results) -> Digest:
     """Return the summary of a run."""
     if _is_allowed_staleness(test, results):
         results = msgspec.structs.replace(results, outcome="allowed")
@@ -178,7 +178,7 @@ def _extract_metrics(results: Results) -> Iterator[tuple[str, float]]:
 # --- The file ----------------------------------------------------------------------------------------------
 
 
-class Digests:
+class DigestFile:
     """The store's runs.jsonl file, which has a summary line for each run, opened and locked for appending."""
 
     def __init__(self, path: Path, file: IO[bytes]) -> None:
@@ -201,7 +201,7 @@ class Digests:
 
 
 @contextmanager
-def open_locked(root: Path) -> Iterator[Digests]:
+def open_locked(root: Path) -> Iterator[DigestFile]:
     """Open and lock the store's digests for appending, within a block. Raises StoreError."""
     path = paths.check(root / FILE)
     try:
@@ -211,9 +211,9 @@ def open_locked(root: Path) -> Iterator[Digests]:
     try:
         with file:
             # Go on even if a stalled process keeps the lock: appended lines do not overwrite each other.
-            file_locks.take(file, seconds=_LOCK_SECONDS)
+            file_locks.acquire(file, seconds=_LOCK_SECONDS)
             file.seek(0)
-            yield Digests(path, file)
+            yield DigestFile(path, file)
     except OSError as error:  # closing the file can also fail, on a full disk
         raise store.make_unwritable_error(path, error) from error
 

@@ -29,7 +29,7 @@ Key = tuple[str, str, str, str]
 
 
 @dataclass(frozen=True, slots=True)
-class Line:
+class MetricSeries:
     """The values of one metric of one workload over the nights."""
 
     figure: str
@@ -46,7 +46,7 @@ class Line:
         return [value for value in self.values[:-1] if value is not None][-LOOKED_BACK:]
 
     @property
-    def worse(self) -> bool | None:
+    def is_worse(self) -> bool | None:
         """Whether the last night's value is far worse (True) or far better (False) than those of all recent
         nights.
 
@@ -58,29 +58,29 @@ class Line:
         return high != (self.figure in _BETTER_HIGH) if high or low else None
 
 
-def key(run: Digest) -> Key:
+def series_key(run: Digest) -> Key:
     return run.system, run.world, run.workload, run.options
 
 
-def medians(runs: Sequence[Digest]) -> dict[Key, dict[str, float]]:
+def median_metrics(runs: Sequence[Digest]) -> dict[Key, dict[str, float]]:
     """Group the runs by system, world, workload and options, and return each metric's median in each
     group."""
     found: defaultdict[Key, defaultdict[str, list[float]]] = defaultdict(lambda: defaultdict(list))
     for run in runs:
-        mine = found[key(run)]
+        mine = found[series_key(run)]
         for figure, value in run.figures.items():
             mine[figure].append(value)
     return {one: {name: median(values) for name, values in mine.items()} for one, mine in found.items()}
 
 
-def lines(nights: Sequence[Night]) -> Mapping[Key, Sequence[Line]]:
+def collect_metric_series(nights: Sequence[Night]) -> Mapping[Key, Sequence[MetricSeries]]:
     """Return the night-by-night values of each metric that the last night measured.
 
     They are grouped by system, world, workload and options.
     """
-    each = [medians(night.runs) for night in nights]
+    each = [median_metrics(night.runs) for night in nights]
     found = {}
     for one, mine in each[-1].items():
         values = {name: [night.get(one, {}).get(name) for night in each] for name in FIGURES if name in mine}
-        found[one] = [Line(name, mine_) for name, mine_ in values.items()]
+        found[one] = [MetricSeries(name, mine_) for name, mine_ in values.items()]
     return found

@@ -61,7 +61,7 @@ class Grid:
 _Series = tuple[str, str, str, str, str]
 
 
-def grids(nights: Sequence[Night], planned: NightRecord | None) -> list[Grid]:
+def build_grids(nights: Sequence[Night], planned: NightRecord | None) -> list[Grid]:
     """Return one workload-by-nemesis table of outcomes for each system and world that the recent nights
     tested.
 

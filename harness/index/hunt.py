@@ -16,7 +16,7 @@ from splitbrain.harness.store.night import EntryRecord, NightRecord, TrialRecord
 
 
 @dataclass(frozen=True, slots=True)
-class Cause:
+class FailureGroup:
     """A group of a hunt's trials that failed, or were inconclusive, for the same reason."""
 
     name: str
@@ -36,13 +36,13 @@ class Cause:
         return shlex.join(self.example.command)
 
     @property
-    def story(self) -> str:
+    def description(self) -> str:
         """A description of this cause: how many trials had it, when it first appeared, and how often reruns
         reproduced it."""
         first = min(one.judged_seconds for one in self.trials)
         reruns = len(self.example.trial_runs) - 1
         repeats = (
-            f"It repeated in {_count_repeats(self.example)} of {_pluralize(reruns, 'rerun')}."
+            f"It repeated in {_count_reproductions(self.example)} of {_pluralize(reruns, 'rerun')}."
             if reruns
             else "It was not rerun."
         )
@@ -50,7 +50,7 @@ class Cause:
 
 
 @dataclass(frozen=True, slots=True)
-class Summary:
+class HuntSummary:
     """The results of a hunt: its failures, and what it did and did not test.
 
     Reruns of failed trials add to the fault counts, but not to the trial counts.
@@ -58,8 +58,8 @@ class Summary:
 
     seconds: float
     outcomes: Counter[Outcome]
-    failures: Sequence[Cause]
-    doubts: Sequence[Cause]
+    failures: Sequence[FailureGroup]
+    doubts: Sequence[FailureGroup]
     """Why trials came to no verdict."""
     tried: Mapping[str, Counter[str]]
     """How many trials had each choice, by group."""
@@ -69,7 +69,7 @@ class Summary:
     """What the hunt did not test, under a heading each."""
 
     @property
-    def judged(self) -> int:
+    def conclusive_trials(self) -> int:
         """How many trials passed or failed."""
         return sum(number for outcome, number in self.outcomes.items() if outcome in KEPT | FAILED)
 
@@ -81,7 +81,7 @@ class Summary:
         """
         if self.failures:
             return most_severe(FAILED.intersection(self.outcomes))
-        return "valid" if 2 * self.judged > self.outcomes.total() else "unknown"
+        return "valid" if 2 * self.conclusive_trials > self.outcomes.total() else "unknown"
 
     @property
     def headline(self) -> str:
@@ -93,7 +93,7 @@ class Summary:
             f"{failed} failed" + f" ({_pluralize(len(self.failures), 'cause')})" * bool(failed),
             f"{self.outcomes['valid']} valid",
             *([f"{self.outcomes['allowed']} allowed"] if self.outcomes["allowed"] else []),
-            f"{total - self.judged} without a verdict",
+            f"{total - self.conclusive_trials} without a verdict",
         ]
         return f"{_pluralize(total, 'trial')} in {format_duration(self.seconds)}: {', '.join(parts)}."
 
@@ -112,7 +112,7 @@ class Summary:
                 yield heading, "; ".join(names)
 
 
-def summarize(record: NightRecord) -> Summary:
+def summarize(record: NightRecord) -> HuntSummary:
     """Summarize the record of a hunt."""
     hunt = record.hunt
     assert hunt is not None
@@ -148,16 +148,16 @@ def summarize(record: NightRecord) -> Summary:
         "Never drawn": [name for names in hunt.features.values() for name in names if name not in drawn],
         "Left out": [f"{name} ({why})" for name, why in hunt.left_out.items()],
     }
-    return Summary(
+    return HuntSummary(
         record.spent_seconds, outcomes, _build_causes(failures), _build_causes(doubts), tried, faults, gaps
     )
 
 
-def format_summary(summary: Summary, root: Path) -> Iterator[str]:
+def format_summary(summary: HuntSummary, root: Path) -> Iterator[str]:
     """Yield the lines of a hunt's summary for a terminal."""
     yield summary.headline
     for cause in summary.failures:
-        yield from ("", f"FAILED: {cause.name}", f"  {cause.story}")
+        yield from ("", f"FAILED: {cause.name}", f"  {cause.description}")
         yield f"  {cause.example.summary.strip().splitlines()[0]}"
         yield f"  report: {root / str(cause.run) / 'report.html'}"
         yield f"  again:  {cause.command}"
@@ -226,27 +226,27 @@ def _get_first_trial(entry: EntryRecord) -> TrialRecord:
     return trial
 
 
-def _count_repeats(entry: EntryRecord) -> int:
+def _count_reproductions(entry: EntryRecord) -> int:
     """Count the reruns of a failed trial that failed with the same cause."""
     reruns = [run.trial for run in entry.trial_runs[1:] if run.trial is not None]
     return sum(_get_first_trial(entry).cause in trial.symptoms for trial in reruns)
 
 
-def _build_causes(trials: Mapping[str, Sequence[EntryRecord]]) -> list[Cause]:
-    """Build a `Cause` from each name and its trials. Those with the most trials come first."""
+def _build_causes(trials: Mapping[str, Sequence[EntryRecord]]) -> list[FailureGroup]:
+    """Build a `FailureGroup` from each name and its trials. Those with the most trials come first."""
     causes = [
-        Cause(
+        FailureGroup(
             name,
             some,
-            max(some, key=lambda one: (_count_repeats(one), len(one.trial_runs))),
-            _find_others(name, some),
+            max(some, key=lambda one: (_count_reproductions(one), len(one.trial_runs))),
+            _group_other_symptoms(name, some),
         )
         for name, some in trials.items()
     ]
     return sorted(causes, key=lambda cause: -len(cause.trials))
 
 
-def _find_others(cause: str, trials: Sequence[EntryRecord]) -> dict[str, list[str]]:
+def _group_other_symptoms(cause: str, trials: Sequence[EntryRecord]) -> dict[str, list[str]]:
     """Map each symptom of these trials, other than `cause`, to the directories of the runs that showed it."""
     others: defaultdict[str, list[str]] = defaultdict(list)
     for run in (run for entry in trials for run in entry.trial_runs if run.outcome in FAILED):

@@ -11,7 +11,7 @@ from xml.etree.ElementTree import Element, SubElement
 from splitbrain.harness.index import words
 from splitbrain.harness.index.bugs import FAILED
 from splitbrain.harness.index.digests import Digest
-from splitbrain.harness.index.view import View
+from splitbrain.harness.index.view import NightView
 from splitbrain.harness.store import KEPT
 
 _INVALID_IN_XML = re.compile("[^\t\n\r\x20-\ud7ff\ue000-\ufffd\U00010000-\U0010ffff]")
@@ -20,7 +20,7 @@ _INVALID_IN_XML = re.compile("[^\t\n\r\x20-\ud7ff\ue000-\ufffd\U00010000-\U0010f
 _COUNTS = {"tests": "testcase", "failures": "failure", "errors": "error", "skipped": "skipped"}
 
 
-def format_junit(view: View) -> str:
+def format_junit(view: NightView) -> str:
     """Return the contents of junit.xml."""
     suite = Element("testsuite", name="splitbrain")
     if view.nights:
@@ -41,7 +41,7 @@ def format_junit(view: View) -> str:
 
 
 def _add_test_case(suite: Element, run: Digest, names: Counter[str]) -> None:
-    name = _sanitize(words.name_of(run))
+    name = _sanitize(words.run_label(run))
     names[name] += 1
     if names[name] > 1:  # CI systems merge cases that have the same name
         name = f"{name} ({names[name]})"
@@ -58,7 +58,7 @@ def _add_test_case(suite: Element, run: Digest, names: Counter[str]) -> None:
         element.text = _sanitize(f"{run.said}\n{run.run}/report.html")
 
 
-def _list_skipped_cases(view: View) -> Iterator[tuple[str, str]]:
+def _list_skipped_cases(view: NightView) -> Iterator[tuple[str, str]]:
     for entry in view.planned.entries if view.planned is not None else ():
         if entry.state in ("skipped", "planned", "interrupted"):
             yield ", ".join([entry.workload, entry.nemesis, *entry.shown]), entry.reason or entry.state

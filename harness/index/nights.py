@@ -25,7 +25,7 @@ import msgspec
 
 from splitbrain.harness import store
 from splitbrain.harness.index import digests
-from splitbrain.harness.index.digests import Digest, Digests
+from splitbrain.harness.index.digests import Digest, DigestFile
 from splitbrain.harness.store import NewerFormat, StoreError, TestRecord, file_locks, paths
 from splitbrain.harness.store import night as record
 from splitbrain.harness.store.night import FOLDER as FOLDER
@@ -49,7 +49,7 @@ State = Literal["in progress", "ended early", "damaged"]
 
 
 @dataclass(frozen=True, slots=True)
-class Unjudged:
+class UncheckedRun:
     """A run without verdicts."""
 
     run: str
@@ -73,17 +73,17 @@ class Night:
 
     @property
     def began(self) -> datetime:
-        return time_of(self.name)
+        return parse_timestamp(self.name)
 
 
 @dataclass(frozen=True, slots=True)
-class Store:
+class StoreSnapshot:
     """A snapshot of a store's runs and nights."""
 
     root: Path
     nights: Sequence[Night]
     """The nights that were planned or have a run with a verdict, the oldest first."""
-    unjudged: Sequence[Unjudged]
+    unjudged: Sequence[UncheckedRun]
     there: frozenset[str]
     """The directories of the runs that have not been deleted."""
     pages: frozenset[str]
@@ -91,12 +91,12 @@ class Store:
     new: frozenset[str]
     """The nights that have gained a run since the index was last updated."""
 
-    def with_pages(self, names: Iterable[str]) -> Store:
+    def with_pages(self, names: Iterable[str]) -> StoreSnapshot:
         """Return a copy with `names` added to the set of nights that have an HTML page."""
         return replace(self, pages=self.pages | frozenset(names))
 
 
-def read_store(root: Path, kept: Digests | None = None) -> Store:
+def read_store(root: Path, kept: DigestFile | None = None) -> StoreSnapshot:
     """Scan the store, and return a snapshot of its runs and nights. Raises StoreError.
 
     `kept` is the open runs.jsonl file. If it is given, summaries of newly found runs are appended to it.
@@ -118,12 +118,12 @@ def read_store(root: Path, kept: Digests | None = None) -> Store:
     for folder in record.nights(root):  # a planned night is shown even if it has no run
         nights.setdefault(folder.name, Night(folder.name))
     ordered = [nights[name] for name in sorted(nights)]
-    return Store(
+    return StoreSnapshot(
         root, ordered, unjudged, there, _list_nights_with_pages(root), frozenset(one.night for one in new)
     )
 
 
-def time_of(stamp: str) -> datetime:
+def parse_timestamp(stamp: str) -> datetime:
     """Parse the name of a run's or a night's directory as a local time."""
     return datetime.strptime(stamp[:15], "%Y%m%dT%H%M%S")  # noqa: DTZ007 (names have no offset)
 
@@ -161,13 +161,13 @@ def _list_nights_with_pages(root: Path) -> frozenset[str]:
 
 def _read_new_runs(
     root: Path, there: frozenset[str], known: dict[str, Digest]
-) -> tuple[list[Digest], list[Unjudged]]:
+) -> tuple[list[Digest], list[UncheckedRun]]:
     """Read the runs that are not in runs.jsonl yet.
 
     Return two lists: summaries of the runs that have a verdict, and the runs that have none.
     """
     new: list[Digest] = []
-    unjudged: list[Unjudged] = []
+    unjudged: list[UncheckedRun] = []
     unread = sorted(there - known.keys(), key=lambda run: run.rpartition("/")[2])
     night_of = _make_night_finder(root, known.values()) if unread else None
     for run in unread:
@@ -176,14 +176,14 @@ def _read_new_runs(
         test: TestRecord | None = None
         try:
             test = store.read_test(folder)
-            new.append(digests.digest(run, night_of(run), test, store.read_results(folder)))
+            new.append(digests.summarize_run(run, night_of(run), test, store.read_results(folder)))
         except FileNotFoundError as error:
             state, why = _explain_missing_verdict(folder, str(error.filename))
-            unjudged.append(Unjudged(run, state, why, test))
+            unjudged.append(UncheckedRun(run, state, why, test))
         except NewerFormat:
             raise
         except StoreError as error:
-            unjudged.append(Unjudged(run, "damaged", str(error), test))
+            unjudged.append(UncheckedRun(run, "damaged", str(error), test))
     return new, unjudged
 
 
@@ -230,7 +230,7 @@ def _make_night_finder(root: Path, known: Iterable[Digest]) -> Callable[[str], s
 
     def night_of(run: str) -> str:
         stamp = run.rpartition("/")[2]
-        latest = (time_of(stamp) + _CLOCKS_APART).strftime("%Y%m%dT%H%M%S")
+        latest = (parse_timestamp(stamp) + _CLOCKS_APART).strftime("%Y%m%dT%H%M%S")
         for name in [
             *[name for name in records if name <= stamp][:_RECORDS_READ],
             *[name for name in records if stamp < name <= latest],
@@ -250,7 +250,7 @@ def _make_night_finder(root: Path, known: Iterable[Digest]) -> Callable[[str], s
 def _last_noon_date(stamp: str) -> str:
     """Return the date of the most recent noon before `stamp`. An evening and the next morning get the same
     date."""
-    return (time_of(stamp) - timedelta(hours=12)).strftime("%Y%m%d")
+    return (parse_timestamp(stamp) - timedelta(hours=12)).strftime("%Y%m%d")
 
 
 def read_record(root: Path, night: Night) -> NightRecord | None:

@@ -9,9 +9,9 @@ from pathlib import Path
 
 from splitbrain.harness.index import words
 from splitbrain.harness.index.digests import FIGURES, Digest
-from splitbrain.harness.index.figures import Key, Line
-from splitbrain.harness.index.nights import PAGE, Night, Store
-from splitbrain.harness.index.view import View, next_step
+from splitbrain.harness.index.figures import Key, MetricSeries
+from splitbrain.harness.index.nights import PAGE, Night, StoreSnapshot
+from splitbrain.harness.index.view import NightView, suggest_command
 from splitbrain.harness.report import pages
 from splitbrain.harness.report.formatting import Tone
 from splitbrain.harness.store import night as record
@@ -25,7 +25,7 @@ _LATE = 10
 """How many recent nights get a line each. Fixes in these nights are shown prominently."""
 
 
-def page(view: View, *, within: bool, live: bool = False) -> str:
+def render_night_page(view: NightView, *, within: bool, live: bool = False) -> str:
     """Render a night's overview page as HTML.
 
     Set `within` if the page goes into the night's own directory instead of the store's root, which changes
@@ -34,10 +34,10 @@ def page(view: View, *, within: bool, live: bool = False) -> str:
     word, tone, why = words.headline(view)
     root, up = view.store.root, "../../" if within else ""
 
-    def report(run: Digest) -> str | None:
-        return report_in(run.run)
+    def report_url(run: Digest) -> str | None:
+        return report_url_in(run.run)
 
-    def report_in(run: str | None) -> str | None:
+    def report_url_in(run: str | None) -> str | None:
         return f"{up}{run}/{REPORT}" if run is not None and (root / run / REPORT).exists() else None
 
     shown = [bug for bug in view.bugs if bug.status in words.OPEN]
@@ -54,24 +54,26 @@ def page(view: View, *, within: bool, live: bool = False) -> str:
         tone=tone,
         why=why,
         up=up,
-        open=[(bug, next_step(root, bug)) for bug in shown],
+        open=[(bug, suggest_command(root, bug)) for bug in shown],
         silent=[bug for bug in view.bugs if bug.status not in words.OPEN and bug.status != "mended"],
         mended=[bug for bug in mended if bug.mended_in in late],
         earlier=[bug for bug in mended if bug.mended_in not in late],
         trends=trends,
-        changes=[(key, line) for key, mine in view.lines.items() for line in mine if line.worse is not None],
+        changes=[
+            (key, line) for key, mine in view.lines.items() for line in mine if line.is_worse is not None
+        ],
         figures={name: said for name, said in FIGURES.items() if any(name in drawn for _, drawn in trends)},
         months=_group_by_month(view.store, up),
         latest=[_build_square(view.store, night, up) for night in reversed(view.store.nights[-_LATE:])],
-        report=report,
-        report_in=report_in,
+        report_url=report_url,
+        report_url_in=report_url_in,
         runs_shown=_RUNS_SHOWN,
         words=words,
     )
 
 
 @dataclass(frozen=True, slots=True)
-class Square:
+class CalendarSquare:
     """The square that represents one night in the calendar."""
 
     night: Night
@@ -80,14 +82,14 @@ class Square:
     href: str | None
 
 
-def _build_square(seen: Store, night: Night, up: str) -> Square:
+def _build_square(seen: StoreSnapshot, night: Night, up: str) -> CalendarSquare:
     tones = {words.TONES[run.outcome] for run in night.runs}
     tone: Tone = "bad" if "bad" in tones else "doubt" if "doubt" in tones or not tones else "good"
     href = f"{up}{record.FOLDER}/{night.name}/{PAGE}" if night.name in seen.pages else None
-    return Square(night, tone, words.outcomes_text(night.runs), href)
+    return CalendarSquare(night, tone, words.outcomes_text(night.runs), href)
 
 
-def _group_by_month(seen: Store, up: str) -> Sequence[tuple[str, Sequence[Square]]]:
+def _group_by_month(seen: StoreSnapshot, up: str) -> Sequence[tuple[str, Sequence[CalendarSquare]]]:
     """Return the squares of all nights, grouped by month, the newest month first."""
     months = [
         (f"{month[:4]}-{month[4:]}", [_build_square(seen, night, up) for night in some])
@@ -100,7 +102,7 @@ def _group_by_month(seen: Store, up: str) -> Sequence[tuple[str, Sequence[Square
 class Trend:
     """The sparkline of one metric."""
 
-    line: Line
+    line: MetricSeries
     segments: Sequence[str]
     """The points of each polyline. A night without a measurement breaks the line."""
     end: tuple[float, float]
@@ -111,14 +113,14 @@ class Trend:
 WIDTH, HEIGHT = 96, 26
 
 
-def _draw_trends(lines: Mapping[Key, Sequence[Line]]) -> Iterator[tuple[Key, Mapping[str, Trend]]]:
+def _draw_trends(lines: Mapping[Key, Sequence[MetricSeries]]) -> Iterator[tuple[Key, Mapping[str, Trend]]]:
     for key, mine in sorted(lines.items()):
         drawn = {line.figure: _draw_sparkline(line) for line in mine if line.last is not None}
         if drawn:
             yield key, drawn
 
 
-def _draw_sparkline(line: Line) -> Trend:
+def _draw_sparkline(line: MetricSeries) -> Trend:
     """Return the sparkline of a metric, scaled from 0 to its maximum, with the nights evenly spaced."""
     assert line.last is not None
     high = max(value for value in line.values if value is not None) or 1.0

@@ -26,8 +26,8 @@ from urllib.parse import unquote, urlsplit
 
 from splitbrain.harness import report
 from splitbrain.harness.index import nights
-from splitbrain.harness.index.page import REPORT, page
-from splitbrain.harness.index.view import view
+from splitbrain.harness.index.page import REPORT, render_night_page
+from splitbrain.harness.index.view import build_night_view
 from splitbrain.harness.report.run_files import load
 from splitbrain.harness.store import StoreError, paths
 
@@ -36,7 +36,7 @@ SHARE = 0.1
 _HERE = ("localhost", HOST)
 
 
-class Pages:
+class PageCache:
     """A cache of the store's current page."""
 
     def __init__(self, root: Path) -> None:
@@ -45,12 +45,14 @@ class Pages:
         self._made: tuple[str, bytes] | None = None
         self._good_until = 0.0
 
-    def store(self) -> tuple[str, bytes]:
+    def current_page(self) -> tuple[str, bytes]:
         """Return the ETag and the HTML of the store's page. Raises StoreError."""
         with self._lock:
             began = time.monotonic()
             if self._made is None or began > self._good_until:
-                text = page(view(nights.read_store(self.root)), within=False, live=True)
+                text = render_night_page(
+                    build_night_view(nights.read_store(self.root)), within=False, live=True
+                )
                 tag = hashlib.sha256(text.encode()).hexdigest()[:32]
                 # The page includes its own ETag, to poll for a newer one.
                 self._made = f'"{tag}"', text.replace('data-live=""', f'data-live="{tag}"', 1).encode()
@@ -64,7 +66,7 @@ class _Handler(SimpleHTTPRequestHandler):
 
     protocol_version = "HTTP/1.1"
 
-    def __init__(self, pages: Pages, *arguments: object) -> None:
+    def __init__(self, pages: PageCache, *arguments: object) -> None:
         self._pages = pages
         super().__init__(*arguments, directory=str(pages.root))  # type: ignore[arg-type]
 
@@ -128,7 +130,7 @@ class _Handler(SimpleHTTPRequestHandler):
 
     def _send_store_page(self) -> None:
         try:
-            tag, text = self._pages.store()
+            tag, text = self._pages.current_page()
         except StoreError as error:
             self.send_error(HTTPStatus.INTERNAL_SERVER_ERROR, explain=str(error))
             return
@@ -171,6 +173,6 @@ class _Handler(SimpleHTTPRequestHandler):
 def create_server(root: Path, port: int) -> ThreadingHTTPServer:
     """Return an HTTP server for the store, ready for `serve_forever`. Port 0 means any free port. Raises
     OSError."""
-    made = ThreadingHTTPServer((HOST, port), partial(_Handler, Pages(root)))
+    made = ThreadingHTTPServer((HOST, port), partial(_Handler, PageCache(root)))
     made.daemon_threads = True
     return made

@@ -9,50 +9,50 @@ from html import escape
 from splitbrain.harness.index import words
 from splitbrain.harness.index.bugs import Bug
 from splitbrain.harness.index.grid import Cell, Grid
-from splitbrain.harness.index.view import View, next_step
+from splitbrain.harness.index.view import NightView, suggest_command
 
 _MARKS = {"good": "✅", "kept": "✅", "bad": "❌", "doubt": "❔"}
 
 
-def format_markdown(view: View) -> str:
+def format_markdown(view: NightView) -> str:
     """Return the contents of summary.md."""
     return "\n".join(_format_lines(view)) + "\n"
 
 
-def _format_lines(view: View) -> Iterator[str]:
+def _format_lines(view: NightView) -> Iterator[str]:
     word, tone, why = words.headline(view)
     yield f"### {_MARKS[tone]} {word}"
     yield ""
-    yield " ".join([why, *map(escape_markdown, words.plan_texts(view))])
+    yield " ".join([why, *map(escape_markdown, words.describe_plan_progress(view))])
     shown = [bug for bug in view.bugs if bug.status in words.OPEN]
     for bug in shown:
         yield from _format_bug(view, bug)
     night = view.nights[-1].name if view.nights else ""
     for bug in view.bugs:
         if bug.status == "mended" and bug.mended_in == night:
-            yield f"\n**{escape_markdown(bug.symptom)}.** {escape_markdown(words.story(bug))}"
+            yield f"\n**{escape_markdown(bug.symptom)}.** {escape_markdown(words.describe_bug_history(bug))}"
     if view.hunt is not None:
         yield ""
         for cause in view.hunt.failures:
             others = f" Also: {escape_markdown('; '.join(cause.others))}." if cause.others else ""
-            yield f"- **{escape_markdown(cause.name)}.** {cause.story}{others}"
+            yield f"- **{escape_markdown(cause.name)}.** {cause.description}{others}"
         yield from (f"- {heading}: {escape_markdown(text)}" for heading, text in view.hunt.coverage)
     for grid in view.grids:
         yield from _format_grid(grid)
 
 
-def _format_bug(view: View, bug: Bug) -> Iterator[str]:
-    yield f"\n**{escape_markdown(bug.symptom)}.** {escape_markdown(words.story(bug))}"
+def _format_bug(view: NightView, bug: Bug) -> Iterator[str]:
+    yield f"\n**{escape_markdown(bug.symptom)}.** {escape_markdown(words.describe_bug_history(bug))}"
     if bug.runs and bug.runs[0].said:
         yield f"\n> {escape_markdown(bug.runs[0].said)}"
-    step = next_step(view.store.root, bug)
+    step = suggest_command(view.store.root, bug)
     if step is not None:
         yield f"\n{step.title}:\n"
         yield from (f"    {line}" for line in step.command.splitlines())
 
 
 def _format_grid(grid: Grid) -> Iterator[str]:
-    yield f"\n<details><summary>{escape(words.place_text(grid.system, grid.world))}</summary>\n"
+    yield f"\n<details><summary>{escape(words.system_and_world_text(grid.system, grid.world))}</summary>\n"
     yield f"| | {' | '.join(map(escape_markdown, grid.nemeses))} |"
     yield f"|---{'|---' * len(grid.nemeses)}|"
     for row in grid.rows:

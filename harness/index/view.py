@@ -11,11 +11,11 @@ from typing import NamedTuple
 
 from splitbrain.harness import store
 from splitbrain.harness.index import figures, grid, hunt, nights
-from splitbrain.harness.index.bugs import Bug, bugs
+from splitbrain.harness.index.bugs import Bug, track_bugs
 from splitbrain.harness.index.digests import Digest
-from splitbrain.harness.index.figures import Key, Line
+from splitbrain.harness.index.figures import Key, MetricSeries
 from splitbrain.harness.index.grid import Grid
-from splitbrain.harness.index.nights import Night, Store, Unjudged
+from splitbrain.harness.index.nights import Night, StoreSnapshot, UncheckedRun
 from splitbrain.harness.store import StoreError
 from splitbrain.harness.store import night as record
 from splitbrain.harness.store.night import TEST, NightRecord
@@ -25,10 +25,10 @@ SCENARIO = "scenario.json"
 
 
 @dataclass(frozen=True, slots=True)
-class View:
+class NightView:
     """Everything that a night's overview page shows: its runs, its bugs, and trends from earlier nights."""
 
-    store: Store
+    store: StoreSnapshot
     nights: Sequence[Night]
     """The nights up to and including this one. Empty if the store has no verdict."""
     planned: NightRecord | None
@@ -36,10 +36,10 @@ class View:
     """Whether a process is running the night's plan."""
     bugs: Sequence[Bug]
     grids: Sequence[Grid]
-    lines: Mapping[Key, Sequence[Line]]
-    unjudged: Sequence[Unjudged]
+    lines: Mapping[Key, Sequence[MetricSeries]]
+    unjudged: Sequence[UncheckedRun]
     """The night's runs without a verdict, the newest first."""
-    hunt: hunt.Summary | None = None
+    hunt: hunt.HuntSummary | None = None
     """The result, if the night is a hunt."""
     planned_hunts: Sequence[NightRecord] = ()
     """The hunts of the night's plan."""
@@ -49,7 +49,7 @@ class View:
         return self.nights[-1].runs if self.nights else ()
 
 
-def view(seen: Store, name: str | None = None) -> View:
+def build_night_view(seen: StoreSnapshot, name: str | None = None) -> NightView:
     """Return the data about the night `name`, or by default the last night. Raises KeyError for an unknown
     name."""
     shown = list(seen.nights)
@@ -65,35 +65,37 @@ def view(seen: Store, name: str | None = None) -> View:
     late = [] if is_hunt else shown[-max(figures.SHOWN, grid.LOOKED_BACK) :]
     directory = seen.root / record.FOLDER
     comparable = [
-        _without_trials(one, directory / one.name) for one in late if not record.is_hunt(directory / one.name)
+        _without_hunt_trials(one, directory / one.name)
+        for one in late
+        if not record.is_hunt(directory / one.name)
     ]
-    return View(
+    return NightView(
         store=seen,
         nights=shown,
         planned=planned,
         goes_on=planned is not None and record.is_running(seen.root / record.FOLDER / begins),
-        bugs=bugs(shown),
-        grids=grid.grids(comparable, planned),
-        lines=figures.lines(comparable[-figures.SHOWN :]) if comparable else {},
+        bugs=track_bugs(shown),
+        grids=grid.build_grids(comparable, planned),
+        lines=figures.collect_metric_series(comparable[-figures.SHOWN :]) if comparable else {},
         unjudged=[one for one in seen.unjudged if begins <= one.stamp < ends][::-1],
         hunt=hunt.summarize(planned) if planned is not None and is_hunt else None,
         planned_hunts=record.read_hunts(directory / begins) if shown else (),
     )
 
 
-def _without_trials(night: Night, directory: Path) -> Night:
+def _without_hunt_trials(night: Night, directory: Path) -> Night:
     trials = frozenset[str]().union(*(hunt.list_runs() for hunt in record.read_hunts(directory)))
     return Night(night.name, [run for run in night.runs if run.run not in trials]) if trials else night
 
 
-class Step(NamedTuple):
+class SuggestedCommand(NamedTuple):
     """A command with which the user can investigate a bug."""
 
     title: str
     command: str
 
 
-def next_step(root: Path, bug: Bug) -> Step | None:
+def suggest_command(root: Path, bug: Bug) -> SuggestedCommand | None:
     """Return the most useful command for investigating a bug, or None if all its runs were deleted.
 
     In order of preference, the command runs the bug's regression test, shrinks its scenario, or repeats its
@@ -111,10 +113,10 @@ def next_step(root: Path, bug: Bug) -> Step | None:
                 if name == SCENARIO and _may_need_trust(folder):
                     # The store may be a stranger's, so the command that is copied does not have the option.
                     title += " (if you made this run or trust its commands and settings, add --trust)"
-                return Step(title, shlex.join([*words, shorten_path(folder / name)]))
+                return SuggestedCommand(title, shlex.join([*words, shorten_path(folder / name)]))
     for folder in there:
         try:
-            return Step("Run it again", shlex.join(store.read_test(folder).command))
+            return SuggestedCommand("Run it again", shlex.join(store.read_test(folder).command))
         except (StoreError, FileNotFoundError):
             continue
     return None

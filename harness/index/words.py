@@ -8,11 +8,11 @@ from collections.abc import Iterator, Mapping, Sequence
 
 from splitbrain.harness.index.bugs import Bug, Status
 from splitbrain.harness.index.digests import FIGURES, Digest
-from splitbrain.harness.index.figures import Key, Line
+from splitbrain.harness.index.figures import Key, MetricSeries
 from splitbrain.harness.index.grid import Cell
 from splitbrain.harness.index.hunt import summarize
-from splitbrain.harness.index.nights import Night, Unjudged
-from splitbrain.harness.index.view import View, shorten_path
+from splitbrain.harness.index.nights import Night, UncheckedRun
+from splitbrain.harness.index.view import NightView, shorten_path
 from splitbrain.harness.report.formatting import Tone
 from splitbrain.harness.store import Outcome
 from splitbrain.harness.store.night import NightRecord, State
@@ -44,7 +44,7 @@ NOTHING_TESTED = "Nothing was tested"
 """The headline of a night in which no client operation was attempted."""
 
 
-def headline(view: View) -> tuple[str, Tone, str]:
+def headline(view: NightView) -> tuple[str, Tone, str]:
     """Return the night's headline, the tone that selects its colour, and a sentence that counts the runs'
     outcomes."""
     runs, bugs = view.runs, view.bugs
@@ -53,15 +53,18 @@ def headline(view: View) -> tuple[str, Tone, str]:
     if not runs:
         return "Nothing was checked", "doubt", "No run has come to a verdict yet."
     shown = [bug for bug in bugs if bug.status in OPEN]
-    failures, doubts = [bug for bug in shown if not bug.doubt], [bug for bug in shown if bug.doubt]
+    failures, doubts = (
+        [bug for bug in shown if not bug.is_inconclusive],
+        [bug for bug in shown if bug.is_inconclusive],
+    )
     fresh = [bug for bug in failures if bug.status != "goes on"]
     tone: Tone
     if fresh:
-        word, tone = counted(len(fresh), "new bug"), "bad"
+        word, tone = pluralize(len(fresh), "new bug"), "bad"
         if len(fresh) < len(failures):
             word += f", {len(failures) - len(fresh)} known"
     elif failures:
-        word, tone = f"{counted(len(failures), 'known bug')}, no new one", "bad"
+        word, tone = f"{pluralize(len(failures), 'known bug')}, no new one", "bad"
     elif doubts and not any(run.operations for run in runs):
         word, tone = NOTHING_TESTED + " so far" * view.goes_on, "doubt"
     elif doubts:
@@ -88,7 +91,7 @@ def _has_unfinished_entries(planned: NightRecord | None) -> bool:
     )
 
 
-def plan_texts(view: View) -> Iterator[str]:
+def describe_plan_progress(view: NightView) -> Iterator[str]:
     """Yield sentences on the progress of the night's plan and hunts, and on the runs in progress."""
     if view.planned is not None and view.hunt is not None:
         how = "is running" if view.goes_on else "is over" if view.planned.finished else "was stopped"
@@ -111,7 +114,7 @@ def plan_texts(view: View) -> Iterator[str]:
         yield f"The hunt of {' '.join(record.hunt.shown)} {how}.{skipped or ' ' + summarize(record).headline}"
     under_way = sum(one.state == "in progress" for one in view.unjudged)
     if under_way:
-        yield f"{counted(under_way, 'run')} {'is' if under_way == 1 else 'are'} in progress."
+        yield f"{pluralize(under_way, 'run')} {'is' if under_way == 1 else 'are'} in progress."
 
 
 _REASONS = 3
@@ -147,23 +150,25 @@ def outcomes_text(runs: Sequence[Digest]) -> str:
 
 
 def _describe_fixed(bugs: Sequence[Bug], night: str) -> str:
-    mended = [bug for bug in bugs if bug.mended_in == night and bug.status == "mended" and not bug.doubt]
+    mended = [
+        bug for bug in bugs if bug.mended_in == night and bug.status == "mended" and not bug.is_inconclusive
+    ]
     if not mended:
         return ""
     return f" {'One bug is' if len(mended) == 1 else f'{len(mended)} bugs are'} fixed."
 
 
 def _describe_unseen(bugs: Sequence[Bug]) -> str:
-    silent = sum(bug.status in ("not seen", "not looked for") and not bug.doubt for bug in bugs)
+    silent = sum(bug.status in ("not seen", "not looked for") and not bug.is_inconclusive for bug in bugs)
     if not silent:
         return ""
-    return f" {counted(silent, 'known bug')} did not show, which proves nothing."
+    return f" {pluralize(silent, 'known bug')} did not show, which proves nothing."
 
 
-def story(bug: Bug) -> str:
+def describe_bug_history(bug: Bug) -> str:
     """Describe a bug's history in a sentence or two, such as "Present since 2026-03-04 22:00, in 3 of 8 runs
     ..."."""
-    often = often_text(bug.seen, bug.tried)
+    often = frequency_text(bug.seen, bug.tried)
     match bug.status:
         case "new" | "back":
             came = "New" if bug.status == "new" else "Back after being fixed"
@@ -180,18 +185,20 @@ def story(bug: Bug) -> str:
             same = "" if changed or not bug.last.version else ", though the version is the same"
             return (
                 f"Fixed{by} on {date_text(bug.silent.night)}{same}: it was in "
-                f"{often}{_in_version(bug.last) if changed else ''}, and is in none of the {bug.quiet} since."
+                f"{often}{_version_suffix(bug.last) if changed else ''}, "
+                f"and is in none of the {bug.quiet} since."
             )
         case "not seen":
             runs = "the last run" if bug.quiet == 1 else f"the last {bug.quiet} runs"
             return (
-                f"Not seen in {runs} that could show it, which may be chance ({percent(bug.chance)}): "
-                f"before, it was in {often}. Last seen on {date_text(bug.last.night)}{_in_version(bug.last)}."
+                f"Not seen in {runs} that could show it, which may be chance ({percent_text(bug.chance)}): "
+                f"before, it was in {often}. "
+                f"Last seen on {date_text(bug.last.night)}{_version_suffix(bug.last)}."
             )
         case "not looked for":
             return (
                 f"No run of this night could show it. It was in {often}, the last time on "
-                f"{date_text(bug.last.night)}{_in_version(bug.last)}."
+                f"{date_text(bug.last.night)}{_version_suffix(bug.last)}."
             )
 
 
@@ -209,7 +216,7 @@ def _describe_appearance(bug: Bug) -> str:
     return f" with {version_text(bug.first)}: {earlier} did not show it on {date}"
 
 
-def _in_version(run: Digest) -> str:
+def _version_suffix(run: Digest) -> str:
     return f" in {version_text(run)}" if run.version else ""
 
 
@@ -218,19 +225,19 @@ def version_text(run: Digest) -> str:
     return f"{run.system} {run.version}".rstrip()
 
 
-def often_text(seen: int, tried: int) -> str:
+def frequency_text(seen: int, tried: int) -> str:
     """Return a phrase such as "3 of 8 runs that could show it"."""
     if tried == 1:
         return "the only run that could show it"
     return f"{f'all {tried}' if seen == tried else f'{seen} of {tried}'} runs that could show it"
 
 
-def often(bug: Bug) -> str:
+def flakiness_label(bug: Bug) -> str:
     """Return a label with a flaky bug's frequency; "" if the bug showed in every run."""
-    return "" if bug.seen == bug.tried else f"flaky: {percent(bug.seen / bug.tried)} of the runs"
+    return "" if bug.seen == bug.tried else f"flaky: {percent_text(bug.seen / bug.tried)} of the runs"
 
 
-def percent(chance: float) -> str:
+def percent_text(chance: float) -> str:
     return f"{100 * chance:.0f} %" if chance >= 0.01 else "below 1 %"
 
 
@@ -243,7 +250,7 @@ def day_text(stamp: str) -> str:
     return f"{stamp[:4]}-{stamp[4:6]}-{stamp[6:8]}"
 
 
-def mark(outcome: Outcome) -> str:
+def outcome_symbol(outcome: Outcome) -> str:
     """Return a symbol for the outcome, which does not depend on colour."""
     return {"good": "✓", "kept": "✓", "bad": "✗", "doubt": "?"}[TONES[outcome]]
 
@@ -262,13 +269,13 @@ def cell_text(cell: Cell) -> str:
     return ", ".join(parts)
 
 
-def key_text(key: Key) -> str:
+def series_label(key: Key) -> str:
     """Return the label of a metric's series, such as "set --reads=stale"."""
     _, _, workload, options = key
     return f"{workload} {options}".rstrip()
 
 
-def place_text(system: str, world: str) -> str:
+def system_and_world_text(system: str, world: str) -> str:
     """Return a phrase such as "etcd in the netns world"."""
     return f"{system} in the {world} world"
 
@@ -278,17 +285,17 @@ def versions_text(night: Night) -> str:
     return ", ".join(dict.fromkeys(version_text(run) for run in night.runs))
 
 
-def check_command(view: View, one: Unjudged) -> str:
+def check_command(view: NightView, one: UncheckedRun) -> str:
     """Return the command that checks a run which has no verdict."""
     return shlex.join(["splitbrain", "check", shorten_path(view.store.root / one.run)])
 
 
-def name_of(run: Digest) -> str:
+def run_label(run: Digest) -> str:
     """Return a run's name within its system and world, such as "set, partition, --reads=stale"."""
     return ", ".join(filter(None, (run.workload, run.nemesis, run.options)))
 
 
-def figure_text(name: str, value: float | None) -> str:
+def metric_text(name: str, value: float | None) -> str:
     """Format a metric's value with its unit, such as "2.1 ms"."""
     return "not measured" if value is None else f"{number_text(value)} {FIGURES[name][1]}"
 
@@ -297,23 +304,23 @@ def number_text(value: float) -> str:
     return f"{value:,.0f}" if value >= 99.95 else f"{value:.3g}"
 
 
-def trend_text(line: Line) -> str:
+def trend_text(line: MetricSeries) -> str:
     """Return a sparkline's text for screen readers: "latency p99 in 6 nights: 1.2 ms to 3 ms, the last 2.1
     ms"."""
     values = [value for value in line.values if value is not None]
-    low, high, last = (figure_text(line.figure, one) for one in (min(values), max(values), line.last))
-    return f"{FIGURES[line.figure][0]} in {counted(len(values), 'night')}: {low} to {high}, the last {last}"
+    low, high, last = (metric_text(line.figure, one) for one in (min(values), max(values), line.last))
+    return f"{FIGURES[line.figure][0]} in {pluralize(len(values), 'night')}: {low} to {high}, the last {last}"
 
 
-def change_text(line: Line) -> str:
+def change_text(line: MetricSeries) -> str:
     """Compare a metric's latest value with earlier nights, as in "12 ms, 2.1 ms at most in the 10 nights
     before"."""
     before = f"{len(line.before)} nights before"
     most = max(line.before) if line.last is not None and line.last > max(line.before) else min(line.before)
     bound = "at most" if most == max(line.before) else "at least"
-    return f"{figure_text(line.figure, line.last)}, {figure_text(line.figure, most)} {bound} in the {before}"
+    return f"{metric_text(line.figure, line.last)}, {metric_text(line.figure, most)} {bound} in the {before}"
 
 
-def counted(number: int, thing: str) -> str:
+def pluralize(number: int, thing: str) -> str:
     """Return a number with its noun, such as "1 run" or "2 runs"."""
     return f"{number:,} {thing}{'s' * (number != 1)}"

@@ -41,7 +41,7 @@ class SharedMachine:
         self._workloads = workloads
         self._is_fixed = jobs is not None
         self._least = ThisMachine(jobs).count_slots()
-        self._cores = capacity.cores()
+        self._cores = capacity.usable_cores()
         self._workers: list[Process] = []
         self._samples = deque([load.take_sample()])
         self._last_start = -math.inf
@@ -64,7 +64,7 @@ class SharedMachine:
             measured is not None
             and measured < LOAD_MAX
             and now.seconds - self._last_start >= SPACING_CORE_SECONDS / self._cores
-            and capacity.memory() >= MEMORY_RESERVE_BYTES
+            and capacity.available_memory_bytes() >= MEMORY_RESERVE_BYTES
         )
 
     def begin(self, job: Job, output: Path) -> Process:

@@ -54,7 +54,7 @@ class Cluster:
 
     def count_slots(self) -> int:
         """Return the number of the workers' threads, or 1 while there is no worker."""
-        return dask.threads(self._client)
+        return dask.count_worker_threads(self._client)
 
     def begin(self, job: Job, output: Path) -> Remote:
         return Remote(self._client, job)

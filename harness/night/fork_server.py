@@ -133,7 +133,7 @@ def _serve(system: str, world: str, *workloads: str) -> None:
         if os.fork() == 0:
             try:
                 requests.close()
-                _monitor(work.main, descriptors)
+                _fork_and_monitor_worker(work.main, descriptors)
             finally:
                 os._exit(0)
         for descriptor in descriptors:
@@ -160,7 +160,7 @@ def _preload(system: str, world: str, workloads: Sequence[str]) -> None:
         registry.world(world).missing()  # the result of the probe is cached
 
 
-def _monitor(main: Callable[[], None], descriptors: Sequence[int]) -> None:
+def _fork_and_monitor_worker(main: Callable[[], None], descriptors: Sequence[int]) -> None:
     """Fork a worker, and report its id and its exit code."""
     *streams, status = descriptors
     signal.signal(signal.SIGCHLD, signal.SIG_DFL)

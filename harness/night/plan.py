@@ -234,7 +234,7 @@ def parse_duration(text: object) -> float:
     raise PlanError(f'budget: must be a time like "8h" or "90min", not {text!r}')
 
 
-def options_of(entry: EntryRecord, store: Path) -> Options:
+def parse_entry_options(entry: EntryRecord, store: Path) -> Options:
     """Return the parsed options of an entry's run."""
     words = [f"--{key}={getattr(entry, key)}" for key in _KEYS]
     return parsed([*words, *entry.options, f"--seed={entry.seed}", f"--store={store}"])
@@ -259,7 +259,7 @@ def _expand_table(table: dict[str, Any], given: Sequence[str], seed: int) -> Ite
         resolve.choose_world(options)
         validate.check(options)
         simulated = value(options, "world") == SIMULATED_WORLD
-        if seeds > 1 and not simulated and not _names_simulator(table):
+        if seeds > 1 and not simulated and not _includes_simulated_world(table):
             raise PlanError(f'seeds: only the simulator sweeps seeds; add world = "{SIMULATED_WORLD}"')
         for workload in workloads.named(value(options, "workload") or "all"):
             yield entry_of(options, workload, seed, seeds if simulated else 1)
@@ -287,7 +287,7 @@ def _list_hunts(tables: Any, given: Sequence[str]) -> list[PlannedHunt]:
     return hunts
 
 
-def _names_simulator(table: dict[str, Any]) -> bool:
+def _includes_simulated_world(table: dict[str, Any]) -> bool:
     """Return whether the `world` key of a plan's table includes the simulator. `--world` is not
     considered."""
     return [f"--world={SIMULATED_WORLD}"] in _to_arguments("world", table.get("world", ""))

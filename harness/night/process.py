@@ -69,7 +69,9 @@ class ThisMachine:
     def __init__(self, jobs: int | None = None) -> None:
         """Allow `jobs` entries at a time; by default one for each core, if there is enough memory."""
         self.jobs = jobs
-        self._room = jobs or max(1, min(capacity.cores(), int(capacity.memory() // _MEMORY_BYTES)))
+        self._room = jobs or max(
+            1, min(capacity.usable_cores(), int(capacity.available_memory_bytes() // _MEMORY_BYTES))
+        )
 
     def count_slots(self) -> int:
         return self._room

@@ -32,7 +32,7 @@ from typing import TextIO
 from splitbrain.harness import index, store
 from splitbrain.harness.night import plan
 from splitbrain.harness.night.process import Machines, Worker, mark_ended
-from splitbrain.harness.night.work import Job, Trial
+from splitbrain.harness.night.work import Job, TrialContext
 from splitbrain.harness.options import IN_MEMORY, SIMULATED_WORLD, resolve
 from splitbrain.harness.store import StoreError
 from splitbrain.harness.store.night import EntryRecord, RecordWriter
@@ -191,11 +191,11 @@ class Scheduler:
         is_real_trial = self.record.hunt is not None and entry.world not in (SIMULATED_WORLD, IN_MEMORY)
         return _TRIAL_FREE_DISK_BYTES if is_real_trial else _FREE_DISK_BYTES
 
-    def _describe_hunt(self) -> Trial | None:
+    def _describe_hunt(self) -> TrialContext | None:
         if self.record.hunt is None:
             return None
         known, directory = sorted(self.record.list_symptoms()), str(self._writer.folder.resolve())
-        return Trial(known_causes=known, events=self.record.hunt.events, night=directory)
+        return TrialContext(known_causes=known, events=self.record.hunt.events, night=directory)
 
     def _list_fitting(self) -> list[int]:
         """Return the planned entries that fit in the remaining time."""
@@ -309,7 +309,7 @@ class _Requirements:
 
     @classmethod
     def of(cls, entry: EntryRecord, root: Path) -> _Requirements:
-        options = plan.options_of(entry, root)
+        options = plan.parse_entry_options(entry, root)
         places = frozenset(resolve.places(options) or ())
         if entry.world == SIMULATED_WORLD:
             return cls(_SWEEP_SECONDS, places)

@@ -19,7 +19,7 @@ _RECORDS = ("test.json", "verdicts.json")
 """The files that the index needs to list a run."""
 
 
-def observe(directory: Path, results: Results, events: Mapping[str, str]) -> TrialRecord:
+def collect_statistics(directory: Path, results: Results, events: Mapping[str, str]) -> TrialRecord:
     """Collect the symptoms, fault counts and log events of a hunt's finished run.
 
     `events` maps each event's name to the text to search for in the nodes' logs.

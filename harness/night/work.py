@@ -35,10 +35,10 @@ from queue import SimpleQueue
 import msgspec
 
 from splitbrain.harness import assembly, store
-from splitbrain.harness.execution import Missing, execute
+from splitbrain.harness.execution import MissingDependency, execute
 from splitbrain.harness.night import plan, trial
 from splitbrain.harness.options import SIMULATED_WORLD, rerun, resolve
-from splitbrain.harness.run.crowding import Crowding
+from splitbrain.harness.run.crowding import CpuLoadMonitor
 from splitbrain.harness.run.recorder import Unwritable
 from splitbrain.harness.simulation import formatting, scenario, shrink, sweep
 from splitbrain.harness.simulation.stored_run import store_run
@@ -55,7 +55,7 @@ RERUNS = 3
 """How often a failed trial is rerun. In the simulator once is enough, because a seed determines the run."""
 
 
-class Trial(msgspec.Struct, kw_only=True):
+class TrialContext(msgspec.Struct, kw_only=True):
     """The information about a hunt that a worker needs to run one of its trials."""
 
     known_causes: list[str]
@@ -65,7 +65,7 @@ class Trial(msgspec.Struct, kw_only=True):
     night: str = ""
     """The directory of the hunt's record, which has the later failures. Another machine cannot read it."""
     is_overbooked: bool = False
-    """See `Crowding`."""
+    """See `CpuLoadMonitor`."""
 
 
 class Job(msgspec.Struct, kw_only=True):
@@ -76,16 +76,16 @@ class Job(msgspec.Struct, kw_only=True):
     seconds: float
     """The time that is left of the budget. It limits sweeps, reruns and shrinking, but ends no run that has
     begun."""
-    trial: Trial | None = None
+    trial: TrialContext | None = None
 
 
-class Work:
+class EntryRunner:
     """A worker's execution of one entry of a night's plan. It reports each change through `send_update`."""
 
     def __init__(self, job: Job, send_update: Callable[[EntryRecord], None]) -> None:
         self.entry = job.entry
         self._root = Path(job.store)
-        self._options = plan.options_of(job.entry, self._root)
+        self._options = plan.parse_entry_options(job.entry, self._root)
         self._deadline = time.monotonic() + job.seconds
         self._send_update = send_update
         self._trial = job.trial
@@ -104,7 +104,7 @@ class Work:
                 and self._has_time_left()
             ):
                 self._run_once(self._make_test_record())
-        except Missing as missing:
+        except MissingDependency as missing:
             entry.state, entry.reason = "skipped", str(missing)
         except (store.StoreError, Unwritable) as error:
             self._mark_interrupted(str(error))
@@ -145,7 +145,7 @@ class Work:
         world = resolve.world(self._options)
         crowding = None
         if self._trial is not None and entry.world != SIMULATED_WORLD:
-            crowding = Crowding(is_overbooked=self._trial.is_overbooked)
+            crowding = CpuLoadMonitor(is_overbooked=self._trial.is_overbooked)
         directory, results = execute(
             test_record,
             test,
@@ -163,7 +163,7 @@ class Work:
             if failed is not None and failed.result.outcome != results.outcome:
                 self._store_failure(test_record, failed)
             if self._trial is not None:
-                done.trial = trial.observe(directory, results, self._trial.events)
+                done.trial = trial.collect_statistics(directory, results, self._trial.events)
             done.outcome = results.outcome
             done.expected = entry.known is not None and entry.known.matches(results)
             if entry.outcome is None or entry.outcome in store.KEPT:
@@ -291,7 +291,7 @@ def main() -> None:
         told.flush()
         written.get()
 
-    Work(job, send_update).run()
+    EntryRunner(job, send_update).run()
     over.set()
 
 

@@ -19,7 +19,7 @@ from typing import Any, Literal, NoReturn, TypeAlias
 
 from splitbrain.harness.faults.kinds import KINDS
 from splitbrain.harness.limits import OPTION_HELP, adjusted
-from splitbrain.harness.options.numbers import command, count, positive
+from splitbrain.harness.options.numbers import parse_command, parse_count, parse_positive_number
 
 Command = Literal["test", "night", "hunt", "plan", "sweep", "shrink"]
 """A place where options are given. "test" includes pytest, and "plan" is a night's TOML file."""
@@ -177,7 +177,7 @@ TABLE: Sequence[Option] = (
         "seconds from one fault to the next (default: about 15, or longer if the system needs it; in the "
         "simulator, the seed draws it)",
         field="interval",
-        parse=positive,
+        parse=parse_positive_number,
         metavar="SECONDS",
     ),
     Option(
@@ -185,7 +185,7 @@ TABLE: Sequence[Option] = (
         "seconds that a fault lasts on average; each then starts at a random time of its interval, so "
         "different kinds overlap in part (default: long enough for a failover, if the interval allows)",
         field="fault_duration",
-        parse=positive,
+        parse=parse_positive_number,
         metavar="SECONDS",
     ),
     Option(
@@ -193,21 +193,26 @@ TABLE: Sequence[Option] = (
         f"how many nodes in each datacenter (default: {default_nodes(1)}; with several datacenters: "
         f"{default_nodes(2)})",
         field="nodes",
-        parse=count,
+        parse=parse_count,
     ),
-    Option("servers", "how many of them are servers (default: all, at most 5)", field="servers", parse=count),
+    Option(
+        "servers",
+        "how many of them are servers (default: all, at most 5)",
+        field="servers",
+        parse=parse_count,
+    ),
     Option(
         "datacenters",
         "how many datacenters (default: {default})",
         field="datacenters",
-        parse=count,
+        parse=parse_count,
         default=1,
     ),
     Option(
         "wan-latency",
         "one-way latency between datacenters, in milliseconds (default: the same as within one)",
         field="wan_latency",
-        parse=positive,
+        parse=parse_positive_number,
         metavar="MS",
         from_field=lambda latency: latency or None,
     ),
@@ -215,7 +220,7 @@ TABLE: Sequence[Option] = (
         "concurrency",
         "how many clients at a time (default: {default})",
         field="concurrency",
-        parse=count,
+        parse=parse_count,
         default=10,
         default_text="drawn",
         defaults={"hunt": None},
@@ -224,14 +229,14 @@ TABLE: Sequence[Option] = (
         "rate",
         "operations per second of all clients (default: the workload's; in a sweep, the seed draws it)",
         field="rate",
-        parse=positive,
+        parse=parse_positive_number,
         metavar="HZ",
     ),
     Option(
         "time-limit",
         "seconds of the main phase (default: the workload's)",
         field="time_limit",
-        parse=positive,
+        parse=parse_positive_number,
         metavar="SECONDS",
     ),
     Option(
@@ -258,7 +263,7 @@ TABLE: Sequence[Option] = (
         "agent",
         "run this command as the system's agent, instead of its own",
         field="agent",
-        parse=command,
+        parse=parse_command,
         to_field=lambda text: shlex.split(text) or None,
         from_field=lambda words: shlex.join(words) if words else None,
     ),
@@ -273,7 +278,7 @@ TABLE: Sequence[Option] = (
         "op-timeout",
         "seconds until an operation's outcome counts as unknown (default: 5)",
         field="operation_timeout",
-        parse=positive,
+        parse=parse_positive_number,
         metavar="SECONDS",
         default=5.0,
     ),

@@ -7,7 +7,7 @@ import shlex
 from argparse import ArgumentTypeError
 
 
-def count(text: str) -> int:
+def parse_count(text: str) -> int:
     """Parse a whole number of at least 1."""
     try:
         value = int(text)
@@ -18,7 +18,7 @@ def count(text: str) -> int:
     return value
 
 
-def positive(text: str) -> float:
+def parse_positive_number(text: str) -> float:
     """Parse a finite number above 0."""
     try:
         value = float(text)
@@ -29,7 +29,7 @@ def positive(text: str) -> float:
     return value
 
 
-def command(text: str) -> str:
+def parse_command(text: str) -> str:
     """Accept text that a shell could split into words."""
     try:
         shlex.split(text)

@@ -23,10 +23,10 @@ TYPED = "splitbrain_typed"
 def command(spec: Spec, prefix: Sequence[str] | None = None) -> list[str]:
     """Return the argv that repeats the run. It starts with `prefix`, by default `splitbrain test`."""
     adjusted = os.environ.get(limits.VARIABLE)
-    return [*(prefix or program()), *words(spec), *([f"--limit={adjusted}"] if adjusted else [])]
+    return [*(prefix or program()), *spec_to_arguments(spec), *([f"--limit={adjusted}"] if adjusted else [])]
 
 
-def words(spec: Spec) -> list[str]:
+def spec_to_arguments(spec: Spec) -> list[str]:
     """Return the command-line options that reproduce the run: `--workload`, `--nemesis`, and all non-default
     values."""
     from splitbrain.harness.assembly import find_workload

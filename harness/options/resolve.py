@@ -107,7 +107,7 @@ def nodes(options: Options) -> list[str]:
     return node_names(len(there), datacenters)
 
 
-def fields(options: Options) -> dict[str, Any]:
+def spec_fields(options: Options) -> dict[str, Any]:
     """Convert the parsed options to keyword arguments for `Spec`. Defaults that depend on the workload are
     left out."""
     given = {
@@ -130,7 +130,7 @@ def spec(options: Options, workload: str, nemesis: str) -> Spec:
         "seed": 0,
         "rate": defaults.rate,
         "time_limit": defaults.time_limit,
-        **fields(options),
+        **spec_fields(options),
         "workload": workload,
         "nemesis": nemesis,
     }
@@ -153,7 +153,7 @@ def record(options: Options, workload: str, nemesis: str) -> TestRecord:
     except SetupError as error:
         raise WrongOption(str(error)) from error
     return msgspec.structs.replace(
-        assembly.record_of(described),
+        assembly.new_test_record(described),
         started=now(),
         command=rerun.command(described, getattr(options, rerun.TYPED, None)),
         adopted=is_adopting(options),

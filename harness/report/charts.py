@@ -71,7 +71,7 @@ def build_document(
         )
         for number, mark in enumerate(marks)
     ]
-    charts = _Charts(span, marks, fault_sources)
+    charts = _ChartFactory(span, marks, fault_sources)
     roots = []
     if any(faults):
         roots.append(charts.draw_faults())
@@ -100,7 +100,7 @@ def datacenter_colours(bands: Sequence[series.StatusInterval]) -> dict[str, str]
     return colours
 
 
-class _Charts:
+class _ChartFactory:
     """A factory of charts that share one time range and shade the same faults."""
 
     def __init__(self, span: Model, marks: Sequence[MarkRecord], fault_sources: list[Source]) -> None:

@@ -18,7 +18,7 @@ from numpy.typing import NDArray
 
 from splitbrain.harness.history import OK, History
 from splitbrain.harness.report.formatting import duration_text, operation_text, outcome_hint, value_text
-from splitbrain.harness.report.shades import LabelledFault, Shade, lay_out_shades
+from splitbrain.harness.report.shades import FaultBand, LabelledFault, lay_out_shades
 from splitbrain.harness.verdict import Evidence
 
 OPERATIONS_MAX = 40
@@ -74,7 +74,7 @@ class Diagram:
     bars: list[Bar]
     rows: list[Row]
     breaks: list[AxisBreak]
-    shades: list[Shade]
+    shades: list[FaultBand]
     omitted: int
     """The number of operations that are not drawn."""
     places: list[int]

@@ -106,7 +106,7 @@ def model_text(name: str) -> str:
     return name.replace("-", " ")
 
 
-def models_texts(results: Results | None) -> Iterator[str]:
+def describe_consistency_models(results: Results | None) -> Iterator[str]:
     """Yield a paragraph for each passing verdict that checked consistency models.
 
     It lists the promised models, the others that also held, and those that did not.
@@ -253,7 +253,7 @@ def size_text(size: int) -> str:
     return f"{size / 1024:,.1f} KiB" if size < 1024**2 else f"{size / 1024**2:,.1f} MiB"
 
 
-def faults_of(results: Results | None) -> list[dict[str, Any]]:
+def fault_statistics(results: Results | None) -> list[dict[str, Any]]:
     """Return the per-fault statistics that the `faults` checker recorded."""
     verdicts = results.verdicts if results is not None else ()
     return next((one.details.get("faults", []) for one in verdicts if one.checker == "faults"), [])

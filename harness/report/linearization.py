@@ -28,7 +28,7 @@ import msgspec
 from splitbrain.harness.history import History
 from splitbrain.harness.report.evidence import BREAK_SECONDS, CHARACTER_WIDTH, AxisBreak, Row, rows_width
 from splitbrain.harness.report.formatting import duration_text, value_text
-from splitbrain.harness.report.shades import LabelledFault, Shade, lay_out_shades
+from splitbrain.harness.report.shades import FaultBand, LabelledFault, lay_out_shades
 from splitbrain.harness.verdict import Evidence
 
 OPERATIONS_MAX = 40
@@ -104,7 +104,7 @@ class Linearization:
     words: list[str]
     """A description of each step in order, followed by one of the stuck operation."""
     omitted: int
-    shades: list[Shade]
+    shades: list[FaultBand]
 
 
 def lay_out(
@@ -117,10 +117,10 @@ def lay_out(
         return None
     if given.kind != "linearization" or not given.operations:
         return None
-    return _Layout(history, given, evidence.summary).build(faults)
+    return _LinearizationLayout(history, given, evidence.summary).build(faults)
 
 
-class _Layout:
+class _LinearizationLayout:
     def __init__(self, history: History | None, given: _RecordedLinearization, summary: str) -> None:
         self.given = given
         self.summary = summary
@@ -309,8 +309,10 @@ class _Layout:
 
 
 def _format_states(states: list[Any], steps: int) -> list[str]:
-    """Format the initial state and the state after each step. Return `[]` unless there are `steps + 1`
-    states."""
+    """Format the initial state and the state after each of the `steps` steps.
+
+    A missing initial state is shown as "unknown". Return `[]` if the number of states is otherwise wrong.
+    """
     texts = [value_text(state, 400) for state in states]
     if len(texts) == steps:
         texts.insert(0, "unknown")

@@ -26,7 +26,7 @@ class LabelledFault:
 
 
 @dataclass(frozen=True, slots=True)
-class Shade:
+class FaultBand:
     """The band of one fault in a diagram. Its position and width are in pixels."""
 
     x: float
@@ -49,7 +49,7 @@ def label_faults(faults: Iterable[FaultInterval], marks: Sequence[MarkRecord]) -
 
 def lay_out_shades(
     events: Iterable[tuple[int, float]], width: float, faults: Iterable[LabelledFault]
-) -> list[Shade]:
+) -> list[FaultBand]:
     """Return the shaded bands that show faults in a diagram. Faults outside the diagram are left out.
 
     `events` has the (time, x coordinate) of each event in the diagram, and is used to convert times to
@@ -64,5 +64,7 @@ def lay_out_shades(
             return width if after else 0.0
         return (ordered[after - 1][1] + ordered[after][1]) / 2
 
-    found = [Shade(x(one.begin_ns), x(one.end_ns) - x(one.begin_ns), one.colour, one.text) for one in faults]
+    found = [
+        FaultBand(x(one.begin_ns), x(one.end_ns) - x(one.begin_ns), one.colour, one.text) for one in faults
+    ]
     return [one for one in found if one.width > 0]

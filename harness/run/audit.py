@@ -42,7 +42,7 @@ _FALSE_ALARM = 1e-9
 _RETRY_SECONDS = 0.02
 
 
-class Audit:
+class FaultVerifier:
     """A verifier that checks that each fault of a run really took effect, and was really undone."""
 
     def __init__(self, cluster: Cluster) -> None:

@@ -115,7 +115,7 @@ def decide_outcome(
     return outcome, summary
 
 
-def conclude(
+def check_and_write_results(
     directory: Path,
     history: History,
     checkers: Iterable[Checker],
@@ -127,10 +127,10 @@ def conclude(
     If a file cannot be written, a run that failed keeps its outcome, and a run that would have passed does
     not pass.
     """
-    return publish(directory, judge(history, checkers, problems, safety_only))
+    return write_results_and_report(directory, judge(history, checkers, problems, safety_only))
 
 
-def publish(directory: Path, results: Results) -> Results:
+def write_results_and_report(directory: Path, results: Results) -> Results:
     """Write verdicts.json and report.html, and return the results. A write error is added to their
     problems."""
     try:
@@ -145,7 +145,7 @@ def publish(directory: Path, results: Results) -> Results:
     return results
 
 
-def is_unanswered(results: Results) -> bool:
+def is_unknown_from_unresponsive_nodes(results: Results) -> bool:
     """Return whether the outcome is unknown only because the nodes had stopped responding."""
     return (
         results.outcome == "unknown"

@@ -23,7 +23,7 @@ EXTRA_WAITS = 2
 CROWDED = "A time bound was missed while the processors were saturated, which says nothing of the system"
 
 
-class Crowding:
+class CpuLoadMonitor:
     """A monitor of CPU load during one run. It tells whether a timeout may be due to an overloaded
     machine."""
 
@@ -54,5 +54,5 @@ class Crowding:
         return self._has_saturated_wait or _is_saturated(self._first, load.take_sample())
 
 
-def _is_saturated(earlier: load.Sample, later: load.Sample) -> bool:
+def _is_saturated(earlier: load.CpuSample, later: load.CpuSample) -> bool:
     return (later.load_since(earlier) or 0.0) >= SATURATED

@@ -12,7 +12,7 @@ from splitbrain.harness.run.problems import Problems
 from splitbrain.harness.run.recorder import Recorder, Unwritable
 
 
-class Frozen(Exception):
+class StoppedAtViolation(Exception):
     """An exception that stops the run at a violation, and leaves the cluster untouched for inspection."""
 
 
@@ -66,7 +66,7 @@ class Driver:
                 await_clients=await_clients,
                 patient=patient,
             )
-        except (Unwritable, Frozen):
+        except (Unwritable, StoppedAtViolation):
             raise
         except Exception as error:
             what = str(error) if isinstance(error, GeneratorError) else f"{type(error).__name__}: {error}"

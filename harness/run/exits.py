@@ -9,7 +9,7 @@ from splitbrain.harness.systems import tail_of_log
 from splitbrain.harness.worlds import Cluster, Exit
 
 
-class Exits:
+class CrashTracker:
     """A record of the nodes' unexpected exits, with the time and the last log line of each."""
 
     def __init__(self) -> None:

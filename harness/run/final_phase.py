@@ -23,7 +23,7 @@ async def run(test: Test, cluster: Cluster, driver: Driver) -> None:
     await _run_round(test, driver, final_operations(test, running))
     if (others := nodes_without_clients(test)) and not driver.problems.is_fatal():
         driver.interpreter.add_threads(others)
-        await _run_round(test, driver, final_operations_of_others(test, running))
+        await _run_round(test, driver, final_operations_on_clientless_nodes(test, running))
 
 
 async def _run_round(test: Test, driver: Driver, source: Source) -> None:
@@ -52,10 +52,10 @@ def final_operations(test: Test, running: Set[str]) -> Generator:
         source = gen.on_threads(
             lambda thread: isinstance(thread, int) and test.node(thread) in running, source
         )
-    return _pace(test, source)
+    return _limit_rate(test, source)
 
 
-def final_operations_of_others(test: Test, running: Set[str]) -> Generator:
+def final_operations_on_clientless_nodes(test: Test, running: Set[str]) -> Generator:
     """Return the final operations for the running nodes that had no client during the main phase.
 
     The recovery phase did not wait for these nodes, so each is first probed until it responds.
@@ -66,12 +66,12 @@ def final_operations_of_others(test: Test, running: Set[str]) -> Generator:
     probes = gen.each_thread(
         probe if isinstance(test.system, RejectsProbes) else gen.until_ok(gen.repeat(probe))
     )
-    return _pace(
+    return _limit_rate(
         test, gen.on_threads(threads.__contains__, gen.then(probes, test.workload.final_generator(test)))
     )
 
 
-def _pace(test: Test, source: Source) -> Generator:
+def _limit_rate(test: Test, source: Source) -> Generator:
     """Limit the rate of the operations, so that retries do not flood a node that is down."""
     return gen.clients(gen.keyed("final", gen.stagger(1 / test.rate, source)))
 

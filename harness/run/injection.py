@@ -19,9 +19,9 @@ from splitbrain.harness.faults.timeline import (
 )
 from splitbrain.harness.generator import Operation
 from splitbrain.harness.history import History, Op
-from splitbrain.harness.run.audit import Audit
+from splitbrain.harness.run.audit import FaultVerifier
 from splitbrain.harness.run.interpreter import FailedFault
-from splitbrain.harness.run.leaders import Leaders
+from splitbrain.harness.run.leaders import LeaderPoller
 from splitbrain.harness.systems.lookups import Lookup
 from splitbrain.harness.test import Environment, Package
 from splitbrain.harness.worlds import InjectionError
@@ -40,8 +40,10 @@ class Injector:
     ) -> None:
         self._package = package
         self._environment = environment
-        self._leaders = Leaders(environment.system, environment.cluster, environment.options, now, on_bug)
-        self._audit = Audit(environment.cluster)
+        self._leaders = LeaderPoller(
+            environment.system, environment.cluster, environment.options, now, on_bug
+        )
+        self._audit = FaultVerifier(environment.cluster)
         self._events: list[Op] = []
         self._began = 0.0
         self._repeating: asyncio.Task[None] | None = None
@@ -59,7 +61,7 @@ class Injector:
             async with asyncio.timeout(timeout) as limit:
                 value = await self._package.nemesis.invoke(self._environment, operation)
                 if is_fault(operation.f) and isinstance(value, dict):
-                    value = {**value, **await self._observe(operation.f, value)}
+                    value = {**value, **await self._verify_and_annotate(operation.f, value)}
         except TimeoutError as error:
             if not limit.expired():  # a command on a node has a timeout and a message of its own
                 raise InjectionError(str(error) or "one of its steps timed out") from error
@@ -72,7 +74,7 @@ class Injector:
                 return {**value, "leaders": changes}
         return value
 
-    async def _observe(self, f: str, value: dict[str, Any]) -> dict[str, Any]:
+    async def _verify_and_annotate(self, f: str, value: dict[str, Any]) -> dict[str, Any]:
         """Verify that a nemesis operation took effect, and return extra fields for its history event.
 
         The fields list the nodes that were restarted, the leader lookups that were made, and what could not
@@ -112,7 +114,7 @@ class Injector:
         plans = [[round(at - self._began, 9), f, value] for at, f, value in self._environment.plans]
         return {PLANNED: plans, "lookups": self._environment.lookups.take()}
 
-    def repeat(self, lookups: Sequence[Lookup]) -> None:
+    def replay_leader_lookups(self, lookups: Sequence[Lookup]) -> None:
         """Replay, in the background, the queries with which the recorded run asked the nodes who the leader
         is.
 

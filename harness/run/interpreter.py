@@ -18,8 +18,8 @@ Rules
 
 Theory of operation
 -------------------
-`_pump` takes operations from the generator until none is due. It runs after every completion, and at the time
-of the next operation. A worker is a task that waits for its next operation, so an operation costs two
+`_dispatch` takes operations from the generator until none is due. It runs after every completion, and at the
+time of the next operation. A worker is a task that waits for its next operation, so an operation costs two
 wake-ups. An overdue worker gets a successor, and exits when its operation ends. The design is that of
 `jepsen.generator.interpreter`, with tasks for threads. Jepsen has no successors, so clients that hang on a
 partitioned leader test nothing until their timeout, which is longer than many faults.
@@ -173,9 +173,9 @@ class Interpreter:
         self._finished = self._loop.create_future()
         try:
             if self._virtual is None:
-                self._pump()
+                self._dispatch()
             else:
-                self._schedule_pump()
+                self._schedule_dispatch()
             await self._finished
             await await_idle()
             return self._generator
@@ -207,7 +207,7 @@ class Interpreter:
 
     def stop(self) -> None:
         """Begin no further operations in the current call of `run`."""
-        self._begin_ending()
+        self._start_draining()
 
     def extend(self, nanoseconds: int) -> None:
         """Postpone the deadline of the current call of `run`."""
@@ -232,7 +232,7 @@ class Interpreter:
 
     # --- Asking the generator --------------------------------------------------------------------------
 
-    def _pump(self) -> None:
+    def _dispatch(self) -> None:
         """Begin all operations that are due."""
         self._pump_soon = False
         self._cancel_timer()
@@ -240,12 +240,12 @@ class Interpreter:
             while not self._ending:
                 now = self._recorder.now()
                 if self._deadline is not None and now >= self._deadline:
-                    self._begin_ending()
+                    self._start_draining()
                     return
                 context = self._context = self._context.at(now)
                 step = self._generator.op(context)
                 if step is None:
-                    self._begin_ending()
+                    self._start_draining()
                     return
                 if step is PENDING:
                     self._wake_at(now + int(_PENDING_POLL * 1e9), now)
@@ -262,23 +262,23 @@ class Interpreter:
                 self._generator = generator
                 self._begin(operation)
                 if self._virtual is not None:
-                    self._schedule_pump()
+                    self._schedule_dispatch()
                     return
         except Exception as error:  # from the generator or the recorder; `run` raises it
             self.fail(error)
 
-    def _schedule_pump(self) -> None:
+    def _schedule_dispatch(self) -> None:
         if not self._pump_soon:
             self._pump_soon = True
             if self._virtual is None:
-                self._loop.call_soon(self._pump)
+                self._loop.call_soon(self._dispatch)
             else:
-                self._virtual.call_when_idle(self._pump)
+                self._virtual.call_when_idle(self._dispatch)
 
     def _wake_at(self, time: int, now: int) -> None:
         if self._deadline is not None and time > self._deadline:
             time = self._deadline
-        wake = self._pump if self._virtual is None else self._schedule_pump
+        wake = self._dispatch if self._virtual is None else self._schedule_dispatch
         self._timer = self._loop.call_later((time - now) / 1e9, wake)
 
     def _cancel_timer(self) -> None:
@@ -312,7 +312,7 @@ class Interpreter:
         """End a thread's sleep."""
         self._sleeps.pop(thread).cancel()
         self._context = self._context.freed(thread)
-        self._continue_after_free()
+        self._on_thread_freed()
 
     def _complete(
         self, thread: Thread, operation: Operation, kind: OpType, value: Any, error: str | None
@@ -336,20 +336,20 @@ class Interpreter:
             self._generator = self._generator.update(context, event)
             # `stop_when` sees every completion, even while the run is ending.
             if self._stop_when is not None and self._stop_when(event) and not self._ending:
-                self._begin_ending()
-        except Exception as failure:  # as in `_pump`
+                self._start_draining()
+        except Exception as failure:  # as in `_dispatch`
             self.fail(failure)
-        self._continue_after_free()
+        self._on_thread_freed()
         return event
 
-    def _continue_after_free(self) -> None:
+    def _on_thread_freed(self) -> None:
         """Continue the run after a thread has become free."""
         if self._ending:
             self._finish_if_idle()
         else:
-            self._schedule_pump()
+            self._schedule_dispatch()
 
-    def _begin_ending(self) -> None:
+    def _start_draining(self) -> None:
         """Begin no further operations, and finish once those under way have ended."""
         self._ending = True
         self._cancel_timer()
@@ -397,7 +397,7 @@ class Interpreter:
             while True:
                 operation = await self._next_operation(thread)
                 seconds = PATIENCE + self._waits(operation)
-                overdue_timer = self._loop.call_later(seconds, self._take_over, thread, operation)
+                overdue_timer = self._loop.call_later(seconds, self._stop_waiting_for, thread, operation)
                 why, usable, attempt = None, True, Attempt()
                 if client is None:
                     client, why = await self._open_for_thread(thread)
@@ -422,7 +422,7 @@ class Interpreter:
             if client is not None:
                 self._discard_client(thread, client)
 
-    def _take_over(self, thread: int, operation: Operation) -> None:
+    def _stop_waiting_for(self, thread: int, operation: Operation) -> None:
         """Stop waiting for a slow operation: continue its thread with a new process number and a new task."""
         if self._patient:
             return
@@ -430,7 +430,7 @@ class Interpreter:
         self._overdue.add(operation.process)
         self._context = self._context.crashed(thread).freed(thread)
         self._start_worker(thread)
-        self._continue_after_free()
+        self._on_thread_freed()
 
     def _end_operation(self, thread: Thread, operation: Operation, ended: _Outcome) -> Op:
         try:

@@ -16,7 +16,7 @@ POLL = 0.25
 """The seconds between two polls."""
 
 
-class Leaders:
+class LeaderPoller:
     """A poller of the system's leader, which runs while any fault lasts."""
 
     def __init__(

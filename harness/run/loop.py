@@ -45,9 +45,9 @@ from typing import Any, Protocol
 from splitbrain.harness import store
 from splitbrain.harness.errors import describe_exception
 from splitbrain.harness.history import UNSUPPORTED, Op
-from splitbrain.harness.run.crowding import Crowding
-from splitbrain.harness.run.driver import Frozen
-from splitbrain.harness.run.exits import Exits
+from splitbrain.harness.run.crowding import CpuLoadMonitor
+from splitbrain.harness.run.driver import StoppedAtViolation
+from splitbrain.harness.run.exits import CrashTracker
 from splitbrain.harness.run.phases import Phases
 from splitbrain.harness.run.problems import Problem as Problem
 from splitbrain.harness.run.problems import Problems
@@ -105,7 +105,7 @@ async def run(
     *,
     followers: Sequence[Follower] = (),
     inspect: Inspect | None = None,
-    crowding: Crowding | None = None,
+    crowding: CpuLoadMonitor | None = None,
 ) -> Result:
     """Run the test, and write `history.jsonl` and `nodes/` into the existing `directory`.
 
@@ -124,7 +124,7 @@ def run_in(
     *,
     followers: Sequence[Follower] = (),
     inspect: Inspect | None = None,
-    crowding: Crowding | None = None,
+    crowding: CpuLoadMonitor | None = None,
 ) -> Sequence[Problem]:
     """Run the test synchronously on the world's event loop, and return the run's problems.
 
@@ -148,7 +148,7 @@ class _Run:
         observer: Observer,
         followers: Sequence[Follower],
         inspect: Inspect | None,
-        crowding: Crowding | None,
+        crowding: CpuLoadMonitor | None,
     ) -> None:
         self.crowding = crowding
         self.test = test
@@ -159,7 +159,7 @@ class _Run:
         self.inspect = inspect
         self.inspection: asyncio.Task[None] | None = None
         self.problems = Problems()
-        self.exits = Exits()
+        self.exits = CrashTracker()
         self.phase = ""
         self.errors: dict[str, str] = {}
         """The last error of each function's operations."""
@@ -195,7 +195,7 @@ class _Run:
                     self.test, cluster, recorder, self.problems, self._begin_phase, self.crowding
                 )
                 await self.phases.run()
-            except Frozen:
+            except StoppedAtViolation:
                 pass  # the violation is among the problems already
             await self._inspect(cluster)
         # after the set-up, the interpreter handles InjectionError
@@ -255,7 +255,7 @@ class _Run:
             await self.starting
         except asyncio.CancelledError:
             if self.problems.has("violation"):
-                raise Frozen from None
+                raise StoppedAtViolation from None
             self.starting.cancel()
             raise
         await self._note_version(cluster)
@@ -293,7 +293,7 @@ class _Run:
     def _on_violation(self, what: str) -> None:
         self.problems.add("violation", what)
         if self.phases is not None:
-            self.phases.driver.interpreter.fail(Frozen())
+            self.phases.driver.interpreter.fail(StoppedAtViolation())
         elif self.starting is not None:
             self.starting.cancel()
 

@@ -9,7 +9,7 @@ from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import Generator, Operation
 from splitbrain.harness.history import COMPARE, NEMESIS, Op
 from splitbrain.harness.run import final_phase, replicas
-from splitbrain.harness.run.crowding import Crowding
+from splitbrain.harness.run.crowding import CpuLoadMonitor
 from splitbrain.harness.run.driver import Driver
 from splitbrain.harness.run.injection import Injector
 from splitbrain.harness.run.interpreter import Interpreter
@@ -41,7 +41,7 @@ class Phases:
         recorder: Recorder,
         problems: Problems,
         on_phase: Callable[[str], None],
-        crowding: Crowding | None = None,
+        crowding: CpuLoadMonitor | None = None,
     ) -> None:
         self.crowding = crowding
         self.test = test
@@ -71,11 +71,11 @@ class Phases:
         self.injector = Injector(test.nemesis, environment, recorder.now, problems.add_bug)
 
     async def run(self) -> None:
-        """Run all phases, and close the clients. Raises Frozen and Unwritable."""
+        """Run all phases, and close the clients. Raises StoppedAtViolation and Unwritable."""
         script, recorder = self.test.script, self.driver.recorder
         await self.injector.prepare()
         recorder.begin()
-        self.injector.repeat(() if script is None else script.lookups)
+        self.injector.replay_leader_lookups(() if script is None else script.lookups)
         try:
             await self._run_in_order()
         finally:
@@ -106,11 +106,11 @@ class Phases:
         for attempt in range(REDRAWS):
             for kind in self.injector.list_missed_kinds():
                 if clients is not None and not (problems.has("interrupted") or problems.is_fatal()):
-                    clients = await self._redraw(clients, kind, attempt)
+                    clients = await self._inject_extra_faults(clients, kind, attempt)
         # Fewer than three servers have no minority to leave out.
         has_core = test.nemesis.core is not None and (script is not None or test.options.servers >= 3)
         if clients is not None and has_core and not problems.is_fatal():
-            clients = await self._recover_without(clients)
+            clients = await self._recover_with_nodes_down(clients)
         if clients is not None and not problems.is_fatal():
             await self._recover(clients)
         if script is not None and script.healed_ns and not problems.is_fatal():
@@ -141,7 +141,7 @@ class Phases:
             await self.driver.idle_until(test.script.healed_ns)
         return None if left is None else gen.clients(left)
 
-    async def _redraw(self, clients: Generator, kind: str, attempt: int) -> Generator | None:
+    async def _inject_extra_faults(self, clients: Generator, kind: str, attempt: int) -> Generator | None:
         """Inject extra faults of a type that has not taken effect yet, while the clients keep running. Then
         heal them.
 
@@ -173,7 +173,7 @@ class Phases:
         finally:
             self.healing = False
 
-    async def _recover_without(self, clients: Generator) -> Generator | None:
+    async def _recover_with_nodes_down(self, clients: Generator) -> Generator | None:
         """Check that the cluster recovers while some of its nodes are kept down, and then bring those nodes
         back."""
         self.driver.begin("core")

@@ -170,7 +170,7 @@ def show_compilation(name: str, file: TextIO) -> Iterator[None]:
             reporter.join()
 
 
-class Phases:
+class PhaseRecorder:
     """An observer that records where each phase begins, and forwards everything to another observer."""
 
     def __init__(self, other: Observer | None = None) -> None:

@@ -9,7 +9,7 @@ from splitbrain.harness import generator as gen
 from splitbrain.harness.errors import describe_exception
 from splitbrain.harness.generator import Generator, Thread
 from splitbrain.harness.history import Op
-from splitbrain.harness.run.crowding import CROWDED, Crowding
+from splitbrain.harness.run.crowding import CROWDED, CpuLoadMonitor
 from splitbrain.harness.run.driver import Driver
 from splitbrain.harness.systems import RejectsProbes, has_settled
 from splitbrain.harness.systems.clients import Indeterminate, Refused
@@ -34,7 +34,7 @@ class Recovery:
         cluster: Cluster,
         driver: Driver,
         left_out: Set[str],
-        crowding: Crowding | None = None,
+        crowding: CpuLoadMonitor | None = None,
     ) -> None:
         self.crowding = crowding
         self.test = test

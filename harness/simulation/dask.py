@@ -45,7 +45,7 @@ def run_all(address: str, plan: Plan, work: Iterator[tuple[str, int]]) -> Iterat
         results: Any = as_completed(loop=client.loop)  # type: ignore[no-untyped-call]
         waiting = 0
         while True:
-            while waiting < 2 * dask.threads(client) and (batch := [*islice(work, _BATCH_SIZE)]):
+            while waiting < 2 * dask.count_worker_threads(client) and (batch := [*islice(work, _BATCH_SIZE)]):
                 results.add(client.submit(_run_batch, msgspec.json.encode(Batch(plan, batch)), pure=False))
                 waiting += 1
             if not waiting:

@@ -124,8 +124,10 @@ def format_pytest(scenario: Scenario) -> str:
 
 
 def _to_identifier(text: str) -> str:
-    """Convert the text so that it can end a Python identifier. Characters such as "²" match `\\\\w` but are
-    not allowed."""
+    """Convert the text to lowercase words joined by underscores, for use at the end of a Python identifier.
+
+    Characters that an identifier cannot contain, such as "²", are treated as spaces.
+    """
     allowed = "".join(one if f"_{one}".isidentifier() else " " for one in text.lower())
     return re.sub(r"\W+", "_", allowed).strip("_")
 

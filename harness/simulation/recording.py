@@ -9,7 +9,7 @@ from typing import Any
 from splitbrain.harness.faults.timeline import PLANNED, began_ns, is_fault, is_start
 from splitbrain.harness.faults.values import OBSERVED
 from splitbrain.harness.history import History, Op
-from splitbrain.harness.run.progress import Phases
+from splitbrain.harness.run.progress import PhaseRecorder
 from splitbrain.harness.systems.lookups import Lookup
 
 RecordedFault = tuple[int, str, Any]
@@ -32,7 +32,7 @@ class PhaseTimes:
     """When the final phase began, or the run ended without one."""
 
     @staticmethod
-    def from_run(phases: Phases, history: History) -> PhaseTimes:
+    def from_run(phases: PhaseRecorder, history: History) -> PhaseTimes:
         names = [name for name, _, _ in phases.began]
         if "main" not in names:
             return PhaseTimes(0, 0.0, 0.0, 0.0)

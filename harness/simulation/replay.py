@@ -10,9 +10,9 @@ import msgspec
 from splitbrain.harness import index, registry, store
 from splitbrain.harness.assembly import checkers_of, complete_record, write_sources
 from splitbrain.harness.history import History
-from splitbrain.harness.run.checking import conclude
+from splitbrain.harness.run.checking import check_and_write_results
 from splitbrain.harness.run.loop import run_in
-from splitbrain.harness.run.progress import Phases
+from splitbrain.harness.run.progress import PhaseRecorder
 from splitbrain.harness.simulation.scenario import Scenario, encode, failure_signature
 from splitbrain.harness.store import Results
 from splitbrain.harness.test import Test
@@ -82,6 +82,6 @@ def _run_and_check(
     )
     store.write_test(directory, complete_record(record, test, world))
     write_sources(directory, test)
-    problems = run_in(test, world, directory, Phases())
+    problems = run_in(test, world, directory, PhaseRecorder())
     history = History.read(directory / "history.jsonl")
-    return conclude(directory, history, checkers_of(test), problems, test.nemesis.safety_only)
+    return check_and_write_results(directory, history, checkers_of(test), problems, test.nemesis.safety_only)

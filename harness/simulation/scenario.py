@@ -23,7 +23,7 @@ from typing import Annotated, Any
 import msgspec
 
 from splitbrain.harness import limits, registry, trust
-from splitbrain.harness.assembly import in_process_checkers, probe_capabilities, record_of, test_of
+from splitbrain.harness.assembly import in_process_checkers, new_test_record, probe_capabilities, test_of
 from splitbrain.harness.faults import values as fault_values
 from splitbrain.harness.faults.kinds import KILL, MAINTENANCE
 from splitbrain.harness.faults.timeline import kind_name
@@ -32,13 +32,13 @@ from splitbrain.harness.history import History, json_text
 from splitbrain.harness.history.op import decode_lines
 from splitbrain.harness.options import limits as run_limits
 from splitbrain.harness.options.text_files import NotText, read_text
-from splitbrain.harness.run.checking import is_unanswered, judge
+from splitbrain.harness.run.checking import is_unknown_from_unresponsive_nodes, judge
 from splitbrain.harness.run.loop import run_in
-from splitbrain.harness.run.progress import Phases
+from splitbrain.harness.run.progress import PhaseRecorder
 from splitbrain.harness.simulation.functions import FUNCTIONS
 from splitbrain.harness.simulation.names import file_stem
 from splitbrain.harness.simulation.recording import PhaseTimes, recorded_faults, recorded_lookups
-from splitbrain.harness.simulation.script import Invocation, Scripted
+from splitbrain.harness.simulation.script import Invocation, ScriptedGenerator
 from splitbrain.harness.store import KEPT, Results, TestRecord, paths
 from splitbrain.harness.store.signatures import symptoms
 from splitbrain.harness.store.spec import BaseSpec, Spec, node_names
@@ -158,7 +158,7 @@ class Scenario(BaseSpec, frozen=True, kw_only=True, forbid_unknown_fields=True):
             time_limit=self.time_limit,
         )
         return msgspec.structs.replace(
-            record_of(spec),
+            new_test_record(spec),
             name=f"{file_stem(self.workload)}-scenario",
             **({} if world == "sim" else probe_capabilities(registry.world(world), self.nemesis)),
         )
@@ -177,7 +177,7 @@ class Scenario(BaseSpec, frozen=True, kw_only=True, forbid_unknown_fields=True):
         return replace(
             test,
             script=Script(
-                Scripted(operations),
+                ScriptedGenerator(operations),
                 faults,
                 self.final,
                 recovered_ns=nanoseconds(self.recovered),
@@ -432,7 +432,7 @@ def _simulate(
 
 
 def _run_and_check(test: Test, record: TestRecord, world: World) -> RunResult:
-    phases = Phases()
+    phases = PhaseRecorder()
     with TemporaryDirectory(prefix="splitbrain-") as scratch:
         directory = Path(scratch)
         try:
@@ -454,7 +454,7 @@ def failure_signature(results: Results, safety_only: bool = False) -> str | None
     `safety_only` means that the system need not recover from the run's faults. Unanswered final reads are
     then not a failure.
     """
-    if results.outcome == "valid" or (safety_only and is_unanswered(results)):
+    if results.outcome == "valid" or (safety_only and is_unknown_from_unresponsive_nodes(results)):
         return None
     if results.outcome == "invalid":
         for problem in results.problems:
@@ -470,7 +470,7 @@ def failure_signature(results: Results, safety_only: bool = False) -> str | None
 
 
 def record_scenario(
-    record: TestRecord, test: Test, history: History, phases: Phases, world: World, shown: str | None
+    record: TestRecord, test: Test, history: History, phases: PhaseRecorder, world: World, shown: str | None
 ) -> Scenario:
     """Build the scenario that repeats a finished run."""
     departures = world.cluster.departures.happened if isinstance(world, Sim) and world.cluster else {}

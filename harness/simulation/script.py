@@ -20,7 +20,7 @@ class Invocation(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fi
     value: Any = None
 
 
-class Scripted(msgspec.Struct, frozen=True):
+class ScriptedGenerator(msgspec.Struct, frozen=True):
     """A generator of the remaining invocations, sorted by time.
 
     An invocation waits while its thread is busy, without blocking those of other threads.
@@ -44,7 +44,7 @@ class Scripted(msgspec.Struct, frozen=True):
                 context.processes[invocation.thread],
                 max(context.time, nanoseconds(invocation.at)),
             )
-            return operation, Scripted((*self.left[:position], *self.left[position + 1 :]))
+            return operation, ScriptedGenerator((*self.left[:position], *self.left[position + 1 :]))
         return PENDING if self.left else None
 
     def update(self, context: Context, event: Op) -> Generator:

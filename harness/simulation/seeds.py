@@ -13,7 +13,7 @@ import msgspec
 
 from splitbrain.harness import registry
 from splitbrain.harness.assembly import find_workload as workload_of
-from splitbrain.harness.assembly import record_of
+from splitbrain.harness.assembly import new_test_record
 from splitbrain.harness.faults.timeline import hits, is_start
 from splitbrain.harness.options import SIMULATED_WORLD, Options, options_for, resolve
 from splitbrain.harness.simulation.scenario import Scenario, SimulatedRun, simulate_seed
@@ -42,7 +42,7 @@ class Plan(BaseSpec, frozen=True, kw_only=True):
     @classmethod
     def from_options(cls, options: Options, workloads: Iterable[str]) -> Plan:
         """Return the plan that validated options describe."""
-        given = resolve.fields(options)
+        given = resolve.spec_fields(options)
         swept = {option.field for option in options_for("sweep")} - {"workload"}
         fields = {name: value for name, value in given.items() if name in swept}
         return cls(**fields | {"workloads": tuple(workloads), "nodes": len(given["nodes"])})
@@ -65,7 +65,7 @@ class Plan(BaseSpec, frozen=True, kw_only=True):
         }
         del fields["workloads"]
         drawn = [name for name in knobs if name not in self.extra]
-        return msgspec.structs.replace(record_of(Spec(**fields)), drawn=drawn)
+        return msgspec.structs.replace(new_test_record(Spec(**fields)), drawn=drawn)
 
 
 class SeedResult(msgspec.Struct, frozen=True):

@@ -264,7 +264,7 @@ def _keep_near_evidence(state: Shrinker) -> None:
             return
 
 
-def _close_gaps(state: Shrinker) -> None:
+def _shorten_idle_gaps(state: Shrinker) -> None:
     """Try shortening the idle time between steps: first to almost nothing, and then to 3 s, enough for an
     election."""
     for longest in (STEP_SECONDS, 3.0):
@@ -337,7 +337,7 @@ def _remove_chunks(state: Shrinker, field: str, leave_out: Callable[..., bool], 
         size //= 2
 
 
-def _narrow_faults(state: Shrinker) -> None:
+def _reduce_fault_targets(state: Shrinker) -> None:
     """Make each fault affect fewer links, nodes and clocks."""
     for position, fault in enumerate(state.best.faults):
         if not isinstance(fault.value, dict):
@@ -552,7 +552,7 @@ _ON_REAL_PROCESSES: Sequence[Callable[[Shrinker], None]] = (
     _keep_only_evidence,
     _keep_near_evidence,
     _drop_other_keys,
-    _close_gaps,
+    _shorten_idle_gaps,
     _drop_final_phases,
     _drop_faults,
     _drop_operations,
@@ -560,7 +560,7 @@ _ON_REAL_PROCESSES: Sequence[Callable[[Shrinker], None]] = (
 
 _SIMPLIFICATIONS: Sequence[Callable[[Shrinker], None]] = (
     _start_all_at_once,
-    _narrow_faults,
+    _reduce_fault_targets,
     _merge_clients,
     _drop_clients,
     _shift_to_zero,

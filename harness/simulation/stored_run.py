@@ -7,7 +7,7 @@ from pathlib import Path
 from splitbrain.harness import registry, store
 from splitbrain.harness.assembly import checkers_of, complete_record, test_of, write_sources
 from splitbrain.harness.history import History, encode
-from splitbrain.harness.run.checking import conclude
+from splitbrain.harness.run.checking import check_and_write_results
 from splitbrain.harness.simulation import scenario
 from splitbrain.harness.simulation.sweep import SeedRun
 from splitbrain.harness.store import ProblemRecord, TestRecord
@@ -32,4 +32,4 @@ def store_run(directory: Path, record: TestRecord, swept: SeedRun) -> None:
                 scenario.write(played.scenario, directory / "scenario.json")
         except OSError as error:
             raise store.make_unwritable_error(directory, error) from error
-        conclude(directory, history, checkers_of(test), problems, test.nemesis.safety_only)
+        check_and_write_results(directory, history, checkers_of(test), problems, test.nemesis.safety_only)

@@ -39,7 +39,7 @@ RUNS_PER_PROCESS = 100
 
 
 @dataclass
-class Tally:
+class SweepTotals:
     """The running totals of a sweep."""
 
     began: float = field(default_factory=time.monotonic)
@@ -73,7 +73,7 @@ class Tally:
             self.unanswered.append(seed)
 
     @property
-    def seconds(self) -> float:
+    def elapsed_seconds(self) -> float:
         return time.monotonic() - self.began
 
     def progress_line(self) -> str:
@@ -82,8 +82,9 @@ class Tally:
         unknown = self.outcomes["unknown"]
         failed += len(self.unanswered)
         return (
-            f"{self.seeds:,} run{'s' * (self.seeds != 1)}, {self.seeds / self.seconds:.1f} a second, "
-            f"{self.virtual_seconds / self.seconds:.0f} virtual seconds a second, {failed - unknown} failed"
+            f"{self.seeds:,} run{'s' * (self.seeds != 1)}, {self.seeds / self.elapsed_seconds:.1f} a second, "
+            f"{self.virtual_seconds / self.elapsed_seconds:.0f} virtual seconds a second, "
+            f"{failed - unknown} failed"
             + (f", {unknown} unknown" if unknown else "")
             + (f", {allowed} allowed" if allowed else "")
         )
@@ -117,9 +118,9 @@ def sweep(
     jobs: int | None = None,
     on: str | None = None,
     failures: Path | None = None,
-    on_seed: Callable[[SeedResult, Tally], None] = lambda seed, tally: None,
-    tally: Tally | None = None,
-) -> Tally:
+    on_seed: Callable[[SeedResult, SweepTotals], None] = lambda seed, tally: None,
+    tally: SweepTotals | None = None,
+) -> SweepTotals:
     """Run every seed with every workload of the plan, and return the tally.
 
     The scenario of each failure or allowed anomaly is written at once into the directory `failures`. If `on`
@@ -127,10 +128,10 @@ def sweep(
 
     Raises `harness.workers.dask.NoCluster` or KeyboardInterrupt. Pass a `tally` to keep the partial results.
     """
-    tally = Tally() if tally is None else tally
+    tally = SweepTotals() if tally is None else tally
     work = ((workload, seed) for seed in seeds for workload in plan.workloads)
     with _watch_ctrl_c() as pressed:
-        for done in _run_seeds(plan, work, jobs or capacity.cores(), on):
+        for done in _run_seeds(plan, work, jobs or capacity.usable_cores(), on):
             tally.add(done)
             if done.scenario is not None and failures is not None:
                 _save_scenario(
@@ -164,7 +165,7 @@ def _watch_ctrl_c() -> Iterator[Event]:
         signal.signal(signal.SIGINT, signal.default_int_handler)
 
 
-def _save_scenario(scenario: Scenario, path: Path, tally: Tally) -> None:
+def _save_scenario(scenario: Scenario, path: Path, tally: SweepTotals) -> None:
     """Write the scenario. A write error, such as a full disk, goes into the tally and does not end the
     sweep."""
     try:
@@ -230,7 +231,7 @@ def _run_locally(plan: Plan, work: Iterator[tuple[str, int]], jobs: int) -> Iter
                 pending.clear()
                 pool.shutdown()
                 for item in suspects:
-                    yield _run_alone(plan, *item)
+                    yield _run_in_own_process(plan, *item)
                 pool, given = _start_pool(jobs), 0
     finally:
         for future in pending:
@@ -238,7 +239,7 @@ def _run_locally(plan: Plan, work: Iterator[tuple[str, int]], jobs: int) -> Iter
         pool.shutdown()
 
 
-def _run_alone(plan: Plan, workload: str, seed: int) -> SeedResult:
+def _run_in_own_process(plan: Plan, workload: str, seed: int) -> SeedResult:
     """Run one seed in its own process. If the process dies, return that as the seed's failure."""
     began = time.monotonic()
     with _start_pool(1) as pool:

@@ -128,7 +128,7 @@ def hold_run_lock(directory: Path) -> Iterator[None]:
     except OSError as error:
         raise make_unwritable_error(path, error) from error
     with file:
-        file_locks.take(file, seconds=1.0)  # a reader may hold the lock for a moment
+        file_locks.acquire(file, seconds=1.0)  # a reader may hold the lock for a moment
         try:
             yield
         finally:

@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import IO
 
 
-def take(file: IO[bytes], *, shared: bool = False, seconds: float = 0.0) -> bool:
+def acquire(file: IO[bytes], *, shared: bool = False, seconds: float = 0.0) -> bool:
     """Lock the file, waiting at most `seconds`, and return whether that succeeded. Closing the file unlocks
     it."""
     try:
@@ -39,6 +39,6 @@ def is_held(path: Path) -> bool:
         return False
     try:
         with path.open("rb") as file:
-            return not take(file, shared=True)
+            return not acquire(file, shared=True)
     except FileNotFoundError:
         return False

@@ -258,7 +258,7 @@ def read_hunts(folder: Path) -> list[NightRecord]:
     return [record for record in records if record.hunt is not None]
 
 
-def read_earlier(root: Path) -> list[NightRecord]:
+def read_recent_nights(root: Path) -> list[NightRecord]:
     """Return the store's latest nights, the newest first, without hunts and damaged records."""
     records = []
     for folder in islice(filterfalse(is_hunt, nights(root)), _EARLIER_NIGHTS_MAX):
@@ -314,7 +314,7 @@ class RecordWriter:
             self._file = (folder / "lock").open("wb")
         except OSError as error:
             raise store.make_unwritable_error(folder, error) from error
-        if not file_locks.take(self._file, seconds=_LOCK_SECONDS):
+        if not file_locks.acquire(self._file, seconds=_LOCK_SECONDS):
             self._file.close()
             raise StoreError(f"{folder}: this night is running in another process")
         try:

@@ -62,7 +62,9 @@ def symptoms(results: Results) -> list[str]:
     if results.outcome in KEPT:
         return []
     failed = [*_name_broken_promises(results), *_name_failures(results)]
-    return list(dict.fromkeys(failed or _name_doubts(results))) or [results.outcome.capitalize()]
+    return list(dict.fromkeys(failed or _name_inconclusive_reasons(results))) or [
+        results.outcome.capitalize()
+    ]
 
 
 def name_broken_promise(verdict: Verdict) -> list[str]:
@@ -78,7 +80,7 @@ def name_broken_promise(verdict: Verdict) -> list[str]:
     return [name for name in names if name != BROKEN.get(verdict.checker)] or names
 
 
-def generalize(text: str) -> str:
+def strip_run_specifics(text: str) -> str:
     """Return the first line of a text, without the numbers, nodes and paths that differ from run to run."""
     line = text.strip().partition("\n")[0]
     line = re.sub(r"(?<![\w.])/[\w./-]+/", "", line)  # keeps only the last part of a path
@@ -126,18 +128,18 @@ def _describe_exit(problem: ProblemRecord) -> str:
     how = re.sub(r"^\S+ ended on its own(?: \d+ times)?: ", "", problem.message)
     status, _, last_line = how.partition(" (log: ")
     last_line = last_line.partition("|")[2].strip()
-    return generalize(f"{status}, {last_line}" if last_line else status)
+    return strip_run_specifics(f"{status}, {last_line}" if last_line else status)
 
 
-def _name_doubts(results: Results) -> Iterator[str]:
+def _name_inconclusive_reasons(results: Results) -> Iterator[str]:
     if results.outcome == "setup failed":  # its reasons vary too much; the summary has this one
         yield NOT_SET_UP
         return
     for problem in results.problems:
-        yield generalize(problem.message)
+        yield strip_run_specifics(problem.message)
     for verdict in results.verdicts:
         if verdict.valid == "unknown":
-            yield f"{verdict.checker}: {generalize(verdict.summary)}"
+            yield f"{verdict.checker}: {strip_run_specifics(verdict.summary)}"
 
 
 def _capitalize(text: str) -> str:

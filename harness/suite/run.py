@@ -54,7 +54,7 @@ class Promise:
 
         try:
             directory, results = self._execute()
-        except execution.Missing as missing:
+        except execution.MissingDependency as missing:
             pytest.fail(f"{self._record.name}: setup failed: {missing}", pytrace=False)
         except (store.StoreError, Unwritable) as error:
             pytest.exit(str(error), returncode=store.EXIT_CODES["setup failed"])
@@ -182,8 +182,8 @@ def _disk_usage_warning(directory: Path) -> list[str]:
 def _fault_lines(results: Results) -> list[str]:
     """Return a one-line summary of each of the run's first `_FAULTS_SHOWN` faults, and a count of the
     rest."""
-    from splitbrain.harness.report.formatting import fault_line, faults_of
+    from splitbrain.harness.report.formatting import fault_line, fault_statistics
 
-    faults = faults_of(results)
+    faults = fault_statistics(results)
     more = [f"and {len(faults) - _FAULTS_SHOWN} more faults: see the report"]
     return [fault_line(fault) for fault in faults[:_FAULTS_SHOWN]] + more * (len(faults) > _FAULTS_SHOWN)

@@ -12,7 +12,7 @@ CGROUP = Path("/sys/fs/cgroup")
 MEMINFO = Path("/proc/meminfo")
 
 
-def cores() -> int:
+def usable_cores() -> int:
     """Return the number of cores that this process may keep busy, given its affinity and its container's
     quota."""
     seen = len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count() or 1
@@ -22,7 +22,7 @@ def cores() -> int:
     return max(seen, 1)
 
 
-def memory() -> float:
+def available_memory_bytes() -> float:
     """Return the bytes that can be allocated without swapping or an OOM kill; infinity if that is unknown."""
     free = math.inf
     with suppress(OSError, ValueError):

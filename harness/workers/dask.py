@@ -24,7 +24,7 @@ def connect(address: str) -> Any:
         raise NoCluster(f"--on={address}: there is no scheduler: {error}") from error
 
 
-def threads(client: Any) -> int:
+def count_worker_threads(client: Any) -> int:
     """Return the total number of threads on the Dask cluster's workers.
 
     The result is at least 1, so that a task is queued even before any worker has joined.

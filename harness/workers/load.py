@@ -14,7 +14,7 @@ STAT = Path("/proc/stat")
 
 
 @dataclass(frozen=True, slots=True)
-class Sample:
+class CpuSample:
     """A reading of the operating system's CPU time counters, which cover other programs too."""
 
     seconds: float
@@ -24,7 +24,7 @@ class Sample:
     quota_seconds: float = 0.0
     """The container's processor time, divided by the cores that its quota allows; 0 without a quota."""
 
-    def load_since(self, earlier: Sample) -> float | None:
+    def load_since(self, earlier: CpuSample) -> float | None:
         """Return the share of processor time that was used since `earlier`, or None if it is unknown."""
         ticks, seconds = self.total_ticks - earlier.total_ticks, self.seconds - earlier.seconds
         if ticks <= 0 or seconds <= 0:
@@ -33,9 +33,9 @@ class Sample:
         return max((self.busy_ticks - earlier.busy_ticks) / ticks, of_quota)
 
 
-def take_sample() -> Sample:
+def take_sample() -> CpuSample:
     """Read the counters. They stay at 0 on systems other than Linux."""
-    return Sample(time.monotonic(), *_read_ticks(), _read_quota_seconds())
+    return CpuSample(time.monotonic(), *_read_ticks(), _read_quota_seconds())
 
 
 def _read_ticks() -> tuple[int, int]:

@@ -11,7 +11,7 @@ from splitbrain.checkers.elle.transactions import Workload
 from splitbrain.checkers.isolation import Isolation
 from splitbrain.checkers.transactions import Transactions
 from splitbrain.harness.history import History, formats
-from splitbrain.harness.report.formatting import headline, models_texts
+from splitbrain.harness.report.formatting import describe_consistency_models, headline
 from splitbrain.harness.run.checking import judge
 from splitbrain.harness.verdict import Models
 
@@ -57,7 +57,7 @@ def test_snapshot_isolation_that_was_promised_is_kept_whatever_else_is_not(
     results = judge(recorded(*WRITE_SKEW), [held_to("snapshot-isolation")], [])
     assert results.outcome == "allowed"
     assert headline(results)[:2] == ("Snapshot isolation held", "kept")
-    assert list(models_texts(results)) == [
+    assert list(describe_consistency_models(results)) == [
         "Promised, and kept: snapshot isolation. Held as well: strong snapshot isolation. "
         "Not promised, and did not hold: serializable."
     ]

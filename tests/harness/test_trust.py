@@ -15,7 +15,7 @@ import pytest
 
 from splitbrain.harness import registry, store, trust
 from splitbrain.harness.cli import main
-from splitbrain.harness.index.view import next_step
+from splitbrain.harness.index.view import suggest_command
 from splitbrain.harness.report import embedded_run
 from splitbrain.harness.simulation.scenario import Fault, Scenario, check_trust, encode, trust_flag
 from splitbrain.harness.store import night, software_versions
@@ -460,6 +460,6 @@ def test_an_index_mentions_trust_but_leaves_it_out_of_the_command():
     run = Path(stored_run(RUN, agent=["theirs"]))
     scenario(run / "scenario.json", agent=["theirs"])
     digest = SimpleNamespace(run=RUN.removeprefix("store/"), outcome="invalid")
-    step = next_step(Path("store"), SimpleNamespace(runs=[digest], last=digest))
+    step = suggest_command(Path("store"), SimpleNamespace(runs=[digest], last=digest))
     assert step.command == f"splitbrain shrink {RUN}/scenario.json"
     assert "if you made this run" in step.title

@@ -13,7 +13,7 @@ from splitbrain.harness.generator.simulate import simulate
 from splitbrain.harness.history import History
 from splitbrain.harness.options import parsed, resolve
 from splitbrain.harness.run.loop import run_in
-from splitbrain.harness.run.progress import Phases
+from splitbrain.harness.run.progress import PhaseRecorder
 from splitbrain.nemesis import NemesisError
 from splitbrain.nemesis.moments import parse_moment
 from splitbrain.nemesis.schedule import DurationPreservingSchedule
@@ -27,7 +27,7 @@ def build(nemesis, *words):
 
 
 def run(directory, nemesis, *words):
-    problems = run_in(*build(nemesis, *words), directory, Phases())
+    problems = run_in(*build(nemesis, *words), directory, PhaseRecorder())
     assert not problems
     return History.read(directory / "history.jsonl")
 

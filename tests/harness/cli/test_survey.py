@@ -8,16 +8,18 @@ import pytest
 
 from splitbrain.harness import registry
 from splitbrain.harness.cli import main
-from splitbrain.harness.cli.survey import Row, Run, save_row
+from splitbrain.harness.cli.survey import SurveyRow, SurveyRun, save_row
 
 
-def row(system: str, expected: str, *outcomes: str) -> Row:
+def row(system: str, expected: str, *outcomes: str) -> SurveyRow:
     known = next(one for _, one in registry.known([system]) if one.expected == expected)
     runs = [
-        Run(folder="set/1", version="1.0", outcome=one, matches=one == expected, findings=["7 was lost"])
+        SurveyRun(
+            folder="set/1", version="1.0", outcome=one, matches=one == expected, findings=["7 was lost"]
+        )
         for one in outcomes
     ]
-    return Row(system=system, known=known, runs=runs)
+    return SurveyRow(system=system, known=known, runs=runs)
 
 
 def test_a_survey_of_one_system_leaves_the_others_and_the_page_around_the_table(tmp_path: Path) -> None:

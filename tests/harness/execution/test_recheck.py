@@ -153,7 +153,7 @@ def test_the_record_holds_all_that_the_checkers_of_any_system_and_workload_are_g
             if live.promise is None:
                 continue
             written = msgspec.json.encode(assembly.complete_record(record, live, registry.world("sim")))
-            stored = assembly.test_to_judge(
+            stored = assembly.build_test_for_recheck(
                 msgspec.json.decode(written, type=store.TestRecord), untrusted=True
             )
             assert configuration(assembly.checkers_of(stored)) == configuration(assembly.checkers_of(live))

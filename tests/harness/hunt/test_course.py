@@ -13,7 +13,7 @@ import pytest
 from splitbrain.harness import store
 from splitbrain.harness.cli import main
 from splitbrain.harness.index.hunt import summarize
-from splitbrain.harness.night.work import Job, Work
+from splitbrain.harness.night.work import EntryRunner, Job
 from splitbrain.harness.store import night as record
 from splitbrain.harness.store.night import RunRecord, TrialRecord
 from tests.support.night_command import last
@@ -24,7 +24,7 @@ SAMPLE = Path(__file__).parents[1] / "store" / "releases" / "0.2.0" / "night.jso
 RUNS = itertools.count()
 
 
-class Scripted(Work):
+class Scripted(EntryRunner):
     """A worker whose runs take the next (outcome, symptom) of a script, and no time."""
 
     def __init__(self, job, script):
@@ -90,8 +90,8 @@ def test_failures_are_grouped_and_each_cause_is_rerun_once(script, tmp_path, cap
     assert ": 3 failed (2 causes), 1 valid, 1 without a verdict." in printed
     lost, panic = summarize(last(tmp_path)).failures
     assert (lost.name, len(lost.trials), panic.name) == ("Lost", 2, "Panic")
-    assert lost.story.endswith("It repeated in 1 of 3 reruns.")
-    assert panic.story.endswith("It repeated in 3 of 3 reruns.")
+    assert lost.description.endswith("It repeated in 1 of 3 reruns.")
+    assert panic.description.endswith("It repeated in 3 of 3 reruns.")
     assert "No verdict in 1 trial: the checker gave up" in printed
     assert "trial 1, rerun 3:" in printed
     assert "Faults that took effect: 22, " in printed

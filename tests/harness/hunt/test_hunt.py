@@ -9,7 +9,7 @@ import pytest
 from splitbrain.harness.cli import main
 from splitbrain.harness.index.hunt import summarize
 from splitbrain.harness.index.nights import read_store
-from splitbrain.harness.index.view import view
+from splitbrain.harness.index.view import build_night_view
 from splitbrain.harness.options import parsed, resolve
 from splitbrain.harness.store import read_test
 from tests.support.night_command import last
@@ -44,7 +44,7 @@ def test_a_hunt_finds_a_planted_bug(tmp_path, capsys):
     again = resolve.spec(parsed(shlex.split(cause.command)[2:]), stored.workload, stored.nemesis)
     assert all(getattr(again, name) == getattr(stored, name) for name in again.__struct_fields__)
     for page in ("index.html", "summary.md"):
-        assert cause.story in Path("store", page).read_text()
+        assert cause.description in Path("store", page).read_text()
 
 
 def test_the_correct_agent_passes_the_same_trial_and_leaves_only_records(tmp_path):
@@ -65,7 +65,7 @@ def test_the_page_of_a_night_has_the_trials_of_its_hunts(tmp_path):
     table = 'system = "memory"\nworkload = "set"\nnemesis = "none"\ntime-limit = 0.3\n'
     (tmp_path / "night.toml").write_text(f"[[hunts]]\n{table}trials = 1\n[[runs]]\n{table}")
     assert main(["night", "night.toml"]) == 0
-    shown = view(read_store(Path("store")))
+    shown = build_night_view(read_store(Path("store")))
     assert (len(shown.nights), len(shown.runs)) == (1, 2)
     assert [len(grid.rows) for grid in shown.grids] == [1]
 
@@ -86,6 +86,6 @@ def test_a_hunt_on_etcd(tmp_path):
         pytest.skip(missing)
     assert main(["hunt", "--system=etcd", "--budget=1h", "--trials=8", "--seed=1"]) in (0, 1, 3, 4)
     summary = summarize(last(tmp_path))
-    assert summary.judged > summary.outcomes.total() / 2
+    assert summary.conclusive_trials > summary.outcomes.total() / 2
     assert summary.faults.total() >= 20
     assert "a member saved a snapshot" not in summary.gaps["Never happened"]

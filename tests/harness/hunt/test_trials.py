@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from splitbrain.harness.hunt.experience import Experience
 from splitbrain.harness.hunt.space import explore
 from splitbrain.harness.hunt.trials import draw
-from splitbrain.harness.night.plan import PlanError, entry_of, options_of
+from splitbrain.harness.night.plan import PlanError, entry_of, parse_entry_options
 from splitbrain.harness.options import parsed, resolve, validate, value
 from splitbrain.harness.store.night import RunRecord, TrialRecord
 from splitbrain.harness.systems.memory import Memory
@@ -48,12 +48,12 @@ def test_the_command_of_a_trial_is_an_ordinary_run(trials, tmp_path):
         typed = parsed(shlex.split(shlex.join(trial.command))[2:])
         validate.check(typed)
         assert validate.explain_unused_interval(typed) is None
-        planned = options_of(trial, tmp_path)
+        planned = parse_entry_options(trial, tmp_path)
         assert len({repr(resolve.spec(one, trial.workload, trial.nemesis)) for one in (typed, planned)}) == 1
 
 
 def test_seeds_vary_every_feature_and_stay_within_the_promises(trials, tmp_path):
-    options = [options_of(trial, tmp_path) for trial in trials]
+    options = [parse_entry_options(trial, tmp_path) for trial in trials]
     for name in (
         "workload",
         "nemesis",
@@ -77,7 +77,7 @@ def test_given_options_are_fixed_even_at_their_usual_defaults(tmp_path):
     words = [f"--{name}={given}" for name, given in fixed.items()]
     space = explore([*SIMULATED, *words, "--setting=raft_trailing_logs=7"])
     for seed in range(5):
-        options = options_of(draw(space, seed, "all"), tmp_path)
+        options = parse_entry_options(draw(space, seed, "all"), tmp_path)
         assert {name: value(options, name) for name in fixed} == fixed
         assert [one for one in value(options, "setting") if "trailing" in one] == ["raft_trailing_logs=7"]
 

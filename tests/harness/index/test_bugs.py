@@ -7,10 +7,10 @@ from collections.abc import Sequence
 import pytest
 
 from splitbrain.harness.index import digests, nights, words
-from splitbrain.harness.index.bugs import Bug, bugs
+from splitbrain.harness.index.bugs import Bug, track_bugs
 from splitbrain.harness.index.digests import Digest
 from splitbrain.harness.index.nights import Night
-from splitbrain.harness.index.view import view
+from splitbrain.harness.index.view import build_night_view
 from splitbrain.harness.store import Outcome
 from splitbrain.harness.store import night as record
 from tests.support.nights import Nights, entry, plan
@@ -22,7 +22,7 @@ def test_two_bugs_come_in_the_third_night_and_one_is_mended_in_the_fifth(six_nig
     seen = nights.read_store(six_nights.root)
     told = []
     for night in seen.nights:
-        shown = view(seen, night.name)
+        shown = build_night_view(seen, night.name)
         word, _, why = words.headline(shown)
         told.append((word, why, [(bug.symptom, bug.status) for bug in shown.bugs]))
     assert told == [
@@ -45,16 +45,16 @@ def test_two_bugs_come_in_the_third_night_and_one_is_mended_in_the_fifth(six_nig
             [(STALE, "goes on"), (LOST, "mended")],
         ),
     ]
-    stale, lost = view(seen).bugs
-    assert words.story(stale) == (
+    stale, lost = build_night_view(seen).bugs
+    assert words.describe_bug_history(stale) == (
         "Present since 2026-03-04 22:00 with memory 1.3, in all 4 runs that could show it."
     )
-    assert words.story(lost) == (
+    assert words.describe_bug_history(lost) == (
         "Fixed with memory 1.4 on 2026-03-06 22:00: it was in all 4 runs that could show it in memory 1.3, "
         "and is in none of the 4 since."
     )
-    new = view(seen, seen.nights[2].name).bugs[0]
-    assert words.story(new) == (
+    new = build_night_view(seen, seen.nights[2].name).bugs[0]
+    assert words.describe_bug_history(new) == (
         "New with memory 1.3: 1.2 did not show it on 2026-03-03 22:00. Seen in all 2 runs that could show it."
     )
 
@@ -73,7 +73,7 @@ def history(outcomes: str, workload: str = "set") -> list[Night]:
 
 
 def lost(nights_: Sequence[Night]) -> Bug:
-    [found] = [bug for bug in bugs(nights_) if bug.symptom == LOST]
+    [found] = [bug for bug in track_bugs(nights_) if bug.symptom == LOST]
     return found
 
 
@@ -81,8 +81,8 @@ def test_a_flaky_bug_is_not_mended_by_one_quiet_night() -> None:
     flaky = lost(history("x..x.x.."))
     assert flaky.status == "not seen"
     assert (flaky.seen, flaky.tried, flaky.quiet) == (3, 6, 2)
-    assert words.often(flaky) == "flaky: 50 % of the runs"
-    assert "which may be chance" in words.story(flaky)
+    assert words.flakiness_label(flaky) == "flaky: 50 % of the runs"
+    assert "which may be chance" in words.describe_bug_history(flaky)
 
 
 def test_the_rarer_a_bug_is_the_longer_its_silence_has_to_be() -> None:
@@ -97,7 +97,9 @@ def test_a_mended_bug_that_comes_again_is_back() -> None:
     again = lost(history("xxxx....x"))
     assert again.status == "back"
     assert again.first.night.startswith("20260309")
-    assert words.story(again).startswith("Back after being fixed with s 1.8: 1.7 did not show it")
+    assert words.describe_bug_history(again).startswith(
+        "Back after being fixed with s 1.8: 1.7 did not show it"
+    )
 
 
 def test_a_run_without_a_verdict_mends_nothing() -> None:
@@ -114,13 +116,13 @@ def test_a_run_of_another_kind_could_not_have_shown_it() -> None:
 def test_what_only_comes_with_a_graver_symptom_is_a_sign_of_it() -> None:
     both = history("x")
     both[0].runs[0].symptoms = (LOST, STALE)
-    [bug] = bugs(both)
+    [bug] = track_bugs(both)
     assert (bug.symptom, bug.signs) == (LOST, [STALE])
 
 
 @pytest.mark.parametrize(("nights_", "told"), [("?", 1), ("?x", 0), (".?", 1), ("?.", 0)])
 def test_a_doubt_is_told_in_its_own_night_alone(nights_: str, told: int) -> None:
-    assert len([bug for bug in bugs(history(nights_)) if bug.doubt]) == told
+    assert len([bug for bug in track_bugs(history(nights_)) if bug.is_inconclusive]) == told
 
 
 def test_a_known_bug_stays_one_though_its_last_run_was_in_doubt_as_well() -> None:
@@ -135,10 +137,10 @@ def test_a_cluster_that_did_not_come_up_is_forgotten_once_it_does() -> None:
     mistyped, tried_again = (night.runs[0] for night in history("?."))
     mistyped.outcome, mistyped.symptoms = "setup failed", ("The cluster did not come up",)
     tried_again.options = "--nodes=3"
-    assert [bug.status for bug in bugs([Night(mistyped.night, [mistyped])])] == ["new"]
-    assert not bugs([Night(mistyped.night, [mistyped, tried_again])])
+    assert [bug.status for bug in track_bugs([Night(mistyped.night, [mistyped])])] == ["new"]
+    assert not track_bugs([Night(mistyped.night, [mistyped, tried_again])])
     tried_again.world = "docker"
-    assert bugs([Night(mistyped.night, [mistyped, tried_again])])
+    assert track_bugs([Night(mistyped.night, [mistyped, tried_again])])
 
 
 # --- Which runs make a night -------------------------------------------------------------------------
@@ -168,7 +170,7 @@ def test_a_planned_night_has_the_runs_that_its_record_names(nights: Nights) -> N
 
 def test_a_night_whose_runs_were_all_skipped_tested_nothing(nights: Nights) -> None:
     plan(nights, entry("gossip", state="skipped", reason="no Docker engine"))
-    assert words.headline(view(look(nights)))[:2] == ("Nothing was tested", "doubt")
+    assert words.headline(build_night_view(look(nights)))[:2] == ("Nothing was tested", "doubt")
 
 
 @pytest.mark.parametrize(
@@ -191,18 +193,18 @@ def test_nothing_is_promised_of_what_has_not_run(
         entry("set", state="done", runs=[record.RunRecord(folder=f"set-none/{ran.name}", outcome="valid")]),
         entry("gossip", state=state, reason="no time was left"),
     )
-    shown = view(look(nights))
+    shown = build_night_view(look(nights))
     assert words.headline(shown)[0] == word
-    assert next(words.plan_texts(shown)) == said
+    assert next(words.describe_plan_progress(shown)) == said
     assert shown.planned is not None
     keeper = record.RecordWriter(nights.root / record.FOLDER / "20260302T220000", shown.planned)
     try:
-        assert words.headline(view(look(nights)))[0] == "No failure so far"
+        assert words.headline(build_night_view(look(nights)))[0] == "No failure so far"
     finally:
         keeper.close()
 
 
-def look(nights_: Nights) -> nights.Store:
+def look(nights_: Nights) -> nights.StoreSnapshot:
     return nights.read_store(nights_.root)
 
 
@@ -215,7 +217,9 @@ def test_since_when_a_bug_is_there_is_known_after_its_runs_are_deleted(six_night
     for folder in six_nights.root.glob("*-*/202603*"):
         six_nights.delete(folder)
     after = nights.read_store(six_nights.root)
-    assert [words.story(bug) for bug in view(after).bugs] == [words.story(bug) for bug in view(before).bugs]
+    assert [words.describe_bug_history(bug) for bug in build_night_view(after).bugs] == [
+        words.describe_bug_history(bug) for bug in build_night_view(before).bugs
+    ]
 
 
 def test_a_line_that_was_cut_short_is_written_again(six_nights: Nights) -> None:

@@ -36,10 +36,10 @@ def machine(monkeypatch):
         return state.trials
 
     monkeypatch.setattr(
-        load, "take_sample", lambda: load.Sample(state.seconds, state.busy, 100 * state.seconds)
+        load, "take_sample", lambda: load.CpuSample(state.seconds, state.busy, 100 * state.seconds)
     )
-    monkeypatch.setattr(capacity, "cores", lambda: 2)
-    monkeypatch.setattr(capacity, "memory", lambda: state.memory)
+    monkeypatch.setattr(capacity, "usable_cores", lambda: 2)
+    monkeypatch.setattr(capacity, "available_memory_bytes", lambda: state.memory)
     monkeypatch.setattr(admission.SharedMachine, "_start", start)
     state.fill = fill
     return state
@@ -67,12 +67,12 @@ def test_the_load_is_that_of_the_allowed_cores_or_of_the_quota(tmp_path, monkeyp
     monkeypatch.setattr(os, "sched_getaffinity", lambda pid: {1})
     (tmp_path / "stat").write_text("cpu0 100 0 0 0 0 0 0 0\ncpu1 20 0 5 70 5 0 0 0\nctxt 7\n")
     now = load.take_sample()
-    assert now.load_since(load.Sample(now.seconds - 1)) == 0.25
+    assert now.load_since(load.CpuSample(now.seconds - 1)) == 0.25
     assert now.load_since(now) is None
     (tmp_path / "cpu.max").write_text("50000 100000\n")
     (tmp_path / "cpu.stat").write_text("usage_usec 400000\nuser_usec 1\n")
     now = load.take_sample()
-    assert now.load_since(load.Sample(now.seconds - 1)) == pytest.approx(0.8)
+    assert now.load_since(load.CpuSample(now.seconds - 1)) == pytest.approx(0.8)
 
 
 @only_linux

@@ -14,7 +14,7 @@ from pathlib import Path
 
 import pytest
 
-from splitbrain.harness.simulation.sweep import Plan, SeedResult, Tally, sweep
+from splitbrain.harness.simulation.sweep import Plan, SeedResult, SweepTotals, sweep
 from splitbrain.harness.store import night as record
 from splitbrain.harness.store import runs
 from tests.support.night_command import begin, last, plan
@@ -92,7 +92,7 @@ def test_every_seed_of_a_sweep_is_run_once_though_a_worker_is_killed(
     address, workers = cluster
     seen: list[int] = []
 
-    def on_seed(seed: SeedResult, tally: Tally) -> None:
+    def on_seed(seed: SeedResult, tally: SweepTotals) -> None:
         if not seen:
             workers[0].send_signal(signal.SIGKILL)
         seen.append(seed.seed)

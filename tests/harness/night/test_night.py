@@ -98,7 +98,7 @@ def test_a_rerun_that_passes_does_not_hide_the_failure_of_the_sweep(outcome, tmp
     (entry,) = read_plan(tmp_path / plan(tmp_path, text), [], seed=0).entries
     entry.state, root, saved = "running", tmp_path / "store", []
     job = work.Job(entry=entry, store=str(root), seconds=600)
-    work.Work(job, lambda entry: saved.append(entry.outcome)).run()
+    work.EntryRunner(job, lambda entry: saved.append(entry.outcome)).run()
     assert (entry.state, entry.outcomes, entry.failures) == ("done", [outcome, "valid"], [outcome])
     assert set(saved) == {None, outcome}  # a night that is killed at any point has recorded no pass
     failed = root / entry.runs[0].folder
@@ -111,7 +111,9 @@ def test_a_rerun_that_passes_does_not_hide_the_failure_of_the_sweep(outcome, tmp
 def test_one_quiet_run_mends_nothing(tmp_path: Path) -> None:
     (entry,) = read_plan(tmp_path / plan(tmp_path, QUICK), [], seed=0).entries
     entry.state, entry.because = "running", record.NOT_VALID_BEFORE
-    work.Work(work.Job(entry=entry, store=str(tmp_path / "store"), seconds=600), lambda entry: None).run()
+    work.EntryRunner(
+        work.Job(entry=entry, store=str(tmp_path / "store"), seconds=600), lambda entry: None
+    ).run()
     assert (entry.state, entry.outcomes) == ("done", ["valid", "valid"])
 
 
@@ -124,7 +126,9 @@ def test_a_failure_in_the_simulator_is_made_small_beside_its_report(
     path = tmp_path / plan(tmp_path, f'{text}bug = "AppliesByChance"')
     (entry,) = read_plan(path, [], seed=0).entries
     entry.state = "running"
-    work.Work(work.Job(entry=entry, store=str(tmp_path / "store"), seconds=600), lambda entry: None).run()
+    work.EntryRunner(
+        work.Job(entry=entry, store=str(tmp_path / "store"), seconds=600), lambda entry: None
+    ).run()
     assert (entry.state, entry.tried, entry.outcome, len(entry.runs)) == ("done", 1, "invalid", 1)
     assert entry.runs[0].folder is not None
     folder = tmp_path / "store" / entry.runs[0].folder

@@ -174,7 +174,7 @@ def test_a_damaged_night_does_not_keep_the_next_from_beginning(tmp_path: Path) -
     keeper.close()
     file = keeper.folder / "night.json"
     file.write_bytes(file.read_bytes().replace(b"memory", b"\xffemory", 1))
-    assert record.read_earlier(tmp_path) == []
+    assert record.read_recent_nights(tmp_path) == []
 
 
 # --- 8. What interrupted a night is told as it was

@@ -101,7 +101,7 @@ def test_a_night_reruns_the_record_that_it_swept(name, tmp_path, monkeypatch) ->
     monkeypatch.setattr(seeds, "simulate_seed", fail)
     monkeypatch.setattr(work, "execute", capture)
     job = work.Job(entry=entry, store=str(tmp_path), seconds=600)
-    again = captured(work.Work(job, lambda entry: None).run)
+    again = captured(work.EntryRunner(job, lambda entry: None).run)
 
     assert swept == [msgspec.structs.replace(again, started="", command=[])]
     assert again.drawn
@@ -129,7 +129,12 @@ def test_sweep_and_shrink_run_what_test_runs(name, tmp_path, monkeypatch) -> Non
 def test_the_rerun_command_has_the_options_of_other_worlds() -> None:
     words = ["--containers=a,b,c,d,e,f", "--nodes=5", "--seed=0", "--stop-on-violation"]
     spec = spec_from(["--workload=set", *words])
-    assert set(rerun.words(spec)) == {"--workload=set", "--nemesis=none", "--world=docker", *words}
+    assert set(rerun.spec_to_arguments(spec)) == {
+        "--workload=set",
+        "--nemesis=none",
+        "--world=docker",
+        *words,
+    }
 
 
 def test_each_command_keeps_its_defaults() -> None:

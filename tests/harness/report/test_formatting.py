@@ -188,11 +188,11 @@ def test_a_fault_is_told_in_a_line_with_its_sides_and_who_led() -> None:
         "leaders": [[0.01, "n3"], [1.3, None], [1.8, "n1"]],
     }
     told = results("valid", Verdict(checker="faults", valid="valid", summary="", details={"faults": [fault]}))
-    assert [formatting.fault_line(one) for one in formatting.faults_of(told)] == [
+    assert [formatting.fault_line(one) for one in formatting.fault_statistics(told)] == [
         "partition leader, 4.00 s: majority (n1 n2) 165 of 1,192 ok, minority (n3) 0 of 21 ok; "
         "n3 led, no leader after 1.30 s, n1 after 1.80 s"
     ]
-    assert formatting.faults_of(None) == formatting.faults_of(results("valid")) == []
+    assert formatting.fault_statistics(None) == formatting.fault_statistics(results("valid")) == []
 
 
 def test_of_many_changes_of_the_leader_the_first_are_told_and_the_others_counted() -> None:

@@ -15,7 +15,7 @@ import pytest
 from splitbrain.harness import report, store
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.kernels.cache import HEARD
-from splitbrain.harness.run.checking import check, conclude, judge
+from splitbrain.harness.run.checking import check, check_and_write_results, judge
 from splitbrain.harness.run.problems import Problem, ProblemKind
 from splitbrain.harness.simulation.scenario import failure_signature
 from splitbrain.harness.store import EXIT_CODES, Outcome
@@ -93,14 +93,14 @@ def test_a_run_without_a_report_is_not_green_and_keeps_its_verdict(
         raise OSError("the disk is full")
 
     monkeypatch.setattr(report, "write", write)
-    results = conclude(tmp_path, HISTORY, [checker], [])
+    results = check_and_write_results(tmp_path, HISTORY, [checker], [])
     assert results.outcome == outcome
     assert [one.message for one in results.problems] == ["no report: OSError: the disk is full"]
     assert store.read_results(tmp_path) == results
 
 
 def test_a_run_whose_verdicts_cannot_be_written_is_not_green(tmp_path: Path) -> None:
-    results = conclude(tmp_path / "gone", HISTORY, [VALID], [])
+    results = check_and_write_results(tmp_path / "gone", HISTORY, [VALID], [])
     assert results.outcome == "unknown" and "verdicts.json" in results.summary
 
 

@@ -6,11 +6,11 @@ from types import ModuleType
 import pytest
 
 from splitbrain.harness.night import plan
-from splitbrain.harness.night.work import Job, Trial, Work
+from splitbrain.harness.night.work import EntryRunner, Job, TrialContext
 from splitbrain.harness.options import parsed
 from splitbrain.harness.run.crowding import CROWDED
 from splitbrain.harness.systems.memory import Memory
-from splitbrain.harness.workers.load import Sample
+from splitbrain.harness.workers.load import CpuSample
 
 LATE = "Did not recover"
 
@@ -28,7 +28,7 @@ def test_a_missed_recovery_bound(tmp_path, monkeypatch, load, settles_late, is_o
     samples = []
 
     def take_sample():
-        samples.append(Sample(len(samples), load * len(samples), 100 * len(samples)))
+        samples.append(CpuSample(len(samples), load * len(samples), 100 * len(samples)))
         return samples[-1]
 
     class Store(Memory):
@@ -44,8 +44,8 @@ def test_a_missed_recovery_bound(tmp_path, monkeypatch, load, settles_late, is_o
     monkeypatch.setattr("splitbrain.harness.workers.load.take_sample", take_sample)
     words = ["--world=memory", "--system=late_store:Store", "--time-limit=0.2", "--nodes=1"]
     entry = plan.entry_of(parsed([*words, f"--op-timeout={1.5 if settles_late else 0.1}"]), "set", 1)
-    trial = Trial(known_causes=[LATE], events={}, is_overbooked=is_overbooked)
-    Work(Job(entry=entry, store=str(tmp_path), seconds=60, trial=trial), lambda entry: None).run()
+    trial = TrialContext(known_causes=[LATE], events={}, is_overbooked=is_overbooked)
+    EntryRunner(Job(entry=entry, store=str(tmp_path), seconds=60, trial=trial), lambda entry: None).run()
     [run] = entry.runs
     assert run.outcome == outcome
     assert symptom in run.trial.symptoms

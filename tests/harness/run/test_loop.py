@@ -583,7 +583,7 @@ def test_a_run_that_a_second_ctrl_c_ended_says_how_to_judge_it(
     record = resolve.record(parsed(["--system=memory", "--world=memory"]), "register", "none")
     (bench.directory / "history.jsonl").write_text("{}\n")
     with pytest.raises(KeyboardInterrupt):
-        execution._drive(record, bench.test, bench.world, bench.directory, told, False)
+        execution._run_with_progress(record, bench.test, bench.world, bench.directory, told, False)
     assert f"so far, run: splitbrain check {bench.directory}\n" in told.getvalue()
 
 

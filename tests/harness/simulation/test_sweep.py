@@ -15,13 +15,13 @@ import pytest
 from splitbrain import workloads
 from splitbrain.harness import assembly
 from splitbrain.harness.cli import main
-from splitbrain.harness.run.progress import Phases
+from splitbrain.harness.run.progress import PhaseRecorder
 from splitbrain.harness.simulation.scenario import Fault, Scenario, read, simulate, simulate_seed
 from splitbrain.harness.simulation.shrink import shrink
 from splitbrain.harness.simulation.sweep import (
     Plan,
     SeedResult,
-    Tally,
+    SweepTotals,
     count_faults,
     parse_seeds,
     run_seed,
@@ -160,14 +160,14 @@ def interrupt_at(monkeypatch: pytest.MonkeyPatch, phase: str, run: int) -> None:
     """Press Ctrl-C when this phase of this run begins."""
     seen: list[str] = []
 
-    def begin(self: Phases, name: str) -> None:
+    def begin(self: PhaseRecorder, name: str) -> None:
         seen.append(name)
         original(self, name)
         if name == phase and seen.count(name) == run:
             signal.raise_signal(signal.SIGINT)
 
-    original = Phases.phase
-    monkeypatch.setattr(Phases, "phase", begin)
+    original = PhaseRecorder.phase
+    monkeypatch.setattr(PhaseRecorder, "phase", begin)
 
 
 @pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning")
@@ -176,11 +176,11 @@ def test_ctrl_c_is_heard_even_in_a_finalizer() -> None:
         def __del__(self) -> None:
             signal.raise_signal(signal.SIGINT)
 
-    def on_seed(seed: SeedResult, tally: Tally) -> None:
+    def on_seed(seed: SeedResult, tally: SweepTotals) -> None:
         Finalized()
 
     before = signal.signal(signal.SIGINT, signal.default_int_handler)  # another test's may be there
-    plan, tally = Plan(workloads=("register",), nemesis="none", time_limit=1.0), Tally()
+    plan, tally = Plan(workloads=("register",), nemesis="none", time_limit=1.0), SweepTotals()
     with pytest.raises(KeyboardInterrupt):
         sweep(plan, range(5), jobs=1, on_seed=on_seed, tally=tally)
     signal.signal(signal.SIGINT, before)
@@ -350,16 +350,16 @@ def test_without_a_workload_it_sweeps_those_that_are_promised(
 
 
 def test_unknown_is_counted_apart_from_failures() -> None:
-    tally = Tally()
+    tally = SweepTotals()
     for outcome in ("unknown", "unknown", "invalid"):
         tally.add(SeedResult("register", 0, outcome, outcome, "", None, 0, {}, 0.0, 0.0))
     assert tally.progress_line().endswith("1 failed, 2 unknown")
 
 
 def test_an_unknown_run_without_a_scenario_is_named():
-    from splitbrain.harness.simulation.sweep import SeedResult, Tally
+    from splitbrain.harness.simulation.sweep import SeedResult, SweepTotals
 
-    tally = Tally()
+    tally = SweepTotals()
     tally.add(SeedResult("set", 7, "unknown", None, "no final read", None, 0, {}, 0.0, 0.0))
     assert "0 failed, 1 unknown" in tally.progress_line()
     assert any(line.startswith("unknown") and "seed 7" in line for line in tally.summary_lines())

@@ -17,7 +17,7 @@ def test_a_lock_ends_with_its_process_whatever_ends_it(tmp_path: Path) -> None:
     path = tmp_path / "lock"
     program = (
         "import sys; from splitbrain.harness.store import file_locks; file = open(sys.argv[1], 'wb');"
-        "print(file_locks.take(file), flush=True); sys.stdin.read()"
+        "print(file_locks.acquire(file), flush=True); sys.stdin.read()"
     )
     argv = [sys.executable, "-c", program, str(path)]
     with subprocess.Popen(argv, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as process:
@@ -38,5 +38,5 @@ def test_where_files_cannot_be_locked_nobody_is_kept_from_working(
     monkeypatch.setattr(fcntl, "flock", flock)
     path = tmp_path / "lock"
     with path.open("wb") as file:
-        assert file_locks.take(file)
+        assert file_locks.acquire(file)
     assert file_locks.is_held(path)  # the file is taken at its word

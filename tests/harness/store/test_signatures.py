@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from splitbrain.harness.store import Outcome, ProblemRecord, Results
-from splitbrain.harness.store.signatures import generalize, symptoms
+from splitbrain.harness.store.signatures import strip_run_specifics, symptoms
 from splitbrain.harness.verdict import Evidence, Verdict
 
 
@@ -78,4 +78,4 @@ def test_a_doubt_is_told_only_where_nothing_is_known_to_have_failed() -> None:
     ],
 )
 def test_what_differs_from_run_to_run_is_no_part_of_a_name(one: str, other: str) -> None:
-    assert generalize(one) == generalize(other)
+    assert strip_run_specifics(one) == strip_run_specifics(other)

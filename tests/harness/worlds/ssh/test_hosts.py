@@ -295,7 +295,7 @@ def test_a_proxy_command_gets_the_user_and_port_of_the_command_line(home) -> Non
 
 def test_the_command_prints_hosts_and_notes_apart(tmp_path, capsys) -> None:
     parser = argparse.ArgumentParser()
-    hosts_command.add(parser.add_subparsers())
+    hosts_command.add_hosts_command(parser.add_subparsers())
     options = parser.parse_args(["hosts", write(tmp_path, f"Host db1\n User u\n ProxyJump gate\n{GATE}")])
     assert options.run(options) == 0
     assert capsys.readouterr() == (
