@@ -72,7 +72,10 @@ class _Lease:
 
 @dataclass(frozen=True, slots=True)
 class Leases:
-    """The checker. Its evidence is the first anomaly of each kind."""
+    """Checks that a lease's keys exist while it is kept alive, and are deleted together when it ends.
+
+    It reports the first anomaly of each type.
+    """
 
     grace: float | None = None
     """The seconds after its TTL within which a lease must expire; None for no bound."""
@@ -146,7 +149,10 @@ def _parse(history: History) -> tuple[list[_Lease], list[_Read]]:
 
 
 def _check_keys(lease: _Lease, reads: Sequence[_Read]) -> Iterator[Anomaly]:
-    """Find the first read that misrepresents a granted lease, and whether the lease ended early."""
+    """Yield the first read that shows only some of the lease's keys, or shows one after its deletion.
+
+    Also yield an anomaly if the lease expired early.
+    """
     revocations = [call for call in lease.revocations if call.ended is not None]
     revoked = min(revocations, key=lambda call: call.last_index, default=None)
     gone: Call | None = None  # of the reads without the keys, the one that completed first
@@ -180,7 +186,11 @@ def _check_keys(lease: _Lease, reads: Sequence[_Read]) -> Iterator[Anomaly]:
 
 
 def _find_last_timely_renewal(lease: _Lease) -> Call:
-    """Return the last renewal, or else the grant, up to which the lease cannot have expired."""
+    """Return the last renewal in the unbroken series that began with the grant, or the grant if there is
+    none.
+
+    The series breaks at the first renewal that was not acknowledged within the TTL of the one before.
+    """
     last = lease.grant
     for call in sorted((one for one in lease.renewals if one.ended), key=lambda one: one.last_index):
         if call.last_time >= last.begun.time + lease.ttl_ns:

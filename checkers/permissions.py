@@ -59,7 +59,10 @@ class _Access(NamedTuple):
 
 
 class _Change(NamedTuple):
-    """A write to a register. An assignment or a role that exists passes on all modes: "rw"."""
+    """One change to a role assignment, to a permission, or to the existence of a user or role.
+
+    `modes` has the access modes that it allows. Assigning a role allows "rw", and any removal allows "".
+    """
 
     call: Call
     modes: str
@@ -69,7 +72,8 @@ _Register = list[_Change]
 
 
 class _AccessKnowledge(NamedTuple):
-    """What a register, or a chain of them, says about one access."""
+    """Whether an access could correctly be allowed, denied or both, given the changes that it may have
+    seen."""
 
     may_allow: bool
     may_deny: bool
@@ -79,7 +83,10 @@ class _AccessKnowledge(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Permissions:
-    """The checker. Its evidence is the first anomaly of each kind."""
+    """Checks that each access was permitted or denied as the user's roles required at the time.
+
+    It reports the first anomaly of each type.
+    """
 
     @property
     def name(self) -> str:
@@ -106,7 +113,7 @@ class Permissions:
 
 
 class _Policy:
-    """The changes and accesses of a history. Raises ValueError at an operation of another format."""
+    """The permission changes and the accesses in a history. Raises ValueError for a malformed operation."""
 
     def __init__(self, history: History) -> None:
         self.accesses: list[_Access] = []
@@ -156,7 +163,10 @@ class _Policy:
             yield Anomaly("wrongful denial", text, (*chain.changes, access.call))
 
     def _find_chains(self, access: _Access) -> Iterator[_AccessKnowledge]:
-        """Yield what is known of each way from the user, through a role, to a prefix of the key."""
+        """Yield whether the access may be allowed or denied by each permission that could apply to it.
+
+        A permission could apply if its prefix matches the key, and its role was ever assigned to the user.
+        """
         user = access.request.user
         for role, assignment in self._roles[user].items():
             for prefix, permission in self._permissions[role].items():
@@ -175,7 +185,11 @@ class _Policy:
 
 
 def _parse_history(register: _Register, initial: str, access: _Access) -> _AccessKnowledge:
-    """Return what the access may have seen of a register, whose changes are in the order of invocation."""
+    """Return whether the changes to one assignment or permission may allow the access, and may deny it.
+
+    `register` lists those changes in the order of invocation. `initial` has the modes allowed before the
+    first.
+    """
     begun = [change for change in register if change.call.begun.index < access.call.last_index]
     done = [one.call for one in begun if one.call.ended and one.call.last_index < access.call.begun.index]
     overwritten_before = done[-1].begun.index if done else -1

@@ -48,7 +48,10 @@ _EXAMPLES_MAX = 100
 
 @dataclass(frozen=True, slots=True)
 class StreamContents:
-    """The checker of the stream's messages. Its evidence is the first anomaly of each kind."""
+    """Checks that the stream has every acknowledged message, once and in order.
+
+    It reports the first anomaly of each type.
+    """
 
     may_duplicate: bool = False
     is_consumed: bool = False
@@ -86,7 +89,8 @@ class StreamContents:
 
 @dataclass(frozen=True, slots=True)
 class Publishers:
-    """The checker of connections that outlived the faults. A stalled one is a failure of liveness."""
+    """Checks that the publishers' connections work again after the faults. A stalled one violates
+    liveness."""
 
     @property
     def name(self) -> str:

@@ -24,7 +24,7 @@ LOOK_BACK_SHARE = 0.2
 
 
 class Inserts(Append):
-    """Isolation of transactions that create keys."""
+    """A list-append workload that tests the isolation of transactions which create new keys."""
 
     name = "inserts"
     rate = 200.0

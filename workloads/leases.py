@@ -161,7 +161,7 @@ class Operations(msgspec.Struct, frozen=True):
 
 
 class UntilEmpty(msgspec.Struct, frozen=True):
-    """A generator of reads that ends when one has found no key."""
+    """A generator that repeats reads until one of them finds no keys."""
 
     is_done: bool = False
 

@@ -113,7 +113,11 @@ class PermissionsClient:
 
 
 class Operations(msgspec.Struct, frozen=True):
-    """An endless generator. The key of a change is its tenant's number."""
+    """An endless generator that creates tenants, changes their permissions, and tries accesses.
+
+    A tenant is a group of users and roles with its own key prefix. The `key` of a change is the tenant's
+    number.
+    """
 
     tenants: tuple[int, ...] = ()
     """All that were created."""

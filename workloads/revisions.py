@@ -167,7 +167,7 @@ class RevisionsClient:
 
 
 class Watcher(msgspec.Struct, frozen=True):
-    """A thread's current or last watch."""
+    """The generator's record of one thread's current or last watch."""
 
     key: str = ROOT
     is_prefix: bool = True
@@ -179,7 +179,10 @@ class Watcher(msgspec.Struct, frozen=True):
 
 
 class Mix(msgspec.Struct, frozen=True):
-    """The features of one epoch. Leaving some out exposes bugs that they would hide."""
+    """The probabilities of the operations during one period of EPOCH_SECONDS.
+
+    Some operations are left out at random, because they can hide bugs in the others.
+    """
 
     shares: Mapping[str, float] = msgspec.field(default_factory=lambda: SHARES)
     delete_share: float = DELETE_SHARES[1]
@@ -194,7 +197,7 @@ class Burst(msgspec.Struct, frozen=True):
 
 
 class Operations(msgspec.Struct, frozen=True):
-    """An endless generator in which half of the threads watch, and the others do all else."""
+    """An endless generator. Half of the threads watch, and the others write, read and compact."""
 
     watchers: tuple[Watcher, ...]
     """By thread."""
@@ -312,7 +315,8 @@ def _draw_mix(random: Random) -> Mix:
 
 
 def _advance(watcher: Watcher, event: Op) -> Watcher:
-    """Apply the completion of a watch or a poll."""
+    """Return the watcher with its resume position and remaining polls updated for a completed watch or
+    poll."""
     if event.type != "ok":
         return watcher if event.error == NOTHING_ARRIVED else replace(watcher, polls_left=0)
     if event.f == "watch":

@@ -76,10 +76,11 @@ def _model(test: Test) -> list[str]:
 
 
 class Operations(msgspec.Struct, frozen=True):
-    """Bursts of new messages, and a few probes. Never ends.
+    """An endless generator that publishes bursts of new messages, and sometimes asks whether the stream
+    exists.
 
-    A thread backs off if a single message gets no acknowledgement, and until one comes. Further traffic can
-    make a system repair a connection that would otherwise stay broken.
+    If a publish of one message gets no acknowledgement, its thread sends very little until it gets one. More
+    traffic could make the system repair a broken connection, and so hide the bug.
     """
 
     backoffs: tuple[int, ...]
@@ -119,8 +120,11 @@ class Operations(msgspec.Struct, frozen=True):
 
 
 class Finish(msgspec.Struct, frozen=True):
-    """One thread's final operations: a flush, unless the stream has vanished. The first `readers` threads
-    read the stream to its end before."""
+    """The generator of one thread's final operations.
+
+    The first `readers` threads read the whole stream, and the others ask whether it exists. If it does, each
+    thread then publishes a last message (a "flush") to test its connection.
+    """
 
     readers: int
     may_flush: bool = False
@@ -150,7 +154,10 @@ class Finish(msgspec.Struct, frozen=True):
 
 
 class StreamClient:
-    """Implements `harness.test.Client` over a `Publishing` client. `connect` opens another one."""
+    """The workload's client, which translates operations into calls of a `Publishing` client.
+
+    `connect` opens a second connection, to test whether the first one has stalled.
+    """
 
     def __init__(self, client: Any, connect: Callable[[], Awaitable[Any]]) -> None:
         self._client = client
@@ -184,7 +191,11 @@ class StreamClient:
         return {"first": is_first, "last": is_last, "records": [list(one) for one in records]}
 
     async def _flush(self, first: str, control: str, last: str) -> dict[str, Any]:
-        """Publish a message. If this has long been in vain, compare the connection with a new one."""
+        """Publish the message `first`, to test whether this connection still gets acknowledgements.
+
+        After STALL_SECONDS without one, also publish `control` on a new connection and `last` on this one. If
+        only the new connection gets an acknowledgement, the result reports this one as "stalled".
+        """
         now = asyncio.get_running_loop().time()
         if self._flushing_since is None:
             self._flushing_since = now

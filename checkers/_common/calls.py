@@ -14,7 +14,8 @@ from splitbrain.harness.verdict import Evidence
 
 
 class Call(NamedTuple):
-    """An operation that succeeded or, without `ended`, whose outcome is unknown."""
+    """The invocation and completion of an operation that did not fail. `ended` is None if the outcome is
+    unknown."""
 
     begun: Op
     ended: Op | None
@@ -44,7 +45,7 @@ class Anomaly(NamedTuple):
 
     @property
     def last_index(self) -> int:
-        """The index of the event that completes the proof."""
+        """The history index of the last event among the operations that prove the anomaly."""
         return max(call.last_index for call in self.calls)
 
 

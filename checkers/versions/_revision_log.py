@@ -67,7 +67,7 @@ class Read(NamedTuple):
     """For a read with a limit, the number of keys that the store counted."""
 
     def covers(self, key: str) -> bool:
-        """Return whether the read shows this selected key if it exists, given the limit."""
+        """Return whether `key` is within the read's limit, so that the read must show it if it exists."""
         return self.limit is None or len(self.items) < self.limit or key <= max(self.items, default="")
 
 
@@ -126,7 +126,7 @@ class _PollResult(msgspec.Struct, forbid_unknown_fields=True):
 
 
 class Calls:
-    """The writes, reads and watches of a history. Raises ValueError at an operation of another format."""
+    """The writes, reads and watches of a history. Raises ValueError for a malformed operation."""
 
     def __init__(self, history: History) -> None:
         self.writes: list[Write] = []
@@ -202,7 +202,10 @@ _REVISION = attrgetter("revision")
 
 
 class Log:
-    """The changes that certainly happened. One that contradicts the others is left out, as an anomaly."""
+    """The puts and deletes that certainly happened, ordered by revision.
+
+    A change that contradicts the others is not included, and is reported in `anomalies`.
+    """
 
     def __init__(self, calls: Calls) -> None:
         self.anomalies: list[Anomaly] = []

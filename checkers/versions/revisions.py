@@ -56,7 +56,10 @@ _RANKS = {
 
 @dataclass(frozen=True, slots=True)
 class Revisions:
-    """The checker. Its evidence is the first anomaly of each kind."""
+    """Checks that writes, reads and watches agree on one sequence of revisions.
+
+    It reports the first anomaly of each type.
+    """
 
     fresh: bool = True
     """Whether a read must be as new as all that preceded it. If not, a stale read is `allowed`."""
@@ -127,7 +130,8 @@ def _count(calls: Calls) -> dict[str, int]:
 
 
 def _check_real_time(calls: Calls, *, fresh: bool) -> Iterator[Anomaly]:
-    """Compare each write and read with the highest revision that a client had seen before it began."""
+    """Yield the writes and reads whose revision is too old, given what any client had seen before they
+    began."""
     writes = [(one.revision, one) for one in calls.writes if one.revision is not None]
     seen = [
         *((revision, write.call) for revision, write in writes if write.call.ended is not None),
@@ -152,7 +156,7 @@ def _check_real_time(calls: Calls, *, fresh: bool) -> Iterator[Anomaly]:
 
 
 class _HighestRevisions:
-    """The highest revision that some operations had returned, as a function of time."""
+    """An index that finds the highest revision returned before a given operation began."""
 
     def __init__(self, seen: Iterable[tuple[int, Call]]) -> None:
         ordered = sorted(seen, key=lambda one: one[1].last_index)
@@ -175,7 +179,7 @@ def _describe_regression(kind: str, call: Call, revision: int, witness: Call, fl
 
 
 def _check_density(log: Log) -> Iterator[Anomaly]:
-    """Find the first gap in the revisions that the writes of unknown outcome cannot fill."""
+    """Yield the first gap in the revision numbers that writes of unknown outcome cannot explain."""
     begins, skipped = [write.call.begun.index for write in log.unplaced], 0
     for (before, earlier), (revision, witness) in pairwise(log.known_revisions()):
         skipped += revision - before - 1
@@ -225,7 +229,8 @@ def _check_absence(log: Log, key: str, revision: int, call: Call) -> Iterator[An
 
 
 def _check_order(log: Log, watch: Watch) -> Iterator[Anomaly]:
-    """Find the first event that should not have come where it came."""
+    """Yield the watch's first event that is unrequested, duplicated, out of order or split from its
+    revision."""
     delivered: dict[tuple[int, str], Change] = {}
     previous: Change | None = None
     for notification in watch.notifications:
@@ -247,7 +252,7 @@ def _check_order(log: Log, watch: Watch) -> Iterator[Anomaly]:
 
 
 def _revision_before(watch: Watch) -> int:
-    """Return the revision after which the watch owes every event."""
+    """Return the revision just before the watch's start. The watch must deliver every later change."""
     if watch.start is not None:
         return watch.start - 1
     # A watch from the present may begin a little before the revision that its creation reports.
@@ -256,7 +261,7 @@ def _revision_before(watch: Watch) -> int:
 
 
 def _check_gaps(log: Log, watch: Watch) -> Iterator[Anomaly]:
-    """Find the first change that the watch passed over."""
+    """Yield the first change that the watch skipped: it delivered another of the same or a later revision."""
     events = [event for one in watch.notifications for event in one.events]
     delivered = {(event.revision, event.key) for event in events}
     last = max((event.revision for event in events), default=0)
@@ -270,7 +275,11 @@ def _check_gaps(log: Log, watch: Watch) -> Iterator[Anomaly]:
 
 
 def _check_bookmarks(log: Log, watch: Watch) -> Iterator[Anomaly]:
-    """Find the first progress notification or cancellation that misstates where the watch stands."""
+    """Yield the watch's first wrong progress notification or needless cancellation.
+
+    Progress is wrong if a change up to its revision was not delivered. A cancellation is needless if
+    compaction has kept the next revision that the watch needs.
+    """
     position, is_exact = _revision_before(watch), watch.start is not None
     for call, events, progress, oldest in watch.notifications:
         if events:
@@ -289,7 +298,7 @@ def _check_bookmarks(log: Log, watch: Watch) -> Iterator[Anomaly]:
 
 
 def _check_progress_start(log: Log, watch: Watch) -> Iterator[Anomaly]:
-    """Find the first progress notification after which a client would resume before the watch's start."""
+    """Yield the first progress notification below `start - 1`. A client would resume too early from it."""
     for call, _, progress, _ in watch.notifications:
         if progress is not None and watch.start is not None and progress < watch.start - 1:
             text = f"{watch} reported progress to revision {progress}, which is before its start"

@@ -1,4 +1,4 @@
-"""What the finished trials of a hunt mean for the next draw."""
+"""Statistics of a hunt's earlier trials, which influence how the next trial is drawn."""
 
 from __future__ import annotations
 
@@ -14,7 +14,11 @@ WEIGHT_MIN = 0.25
 
 
 class Experience:
-    """Which choices keep failing with known symptoms, and which trials made an event happen."""
+    """Statistics of a hunt's earlier trials.
+
+    They count how often each workload and fault type only repeated a known failure. They also list the trials
+    in which each log event of the search space occurred.
+    """
 
     def __init__(self, entries: Iterable[EntryRecord] = ()) -> None:
         self.trials_by_event: defaultdict[str, list[EntryRecord]] = defaultdict(list)
@@ -37,14 +41,17 @@ class Experience:
                     self.trials_by_event[event].append(entry)
 
     def weigh(self, choice: str) -> float:
-        """Return the factor for a workload or a kind of fault: the share of its trials that were not wasted
-        on a known failure."""
+        """Return a factor between WEIGHT_MIN and 1 for the chance of drawing this workload or fault type.
+
+        The more of its trials only repeated a known failure, the smaller the factor.
+        """
         return max(WEIGHT_MIN, 1 - self._wasted[choice] / (self._tried[choice] + 1))
 
     def draw_evenly(self, weights: Mapping[str, float], random: Random) -> str:
-        """Draw a workload, or an action to aim at, preferring the one that is furthest behind its share.
+        """Draw a name from `weights`, preferring those that have been drawn less often than their weight asks
+        for.
 
-        Independent draws would leave some choices out of a short hunt. Without earlier trials, each choice's
-        probability is proportional to its weight.
+        The names are workloads or operator actions. Independent draws would leave some of them out of a short
+        hunt. Without earlier trials, each name's probability is proportional to its weight.
         """
         return min(weights, key=lambda name: (self._drawn[name] + random.expovariate(1)) / weights[name])

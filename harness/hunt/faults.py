@@ -1,4 +1,4 @@
-"""Draws the faults of a trial: their kinds, their targets, their moment and their times."""
+"""Draws the faults of a trial: their types, their targets, their trigger (`--moment`) and their durations."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ class Faults:
     quiet: float
     moment: str = ""
     model: EntryRecord | None = None
-    """An earlier trial that made the moment come. Its workload, size, load and settings are to be reused."""
+    """An earlier trial in which the trigger occurred. Its workload, size, load and settings are reused."""
 
     @property
     def nemesis(self) -> str:
@@ -77,7 +77,10 @@ def draw_faults(
 
 
 class _FaultStyles:
-    """The styles of faults. A style returns None if this system, world or hunt cannot have it."""
+    """The ways to draw a trial's faults, one for each method, such as a random mixture or a full outage.
+
+    A method returns None if the system, the world or the earlier trials do not allow its kind of faults.
+    """
 
     def __init__(self, space: Space, nodes: int | None, experience: Experience, random: Random) -> None:
         self._space = space
@@ -93,7 +96,8 @@ class _FaultStyles:
         return self.add_times([])
 
     def draw_mixture(self) -> Faults:
-        """Draw a few kinds that overlap by chance."""
+        """Draw up to four fault types and perhaps some maintenance. They run independently, and may
+        overlap."""
         kinds = self._draw_kinds(self._kinds, self._random.choice(_KIND_COUNTS))
         names = [*map(self._add_target, kinds), *self._draw_maintenance()]
         return self.add_times(names, (*_BRIEF, *_BRIEF, *_LONG, _LONGEST))
@@ -117,7 +121,8 @@ class _FaultStyles:
         return self.add_times([f"{kinds[0]}:all"], _BRIEF, _QUIET[2:]) if kinds else None
 
     def aim_at_action(self) -> Faults | None:
-        """Draw a fault that hits the node which has just begun an operator's action."""
+        """Draw a fault that hits a node just after it has begun a maintenance operation or a membership
+        change."""
         actions = [
             *self._maintenance,
             *[MEMBERSHIP.name] * (MEMBERSHIP.name in self._kinds and self._has_peers),
@@ -169,7 +174,11 @@ class _FaultStyles:
         durations: Sequence[float] = _BRIEF * 2 + _LONG,
         quiets: Sequence[float] = _QUIET,
     ) -> Faults:
-        """Draw the times. The more kinds take nodes out, the longer each rests, so that the system serves."""
+        """Return the named faults with a random duration and a random pause between two faults.
+
+        The pause grows with the number of fault types that take nodes out, so that the system still serves
+        requests.
+        """
         duration, quiet = self._random.choice(durations), self._random.choice(quiets)
         isolating = sum(kind_of(name.partition(":")[0]).isolates for name in names)
         return Faults(names, duration, quiet + duration * max(0, isolating - 1) / 2)
@@ -205,7 +214,11 @@ class _FaultStyles:
 
 
 def _weigh_kind(name: str) -> int:
-    """Prefer the kinds that change which nodes take part. A power cut is a kill with a costlier disk."""
+    """Return the weight with which a fault type is drawn.
+
+    Faults that take nodes out or change the membership weigh most. A power cut weighs less than a kill,
+    because it has a similar effect and needs a more expensive disk.
+    """
     kind = kind_of(name)
     if kind.isolates:
         return 2 if kind.loses_unsynced else 4
@@ -213,5 +226,5 @@ def _weigh_kind(name: str) -> int:
 
 
 def _list_actions(entry: EntryRecord) -> list[str]:
-    """Return the operators' actions among a trial's faults."""
+    """Return the maintenance operations and membership changes in a trial's `--nemesis`."""
     return [name for name in entry.nemesis.split(",") if name.startswith((MAINTENANCE.name, MEMBERSHIP.name))]

@@ -37,7 +37,10 @@ def create_records(plan: Plan, seed: int) -> list[NightRecord]:
 
 
 def list_stand_ins(writer: RecordWriter) -> Iterator[EntryRecord]:
-    """Yield entries that name everything that a resumed night's hunts can import or run."""
+    """Yield the entries that the trust checks must pass before a night's unfinished hunts are resumed.
+
+    These are the pending trials, and placeholders for the trials that are not drawn yet.
+    """
     for record in map(night.read, night.list_hunts(writer.folder)):
         if record.finished is None and record.hunt is not None:
             yield from stand_ins(record.hunt.options)

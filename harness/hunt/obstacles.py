@@ -15,7 +15,7 @@ class Obstacle(Exception):
 
 
 class Obstacles:
-    """Follows the trials as they end."""
+    """A detector of hunts whose trials fail to start. It is given each trial when that trial ends."""
 
     def __init__(self, record: NightRecord) -> None:
         self._record = record
@@ -24,7 +24,11 @@ class Obstacles:
         """Whether the trial with all settings did not start. The trial without any may still be running."""
 
     def check(self, ended: EntryRecord) -> None:
-        """Raise Obstacle if this trial, with those before it, shows that further trials are in vain."""
+        """Record a finished trial, and raise Obstacle if the hunt should stop.
+
+        It should stop if the first trial did not start, if the system does not start with the settings of its
+        search space, or if IN_A_ROW_MAX trials in a row did not start.
+        """
         entries, why = self._record.entries, _why_not_started(ended)
         if why is not None and ended is entries[0]:
             raise Obstacle(_describe_obstacle(f"{ended.system} does not start", ended))

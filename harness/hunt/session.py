@@ -64,7 +64,7 @@ def run(
 
 
 def describe_result(record: NightRecord, root: Path) -> Sequence[str]:
-    """Return the lines of a hunt's result, between empty ones."""
+    """Return the lines that summarize a hunt, with a blank line before and after them."""
     return ["", *result.format_summary(result.summarize(record), root), ""]
 
 

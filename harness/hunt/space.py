@@ -1,5 +1,8 @@
-"""What the trials of a hunt can draw from: the adapter's search space, less what the user has fixed and what
-the system or the world cannot do."""
+"""Determines which workloads, faults, cluster sizes and settings a hunt can draw from.
+
+It starts from the adapter's search space. It removes what the user's options fix, and what the system or the
+world cannot do.
+"""
 
 from __future__ import annotations
 
@@ -21,7 +24,7 @@ from splitbrain.nemesis import NemesisError
 
 @dataclass(frozen=True, slots=True)
 class Space:
-    """The choices of one hunt."""
+    """The workloads, faults, cluster sizes and settings from which a hunt draws its trials."""
 
     fixed: Sequence[str]
     """The user's options, which hold for every trial."""
@@ -42,7 +45,7 @@ class Space:
 
     @property
     def features(self) -> dict[str, list[str]]:
-        """The choices by group, named as the hunt's result counts them."""
+        """The names of all "workloads", "faults" and "settings" that can be drawn, for the hunt's summary."""
         kinds = {kind for some in self.kinds.values() for kind in some}
         if value(parsed(self.fixed, "hunt"), "nemesis") is not None:
             kinds = set()
@@ -53,10 +56,10 @@ class Space:
 
 
 def explore(fixed: Sequence[str], *, is_local: bool = True) -> Space:
-    """Return the choices that the user's options leave. These must name the world.
+    """Return what a hunt can draw from, given the user's command line options `fixed`.
 
-    `is_local`: whether the trials run on this machine, so that the system can be examined here.
-    Raises PlanError, WrongOption and UnknownName.
+    `fixed` must name the world. `is_local` says that the trials run on this machine, so that the installed
+    system can be examined. Raises PlanError, WrongOption and UnknownName.
     """
     given = parsed(fixed, "hunt")
     system = registry.system(value(given, "system"))
@@ -89,7 +92,10 @@ def explore(fixed: Sequence[str], *, is_local: bool = True) -> Space:
 
 
 def stand_ins(fixed: Sequence[str]) -> list[EntryRecord]:
-    """Return entries that name everything that the options can make a trial import or run."""
+    """Return one placeholder trial with the user's options for each named workload.
+
+    The placeholders never run. They let the trust checks see what the real trials could import or execute.
+    """
     return [
         EntryRecord(
             system="proconsul",
@@ -138,7 +144,7 @@ def _list_node_counts(given: Options, declared: SearchSpace) -> Sequence[int | N
 
 
 def _widest_options(fixed: Sequence[str], nodes: int | None) -> Options:
-    """Return the options of a run with every fault that a trial of this size can have."""
+    """Return the user's options with `--nemesis=all` and this number of nodes as defaults."""
     return parsed(["--nemesis=all", *([f"--nodes={nodes}"] if nodes else []), *fixed])
 
 
@@ -150,7 +156,11 @@ def _build_test(options: Options, workload: str) -> Test:
 
 
 def _find_promises(options: Options, names: Sequence[str], *, is_named: bool) -> dict[str, str]:
-    """Return the sentence of each workload's promise. Raises PlanError if a named workload has none."""
+    """Return the text of the system's promise for each workload that is worth hunting, by workload name.
+
+    `is_named` says that the user chose the workloads. Raises PlanError if such a workload has no promise, or
+    if no workload has one.
+    """
     tests = {name: assembly.test_of(resolve.record(options, name, "none")) for name in names}
     refusals = {name: why for name, test in tests.items() if (why := assembly.explain_missing_promise(test))}
     if refusals and (is_named or len(refusals) == len(tests)):

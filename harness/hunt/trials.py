@@ -67,7 +67,7 @@ def draw_all(space: Space, record: NightRecord) -> Iterator[EntryRecord]:
 def draw(
     space: Space, seed: int, settings: Settings = "some", experience: Experience | None = None
 ) -> EntryRecord:
-    """Return the trial of a seed. Raises PlanError if the user's options leave none that can run."""
+    """Draw one trial from `seed`. Raises PlanError if the user's options allow no trial that can run."""
     random, given = Random(f"{seed}/hunt"), parsed(space.fixed, "hunt")
     experience = experience or Experience()
     for _ in range(_ATTEMPTS):

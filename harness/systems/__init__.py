@@ -82,7 +82,8 @@ class Options:
         return [replace(self, nodes=part, datacenters=1) for part in parts]
 
     def upgraded(self) -> Options:
-        """Return the options of an upgraded node: `upgrade_to` applied to `agent` and `extra`."""
+        """Return the options of a node after an upgrade, with the command and the settings of
+        `--upgrade-to`."""
         settings = [one for one in self.upgrade_to if is_setting(one)]
         programs = [shlex.split(one) for one in self.upgrade_to if not is_setting(one)]
         extra = {**(self.extra or {}), **dict(one.split("=", 1) for one in settings)}
@@ -207,7 +208,7 @@ class Promise:
 
     @property
     def is_unconditional(self) -> bool:
-        """Whether every violation is `invalid`, whatever else the history holds."""
+        """Whether the system gives this promise without exceptions, so that no violation can be `allowed`."""
         return self.given and self.durable_reads and not self.unless
 
     @property
@@ -267,9 +268,9 @@ class System(Protocol):
         return None
 
     def knobs(self, random: Random) -> Mapping[str, str]:
-        """Draw settings for one seed of a sweep, such as small thresholds that make rare work frequent.
+        """Return random settings for one simulated run of a sweep over many seeds. The default returns none.
 
-        The default draws none.
+        Use it to make rare work frequent, for example with a small snapshot threshold.
         """
         return {}
 
@@ -281,10 +282,10 @@ class System(Protocol):
         return {}
 
     def files(self, record: str) -> Sequence[str]:
-        """Return glob patterns, relative to a node's `data` directory, for the files that hold a kind of
-        record.
+        """Return glob patterns for the files in which a node stores one type of data, such as `record="log"`.
 
-        `record` is a name such as "log". Disk faults corrupt a matching file. The default matches every file.
+        The patterns are relative to the node's `data` directory. Disk faults corrupt a matching file. The
+        default matches every file.
         """
         return ("**",)
 
@@ -387,13 +388,16 @@ async def has_settled(system: System, cluster: Cluster, options: Options) -> boo
 
 @runtime_checkable
 class RejectsProbes(Protocol):
-    """An optional interface of a `System` whose healthy nodes may respond to the workload's probe with an
-    error."""
+    """An optional interface of a `System` whose healthy nodes may return an error to the harness's probe.
+
+    The probe is the operation, usually a read, with which the harness tests whether a node serves clients.
+    """
 
     def is_serving_despite(self, error: str, *, starting_for: float = 0.0) -> bool:
-        """Return whether a node that responds to the probe with this error counts as serving.
+        """Return whether a node counts as serving although it returned `error` to the probe.
 
-        `starting_for` is how many seconds the start of the run has waited for the node. It is 0 after faults.
+        When the run starts, `starting_for` is the number of seconds that the harness has waited for the node.
+        When the harness probes after faults, it is 0.
         """
         ...
 

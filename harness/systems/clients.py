@@ -99,10 +99,10 @@ class Watching(Protocol):
 
 @runtime_checkable
 class Revisioned(Protocol):
-    """A client of a store that keeps past versions and streams changes, as etcd does, for `revisions`.
+    """A client for the workload `revisions`. Its store keeps past versions and streams changes, as etcd does.
 
     A revision is a positive number that identifies one write to the store. Revisions may have gaps, unless
-    the promise's model is like "linearizable,dense". A client has at most one watch at a time.
+    the promise's model ends in ",dense". A client has at most one watch at a time.
     """
 
     async def change(self, values: Mapping[str, Any]) -> tuple[int, Sequence[str]]:
@@ -125,10 +125,11 @@ class Revisioned(Protocol):
         ...
 
     async def subscribe(self, key: str, is_prefix: bool, start: int | None) -> int:
-        """Replace the client's watch by one of a key or prefix, and return the store's current revision.
+        """Start watching a key or a prefix, and return the store's current revision. This ends any earlier
+        watch.
 
-        The watch delivers the changes from revision `start` on. With None, it delivers at least those after
-        the returned revision.
+        The watch delivers the changes from revision `start` on. If `start` is None, it delivers at least the
+        changes after the returned revision.
         """
         ...
 
@@ -155,7 +156,10 @@ class Ranges(Protocol):
     """A `Revisioned` client with range requests. The workload `revisions` then uses them, too."""
 
     async def delete_prefix(self, prefix: str) -> tuple[int, Sequence[str]]:
-        """Delete all keys under `prefix` at one revision, and return what `Revisioned.change` would."""
+        """Delete all keys under `prefix` at one revision. Return that revision and the deleted keys.
+
+        If there was no such key, the revision is the store's current one.
+        """
         ...
 
     async def read_page(

@@ -150,7 +150,11 @@ class Consul(Proconsul):
         return {key: pool[key] for key in _GOSSIP_KEYS}
 
     def membership_bounds(self, options: Options) -> MembershipBounds:
-        """Return the bounds by proconsul's formulas, but with Serf's default intervals for reconnecting."""
+        """Return how long Consul's gossip may take to detect a failure and to converge after a heal.
+
+        Detection takes as long as in proconsul. Convergence depends on Serf's default interval for
+        reconnecting.
+        """
         probing, suspicion = detection(len(options.nodes) // options.datacenters)
         detect = probing + suspicion + SLACK
         converge = RECONNECT_INTERVAL + TCP_TIMEOUT + suspicion + PUSH_PULL_INTERVAL + SLACK

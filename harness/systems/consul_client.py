@@ -42,8 +42,10 @@ REMEMBERED = 100
 
 
 class FederatedClient(HttpClient):
-    """An HTTP client that sends each key's request to the datacenter that owns it
-    (`System.datacenters_max`)."""
+    """An HTTP client that sends each key-value request to the datacenter that owns the key.
+
+    A key such as "dc2/x" belongs to dc2. Other keys, and all transactions, go to dc1.
+    """
 
     async def request(
         self, method: str, path: str, body: bytes = b"", headers: Mapping[str, str] | None = None
@@ -236,7 +238,12 @@ class ConsulKV:
         )
 
     async def _create_timed_session(self, seconds: float, given: Mapping[str, Any]) -> str:
-        """Create a session that only its TTL ends: it has no health check, and its node has no agent."""
+        """Create a session that no node failure can end, and that expires after `seconds` unless it is
+        renewed.
+
+        It has no health check, and belongs to a dummy node without an agent. `given` has further session
+        fields.
+        """
         node = {"Node": SESSIONS_NODE, "Address": "127.0.0.1", "SkipNodeUpdate": True}
         await self._send_preparation("/v1/catalog/register", node)
         timed = {"Node": SESSIONS_NODE, "NodeChecks": [], "TTL": _format_duration(seconds)}
@@ -248,7 +255,10 @@ class ConsulKV:
         return id_
 
     async def _send_preparation(self, path: str, content: Any) -> Answer:
-        """Send a request that has no visible effect by itself. Any error is therefore Refused."""
+        """Send a PUT that only prepares an operation, such as the creation of a session.
+
+        Raises Refused even if the outcome is unknown, because the operation itself has not been attempted.
+        """
         try:
             return checked(await self._client.request("PUT", path, msgspec.json.encode(content)))
         except Indeterminate as error:
@@ -405,8 +415,11 @@ _RATE_LIMITED = "rate limit exceeded for operation that can only be performed by
 
 
 def checked(answer: Answer, *, resent: bool = False) -> Answer:
-    """Return a successful response. Raise Refused if the error proves that the request had no effect, and
-    Indeterminate otherwise. `resent`: an earlier attempt of the agent may have succeeded."""
+    """Return the response if its status is 200, and otherwise raise Refused or Indeterminate.
+
+    Refused means that the error proves that the request had no effect. Set `resent` if the agent may have
+    retried the request. An earlier attempt may then have succeeded, so every error is Indeterminate.
+    """
     if answer.status == 200:
         return answer
     text = answer.text()

@@ -62,15 +62,22 @@ _TRANSACTIONS: Mapping[str, Promise] = {
 
 
 def of_proconsul(options: Options, bounds: MembershipBounds | None, window: float) -> dict[str, Promise]:
-    """Return proconsul's promises. `bounds` is None if the gossip parameters are not the adapter's. `window`
-    is the number of seconds by which a default read may be stale."""
+    """Return proconsul's promises, by workload name.
+
+    `bounds` is None if the gossip timing is unknown, for example because the user has changed it. `window` is
+    the number of seconds by which a default read may be stale.
+    """
     return {
         name: replace(one, source=MANUAL) for name, one in _build_promises(options, bounds, window).items()
     }
 
 
 def of_consul(options: Options, bounds: MembershipBounds | None) -> dict[str, Promise]:
-    """Return Consul's promises: proconsul's, without what Consul's documentation does not say."""
+    """Return Consul's promises, by workload name.
+
+    They are based on proconsul's. Those that Consul's documentation does not give are weakened, or marked as
+    `given=False`.
+    """
     promised = _build_promises(options, bounds, None)
     if options.reads == "consistent" and options.datacenters == 1:
         promised["leases"] = Promise(
@@ -177,7 +184,10 @@ def _describe_discovery(bounds: MembershipBounds, *, fresh: bool) -> str:
 
 
 def _add_index_order(options: Options, sentence: str) -> Promise:
-    """Return the promise of a blocking query, with what the read mode adds about its index."""
+    """Return a promise for blocking queries: `sentence`, followed by whether their index can decrease.
+
+    That depends on the read mode, `options.reads`.
+    """
     order = {
         "consistent": "The index does not go back.",
         "default": "The index may go back when the leader changes.",

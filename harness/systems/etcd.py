@@ -141,7 +141,7 @@ class Etcd(System):
 
     @cached_property
     def _joins_as_learner(self) -> Iterator[bool]:
-        """For each replacement, whether the new member joins as a learner."""
+        """An iterator that alternates True and False, so that every other replacement joins as a learner."""
         return cycle((True, False))
 
     def promises(self, options: Options) -> Mapping[str, Promise]:
@@ -223,7 +223,11 @@ class Etcd(System):
         await await_nodes(cluster, timeout, explain_not_ready)
 
     async def settled(self, cluster: Cluster, options: Options) -> bool:
-        """Return whether every member votes and has caught up. It serves serializable reads before that."""
+        """Return whether all learners have been promoted and, with stale reads, every member has caught up.
+
+        A member serves stale (serializable) reads before it has caught up, so a successful read does not
+        prove it.
+        """
         try:
             if self._learners:
                 await self._promote_learners(cluster, options)
@@ -341,10 +345,11 @@ class Etcd(System):
         return b".wal" in files.stdout
 
     async def _await_others(self, cluster: Cluster, options: Options, node: str) -> None:
-        """Wait until every other member that responds knows all members, and they are a majority.
+        """Wait until the other members are ready for `node` to join, but at most JOIN_SECONDS.
 
-        A member without a log fetches the member list from any peer, and exits if the list is incomplete, as
-        that of a peer that has just started is.
+        They are ready if a majority responds, and each one that responds lists all members. A new member
+        fetches the member list from any peer, and exits if it is incomplete. A peer that has just started has
+        an incomplete list.
         """
         others = [one for one in options.nodes if one != node]
         deadline = asyncio.get_running_loop().time() + JOIN_SECONDS
@@ -394,7 +399,10 @@ class Etcd(System):
     async def _request(
         self, cluster: Cluster, node: str, what: str, request: Any, *, decoded: bool = True
     ) -> Any:
-        """Send one request as the administrator. A streamed response cannot be `decoded`."""
+        """Send one request as the administrator, and return the decoded JSON response.
+
+        With `decoded=False`, return the raw body. A streamed response needs that.
+        """
         gateway = Gateway(HttpClient(cluster, node, CLIENT_PORT), self._get_tokens(cluster, node))
         try:
             async with asyncio.timeout(2):
@@ -403,7 +411,10 @@ class Etcd(System):
             await gateway.close()
 
     def _get_tokens(self, cluster: Cluster, node: str) -> dict[str, str] | None:
-        """Return the node's cache of logins, or None for a store whose users the run has not created."""
+        """Return the node's cached authentication tokens, by user.
+
+        Return None if the harness did not start the cluster, because it then has no users to log in as.
+        """
         return None if isinstance(cluster, Adopted) else self._tokens.setdefault(node, {})
 
     async def kv(self, cluster: Cluster, options: Options, node: str) -> KV:
@@ -423,7 +434,10 @@ class Etcd(System):
         return options.nodes
 
     async def copy(self, cluster: Cluster, options: Options, node: str) -> Mapping[str, Versioned]:
-        """Return the member's keys and, under names in parentheses, the state that keys do not show."""
+        """Return the member's keys, plus the pseudo-keys `(revision)`, `(leases)` and `(hash)`.
+
+        The pseudo-keys are left out where they may differ between healthy members.
+        """
         kv = self._open(cluster, node, serializable=True)
         try:
             keys = await kv.everything()
@@ -450,7 +464,10 @@ class Etcd(System):
 
 
 def _find_node(cluster: Cluster, member: Mapping[str, Any]) -> str:
-    """Return a listed member's node. It goes by the address: a member that has never run has no name."""
+    """Return the node of an entry in etcd's member list.
+
+    It compares addresses, because a member that has never run has no name.
+    """
     nodes = {f"http://{cluster.address(node)}:{PEER_PORT}": node for node in cluster.nodes}
     return nodes[member["peerURLs"][0]]
 

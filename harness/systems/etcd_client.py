@@ -25,9 +25,10 @@ Connect = Callable[[], Awaitable[tuple[asyncio.StreamReader, asyncio.StreamWrite
 
 
 class EtcdKV(EtcdPermissions):
-    """One client's connection to one member. Values are stored as JSON.
+    """One client's connection to one etcd member. Values are stored as JSON.
 
-    `connect` opens the connection of a watch. `tokens` is the cache of logins that `Gateway` takes.
+    `connect` opens a separate connection for each watch. `tokens` caches the authentication token of each
+    user. With None, the client never logs in.
     """
 
     def __init__(

@@ -37,7 +37,7 @@ class Denied(Refused):
 
 
 class Gateway:
-    """One connection, which logs in when the member demands it.
+    """A connection to a member's JSON API. It logs in when the member requires authentication.
 
     `tokens` caches the token of each user, and may be shared. With None, the connection never logs in.
     """
@@ -86,7 +86,8 @@ def _needs_login(response: Answer, token: str | None) -> bool:
 
 
 def _get_body(response: Answer) -> bytes:
-    """Return the body of a successful response, or raise the exception that its error justifies."""
+    """Return the body of a successful response. For an error, raise Expired, Denied, Refused or
+    Indeterminate."""
     if response.status == 200:
         return response.body
     text = response.text()

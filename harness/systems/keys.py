@@ -109,7 +109,8 @@ class _MultiKeyMethods:
 
 
 def legible(value: str | None) -> Any:
-    """Decode a base64 value: as JSON if it parses, as a run's values do, and otherwise as text."""
+    """Decode a base64 value. Return it parsed if it is JSON, as the workloads' values are, and else as
+    text."""
     data = base64.b64decode(value or "")
     try:
         return msgspec.json.decode(data)

@@ -29,7 +29,7 @@ class _Results(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class Known:
-    """A published or documented result, and the run that reproduces it."""
+    """A published or documented test result for a system, with the options of a run that reproduces it."""
 
     sentence: str
     run: str

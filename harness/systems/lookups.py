@@ -23,7 +23,7 @@ _OWN_INSTANT_SECONDS = 2e-9
 
 
 class Lookup(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
-    """One request for the leader, stored as [at, node, timeout]."""
+    """One query of the nemesis for the current leader. It is stored as the JSON list [at, node, timeout]."""
 
     at: Annotated[float, msgspec.Meta(ge=0)]
     node: str
@@ -33,7 +33,11 @@ class Lookup(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields
 
 
 class Lookups:
-    """The sender and recorder of one run's requests. `now` returns the run's time in nanoseconds."""
+    """Asks the system for its current leader on behalf of the nemesis.
+
+    In a simulated run it records each query, so that a replay can repeat it. `now` returns the run's time in
+    nanoseconds.
+    """
 
     def __init__(self, now: Callable[[], int] = lambda: 0) -> None:
         self._now = now
@@ -53,14 +57,15 @@ class Lookups:
             raise
 
     def take(self) -> list[list[object]]:
-        """Return the requests since the last call, as JSON."""
+        """Return the leader queries recorded since the last call, each as [at, node, timeout], and forget
+        them."""
         made, self._made = self._made, []
         return [[one.at, one.node, one.timeout] for one in made]
 
     async def repeat(
         self, recorded: Sequence[Lookup], system: System, cluster: Cluster, options: Options
     ) -> None:
-        """Send the recorded requests at their times, and ignore the answers."""
+        """Send the recorded leader queries again at their original times, and ignore the responses."""
         for lookup in recorded:
             await asyncio.sleep(lookup.at - self._now() / 1e9)
             await await_idle()

@@ -196,7 +196,7 @@ class MongoDB(System):
         return await cluster.client(MongoKV, uri, *concerns, options.reads == "stale", at=node)
 
     async def operate(self, cluster: Cluster, options: Options, node: str, operation: str) -> None:
-        """Do the operation on each of the node's members. It counts as done if any of them did it."""
+        """Perform the maintenance operation on the node, once for each replica set. One success is enough."""
 
         async def operate_on(one: ReplicaSet) -> None:
             match operation:
@@ -218,9 +218,10 @@ class MongoDB(System):
                 raise outcome
 
     async def forget(self, cluster: Cluster, options: Options, node: str) -> None:
-        """Empty the node's disk, so that it makes an initial sync.
+        """Wipe the node's disk, so that it makes an initial sync at its next start.
 
-        The node may be part of the majority that has a write, so all other members must have it first.
+        First wait until the latest writes have spread. Otherwise a write could lose its majority with this
+        disk.
         """
         async with asyncio.timeout(15):
             for one in _replica_sets(options):
@@ -366,7 +367,10 @@ async def _find_primary(cluster: Cluster, options: Options, one: ReplicaSet) -> 
 
 
 async def _replicate(cluster: Cluster, options: Options, one: ReplicaSet, members: int) -> None:
-    """Wait until that many members have the primary's whole oplog on disk. Raises one of `_FAILURES`."""
+    """Wait until `members` members of the replica set have the primary's whole oplog on disk.
+
+    Raises one of `_FAILURES`.
+    """
     concern = {"w": members, "j": mongodb_settings.is_journaled(options), "wtimeout": 1000}
     note = {"appendOplogNote": 1, "data": {"from": "splitbrain"}, "writeConcern": concern}
     await _run(cluster, await _find_primary(cluster, options, one), one.port, note)

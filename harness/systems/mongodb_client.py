@@ -121,7 +121,7 @@ class MongoKV:
 
 
 class Administrator:
-    """A client of the adapter, connected directly to one process."""
+    """A direct connection to one MongoDB process, which the adapter uses for administrative commands."""
 
     def __init__(self, address: str, port: int) -> None:
         uri = f"mongodb://{address}:{port}/?directConnection=true&serverSelectionTimeoutMS=1000"
@@ -142,7 +142,8 @@ class Administrator:
 
 @cache
 def _driver(uri: str) -> MongoClient[Document]:
-    """Return the process's driver for a URI. Clients share it, because it has threads for each server."""
+    """Return the cached MongoClient for a URI. It is shared, because each one starts threads for every
+    server."""
     return MongoClient(uri, connectTimeoutMS=1000)
 
 
@@ -154,7 +155,10 @@ def _describe(error: PyMongoError) -> str:
 
 @contextmanager
 def _no_effect() -> Iterator[None]:
-    """Translate the errors of a read, or of a statement in a transaction that will then not be committed."""
+    """Raise Refused for any driver error in the block.
+
+    Use it for a read, or for a statement in a transaction that is not committed after an error.
+    """
     try:
         yield
     except PyMongoError as error:
@@ -163,7 +167,7 @@ def _no_effect() -> Iterator[None]:
 
 @contextmanager
 def _unknown_effect() -> Iterator[None]:
-    """Translate the errors of a write."""
+    """Raise Indeterminate for a driver error in a write, or Refused if no server was found to send it to."""
     try:
         yield
     except ServerSelectionTimeoutError as error:  # if a retry finds no server, the first error is raised

@@ -124,7 +124,10 @@ class Nats(System):
             raise SetupError(f"this nats-server ignores stream.{ignored[0]}: check the setting's name")
 
     async def _create_streams(self, cluster: Cluster, options: Options, log: Mapping[str, Any]) -> Any:
-        """Return the log's configuration. Retries, because a new leader may not know its peers' capacity."""
+        """Create the work queues, the bucket and the log stream, and return the log stream's configuration.
+
+        It retries, because a new leader may not know its peers' capacity yet. Raises SetupError.
+        """
         deadline = time.monotonic() + _CREATION_SECONDS
         client = await self.kv(cluster, options, options.nodes[0])
         try:

@@ -92,7 +92,8 @@ class Admin:
     async def measure_streams(self, node: str) -> dict[str, tuple[str | None, int]]:
         """Return the size and the last sequence number of each stream on the node.
 
-        For a stream that the node is no peer of, the leader's stand in, so that only peers can differ.
+        If the node is not meant to have a replica of a stream, the leader's figures are returned. So a
+        comparison of the nodes finds only differences between real replicas.
         """
         views = await self._survey()
         if node not in views:
@@ -180,7 +181,11 @@ class Admin:
         await self._await_peers(leading.stream, len(peers), without=peer)
 
     async def _scale(self, node: str) -> None:
-        """Give the stream more replicas, or one less if there is no room, and then restore their number."""
+        """Change the stream's number of replicas, and then change it back.
+
+        The number rises to five or to the number of nodes, whichever is less. If it is that high already, it
+        drops by one.
+        """
         leading = await self._require_redundancy()
         count, most = len(leading.followers) + 1, min(5, len(self.options.nodes))
         await self._resize(node, leading.stream, most if count < most else count - 1)
@@ -198,7 +203,11 @@ class Admin:
         await self._await_peers(stream, count)
 
     async def _require_redundancy(self) -> Replica:
-        """Return the leader's replica if the stream can lose one. Finishes an interrupted scaling first."""
+        """Return the leader's view of the stream. Raises Refused unless it has three or more current
+        replicas.
+
+        If an interrupted change has left too few replicas, their number is restored first.
+        """
         views = await self._survey()
         leading = _find_leading(views, _select_stream(views))
         if len(leading.followers) + 1 < replicas(self.options):
@@ -282,7 +291,7 @@ def _to_replica(detail: Mapping[str, Any], options: Options) -> Replica:
 
 
 def _select_stream(views: Mapping[str, Mapping[str, Replica]]) -> str:
-    """Return the stream in use."""
+    """Return the name of the stream that the workload uses: the one with the highest sequence number."""
     every = [replica for view in views.values() for replica in view.values()]
     return max(every, key=lambda replica: replica.state["last_seq"]).stream if every else STREAM
 

@@ -58,7 +58,11 @@ class NatsClient:
     # --- Administration
 
     async def create(self, replicas: int, direct: bool, log: Mapping[str, Any] | None = None) -> Any:
-        """Create the queues, the bucket and the log. Returns the log's configuration, which `log` adds to."""
+        """Create the work queues, the key-value bucket and the log stream.
+
+        `log` has extra fields for the log stream's configuration. Returns that configuration as the server
+        reports it.
+        """
         from nats.js.api import ConsumerConfig
 
         subjects = [f"{STREAM}.{queue}" for queue in QUEUES]
@@ -74,7 +78,11 @@ class NatsClient:
         return (await self.request(f"$JS.API.STREAM.CREATE.{LOG}", config))["config"]
 
     async def request(self, subject: str, body: Mapping[str, Any] | None = None) -> Any:
-        """Send a request to the server's API. An error response is `Indeterminate`: some follow a change."""
+        """Send a request to the server's API, and return the decoded response.
+
+        An error response raises Indeterminate, because the server reports some errors after it has made the
+        change.
+        """
         with outcomes():
             data = b"" if body is None else json.dumps(body).encode()
             response = json.loads((await self._connection.request(subject, data, REQUEST_SECONDS)).data)
@@ -222,7 +230,7 @@ class NatsClient:
 
 @contextmanager
 def outcomes() -> Iterator[None]:
-    """Translate the library's exceptions into the outcome of the operation."""
+    """Convert the NATS library's exceptions in the block to Disconnected, Refused or Indeterminate."""
     from nats.errors import ConnectionClosedError, Error, NoRespondersError
     from nats.js.errors import BadRequestError, NoStreamResponseError
 

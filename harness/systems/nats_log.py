@@ -29,7 +29,8 @@ _ABSENCE_CHECKS = 4
 
 
 class Log:
-    """The stream as one connection uses it. The methods raise the library's exceptions."""
+    """Publishes to and reads from the log stream over one connection. It raises the NATS library's
+    exceptions."""
 
     def __init__(self, connection: Any, padding: int) -> None:
         self._connection = connection

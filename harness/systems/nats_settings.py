@@ -77,7 +77,8 @@ def payload_bytes(options: Options) -> int:
 
 
 def log_configuration(options: Options) -> dict[str, Any]:
-    """Return the fields of the log's configuration that `stream.` settings give."""
+    """Return the settings named `stream.FIELD` as fields of the log stream's configuration, without the
+    prefix."""
     extra = options.extra or {}
     return {name.removeprefix(_STREAM): _parse(extra[name]) for name in extra if name.startswith(_STREAM)}
 

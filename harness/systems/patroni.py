@@ -168,7 +168,10 @@ class Patroni(postgres.Postgres):
         return await postgres.client(cluster, options, node, f"host={hosts} target_session_attrs=read-write")
 
     async def operate(self, cluster: Cluster, options: Options, node: str, operation: str) -> None:
-        """Do the operation on the node. A switchover is away from it if it is the leader, and else to it."""
+        """Perform a maintenance operation on the node.
+
+        For "switchover", a leader gives up its role, and any other node becomes the new leader.
+        """
         if operation in postgres.STATEMENTS:
             await super().operate(cluster, options, node, operation)
             return

@@ -181,7 +181,10 @@ class Postgres(System):
 
 
 def _prefer_agent(options: Options) -> str:
-    """Return a shell line that takes initdb and pg_basebackup from the agent's directory, and so version."""
+    """Return a shell line that puts the directory of the `--agent` program first in PATH, or "" without one.
+
+    initdb and pg_basebackup then have the same version as the server.
+    """
     directory = dirname(options.agent[0]) if options.agent else ""
     return f'PATH={shlex.quote(directory)}:"$PATH"\n' if directory else ""
 
@@ -228,7 +231,7 @@ async def client(cluster: Cluster, options: Options, node: str, primary: str) ->
 async def followed(cluster: Cluster, options: Options, primary: str) -> bool:
     """Return whether all other nodes stream from the primary, and have replayed its current log.
 
-    The state alone is no proof: it stays "streaming" while TCP backs off after a partition.
+    The replication state "streaming" is not enough, because it stays while TCP backs off after a partition.
     """
     count = "SELECT count(*), pg_current_wal_flush_lsn() FROM pg_stat_replication WHERE state = 'streaming'"
     streaming, _, position = (await ask(cluster, primary, count)).partition("|")

@@ -19,11 +19,11 @@ _INSERT = "INSERT INTO kv VALUES (%(key)s, %(value)s)"
 
 
 class PostgresClient:
-    """A workload's client. Implements `KV`, `Interactive`, `Numbering` and `Counting`.
+    """A workload's client of PostgreSQL. It implements `KV`, `Interactive`, `UniqueIds` and `Counting`.
 
-    `primary` and `near` are libpq connection strings, for writes and for reads. If they differ, a transaction
-    runs on the server that suits its first statement. `commit` is the session's `synchronous_commit`, or None
-    for the server's. `postgres_settings` describes `write` and `think_ms`.
+    Writes go to `primary` and reads go to `near`, which are libpq connection strings. A transaction stays on
+    the server of its first statement. `commit` sets `synchronous_commit`; None keeps the server's value.
+    `postgres_settings` describes `write` and `think_ms`.
     """
 
     def __init__(

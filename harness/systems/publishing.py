@@ -67,7 +67,12 @@ class Acknowledgements:
             self._answered.set()
 
     async def collect(self, wait: float) -> Sequence[Record]:
-        """Wait for the responses to the latest messages, or else to all. Returns new acknowledgements."""
+        """Wait up to `wait` seconds for responses, and return the acknowledgements received since the last
+        call.
+
+        It waits for the messages sent since the last call. If none was sent and no acknowledgement is ready,
+        it waits for all pending messages.
+        """
         if self.pending and not self._acknowledged and not self._has_sent:
             self._awaited.update(self.pending)
             self._answered.clear()

@@ -108,7 +108,8 @@ class PySyncObj(System):
         return next((one for one in options.nodes if 2 * votes[cluster.address(one)] > len(statuses)), None)
 
     async def settled(self, cluster: Cluster, options: Options) -> bool:
-        """Return whether every node has caught up. Reads through the log wait for that by themselves."""
+        """Return whether every node has caught up. Only stale reads need this, so it is True in other read
+        modes."""
         return options.reads != "stale" or await self.is_whole(cluster, options)
 
     async def kv(self, cluster: Cluster, options: Options, node: str) -> Client:

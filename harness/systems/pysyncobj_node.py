@@ -92,7 +92,7 @@ class Node:
         self._raft = SyncObj(_id(address), [_id(peer) for peer in peers], conf, consumers=[self._table])
 
     def commit(self, *steps: list[Any]) -> Any:
-        """Apply the steps, also reads, as one entry of the log."""
+        """Apply a transaction's reads and writes as one entry of the Raft log, and return the result."""
         return _wait_for(lambda callback: self._table.commit(list(steps), callback=callback))
 
     def local(self, *steps: list[Any]) -> list[Any]:

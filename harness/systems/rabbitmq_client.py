@@ -94,7 +94,8 @@ def connect(address: str, is_stream: bool) -> RabbitClient:
 
 @contextmanager
 def outcomes(otherwise: type[Exception]) -> Iterator[None]:
-    """Translate the library's exceptions into the outcome of the operation, by default into `otherwise`."""
+    """Convert pika's exceptions in the block: Refused for an unroutable message, and `otherwise` for the
+    rest."""
     from pika.exceptions import AMQPError, UnroutableError
 
     try:

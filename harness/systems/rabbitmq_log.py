@@ -26,7 +26,10 @@ _PREFETCH = 2000
 
 
 class Log:
-    """One client's use of the log. `is_stream`: whether it is a stream, which keeps consumed messages."""
+    """One client's publisher and reader for the queue of the workload `stream`.
+
+    `is_stream` says that the queue is a RabbitMQ stream, which keeps messages after they are consumed.
+    """
 
     def __init__(self, parameters: Any, is_stream: bool) -> None:
         self._parameters = parameters
@@ -178,7 +181,11 @@ class _Channel:
             self._confirms.reject(tags)
 
     def _on_close(self, _: Any, reason: object) -> None:
-        """Give up the outstanding confirms. A returned message is confirmed too, but is in no queue."""
+        """Record the error, stop waiting for outstanding confirms, and fail the call in progress.
+
+        This also applies when the broker returns a message: it would confirm that message, which is in no
+        queue.
+        """
         self._error = self._error or str(reason) or type(reason).__name__
         self._confirms.reject(list(self._confirms.pending))
         if self._response is not None and not self._response.done():

@@ -209,7 +209,10 @@ def waits(options: Options) -> int:
 
 
 def wrong_settings(options: Options, replicas: int) -> str | None:
-    """Return an error message if a setting, before or after an upgrade, is invalid for so many replicas."""
+    """Return an error message if a setting is invalid before or after an upgrade, and otherwise None.
+
+    `replicas` is the number of replicas that a master has.
+    """
     for one in configurations(options):
         settings = one.extra or {}
         if settings.get("appendfsync", SYNCS[0]).lower() not in SYNCS:

@@ -157,9 +157,10 @@ class RedisCluster(Redis):
     # --- Replicated
 
     async def copy(self, cluster: Cluster, options: Options, node: str) -> Mapping[str, Versioned]:
-        """Return the node's slot owners and the workload's keys.
+        """Return the slot owners as the node sees them, and the workload's keys.
 
-        A node of another shard has none of these keys, and contributes those of the master that it names.
+        All these keys are in one shard. For a node of another shard, they are read from the master that this
+        node believes to own them.
         """
         from splitbrain.harness.history import Versioned
 
@@ -231,7 +232,7 @@ class RedisCluster(Redis):
         return any(find_node(cluster, view.find_owner(shard)) == node for shard in self._migrations.shards)
 
     def _find_smallest_shard(self, view: View, leaving: str) -> int:
-        """Return the shard that has the fewest replicas without the member `leaving`."""
+        """Return the first slot of the shard with the fewest replicas, not counting the member `leaving`."""
         masters = [one.master for one in view.members if one.id != leaving]
 
         def count_replicas(shard: int) -> int:

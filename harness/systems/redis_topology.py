@@ -94,7 +94,8 @@ def find_node(cluster: Cluster, member: Member | None) -> str | None:
 
 
 class Migrations:
-    """Migrates slots between the shards of one cluster, and knows which owners the nodes must end with."""
+    """Migrates slots between the shards of one cluster, and records which shard should own each migrated
+    slot."""
 
     def __init__(self, shards: Sequence[int] = (), reserved: Sequence[int] = ()) -> None:
         self.shards = shards
@@ -163,7 +164,8 @@ class Migrations:
             await _notify(cluster, others, *setslot, "NODE", taker.id)
 
     def confirm(self, views: Sequence[View]) -> None:
-        """Mark the migrations as confirmed that all these views show. The caller passes every node's view."""
+        """Mark each migration as confirmed whose new owner all nodes agree on. `views` must have every node's
+        view."""
         for slot in self._complete.keys() - self._confirmed:
             owners = [view.find_owner(one) for view in views for one in (slot, self._complete[slot])]
             if None not in owners and len({owner.id for owner in owners if owner}) == 1:
@@ -176,10 +178,11 @@ class Migrations:
             del self._complete[slot]
 
     def describe(self, view: View, names: Mapping[str, str], node: str) -> dict[str, str]:
-        """Return the node's slot owners as entries of its copy, which must be equal on all nodes.
+        """Return the slot owners in the node's view as pseudo-keys, such as `{"slot 7": "owned by n2"}`.
 
-        `names` maps addresses to nodes. A slot without an owner and an undone migration are wrong even if all
-        nodes agree, so their entries have the node in their key.
+        The replica check requires them to be equal on all nodes. A slot without an owner and a reverted
+        migration are wrong even if all nodes agree. Their keys therefore include the node's name, which makes
+        the nodes differ. `names` maps addresses to nodes.
         """
         members = view.list_owners()
         owners = [names.get(one.address, one.id) if one else "no node" for one in members]

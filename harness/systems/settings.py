@@ -25,7 +25,8 @@ def values(options: Options, name: str, default: str) -> set[str]:
 
 
 def find_invalid(options: Options, allowed: Mapping[str, Sequence[str]]) -> str | None:
-    """Return an error message if a setting has a value that `allowed` does not list, in any case."""
+    """Return an error message if a setting has a value that `allowed` does not list. Letter case is
+    ignored."""
     for flag, one in zip(("--setting", "--upgrade-to"), configurations(options), strict=False):
         for name, value in (one.extra or {}).items():
             if name in allowed and value.lower() not in map(str.lower, allowed[name]):
@@ -34,7 +35,10 @@ def find_invalid(options: Options, allowed: Mapping[str, Sequence[str]]) -> str 
 
 
 def find_fixed(options: Options, names: Iterable[str]) -> str | None:
-    """Return an error message if `--upgrade-to` changes one of `names`, which a restart does not apply."""
+    """Return an error message if `--upgrade-to` changes one of the settings in `names`.
+
+    The caller lists the settings that a restart cannot change.
+    """
     before, after = options.extra or {}, options.upgraded().extra or {}
     for name in names:
         if before.get(name) != after.get(name):

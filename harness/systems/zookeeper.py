@@ -187,7 +187,10 @@ class ZooKeeper(System):
     # --- Reconfigurable
 
     async def forget(self, cluster: Cluster, options: Options, node: str) -> None:
-        """Remove the server before its data, so that no quorum counts on what it had acknowledged."""
+        """Remove the server from the ensemble, and then wipe its data.
+
+        In this order, no quorum relies on writes that the server has acknowledged and lost.
+        """
         async with asyncio.timeout(_RECONFIGURATION_SECONDS):
             await _ensure_role(cluster, options, node, None)
             await cluster.wipe(node)

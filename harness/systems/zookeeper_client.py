@@ -49,7 +49,8 @@ class _Session:
         return self._await_response(getattr(self._client, f"{method}_async")(*arguments, **options))
 
     def _await_response(self, pending: Any) -> Any:
-        """Return the response. Errors that prove that nothing changed pass; others become Indeterminate."""
+        """Wait for the response and return it. An error becomes Indeterminate unless it proves that nothing
+        changed."""
         try:
             return pending.get(timeout=ANSWER_SECONDS)
         except (NoNodeError, NodeExistsError, BadVersionError):
@@ -174,7 +175,7 @@ class ZooKeeperKV(_Session):
 
 
 class ZooKeeperAdmin(_Session):
-    """An operator's client."""
+    """A client that the adapter uses to read all znodes, and to read and change the ensemble's members."""
 
     def read_tree(self) -> dict[str, tuple[str, int]]:
         """Return the data and the last transaction id of each znode outside /zookeeper, by path."""

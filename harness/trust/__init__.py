@@ -43,7 +43,8 @@ class _Nemesis(Protocol):
 
 
 class Untrusted(Exception):
-    """An error for a file that requests something which needs `--trust`."""
+    """The error for a file that names a command, a module or a setting that is allowed only with
+    `--trust`."""
 
     def __init__(self, file: Path, field: str, value: str, reason: str) -> None:
         shown = value if len(value) <= _SHOWN_MAX else f"{value[:_SHOWN_MAX]}..."
@@ -51,9 +52,10 @@ class Untrusted(Exception):
 
 
 def trust_flag_for(check: Callable[[], object]) -> list[str]:
-    """Return `["--trust"]` if a new process would refuse the file that `check` checks, or else `[]`.
+    """Return `["--trust"]` if a command on a file needs that flag, and otherwise `[]`.
 
-    Use it only to print a command for a file that the user has just made.
+    `check` runs the trust checks on the file. They are evaluated as they would be in a newly started process.
+    Use this function only to print a command for a file that the user has just made.
     """
     try:
         with modules.as_new_process():
@@ -64,24 +66,29 @@ def trust_flag_for(check: Callable[[], object]) -> list[str]:
 
 
 def check_code(file: Path, kind: str, name: str) -> None:
-    """Check the name of a system, workload or world, and import its module if it is allowed.
+    """Check that the untrusted `file` may use the system, workload or world called `name`.
 
+    `kind` is "system", "workload" or "world". If `name` is an allowed `module:Class`, its module is imported.
     Raises Untrusted or `registry.UnknownName`.
     """
     _check_class(file, kind, name, _PROTOCOLS[kind])
 
 
 def check_nemesis(file: Path, names: str) -> None:
-    """Check comma-separated names of nemeses, as `check_code` does."""
+    """Check that the untrusted `file` may use each of the comma-separated nemeses in `names`.
+
+    Imports the module of an allowed `module:Class`. Raises Untrusted or `registry.UnknownName`.
+    """
     for name in map(str.strip, names.split(",")):
         if name.partition(":")[0] not in KINDS:
             _check_class(file, "nemesis", name, _Nemesis)
 
 
 def check_run(file: Path, spec: BaseSpec, workload: str, world: str | None) -> None:
-    """Check everything but the nemesis of a run that is to be started. `world` is None if the user chose it.
+    """Check that the run described by the untrusted `file` may be started without `--trust`.
 
-    Raises Untrusted or `registry.UnknownName`.
+    The nemesis is left to `check_nemesis`. `world` is None if it comes from the command line and not the
+    file. Raises Untrusted or `registry.UnknownName`.
     """
     if spec.agent:
         raise Untrusted(file, "agent", " ".join(spec.agent), "is a command")

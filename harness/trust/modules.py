@@ -64,8 +64,10 @@ def find(name: str) -> ModuleLocation | None:
 
 @contextmanager
 def as_new_process() -> Iterator[None]:
-    """Make `refusal_reason` answer for a new process, which has neither this one's modules nor its import
-    path."""
+    """Within the block, make the trust checks decide as they would in a newly started process.
+
+    They then ignore which modules are already imported, and which directories were added to `sys.path`.
+    """
     global _is_predicting
     before, _is_predicting = _is_predicting, True
     try:
@@ -136,7 +138,11 @@ def _has_arrived_with(file: Path, source: Path, found: ModuleLocation) -> bool:
 
 
 def unpack_directories(directory: Path) -> list[Path]:
-    """Return the directories that an archive with a file in `directory` has probably been unpacked into."""
+    """Guess where an archive was unpacked, given the `directory` of one of its files.
+
+    The result starts with `directory`. For a stored run or night, it also has the parent. If the directory is
+    named by a timestamp, as in a store, it has the grandparent too.
+    """
     if not any((directory / name).exists() for name in ("test.json", "night.json")):
         return [directory]
     is_in_store = _STAMP.fullmatch(directory.name) is not None

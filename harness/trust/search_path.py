@@ -1,4 +1,4 @@
-"""Finds the modules that lie beside a trusted file, after those of the user's own import path."""
+"""Finds the modules in and near a trusted file's directory. The user's own import path is searched first."""
 
 from __future__ import annotations
 
@@ -12,7 +12,8 @@ from splitbrain.harness.trust.modules import unpack_directories
 
 
 def search_directories(file: Path) -> list[Path]:
-    """Return where the modules of a scenario, report or run may lie, nearest first."""
+    """Return the directories to search for the modules that a scenario, report or run names, nearest
+    first."""
     path = file.resolve()
     directory = path if path.is_dir() else path.parent
     around = unpack_directories(directory)
@@ -22,7 +23,7 @@ def search_directories(file: Path) -> list[Path]:
 
 
 def find_module_directory(module: str, file: Path) -> Path | None:
-    """Return the directory beside `file` that has the module or its package. Nothing is imported."""
+    """Return the directory near `file` that contains the module or its package, or None. Imports nothing."""
     top = module.partition(".")[0]
     names = (f"{top}.py", f"{top}/__init__.py") if top.isidentifier() else ()
     return next(
@@ -32,15 +33,16 @@ def find_module_directory(module: str, file: Path) -> Path | None:
 
 @contextmanager
 def search_beside(file: Path, *, is_trusted: bool) -> Iterator[None]:
-    """Let the registry find modules beside `file` within a block, if the file is trusted."""
+    """Within the block, allow adapters to be imported from the directories near `file`, if it is trusted."""
     with registry.also_searching(search_directories(file) if is_trusted else []):
         yield
 
 
 def pythonpath_prefix(file: Path) -> list[str]:
-    """Return an `env PYTHONPATH=...` prefix for a command on `file`, or `[]` if it needs none.
+    """Return the words `env PYTHONPATH=...` to put before a printed command that opens `file`.
 
-    The prefix lets the command import modules that this process found beside another file.
+    They list the directories near other files from which this process has imported modules, and which the
+    command would not search by itself. The result is `[]` if there are none.
     """
     missed = [str(one) for one in registry.also_used() if one not in search_directories(file)]
     own = filter(None, [os.environ.get("PYTHONPATH")])

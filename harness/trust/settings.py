@@ -22,11 +22,13 @@ _SEEDS = 200
 
 
 def is_harmless(system: System, name: str, value: str) -> bool:
-    """Return whether a file may give the system this setting without being trusted.
+    """Return whether an untrusted file may give the system this setting.
 
-    A setting that the adapter declares may be a word or a quantity. If the adapter passes on any name, as
-    etcd's does, the setting must be a quantity or a JSON object of quantities. The adapter's own knobs, the
-    values of its search space, and those in its attribute `choices` (values by name) are always allowed.
+    - If the adapter lists its settings, the name must be listed. The value must be one word or a quantity (a
+      number, a boolean, or a value such as "5s" or "64MB").
+    - If the adapter accepts any name, as etcd's does, the value must be a quantity or a JSON object of them.
+      The name must not suggest a command, a file or an address.
+    - Values that the adapter itself offers in `knobs`, `search_space` or `choices` are always allowed.
     """
     drawn = getattr(getattr(system, "search_space", None), "settings", ())
     if value in getattr(system, "choices", {}).get(name, ()) or any(
@@ -44,7 +46,10 @@ def is_harmless(system: System, name: str, value: str) -> bool:
 
 
 def _flatten(name: str, value: str) -> Iterator[tuple[str, str]]:
-    """Yield the setting, or each member if its value is a flat JSON object without a repeated key."""
+    """Yield the (name, value) pairs to check: `a={"b": 1}` gives `("a.b", "1")`.
+
+    The setting itself is yielded if its value is not a flat JSON object, is an empty one, or repeats a key.
+    """
     try:
         members = msgspec.json.decode(value, type=dict[str, str | int | float | bool])
     except (msgspec.MsgspecError, UnicodeError):

@@ -106,9 +106,10 @@ class Maelstrom(System):
             raise SetupError(self._get_hub(cluster, options).explain(str(error))) from error
 
     def is_serving_despite(self, error: str, *, starting_for: float = 0.0) -> bool:
-        """Return whether the error shows a serving node.
+        """Return whether a node counts as serving although it returned `error` to the harness's probe.
 
-        Maelstrom sends no probes, so a program may reject the harness's, which read keys before any write.
+        The probe reads a key that was never written. Maelstrom itself sends no probes, so a correct program
+        may return an error.
         """
         found = re.match(r"error (\w+):", error)
         if found is None:

@@ -24,9 +24,11 @@ class Client:
         self._hub, self._node, self._name = hub, node, next(hub.clients)
 
     async def _request(self, type_: str, returns: tuple[str, Any] | None = None, /, **fields: Any) -> Any:
-        """Send one request, and return the reply's field whose name and type `returns` gives.
+        """Send one request, and return one field of the reply.
 
-        Raises Refused or Indeterminate, depending on an error's code, and SetupError for a malformed reply.
+        `returns` has the field's name and type, such as `("value", int)`. Without it, the result is None. An
+        error reply raises Refused or Indeterminate, depending on its code. A malformed reply raises
+        SetupError.
         """
         reply = await self._hub.ask(self._name, self._node, {"type": type_, **fields})
         if reply.get("type") == "error":
@@ -141,7 +143,9 @@ class _DefiniteError(Refused):
 
 
 def _parse_key_number(key: str) -> int:
-    """Convert a key such as "r7" to the integer that Maelstrom's programs expect. Only probes have no
-    number."""
+    """Convert a key such as "r7" to 7, because Maelstrom's programs expect integer keys.
+
+    A key without a number, which only the readiness probe uses, becomes a fixed integer.
+    """
     digits = re.search(r"\d+$", key)
     return int(digits[0]) if digits else _UNNUMBERED

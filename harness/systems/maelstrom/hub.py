@@ -46,7 +46,10 @@ class _Process:
 
 
 class Hub:
-    """The connections of one run to all its relays."""
+    """The harness's end of the connections to the relays, the processes that wrap each node's program.
+
+    It sends the clients' requests, and receives the replies.
+    """
 
     def __init__(self, cluster: Cluster, settings: Settings) -> None:
         self.cluster, self.settings = cluster, settings
@@ -97,7 +100,10 @@ class Hub:
         return reply
 
     async def introduce(self, node: str) -> None:
-        """Send `topology` to the node's process, once. Later processes get it right after `init`."""
+        """Tell the node's program its neighbours in a `topology` message, unless it already knows them.
+
+        From then on, every program that restarts gets that message right after `init`.
+        """
         self._broadcasting = True
         process = self._processes[node]
         if not process.has_topology:
@@ -163,8 +169,10 @@ class Hub:
             del self._requests[client, msg_id]
 
     def _count_unmatched(self, node: str) -> None:
-        """Count a timeout caused by a missing `in_reply_to`. After a few, fail the setup and name the
-        remedy."""
+        """Count a request that timed out because the node's reply lacked `in_reply_to`.
+
+        After a few such timeouts, fail the setup with a message that says how to fix the program.
+        """
         if node not in self._answering and (mistake := self._describe_unmatched(node)):
             self._processes[node].unmatched = ""
             self._unmatched[node] += 1

@@ -37,8 +37,11 @@ class Clock:
     offset: float = math.inf
 
     def read(self, at: float, now: float) -> Moment:
-        """Return the moment at which this clock showed `at`, and refine the offset: the report arrived at
-        `now`."""
+        """Return the relay's timestamp `at` paired with this clock, so that it can be converted to hub time
+        later.
+
+        `now` is the hub's time when the timestamp arrived. It is used to improve the estimate of `offset`.
+        """
         self.offset = min(self.offset, now - at)
         return self, at
 

@@ -68,7 +68,8 @@ class _LimitExceeded(Exception):
 
 
 class Relay:
-    """The network of one process of the program."""
+    """A wrapper around one node's program. It carries messages between the network and its stdin and
+    stdout."""
 
     def __init__(self, node: str, addresses: dict[str, str], program: asyncio.subprocess.Process) -> None:
         self._node, self._addresses, self._program = node, addresses, program

@@ -59,7 +59,10 @@ class Services:
 
 
 def _apply(body: _Fields, value: Any) -> tuple[_Fields, Any]:
-    """Return the reply to a request whose key has `value`, and the value to write, or _MISSING for none."""
+    """Evaluate a read, write or cas request on a key whose current value is `value`.
+
+    Returns the reply and the key's new value. The new value is _MISSING if nothing is to be written.
+    """
     kind = body["type"]
     if kind == "write":
         return {"type": "write_ok"}, body.get("value")
@@ -108,10 +111,10 @@ class _Linearizable:
 
 
 class _Sequential(_Linearizable):
-    """A sequentially consistent store: a request sees any state that is no older than its node's last one.
+    """A sequentially consistent store. A request may see an old state, but none older than its node saw last.
 
-    Only a request that would change that state moves on to the newest one. A failed cas and a write of the
-    same value are therefore not barriers.
+    A request that would change the state that it sees runs on the newest state instead. A failed cas and a
+    write of the same value change nothing, so they do not bring the node up to date.
     """
 
     def __init__(self) -> None:
