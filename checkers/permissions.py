@@ -35,18 +35,18 @@ from splitbrain.harness.history import History
 from splitbrain.harness.verdict import Validity, Verdict
 
 
-class _Assign(msgspec.Struct):
+class _AssignArgument(msgspec.Struct):
     user: str
     role: str
 
 
-class _Permit(msgspec.Struct):
+class _PermitArgument(msgspec.Struct):
     role: str
     prefix: str
     modes: Literal["r", "w", "rw", ""]
 
 
-class _Request(msgspec.Struct):
+class _AccessArgument(msgspec.Struct):
     user: str
     mode: Literal["r", "w"]
 
@@ -54,7 +54,7 @@ class _Request(msgspec.Struct):
 class _Access(NamedTuple):
     call: Call
     key: str
-    request: _Request
+    request: _AccessArgument
     is_permitted: bool
 
 
@@ -71,7 +71,7 @@ class _Change(NamedTuple):
 _Register = list[_Change]
 
 
-class _AccessKnowledge(NamedTuple):
+class _PossibleOutcomes(NamedTuple):
     """Whether an access could correctly be allowed, denied or both, given the changes that it may have
     seen."""
 
@@ -94,7 +94,7 @@ class Permissions:
 
     def check(self, history: History) -> Verdict:
         try:
-            policy = _Policy(history)
+            policy = _PermissionHistory(history)
         except ValueError as error:
             return Verdict(checker=self.name, valid="unknown", summary=f"{error}.")
         evidence = first_anomaly_of_each_kind(
@@ -112,7 +112,7 @@ class Permissions:
         return Verdict(checker=self.name, valid=valid, summary=summary, evidence=evidence, details=details)
 
 
-class _Policy:
+class _PermissionHistory:
     """The permission changes and the accesses in a history. Raises ValueError for a malformed operation."""
 
     def __init__(self, history: History) -> None:
@@ -132,10 +132,10 @@ class _Policy:
         argument = call.begun.value
         match call.begun.f:
             case "assign":
-                assign = msgspec.convert(argument, _Assign)
+                assign = msgspec.convert(argument, _AssignArgument)
                 self._roles[assign.user].setdefault(assign.role, []).append(_Change(call, "rw"))
             case "permit":
-                permit = msgspec.convert(argument, _Permit)
+                permit = msgspec.convert(argument, _PermitArgument)
                 change = _Change(call, permit.modes)
                 self._permissions[permit.role].setdefault(permit.prefix, []).append(change)
             case "remove":
@@ -146,11 +146,14 @@ class _Policy:
                     for subject in names.items():
                         self._removals[subject].append(_Change(call, ""))
             case "access" if call.ended is not None:
-                key, request = msgspec.convert(call.begun.key, str), msgspec.convert(argument, _Request)
+                key, request = (
+                    msgspec.convert(call.begun.key, str),
+                    msgspec.convert(argument, _AccessArgument),
+                )
                 self.accesses.append(_Access(call, key, request, msgspec.convert(call.ended.value, bool)))
 
     def check(self, access: _Access) -> Iterator[Anomaly]:
-        chains = list(self._find_chains(access))
+        chains = list(self._evaluate_permissions(access))
         verb = "read" if access.request.mode == "r" else "write"
         what = f"{access.request.user} to {verb} {access.key}"
         if access.is_permitted and not any(chain.may_allow for chain in chains):
@@ -162,7 +165,7 @@ class _Policy:
             text = f"{access.call} did not permit {what}, although {grants} had allowed it"
             yield Anomaly("wrongful denial", text, (*chain.changes, access.call))
 
-    def _find_chains(self, access: _Access) -> Iterator[_AccessKnowledge]:
+    def _evaluate_permissions(self, access: _Access) -> Iterator[_PossibleOutcomes]:
         """Yield whether the access may be allowed or denied by each permission that could apply to it.
 
         A permission could apply if its prefix matches the key, and its role was ever assigned to the user.
@@ -172,19 +175,19 @@ class _Policy:
             for prefix, permission in self._permissions[role].items():
                 if access.key.startswith(prefix):
                     links = [
-                        _parse_history(self._removals["user", user], "rw", access),
-                        _parse_history(self._removals["role", role], "rw", access),
-                        _parse_history(assignment, "", access),
-                        _parse_history(permission, "", access),
+                        _find_possible_outcomes(self._removals["user", user], "rw", access),
+                        _find_possible_outcomes(self._removals["role", role], "rw", access),
+                        _find_possible_outcomes(assignment, "", access),
+                        _find_possible_outcomes(permission, "", access),
                     ]
-                    yield _AccessKnowledge(
+                    yield _PossibleOutcomes(
                         all(link.may_allow for link in links),
                         any(link.may_deny for link in links),
                         tuple(call for link in links for call in link.changes),
                     )
 
 
-def _parse_history(register: _Register, initial: str, access: _Access) -> _AccessKnowledge:
+def _find_possible_outcomes(register: _Register, initial: str, access: _Access) -> _PossibleOutcomes:
     """Return whether the changes to one assignment or permission may allow the access, and may deny it.
 
     `register` lists those changes in the order of invocation. `initial` has the modes allowed before the
@@ -197,4 +200,4 @@ def _parse_history(register: _Register, initial: str, access: _Access) -> _Acces
     allows = {access.request.mode in change.modes for change in visible}
     if not done:
         allows.add(access.request.mode in initial)
-    return _AccessKnowledge(True in allows, False in allows, tuple(change.call for change in visible))
+    return _PossibleOutcomes(True in allows, False in allows, tuple(change.call for change in visible))

@@ -62,7 +62,7 @@ class StreamContents:
         return "stream"
 
     def check(self, history: History) -> Verdict:
-        stream = _Stream(history, self.is_consumed)
+        stream = _StreamHistory(history, self.is_consumed)
         found: dict[str, dict[Any, _Anomaly]] = {kind: {} for kind in _KINDS}
         for anomaly in stream.find_anomalies():
             found[anomaly.kind].setdefault(anomaly.message, anomaly)
@@ -164,7 +164,7 @@ class _Scan:
             self.by_message.setdefault(message, self.records[-1])
 
 
-class _Stream:
+class _StreamHistory:
     """The operations of a history, indexed by message."""
 
     def __init__(self, history: History, is_consumed: bool) -> None:
@@ -193,16 +193,16 @@ class _Stream:
                 current[reader].extend(end)
 
     def find_anomalies(self) -> Iterator[_Anomaly]:
-        yield from self._find_vanishing()
+        yield from self._find_vanished_stream()
         if not self.is_in_doubt:
             yield from self.find_missing()
         yield from self._find_offset_conflicts()
         for scan in self.scans:
-            yield from self._find_extra(scan)
+            yield from self._find_extra_messages(scan)
             if not self.is_in_doubt:
                 yield from self._find_reordering(scan)
 
-    def _find_vanishing(self) -> Iterator[_Anomaly]:
+    def _find_vanished_stream(self) -> Iterator[_Anomaly]:
         if not self.absences or not self.acknowledged:
             return
         begin, end = self.absences[-1]
@@ -243,7 +243,7 @@ class _Stream:
             if record.offset is not None:
                 yield from _compare_records("misplaced", record, read.setdefault(record.offset, record))
 
-    def _find_extra(self, scan: _Scan) -> Iterator[_Anomaly]:
+    def _find_extra_messages(self, scan: _Scan) -> Iterator[_Anomaly]:
         for record in scan.records:
             message, event = record.message, record.event
             if self.sent.get(message, event).index >= event.index:

@@ -52,7 +52,7 @@ class Leases(Workload):
         return max(TTL_SECONDS) + 2.0  # an election, and then a whole TTL
 
     def final_generator(self, test: Test) -> Source:
-        reads = gen.delay(FINAL_INTERVAL_SECONDS, UntilEmpty())
+        reads = gen.delay(FINAL_INTERVAL_SECONDS, ReadsUntilEmpty())
         return gen.time_limit(FINAL_SECONDS, gen.each_thread(reads))
 
     def probe(self) -> Operation:
@@ -101,7 +101,7 @@ class LeasesClient:
         return {"id": lease, "ttl": ttl}
 
 
-class Held(msgspec.Struct, frozen=True):
+class HeldLease(msgspec.Struct, frozen=True):
     """A lease that the generator keeps alive. Times are in nanoseconds since the run began."""
 
     name: int
@@ -117,7 +117,7 @@ class Operations(msgspec.Struct, frozen=True):
     """An endless generator: a thread renews or revokes a lease that is due, and otherwise grants or reads."""
 
     nodes: int
-    held: tuple[Held, ...] = ()
+    held: tuple[HeldLease, ...] = ()
     """The lease that was renewed last is at the end."""
     grants: int = 0
 
@@ -146,7 +146,7 @@ class Operations(msgspec.Struct, frozen=True):
             return self
         assert isinstance(event.key, int) and isinstance(event.process, int)
         random = context.random
-        lease = Held(
+        lease = HeldLease(
             name=event.key,
             id=event.value["id"],
             node=self._node_of(context, event.process) if random.random() < PINNED_SHARE else None,
@@ -160,7 +160,7 @@ class Operations(msgspec.Struct, frozen=True):
         return process % context.concurrency % self.nodes
 
 
-class UntilEmpty(msgspec.Struct, frozen=True):
+class ReadsUntilEmpty(msgspec.Struct, frozen=True):
     """A generator that repeats reads until one of them finds no keys."""
 
     is_done: bool = False
@@ -172,4 +172,4 @@ class UntilEmpty(msgspec.Struct, frozen=True):
         return PENDING if process is None else (Operation("read", None, None, process, context.time), self)
 
     def update(self, context: Context, event: Op) -> Generator:
-        return UntilEmpty(is_done=True) if event.type == "ok" and not event.value else self
+        return ReadsUntilEmpty(is_done=True) if event.type == "ok" and not event.value else self

@@ -93,14 +93,14 @@ class PermissionsClient:
             case "remove":
                 await client.remove_role(value["role"])
             case "create":
-                await self._create(value["users"], value["roles"], enables=value["enable"])
+                await self._create_tenant(value["users"], value["roles"], enables=value["enable"])
             case "ping":
                 await self._kv.read("ping")
             case _:
                 raise ValueError(f"no such operation on permissions: {operation.f}")
         return value
 
-    async def _create(self, users: Sequence[str], roles: Sequence[str], *, enables: bool) -> None:
+    async def _create_tenant(self, users: Sequence[str], roles: Sequence[str], *, enables: bool) -> None:
         try:
             if enables:
                 await self._client.enable_access_control()
@@ -132,7 +132,7 @@ class Operations(msgspec.Struct, frozen=True):
         if not isinstance(process, int):
             return PENDING
         if len(self.active) < ACTIVE_TENANTS and context.time >= self.create_at:
-            names = {"users": _users(self.attempts), "roles": _roles(self.attempts)}
+            names = {"users": _user_names(self.attempts), "roles": _role_names(self.attempts)}
             operation = Operation("create", {**names, "enable": not self.tenants}, self.attempts)
             create_at = context.time + gen.nanoseconds(CREATE_SECONDS)
             following = replace(self, attempts=self.attempts + 1, create_at=create_at)
@@ -141,24 +141,24 @@ class Operations(msgspec.Struct, frozen=True):
         elif self.active and random.random() < CHANGE_SHARE:
             operation = _draw_change(random, random.choice(self.active))
             if operation.f == "remove" and len(operation.value) == 1:
-                following = self._retire(operation.key)
+                following = self._retire_tenant(operation.key)
         else:
             tenant = random.choice(self.active if self.active and random.random() < 0.6 else self.tenants)
-            request = {"user": random.choice(_users(tenant)), "mode": random.choice("rw")}
+            request = {"user": random.choice(_user_names(tenant)), "mode": random.choice("rw")}
             operation = Operation("access", request, f"tenant{tenant}/{random.choice(PARTS)}key")
         return Operation(operation.f, operation.value, operation.key, process, context.time), following
 
     def update(self, context: Context, event: Op) -> Generator:
         if event.type == "ok" and event.f == "create" and isinstance(event.key, int):
             return replace(self, tenants=(*self.tenants, event.key), active=(*self.active, event.key))
-        return self._retire(event.key) if event.type == "info" and event.f in CHANGES else self
+        return self._retire_tenant(event.key) if event.type == "info" and event.f in CHANGES else self
 
-    def _retire(self, tenant: object) -> Operations:
+    def _retire_tenant(self, tenant: object) -> Operations:
         return replace(self, active=tuple(one for one in self.active if one != tenant))
 
 
 def _draw_change(random: Random, tenant: int) -> Operation:
-    user, role = random.choice(_users(tenant)), random.choice(_roles(tenant))
+    user, role = random.choice(_user_names(tenant)), random.choice(_role_names(tenant))
     (f,) = random.choices(list(CHANGES), list(CHANGES.values()))
     if f == "permit":
         prefix = f"tenant{tenant}/{random.choice(('', *PARTS))}"
@@ -169,9 +169,9 @@ def _draw_change(random: Random, tenant: int) -> Operation:
     return Operation(f, {"user": user, "role": role}, tenant)
 
 
-def _users(tenant: int) -> list[str]:
+def _user_names(tenant: int) -> list[str]:
     return [f"user{tenant}a", f"user{tenant}b"]
 
 
-def _roles(tenant: int) -> list[str]:
+def _role_names(tenant: int) -> list[str]:
     return [f"role{tenant}a", f"role{tenant}b"]

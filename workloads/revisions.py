@@ -178,7 +178,7 @@ class Watcher(msgspec.Struct, frozen=True):
     progress_share: float = 0.0
 
 
-class Mix(msgspec.Struct, frozen=True):
+class OperationMix(msgspec.Struct, frozen=True):
     """The probabilities of the operations during one period of EPOCH_SECONDS.
 
     Some operations are left out at random, because they can hide bugs in the others.
@@ -201,7 +201,7 @@ class Operations(msgspec.Struct, frozen=True):
 
     watchers: tuple[Watcher, ...]
     """By thread."""
-    mixes: tuple[Mix, ...] = (Mix(),)
+    mixes: tuple[OperationMix, ...] = (OperationMix(),)
     """By epoch, repeating."""
     burst: Burst | None = None
     """None if the run writes steadily."""
@@ -220,10 +220,10 @@ class Operations(msgspec.Struct, frozen=True):
         thread, epoch = process % context.concurrency, context.time // gen.nanoseconds(EPOCH_SECONDS)
         place = (thread + epoch * self.rotates) % context.concurrency
         if 2 * place < context.concurrency:
-            operation, burst = self._use_store(context, self.mixes[epoch % len(self.mixes)])
+            operation, burst = self._next_store_operation(context, self.mixes[epoch % len(self.mixes)])
             following = replace(self, writes=self.writes + 1, burst=burst)
         else:
-            operation, watcher = self._use_watch(context.random, self.watchers[thread])
+            operation, watcher = self._next_watch_operation(context.random, self.watchers[thread])
             following = self._with_watcher(thread, watcher)
         return Operation(operation.f, operation.value, operation.key, process, context.time), following
 
@@ -238,19 +238,19 @@ class Operations(msgspec.Struct, frozen=True):
         is_late = event.type != "info" and not context.is_free(event.process)
         if event.f not in ("watch", "poll") or is_late or thread >= len(self.watchers):
             return self
-        return self._with_watcher(thread, _advance(self.watchers[thread], event))
+        return self._with_watcher(thread, _advance_watcher(self.watchers[thread], event))
 
     def _with_watcher(self, thread: int, watcher: Watcher) -> Operations:
         return replace(self, watchers=(*self.watchers[:thread], watcher, *self.watchers[thread + 1 :]))
 
-    def _use_store(self, context: Context, mix: Mix) -> tuple[Operation, Burst | None]:
+    def _next_store_operation(self, context: Context, mix: OperationMix) -> tuple[Operation, Burst | None]:
         """Return the next write, read or compaction, and the state of the bursts after it."""
         random, burst, now = context.random, self.burst, context.time
         if burst is not None and burst.compact_at is not None and now >= burst.compact_at:
             return Operation("compact", self.latest), replace(burst, compact_at=None)
         if burst is not None and now < burst.quiet_until:
             return self._draw_operation(random, random.choice(("read", "read past")), mix), burst
-        operation = self._draw_operation(random, _draw(random, mix.shares), mix)
+        operation = self._draw_operation(random, _draw_weighted(random, mix.shares), mix)
         if burst is None or operation.f != "write":
             return operation, burst
         if burst.writes_left > 1:
@@ -259,25 +259,29 @@ class Operations(msgspec.Struct, frozen=True):
         quiet_until = now + gen.nanoseconds(random.uniform(*QUIET_SECONDS))
         return operation, Burst(random.choice(WRITES_PER_BURST), compact_at, quiet_until)
 
-    def _draw_operation(self, random: Random, kind: str, mix: Mix) -> Operation:
+    def _draw_operation(self, random: Random, kind: str, mix: OperationMix) -> Operation:
         prefix = random.choice(PREFIXES)
         match kind:
             case "write":
-                keys = random.sample(KEYS, _draw(random, KEYS_PER_WRITE))
+                keys = random.sample(KEYS, _draw_weighted(random, KEYS_PER_WRITE))
                 values = {key: None if random.random() < mix.delete_share else self.writes for key in keys}
                 return Operation("write", values)
             case "clear":  # its value lists the keys, so that it is an ordinary write to the checker
                 return Operation("write", {key: None for key in KEYS if key.startswith(prefix)}, prefix)
             case "compact":
-                return Operation("compact", random.choice((self.latest, self._draw_past(random))))
+                return Operation("compact", random.choice((self.latest, self._draw_past_revision(random))))
         revision = None
         if kind == "read past":
-            revision = self._draw_edge(random) if random.random() < 0.2 else self._draw_past(random)
+            revision = (
+                self._draw_revision_near_compaction(random)
+                if random.random() < 0.2
+                else self._draw_past_revision(random)
+            )
         if random.random() < LIMIT_SHARE:
             return Operation("read", {"revision": revision, "limit": random.randint(1, 4)}, prefix)
         return Operation("read", revision, prefix)
 
-    def _use_watch(self, random: Random, watcher: Watcher) -> tuple[Operation, Watcher]:
+    def _next_watch_operation(self, random: Random, watcher: Watcher) -> tuple[Operation, Watcher]:
         if watcher.polls_left:
             pause = round(random.uniform(0, PAUSE_SECONDS_MAX), 3) if watcher.is_slow else 0.0
             asked = {"pause": pause, "progress": random.random() < watcher.progress_share}
@@ -285,36 +289,36 @@ class Operations(msgspec.Struct, frozen=True):
         is_prefix = random.random() < 0.75
         key = random.choice(PREFIXES if is_prefix else KEYS)
         start: int | None = None
-        match _draw(random, STARTS):
+        match _draw_weighted(random, STARTS):
             case "resume":
                 key, is_prefix = watcher.key, watcher.is_prefix
                 start = watcher.position and min(watcher.position, self.latest + 1)
             case "past":
-                start = self._draw_past(random)
+                start = self._draw_past_revision(random)
             case "edge":
-                start = self._draw_edge(random)
+                start = self._draw_revision_near_compaction(random)
             case "future":
                 start = self.latest + random.randint(1, random.choice(FUTURE_MAX))
-        polls, is_slow = _draw(random, POLLS_PER_WATCH), random.random() < SLOW_SHARE
+        polls, is_slow = _draw_weighted(random, POLLS_PER_WATCH), random.random() < SLOW_SHARE
         if start is not None:
             polls = max(polls, min(start - self.latest, FUTURE_POLLS_MAX))
         watcher = Watcher(key, is_prefix, start, polls, is_slow, random.choice(PROGRESS_SHARES))
         return Operation("watch", {"prefix": is_prefix, "start": start}, key), watcher
 
-    def _draw_past(self, random: Random) -> int:
+    def _draw_past_revision(self, random: Random) -> int:
         return random.randint(min(self.oldest, self.latest), self.latest)
 
-    def _draw_edge(self, random: Random) -> int:
+    def _draw_revision_near_compaction(self, random: Random) -> int:
         return max(1, self.oldest + random.choice((-1, 0, 0, 1)))
 
 
-def _draw_mix(random: Random) -> Mix:
+def _draw_mix(random: Random) -> OperationMix:
     optional = ("clear", "read past", "compact")
     shares = {kind: share for kind, share in SHARES.items() if kind not in optional or random.random() < 0.75}
-    return Mix(shares, random.choice(DELETE_SHARES))
+    return OperationMix(shares, random.choice(DELETE_SHARES))
 
 
-def _advance(watcher: Watcher, event: Op) -> Watcher:
+def _advance_watcher(watcher: Watcher, event: Op) -> Watcher:
     """Return the watcher with its resume position and remaining polls updated for a completed watch or
     poll."""
     if event.type != "ok":
@@ -329,5 +333,5 @@ def _advance(watcher: Watcher, event: Op) -> Watcher:
     return watcher
 
 
-def _draw(random: Random, shares: Mapping[_T, float]) -> _T:
+def _draw_weighted(random: Random, shares: Mapping[_T, float]) -> _T:
     return random.choices(list(shares), list(shares.values()))[0]

@@ -53,7 +53,9 @@ class Stream(Workload):
         return Operations((0,) * test.concurrency)
 
     def final_generator(self, test: Test) -> Source:
-        return gen.each_thread(Finish(readers=1 if "consumed" in _model(test) else len(test.nodes)))
+        return gen.each_thread(
+            FinalOperations(readers=1 if "consumed" in _promised_model_parts(test) else len(test.nodes))
+        )
 
     def probe(self) -> Operation:
         return Operation("exists")
@@ -66,12 +68,12 @@ class Stream(Workload):
         return StreamClient(await connect(), connect)
 
     def checkers(self, test: Test) -> Sequence[Checker]:
-        model = _model(test)
+        model = _promised_model_parts(test)
         contents = StreamContents(may_duplicate="at-least-once" in model, is_consumed="consumed" in model)
         return contents, Publishers(), *common_checkers(test)
 
 
-def _model(test: Test) -> list[str]:
+def _promised_model_parts(test: Test) -> list[str]:
     return ((test.promise and test.promise.model) or "exactly-once").split(",")
 
 
@@ -94,7 +96,7 @@ class Operations(msgspec.Struct, frozen=True):
         thread, random = process % context.concurrency, context.random
         following = self
         if backoff := self.backoffs[thread]:
-            size, following = BACKOFF[(backoff - 1) % len(BACKOFF)], self._with(thread, backoff + 1)
+            size, following = BACKOFF[(backoff - 1) % len(BACKOFF)], self._with_backoff(thread, backoff + 1)
         elif random.random() < PROBE_SHARE:
             size = None
         else:
@@ -112,14 +114,14 @@ class Operations(msgspec.Struct, frozen=True):
         if thread >= len(self.backoffs):
             return self
         if event.type != "info":
-            return self._with(thread, 0) if self.backoffs[thread] else self
-        return self._with(thread, 1) if len(event.value) == 1 and not self.backoffs[thread] else self
+            return self._with_backoff(thread, 0) if self.backoffs[thread] else self
+        return self._with_backoff(thread, 1) if len(event.value) == 1 and not self.backoffs[thread] else self
 
-    def _with(self, thread: int, backoff: int) -> Operations:
+    def _with_backoff(self, thread: int, backoff: int) -> Operations:
         return replace(self, backoffs=(*self.backoffs[:thread], backoff, *self.backoffs[thread + 1 :]))
 
 
-class Finish(msgspec.Struct, frozen=True):
+class FinalOperations(msgspec.Struct, frozen=True):
     """The generator of one thread's final operations.
 
     The first `readers` threads read the whole stream, and the others ask whether it exists. If it does, each
@@ -169,7 +171,7 @@ class StreamClient:
     async def invoke(self, operation: Operation) -> Any:
         match operation.f:
             case "publish":
-                return _completion(await _publish(self._client, operation.value, WAIT_SECONDS))
+                return _require_acknowledgement(await _publish(self._client, operation.value, WAIT_SECONDS))
             case "flush":
                 return await self._flush(*operation.value)
             case "exists":
@@ -201,7 +203,7 @@ class StreamClient:
             self._flushing_since = now
         acknowledged = await _publish(self._client, [first], FLUSH_SECONDS)
         if acknowledged or now - self._flushing_since < STALL_SECONDS:
-            return _completion(acknowledged)
+            return _require_acknowledgement(acknowledged)
         try:
             other = await self._connect()
             try:
@@ -214,14 +216,14 @@ class StreamClient:
             raise Indeterminate(str(error)) from error
         if on_other and not on_own:
             return {"acknowledged": on_other, "stalled": round(now - self._flushing_since, 1)}
-        return _completion(on_other + on_own)
+        return _require_acknowledgement(on_other + on_own)
 
 
 async def _publish(client: Publishing, messages: Sequence[Any], wait: float) -> list[list[Any]]:
     return [list(record) for record in await client.publish(messages, wait)]
 
 
-def _completion(acknowledged: list[list[Any]]) -> dict[str, Any]:
+def _require_acknowledgement(acknowledged: list[list[Any]]) -> dict[str, Any]:
     if not acknowledged:
         raise Unanswered("no message was acknowledged")
     return {"acknowledged": acknowledged}

@@ -218,7 +218,7 @@ class Log:
                 for key in (key for key, value in write.values.items() if value is None):
                     self._first_unknown_delete.setdefault(key, write.call.begun.index)
             elif write.changed and write.revision is not None:
-                self._place_write(write, write.revision, write.call)
+                self._assign_revision(write, write.revision, write.call)
         self._acknowledged = sorted(self._owners)
         reads = [*calls.reads, *calls.previous]
         shown = [*calls.events(), *(item for read in reads for item in read.items.values())]
@@ -285,7 +285,7 @@ class Log:
     def _has_unknown_delete(self, key: str, witness: Call) -> bool:
         return self._first_unknown_delete.get(key, witness.last_index) < witness.last_index
 
-    def _place_write(self, write: Write, revision: int, witness: Call) -> None:
+    def _assign_revision(self, write: Write, revision: int, witness: Call) -> None:
         write.revision = revision
         owner = self._owners.setdefault(revision, write)
         if owner is not write:
@@ -299,9 +299,9 @@ class Log:
     def _add_put(self, change: Change) -> None:
         witness, write = change.witness, self._puts.get((change.key, change.value))
         if write is None or write.call.begun.index > witness.last_index:
-            self._reject(change)
+            self._report_unexpected_change(change)
         elif write.revision is None:
-            self._place_write(write, change.revision, witness)
+            self._assign_revision(write, change.revision, witness)
         elif write.revision != change.revision:
             known = self._changes.get((write.revision, change.key))
             first = known.witness if known is not None and known.value == change.value else write.call
@@ -321,8 +321,8 @@ class Log:
         if is_possible:
             self._changes.setdefault((change.revision, change.key), change)
         else:
-            self._reject(change)
+            self._report_unexpected_change(change)
 
-    def _reject(self, change: Change) -> None:
+    def _report_unexpected_change(self, change: Change) -> None:
         text = f"{change.witness} shows {change}, which no write can have made"
         self.anomalies.append(Anomaly("unexpected change", text, (change.witness,)))

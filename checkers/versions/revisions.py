@@ -78,7 +78,7 @@ class Revisions:
         anomalies = sorted(self._find_anomalies(calls), key=lambda a: (_RANKS.get(a.kind, 0), a.last_index))
         violations = [one for one in anomalies if self.fresh or one.kind != _STALE_READ]
         evidence = first_anomaly_of_each_kind(violations or anomalies)
-        figures = _count(calls)
+        figures = _count_operations(calls)
         valid: Validity
         if violations:
             valid, summary = "invalid", evidence[0].summary
@@ -100,7 +100,7 @@ class Revisions:
         yield from log.anomalies
         yield from _check_real_time(calls, fresh=self.fresh)
         if self.dense:
-            yield from _check_density(log)
+            yield from _check_revision_gaps(log)
         for write in calls.writes:
             if write.call.ended is not None and write.revision is not None:
                 for key in (key for key in write.values if key not in write.changed):
@@ -111,11 +111,16 @@ class Revisions:
         for read in calls.previous:
             yield from (one._replace(kind="wrong previous value") for one in _check_read(log, read))
         for watch in calls.watches:
-            for check in (_check_order, _check_gaps, _check_bookmarks, _check_progress_start):
+            for check in (
+                _check_event_order,
+                _check_missed_events,
+                _check_progress_and_cancellation,
+                _check_progress_start,
+            ):
                 yield from check(log, watch)
 
 
-def _count(calls: Calls) -> dict[str, int]:
+def _count_operations(calls: Calls) -> dict[str, int]:
     notifications = [one for watch in calls.watches for one in watch.notifications]
     return {
         "writes": sum(write.revision is not None for write in calls.writes),
@@ -161,7 +166,7 @@ class _HighestRevisions:
     def __init__(self, seen: Iterable[tuple[int, Call]]) -> None:
         ordered = sorted(seen, key=lambda one: one[1].last_index)
         self._ends = [call.last_index for _, call in ordered]
-        self._highest = list(accumulate(ordered, _pick_higher))
+        self._highest = list(accumulate(ordered, _pick_higher_revision))
 
     def before(self, call: Call) -> tuple[int, Call | None]:
         """Return the highest revision when `call` began, and the operation that had returned it."""
@@ -169,7 +174,7 @@ class _HighestRevisions:
         return self._highest[place - 1] if place else (0, None)
 
 
-def _pick_higher(one: tuple[int, Call], other: tuple[int, Call]) -> tuple[int, Call]:
+def _pick_higher_revision(one: tuple[int, Call], other: tuple[int, Call]) -> tuple[int, Call]:
     return other if other[0] > one[0] else one
 
 
@@ -178,7 +183,7 @@ def _describe_regression(kind: str, call: Call, revision: int, witness: Call, fl
     return Anomaly(kind, text, (witness, call))
 
 
-def _check_density(log: Log) -> Iterator[Anomaly]:
+def _check_revision_gaps(log: Log) -> Iterator[Anomaly]:
     """Yield the first gap in the revision numbers that writes of unknown outcome cannot explain."""
     begins, skipped = [write.call.begun.index for write in log.unplaced], 0
     for (before, earlier), (revision, witness) in pairwise(log.known_revisions()):
@@ -228,7 +233,7 @@ def _check_absence(log: Log, key: str, revision: int, call: Call) -> Iterator[An
         yield Anomaly("wrong state", f"{text}, and no delete came between", (last.witness, call))
 
 
-def _check_order(log: Log, watch: Watch) -> Iterator[Anomaly]:
+def _check_event_order(log: Log, watch: Watch) -> Iterator[Anomaly]:
     """Yield the watch's first event that is unrequested, duplicated, out of order or split from its
     revision."""
     delivered: dict[tuple[int, str], Change] = {}
@@ -251,7 +256,7 @@ def _check_order(log: Log, watch: Watch) -> Iterator[Anomaly]:
             return
 
 
-def _revision_before(watch: Watch) -> int:
+def _revision_before_start(watch: Watch) -> int:
     """Return the revision just before the watch's start. The watch must deliver every later change."""
     if watch.start is not None:
         return watch.start - 1
@@ -260,12 +265,12 @@ def _revision_before(watch: Watch) -> int:
     return min(watch.revision, first - 1)
 
 
-def _check_gaps(log: Log, watch: Watch) -> Iterator[Anomaly]:
+def _check_missed_events(log: Log, watch: Watch) -> Iterator[Anomaly]:
     """Yield the first change that the watch skipped: it delivered another of the same or a later revision."""
     events = [event for one in watch.notifications for event in one.events]
     delivered = {(event.revision, event.key) for event in events}
     last = max((event.revision for event in events), default=0)
-    for change in log.changes(watch.selection, _revision_before(watch), last):
+    for change in log.changes(watch.selection, _revision_before_start(watch), last):
         if (change.revision, change.key) not in delivered:
             passing = next(event for event in events if event.revision >= change.revision)
             kind = "partial revision" if passing.revision == change.revision else "missed event"
@@ -274,13 +279,13 @@ def _check_gaps(log: Log, watch: Watch) -> Iterator[Anomaly]:
             return
 
 
-def _check_bookmarks(log: Log, watch: Watch) -> Iterator[Anomaly]:
+def _check_progress_and_cancellation(log: Log, watch: Watch) -> Iterator[Anomaly]:
     """Yield the watch's first wrong progress notification or needless cancellation.
 
     Progress is wrong if a change up to its revision was not delivered. A cancellation is needless if
     compaction has kept the next revision that the watch needs.
     """
-    position, is_exact = _revision_before(watch), watch.start is not None
+    position, is_exact = _revision_before_start(watch), watch.start is not None
     for call, events, progress, oldest in watch.notifications:
         if events:
             position, is_exact = max(position, *(event.revision for event in events)), True

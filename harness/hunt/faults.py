@@ -58,7 +58,7 @@ def draw_faults(
     draw = _FaultStyles(space, nodes, experience, random)
     nemesis, moment = value(given, "nemesis"), value(given, "moment")
     if nemesis is not None:
-        return replace(draw.add_times(nemesis.split(",")), moment=moment or "")
+        return replace(draw.draw_durations(nemesis.split(",")), moment=moment or "")
     faults = draw.draw_mixture() if moment is not None else None
     needs_faults = any(value(given, name) for name in ("interval", "fault-duration", "upgrade-to"))
     styles: dict[Callable[[], Faults | None], int] = {
@@ -68,7 +68,7 @@ def draw_faults(
         draw.draw_outage: 2,
         draw.aim_at_event: 2,
         draw.aim_at_election: 1,
-        draw.draw_nothing: 0 if needs_faults else 2,
+        draw.draw_no_faults: 0 if needs_faults else 2,
     }
     while faults is None:
         faults = random.choices([*styles], [*styles.values()])[0]()
@@ -92,15 +92,15 @@ class _FaultStyles:
         operations = space.operations if MAINTENANCE.name in space.kinds[nodes] else ()
         self._maintenance = [f"{MAINTENANCE.name}:{operation}" for operation in operations]
 
-    def draw_nothing(self) -> Faults:
-        return self.add_times([])
+    def draw_no_faults(self) -> Faults:
+        return self.draw_durations([])
 
     def draw_mixture(self) -> Faults:
         """Draw up to four fault types and perhaps some maintenance. They run independently, and may
         overlap."""
         kinds = self._draw_kinds(self._kinds, self._random.choice(_KIND_COUNTS))
-        names = [*map(self._add_target, kinds), *self._draw_maintenance()]
-        return self.add_times(names, (*_BRIEF, *_BRIEF, *_LONG, _LONGEST))
+        names = [*map(self._add_random_target, kinds), *self._draw_maintenance()]
+        return self.draw_durations(names, (*_BRIEF, *_BRIEF, *_LONG, _LONGEST))
 
     def draw_sequence(self) -> Faults | None:
         """Draw faults that follow each other closely (`nemesis.sequences`)."""
@@ -112,13 +112,13 @@ class _FaultStyles:
         if self._random.random() < _COMPANION_CHANCE:
             # A second kind that takes nodes out would seldom leave a majority.
             others = [other for other in self._kinds if other not in self._isolating]
-            names += map(self._add_target, self._draw_kinds(others, 1))
-        return self.add_times(names, _LONG[1:] if sequence == SUCCESSIVE else _BRIEF + _LONG)
+            names += map(self._add_random_target, self._draw_kinds(others, 1))
+        return self.draw_durations(names, _LONG[1:] if sequence == SUCCESSIVE else _BRIEF + _LONG)
 
     def draw_outage(self) -> Faults | None:
         """Draw brief kills of all nodes at once."""
         kinds = self._draw_kinds([kind for kind in self._isolating if kind_of(kind).kills], 1)
-        return self.add_times([f"{kinds[0]}:all"], _BRIEF, _QUIET[2:]) if kinds else None
+        return self.draw_durations([f"{kinds[0]}:all"], _BRIEF, _QUIET[2:]) if kinds else None
 
     def aim_at_action(self) -> Faults | None:
         """Draw a fault that hits a node just after it has begun a maintenance operation or a membership
@@ -134,10 +134,14 @@ class _FaultStyles:
         killing = [kind for kind in self._isolating if kind_of(kind).kills]
         [kind] = self._draw_kinds(self._random.choice([killing or self._isolating, self._isolating]), 1)
         line = self._space.moments.get(action.partition(":")[2])
-        moment = self._add_delay(self._random.choice([ACTION, LOG + line, LOG + line]) if line else ACTION)
+        moment = self._add_random_delay(
+            self._random.choice([ACTION, LOG + line, LOG + line]) if line else ACTION
+        )
         target = "one" if self._random.random() < 3 / 4 or not kind_of(kind).kills else "all"
         durations = _BRIEF if kind_of(kind).kills and self._random.random() < 3 / 4 else _LONG[:-1]
-        return replace(self.add_times([f"{kind}:{target}", action], durations, _QUIET[2:-1]), moment=moment)
+        return replace(
+            self.draw_durations([f"{kind}:{target}", action], durations, _QUIET[2:-1]), moment=moment
+        )
 
     def aim_at_event(self) -> Faults | None:
         """Draw a fault that hits the node which has just logged an event, such as the end of a catch-up."""
@@ -146,12 +150,13 @@ class _FaultStyles:
             return None
         event = self._random.choice(seen)
         model = min(
-            self._shuffle(self._experience.trials_by_event[event]), key=lambda one: len(_list_actions(one))
+            self._shuffle(self._experience.trials_by_event[event]),
+            key=lambda one: len(_list_operator_actions(one)),
         )
         [kind] = self._draw_kinds(self._isolating, 1)
-        moment = self._add_delay(LOG + self._space.events[event])
-        if actions := _list_actions(model):
-            return replace(self.add_times([f"{kind}:one", *actions], _BRIEF), moment=moment, model=model)
+        moment = self._add_random_delay(LOG + self._space.events[event])
+        if actions := _list_operator_actions(model):
+            return replace(self.draw_durations([f"{kind}:one", *actions], _BRIEF), moment=moment, model=model)
         # A node that comes back may be what logs the event, so the next fault has to be waiting by then.
         duration = (value(parsed(model.options), "fault-duration") or 0.0) / (
             self._space.fault_seconds or 1.0
@@ -163,12 +168,13 @@ class _FaultStyles:
         if not self._isolating or not self._has_peers:
             return None
         names = [
-            self._add_target(kind) for kind in self._draw_kinds(self._isolating, self._random.randint(1, 2))
+            self._add_random_target(kind)
+            for kind in self._draw_kinds(self._isolating, self._random.randint(1, 2))
         ]
         # The run stands still while a fault waits for an election, so these faults are few.
-        return replace(self.add_times(names, quiets=_QUIET[4:]), moment=self._add_delay(ELECTION))
+        return replace(self.draw_durations(names, quiets=_QUIET[4:]), moment=self._add_random_delay(ELECTION))
 
-    def add_times(
+    def draw_durations(
         self,
         names: Sequence[str],
         durations: Sequence[float] = _BRIEF * 2 + _LONG,
@@ -186,7 +192,7 @@ class _FaultStyles:
     def _draw_kinds(self, possible: Sequence[str], count: int) -> list[str]:
         left, drawn = list(possible), []
         for _ in range(min(count, len(left))):
-            weights = [_weigh_kind(kind) * self._experience.weigh(kind) for kind in left]
+            weights = [_get_fault_weight(kind) * self._experience.weigh(kind) for kind in left]
             drawn.append(self._random.choices(left, weights)[0])
             left.remove(drawn[-1])
         return drawn
@@ -197,14 +203,14 @@ class _FaultStyles:
         count = self._random.randint(1, min(len(self._maintenance), _OPERATIONS_MAX))
         return self._random.sample(self._maintenance, count)
 
-    def _add_target(self, kind: str) -> str:
+    def _add_random_target(self, kind: str) -> str:
         if kind == MEMBERSHIP.name:
             return kind + (self._random.choice(_CHANGES) if self._has_peers else ":restart")
         if kind_of(kind).isolates and self._has_peers:
             return kind + self._random.choice(["", "", ":leader", ":one"])
         return kind
 
-    def _add_delay(self, moment: str) -> str:
+    def _add_random_delay(self, moment: str) -> str:
         name, colon, text = moment.partition(":")
         delay = self._random.choice(_DELAYS_SECONDS)
         return f"{name}+{delay:g}{colon}{text}" if delay else moment
@@ -213,7 +219,7 @@ class _FaultStyles:
         return self._random.sample(entries, len(entries))
 
 
-def _weigh_kind(name: str) -> int:
+def _get_fault_weight(name: str) -> int:
     """Return the weight with which a fault type is drawn.
 
     Faults that take nodes out or change the membership weigh most. A power cut weighs less than a kill,
@@ -225,6 +231,6 @@ def _weigh_kind(name: str) -> int:
     return 3 if kind.operator_action else 1
 
 
-def _list_actions(entry: EntryRecord) -> list[str]:
+def _list_operator_actions(entry: EntryRecord) -> list[str]:
     """Return the maintenance operations and membership changes in a trial's `--nemesis`."""
     return [name for name in entry.nemesis.split(",") if name.startswith((MAINTENANCE.name, MEMBERSHIP.name))]

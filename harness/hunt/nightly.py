@@ -62,7 +62,7 @@ def run_all(
                 left = writer.record.budget_seconds - writer.record.spent_seconds
                 record.budget_seconds = min(record.budget_seconds, spent_before + max(left, 0.0))
                 try:
-                    _run(hunt, root, machines, say, is_local=is_local)
+                    _run_hunt(hunt, root, machines, say, is_local=is_local)
                 finally:
                     writer.record.spent_seconds += record.spent_seconds - spent_before
                     writer.save()
@@ -71,7 +71,7 @@ def run_all(
     return outcomes
 
 
-def _run(
+def _run_hunt(
     writer: RecordWriter, root: Path, machines: Machines, say: Callable[[str], None], *, is_local: bool
 ) -> None:
     record, hunt = writer.record, writer.record.hunt

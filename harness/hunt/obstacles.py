@@ -14,7 +14,7 @@ class Obstacle(Exception):
     """The hunt cannot go on. The message says why."""
 
 
-class Obstacles:
+class ObstacleDetector:
     """A detector of hunts whose trials fail to start. It is given each trial when that trial ends."""
 
     def __init__(self, record: NightRecord) -> None:

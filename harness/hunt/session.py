@@ -11,7 +11,7 @@ from pathlib import Path
 from splitbrain.harness import index, store
 from splitbrain.harness.execution.warmup import WarmUp
 from splitbrain.harness.hunt import trials
-from splitbrain.harness.hunt.obstacles import Obstacles
+from splitbrain.harness.hunt.obstacles import ObstacleDetector
 from splitbrain.harness.hunt.space import Space
 from splitbrain.harness.index import hunt as result
 from splitbrain.harness.night.admission import SharedMachine
@@ -50,11 +50,11 @@ def run(
         if isinstance(machines, ThisMachine):
             machines = stack.enter_context(closing(SharedMachine(space.workloads, machines.jobs)))
             stack.enter_context(closing(WarmUp(space.workloads)))
-        drawn, progress = trials.draw_all(space, record), _Progress(record, say)
+        drawn, progress = trials.draw_trials(space, record), _ProgressPrinter(record, say)
         scheduler = Scheduler(writer, root, machines, drawn=drawn, on_change=progress.show)
         budget = result.format_duration(scheduler.remaining_seconds())
         say(f"Hunting for {budget} with --seed={hunt.seed}: {writer.folder}")
-        obstacles, indexed = Obstacles(record), time.monotonic()
+        obstacles, indexed = ObstacleDetector(record), time.monotonic()
         for entry in stack.enter_context(closing(scheduler.run_entries())):
             if scheduler.remaining_seconds() > 0 and entry.reason != scheduler.OUT_OF_TIME:
                 obstacles.check(entry)
@@ -68,7 +68,7 @@ def describe_result(record: NightRecord, root: Path) -> Sequence[str]:
     return ["", *result.format_summary(result.summarize(record), root), ""]
 
 
-class _Progress:
+class _ProgressPrinter:
     """Prints a line for each run as soon as it has a verdict."""
 
     def __init__(self, record: NightRecord, say: Callable[[str], None]) -> None:

@@ -65,7 +65,7 @@ def explore(fixed: Sequence[str], *, is_local: bool = True) -> Space:
     system = registry.system(value(given, "system"))
     declared = _get_search_space(system)
     nodes = _list_node_counts(given, declared)
-    widest = {count: _widest_options(fixed, count) for count in dict.fromkeys(nodes)}
+    widest = {count: _options_with_all_faults(fixed, count) for count in dict.fromkeys(nodes)}
     largest = widest[max(widest, key=lambda count: count or 0)]
     validate.check(largest)
     names = workloads.named(value(given, "workload") or "all")
@@ -143,7 +143,7 @@ def _list_node_counts(given: Options, declared: SearchSpace) -> Sequence[int | N
     return [count for count in declared.nodes if count >= servers] or [servers]
 
 
-def _widest_options(fixed: Sequence[str], nodes: int | None) -> Options:
+def _options_with_all_faults(fixed: Sequence[str], nodes: int | None) -> Options:
     """Return the user's options with `--nemesis=all` and this number of nodes as defaults."""
     return parsed(["--nemesis=all", *([f"--nodes={nodes}"] if nodes else []), *fixed])
 
@@ -188,14 +188,14 @@ def _select_settings(
             drawn[setting.name] = values
         elif not can_ask:
             left_out[setting.name] = "some versions lack it, and the agent is not on this machine"
-        elif name := next((name for name in names if _is_accepted(test, name, values[0])), None):
+        elif name := next((name for name in names if _is_setting_accepted(test, name, values[0])), None):
             drawn[name] = values
         else:
             left_out[setting.name] = "this version does not have it"
     return drawn, left_out
 
 
-def _is_accepted(test: Test, name: str, setting: str) -> bool:
+def _is_setting_accepted(test: Test, name: str, setting: str) -> bool:
     options = replace(test.options, extra={**(test.options.extra or {}), name: setting})
     try:
         return unknown_setting(test.system, name) is None and test.system.missing(options) is None

@@ -53,7 +53,7 @@ _ATTEMPTS = 50
 _OF_MODEL = ("--concurrency=", "--rate=", "--setting=")
 
 
-def draw_all(space: Space, record: NightRecord) -> Iterator[EntryRecord]:
+def draw_trials(space: Space, record: NightRecord) -> Iterator[EntryRecord]:
     """Yield the hunt's next trials, and count them in its record. Raises PlanError."""
     hunt = record.hunt
     assert hunt is not None

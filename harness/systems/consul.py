@@ -104,7 +104,7 @@ class Consul(Proconsul):
     operations = ("reload", "snapshot")
 
     def promises(self, options: Options) -> Mapping[str, Promise]:
-        return consul_promises.of_consul(options, self._get_known_bounds(options))
+        return consul_promises.build_consul_promises(options, self._get_known_bounds(options))
 
     def missing(self, options: Options) -> str | None:
         return None if options.agent else lacking({"consul": "consul, from HashiCorp's repository"}, {})

@@ -61,7 +61,9 @@ _TRANSACTIONS: Mapping[str, Promise] = {
 }
 
 
-def of_proconsul(options: Options, bounds: MembershipBounds | None, window: float) -> dict[str, Promise]:
+def build_proconsul_promises(
+    options: Options, bounds: MembershipBounds | None, window: float
+) -> dict[str, Promise]:
     """Return proconsul's promises, by workload name.
 
     `bounds` is None if the gossip timing is unknown, for example because the user has changed it. `window` is
@@ -72,7 +74,7 @@ def of_proconsul(options: Options, bounds: MembershipBounds | None, window: floa
     }
 
 
-def of_consul(options: Options, bounds: MembershipBounds | None) -> dict[str, Promise]:
+def build_consul_promises(options: Options, bounds: MembershipBounds | None) -> dict[str, Promise]:
     """Return Consul's promises, by workload name.
 
     They are based on proconsul's. Those that Consul's documentation does not give are weakened, or marked as
@@ -129,7 +131,7 @@ def _build_key_promises(options: Options, window: float | None) -> dict[str, Pro
     return {
         **dict.fromkeys(("register", "set"), reads),
         "session": stale_sessions if options.reads == "stale" else reads,
-        "watch": _add_index_order(
+        "watch": _build_blocking_query_promise(
             options,
             "A blocking query is answered at the first version after its index, or when its wait is over.",
         ),
@@ -171,7 +173,7 @@ def _build_gossip_promises(options: Options, bounds: MembershipBounds) -> dict[s
             f"all agents agree again within {bounds.converge:.1f} s after a heal."
         ),
         "events": Promise(f"An event reaches every agent within {bounds.spread:.1f} s, and none twice."),
-        "services": _add_index_order(
+        "services": _build_blocking_query_promise(
             options, _describe_discovery(bounds, fresh=options.reads == "consistent")
         ),
     }
@@ -183,7 +185,7 @@ def _describe_discovery(bounds: MembershipBounds, *, fresh: bool) -> str:
     return f"{clients} find exactly the running instances, once {seconds} have passed without a change."
 
 
-def _add_index_order(options: Options, sentence: str) -> Promise:
+def _build_blocking_query_promise(options: Options, sentence: str) -> Promise:
     """Return a promise for blocking queries: `sentence`, followed by whether their index can decrease.
 
     That depends on the read mode, `options.reads`.

@@ -205,7 +205,7 @@ class Etcd(System):
         is_replaced = arguments["--initial-cluster-state"] == "existing"
         is_joining = is_replaced and not await self._has_joined(cluster, node)
         if is_joining:
-            await self._await_others(cluster, options, node)
+            await self._await_peers_ready(cluster, options, node)
         program = options.agent or ["etcd"]
         await cluster.start(node, [*program, *(f"{name}={value}" for name, value in arguments.items())], {})
         if is_joining:
@@ -289,12 +289,12 @@ class Etcd(System):
         url = f"http://{cluster.address(node)}:{PEER_PORT}"
         async with asyncio.timeout(CHANGE_SECONDS):
             while (gone := (await self._list_members(cluster, others)).get(node)) is not None:
-                await self._try_change(cluster, others, "cluster/member/remove", {"ID": gone})
+                await self._try_membership_change(cluster, others, "cluster/member/remove", {"ID": gone})
             await cluster.wipe(node)
             await cluster.write(node, STATE, b"existing")
             member = {"peerURLs": [url], "isLearner": next(self._joins_as_learner)}
             while node not in await self._list_members(cluster, others):
-                await self._try_change(cluster, others, "cluster/member/add", member)
+                await self._try_membership_change(cluster, others, "cluster/member/add", member)
             if member["isLearner"]:
                 self._learners.add(node)
 
@@ -344,7 +344,7 @@ class Etcd(System):
         files = await cluster.run(node, ["ls", f"{cluster.home(node)}/data/member/wal"])
         return b".wal" in files.stdout
 
-    async def _await_others(self, cluster: Cluster, options: Options, node: str) -> None:
+    async def _await_peers_ready(self, cluster: Cluster, options: Options, node: str) -> None:
         """Wait until the other members are ready for `node` to join, but at most JOIN_SECONDS.
 
         They are ready if a majority responds, and each one that responds lists all members. A new member
@@ -372,7 +372,9 @@ class Etcd(System):
             return False
         return len(listed["members"]) == len(options.nodes)
 
-    async def _try_change(self, cluster: Cluster, nodes: Sequence[str], what: str, request: Any) -> None:
+    async def _try_membership_change(
+        self, cluster: Cluster, nodes: Sequence[str], what: str, request: Any
+    ) -> None:
         """Request a membership change and ignore errors. The member list shows whether it succeeded."""
         try:
             await self._request_any(cluster, nodes, what, request)

@@ -32,29 +32,31 @@ class EtcdPermissions:
     async def add_user(self, user: str) -> None:
         # Some versions discard the password of a request without options.
         request = {"name": user, "password": PASSWORD, "options": {"no_password": False}}
-        await self._ensure("user/add", request, "already exists")
+        await self._change_idempotently("user/add", request, "already exists")
 
     async def remove_user(self, user: str) -> None:
-        await self._ensure("user/delete", {"name": user}, "user name not found")
+        await self._change_idempotently("user/delete", {"name": user}, "user name not found")
 
     async def add_role(self, role: str) -> None:
-        await self._ensure("role/add", {"name": role}, "already exists")
+        await self._change_idempotently("role/add", {"name": role}, "already exists")
 
     async def remove_role(self, role: str) -> None:
-        await self._ensure("role/delete", {"role": role}, "role name not found")
+        await self._change_idempotently("role/delete", {"role": role}, "role name not found")
 
     async def assign_role(self, user: str, role: str, is_assigned: bool) -> None:
         if is_assigned:
             await self._gateway.call("auth/user/grant", {"user": user, "role": role})
         else:
-            await self._ensure("user/revoke", {"name": user, "role": role}, "is not granted")
+            await self._change_idempotently("user/revoke", {"name": user, "role": role}, "is not granted")
 
     async def set_permission(self, role: str, prefix: str, modes: str) -> None:
         if modes:
             permission = {"permType": _PERMISSION_TYPES[modes], **prefix_range(prefix)}
             await self._gateway.call("auth/role/grant", {"name": role, "perm": permission})
         else:
-            await self._ensure("role/revoke", {"role": role, **prefix_range(prefix)}, "is not granted")
+            await self._change_idempotently(
+                "role/revoke", {"role": role, **prefix_range(prefix)}, "is not granted"
+            )
 
     async def try_access(self, user: str, key: str, mode: str) -> bool:
         try:
@@ -66,7 +68,7 @@ class EtcdPermissions:
             return False
         return True
 
-    async def _ensure(self, method: str, request: dict[str, Any], already_done: str) -> None:
+    async def _change_idempotently(self, method: str, request: dict[str, Any], already_done: str) -> None:
         """Make a change, and accept the error by which etcd says that there was nothing to change."""
         try:
             await self._gateway.call(f"auth/{method}", request)

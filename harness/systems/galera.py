@@ -115,7 +115,7 @@ class Galera(System):
         await cluster.start(node, ["sh", "-c", START, "sh", *program], {}, user="mysql")
 
     async def version(self, cluster: Cluster, options: Options) -> str:
-        return await _ask(cluster, options.nodes[0], "SELECT VERSION()")
+        return await _run_query(cluster, options.nodes[0], "SELECT VERSION()")
 
     async def settled(self, cluster: Cluster, options: Options) -> bool:
         """Return whether every node sees the full cluster and is synced."""
@@ -124,7 +124,7 @@ class Galera(System):
             "('wsrep_cluster_size', 'wsrep_local_state_comment') ORDER BY variable_name"
         )
         wanted = f"{len(options.nodes)}\nSynced"
-        return all([await _ask(cluster, node, query) == wanted for node in options.nodes])
+        return all([await _run_query(cluster, node, query) == wanted for node in options.nodes])
 
     async def kv(self, cluster: Cluster, options: Options, node: str) -> Any:
         from splitbrain.harness.systems.galera_client import MariaClient  # its library may be missing
@@ -151,7 +151,7 @@ def _exemptions(options: Options) -> tuple[Exemption, ...]:
     return (Exemption("power cut", FLUSH),) if "2" in flushes else ()
 
 
-async def _ask(cluster: Cluster, node: str, query: str) -> str:
+async def _run_query(cluster: Cluster, node: str, query: str) -> str:
     """Return the output of a query on the node's server, or "" if it fails."""
     command = ["mariadb", "--no-defaults", f"--host={cluster.address(node)}", "--user=splitbrain"]
     told = await cluster.run(node, [*command, "--connect-timeout=2", "-Ne", query], timeout=4)

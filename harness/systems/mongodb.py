@@ -100,10 +100,10 @@ class MongoDB(System):
         if wrong := mongodb_settings.find_mistake(options):
             return wrong
         for one in configurations(options):
-            for program in (_mongod(one)[0], *[_mongos(one)] * _is_sharded(one)):
+            for program in (_mongod_command(one)[0], *[_mongos_program(one)] * _is_sharded(one)):
                 if shutil.which(program) is None:
                     return f"{program} is not installed: conda-forge's package mongodb has it"
-            if wrong := mongodb_settings.find_rejected(_mongod(one), one):
+            if wrong := mongodb_settings.find_rejected(_mongod_command(one), one):
                 return wrong
         return lacking({"bash": "bash"}, {"pymongo": "pymongo<4.18"})
 
@@ -115,7 +115,7 @@ class MongoDB(System):
         is_quiescing = await self._major_version(cluster, options, node) >= 5
         lines = []
         for one in _replica_sets(options):
-            command = [*_mongod(options), *common, *mongodb_settings.flags(options)]
+            command = [*_mongod_command(options), *common, *mongodb_settings.flags(options)]
             command += [f"--replSet={one.name}", f"--port={one.port}", f"--dbpath=data/{one.name}"]
             command += [f"--{one.role}"] * bool(one.role)
             # The default of 15 s is longer than the harness waits after SIGTERM.
@@ -124,7 +124,7 @@ class MongoDB(System):
         if _is_sharded(options):
             config = _replica_sets(options)[-1]
             command = [
-                _mongos(options),
+                _mongos_program(options),
                 *common,
                 f"--configdb={config.name}/{config.seeds(cluster, options)}",
             ]
@@ -144,28 +144,30 @@ class MongoDB(System):
                 **({"configsvr": True} if one.role == "configsvr" else {}),
             }
             for node in options.nodes:
-                await _insist(cluster, partial(_run, cluster, node, one.port, {"ping": 1}))
+                await _retry_setup_step(cluster, partial(_run_command, cluster, node, one.port, {"ping": 1}))
             try:
-                await _run(cluster, first, one.port, {"replSetInitiate": config}, timeout=FORM_SECONDS)
+                await _run_command(
+                    cluster, first, one.port, {"replSetInitiate": config}, timeout=FORM_SECONDS
+                )
             except _FAILURES as error:
                 raise SetupError(f"mongod did not initiate the replica set {one.name}: {error}") from error
-            await _insist(cluster, lambda: _find_primary(cluster, options, one))
+            await _retry_setup_step(cluster, lambda: _find_primary(cluster, options, one))
 
         await asyncio.gather(*map(initiate, _replica_sets(options)))
         if _is_sharded(options):
-            await self._shard(cluster, options)
+            await self._set_up_sharding(cluster, options)
         else:  # a transaction cannot create a collection in 4.2
 
             async def create() -> None:
                 primary = await _find_primary(cluster, options, _replica_sets(options)[0])
                 # Unlike `create`, this succeeds if an earlier attempt has made the collection.
                 index = {"createIndexes": "kv", "indexes": [{"key": {"_id": 1}, "name": "_id_"}]}
-                await _run(cluster, primary, PORT, index, database="splitbrain")
+                await _run_command(cluster, primary, PORT, index, database="splitbrain")
 
-            await _insist(cluster, create)
+            await _retry_setup_step(cluster, create)
 
     async def version(self, cluster: Cluster, options: Options) -> str:
-        return str((await _run(cluster, options.nodes[0], PORT, {"buildInfo": 1}))["version"])
+        return str((await _run_command(cluster, options.nodes[0], PORT, {"buildInfo": 1}))["version"])
 
     async def leader(self, cluster: Cluster, options: Options) -> str | None:
         """Return the primary of the first shard, or of the only replica set."""
@@ -175,10 +177,13 @@ class MongoDB(System):
         """Return whether every member serves, and has all of its primary's writes."""
         try:
             for one in _replica_sets(options):
-                states = [status["myState"] for status in (await _statuses(cluster, options, one)).values()]
+                states = [
+                    status["myState"]
+                    for status in (await _fetch_member_statuses(cluster, options, one)).values()
+                ]
                 if sorted(states) != [_PRIMARY, *[_SECONDARY] * (len(options.nodes) - 1)]:
                     return False
-                await _replicate(cluster, options, one, len(options.nodes))
+                await _await_replication(cluster, options, one, len(options.nodes))
         except _FAILURES:
             return False
         return True
@@ -201,16 +206,16 @@ class MongoDB(System):
         async def operate_on(one: ReplicaSet) -> None:
             match operation:
                 case "step-down":
-                    await _run(
+                    await _run_command(
                         cluster, node, one.port, {"replSetStepDown": 2, "secondaryCatchUpPeriodSecs": 1}
                     )
                 case "reconfiguration":
                     await _toggle_priority(cluster, options, one, node)
                 case "compaction":
                     command = {"compact": "kv", "force": True}
-                    await _run(cluster, node, one.port, command, database="splitbrain")
+                    await _run_command(cluster, node, one.port, command, database="splitbrain")
                 case "fsync":
-                    await _run(cluster, node, one.port, {"fsync": 1})
+                    await _run_command(cluster, node, one.port, {"fsync": 1})
 
         outcomes = await asyncio.gather(*map(operate_on, _replica_sets(options)), return_exceptions=True)
         for outcome in outcomes:
@@ -227,7 +232,7 @@ class MongoDB(System):
             for one in _replica_sets(options):
                 while True:
                     with suppress(*_FAILURES):
-                        await _replicate(cluster, options, one, len(options.nodes) - 1)
+                        await _await_replication(cluster, options, one, len(options.nodes) - 1)
                         break
                     await asyncio.sleep(0.2)
         await cluster.wipe(node)
@@ -236,7 +241,7 @@ class MongoDB(System):
         return await self.settled(cluster, options)
 
     async def hand_over(self, cluster: Cluster, options: Options, node: str) -> bool:
-        await _run(cluster, node, _replica_sets(options)[0].port, {"replSetStepUp": 1})
+        await _run_command(cluster, node, _replica_sets(options)[0].port, {"replSetStepUp": 1})
         return await self.leader(cluster, options) == node
 
     def replicas(self, options: Options) -> Sequence[str]:
@@ -246,7 +251,7 @@ class MongoDB(System):
         copy = {}
         for one in _replica_sets(options):
             if one.role != "configsvr":
-                for document in await _call(cluster, node, one.port, "documents"):
+                for document in await _call_administrator(cluster, node, one.port, "documents"):
                     version = document.get("writes", 0)
                     copy[f"{one.name}/{document['_id']}"] = Versioned(document["value"], version)
         return copy
@@ -255,7 +260,7 @@ class MongoDB(System):
         return 60.0  # a mongos of 4.2 looks for primaries every 30 s
 
     async def _major_version(self, cluster: Cluster, options: Options, node: str) -> int:
-        program = tuple(_mongod(options))
+        program = tuple(_mongod_command(options))
         if program not in self._major_versions:
             output = (await cluster.run(node, [*program, "--version"], timeout=60)).check().stdout
             found = re.search(rb"db version v(\d+)", output)
@@ -264,7 +269,7 @@ class MongoDB(System):
             self._major_versions[program] = int(found[1])
         return self._major_versions[program]
 
-    async def _shard(self, cluster: Cluster, options: Options) -> None:
+    async def _set_up_sharding(self, cluster: Cluster, options: Options) -> None:
         """Add the shards, and spread the collection over them by the hash of the key."""
         shards = _replica_sets(options)[:-1]
         commands: list[dict[str, Any]] = [
@@ -273,15 +278,17 @@ class MongoDB(System):
             {"shardCollection": "splitbrain.kv", "key": {"_id": "hashed"}},
         ]
         for command in commands:
-            await _insist(cluster, partial(_run, cluster, options.nodes[0], PORT, command, timeout=30))
+            await _retry_setup_step(
+                cluster, partial(_run_command, cluster, options.nodes[0], PORT, command, timeout=30)
+            )
 
 
-def _mongod(options: Options) -> Sequence[str]:
+def _mongod_command(options: Options) -> Sequence[str]:
     return options.agent or ["mongod"]
 
 
-def _mongos(options: Options) -> str:
-    return join(dirname(_mongod(options)[0]), "mongos")
+def _mongos_program(options: Options) -> str:
+    return join(dirname(_mongod_command(options)[0]), "mongos")
 
 
 def _is_sharded(options: Options) -> bool:
@@ -302,7 +309,7 @@ def _replica_sets(options: Options) -> Sequence[ReplicaSet]:
     return [*shards, ReplicaSet("configs", PORT + 1, "configsvr")]
 
 
-async def _call(
+async def _call_administrator(
     cluster: Cluster, node: str, port: int, method: str, *arguments: Any, timeout: float = 10.0
 ) -> Any:
     """Call a method of an `Administrator` of one process. Raises one of `_FAILURES`."""
@@ -316,7 +323,7 @@ async def _call(
             await administrator.close()
 
 
-async def _run(
+async def _run_command(
     cluster: Cluster,
     node: str,
     port: int,
@@ -325,10 +332,10 @@ async def _run(
     database: str = "admin",
     timeout: float = 10.0,
 ) -> Any:
-    return await _call(cluster, node, port, "run", database, command, timeout=timeout)
+    return await _call_administrator(cluster, node, port, "run", database, command, timeout=timeout)
 
 
-async def _insist(cluster: Cluster, step: Callable[[], Awaitable[Any]]) -> None:
+async def _retry_setup_step(cluster: Cluster, step: Callable[[], Awaitable[Any]]) -> None:
     """Repeat a step of the setup until it succeeds. Raises SetupError."""
     loop = asyncio.get_running_loop()
     deadline = loop.time() + FORM_SECONDS
@@ -345,13 +352,13 @@ async def _insist(cluster: Cluster, step: Callable[[], Awaitable[Any]]) -> None:
         await asyncio.sleep(0.2)
 
 
-async def _statuses(cluster: Cluster, options: Options, one: ReplicaSet) -> dict[str, Any]:
+async def _fetch_member_statuses(cluster: Cluster, options: Options, one: ReplicaSet) -> dict[str, Any]:
     """Return the reply to replSetGetStatus of each member that responds within a second."""
     statuses = {}
 
     async def ask(node: str) -> None:
         with suppress(*_FAILURES):
-            statuses[node] = await _run(cluster, node, one.port, {"replSetGetStatus": 1}, timeout=1)
+            statuses[node] = await _run_command(cluster, node, one.port, {"replSetGetStatus": 1}, timeout=1)
 
     await asyncio.gather(*map(ask, filter(cluster.running, options.nodes)))
     return statuses
@@ -359,31 +366,31 @@ async def _statuses(cluster: Cluster, options: Options, one: ReplicaSet) -> dict
 
 async def _find_primary(cluster: Cluster, options: Options, one: ReplicaSet) -> str:
     """Return the node of the primary with the highest term. Raises Refused if there is none."""
-    statuses = await _statuses(cluster, options, one)
+    statuses = await _fetch_member_statuses(cluster, options, one)
     primaries = [node for node, status in statuses.items() if status["myState"] == _PRIMARY]
     if not primaries:
         raise Refused(f"{one.name} has no primary")
     return max(primaries, key=lambda node: statuses[node]["term"])
 
 
-async def _replicate(cluster: Cluster, options: Options, one: ReplicaSet, members: int) -> None:
+async def _await_replication(cluster: Cluster, options: Options, one: ReplicaSet, members: int) -> None:
     """Wait until `members` members of the replica set have the primary's whole oplog on disk.
 
     Raises one of `_FAILURES`.
     """
     concern = {"w": members, "j": mongodb_settings.is_journaled(options), "wtimeout": 1000}
     note = {"appendOplogNote": 1, "data": {"from": "splitbrain"}, "writeConcern": concern}
-    await _run(cluster, await _find_primary(cluster, options, one), one.port, note)
+    await _run_command(cluster, await _find_primary(cluster, options, one), one.port, note)
 
 
 async def _toggle_priority(cluster: Cluster, options: Options, one: ReplicaSet, node: str) -> None:
     """Switch the priority of the node's member between 1 and 2. A higher priority takes over as primary."""
     primary = await _find_primary(cluster, options, one)
-    config = (await _run(cluster, primary, one.port, {"replSetGetConfig": 1}))["config"]
+    config = (await _run_command(cluster, primary, one.port, {"replSetGetConfig": 1}))["config"]
     member = config["members"][options.nodes.index(node)]
     member["priority"] = 3 - member["priority"]
     config["version"] += 1
-    await _run(cluster, primary, one.port, {"replSetReconfig": config})
+    await _run_command(cluster, primary, one.port, {"replSetReconfig": config})
 
 
 KNOWN = (

@@ -51,12 +51,12 @@ class MongoKV:
         self._session = driver.start_session(causal_consistency=False)
 
     def read(self, key: str) -> Any:
-        with _no_effect():
+        with _errors_as_refused():
             found = self._reads.find_one({"_id": key}, max_time_ms=_READ_MILLISECONDS, session=self._session)
         return found and found["value"]
 
     def scan(self, prefix: str) -> dict[str, Any]:
-        with _no_effect():
+        with _errors_as_refused():
             found = self._scans.find({"_id": {"$regex": f"^{re.escape(prefix)}"}}, session=self._session)
             return {one["_id"]: one["value"] for one in found.batch_size(100_000)}
 
@@ -81,7 +81,7 @@ class MongoKV:
         change = {"$set": {"value": new}, "$inc": {"writes": 1}}
         update = {"q": {"_id": key, "value": old}, "u": change, "upsert": old is None}
         command = {"update": COLLECTION, "updates": [update], "writeConcern": self._write_concern.document}
-        with _unknown_effect():
+        with _errors_as_indeterminate():
             reply = self._writes.database.command(command, session=self._session)
         errors = [error for error in reply.get("writeErrors", ()) if error["code"] != _DUPLICATE_KEY]
         if errors or "writeConcernError" in reply:
@@ -105,8 +105,8 @@ class MongoKV:
                         continue
                 # The driver runs the whole transaction again after this label, so it must have aborted.
                 elif error.has_error_label("TransientTransactionError"):
-                    raise Refused(_describe(error)) from error
-                raise Indeterminate(_describe(error)) from error
+                    raise Refused(_describe_error(error)) from error
+                raise Indeterminate(_describe_error(error)) from error
 
     def rollback(self) -> None:
         if self._session.in_transaction:
@@ -116,7 +116,7 @@ class MongoKV:
         self._session.end_session()
 
     def _update(self, key: str, change: Document) -> None:
-        with _no_effect() if self._session.in_transaction else _unknown_effect():
+        with _errors_as_refused() if self._session.in_transaction else _errors_as_indeterminate():
             self._writes.update_one({"_id": key}, change, upsert=True, session=self._session)
 
 
@@ -129,14 +129,14 @@ class Administrator:
 
     def run(self, database: str, command: Mapping[str, Any]) -> Any:
         """Return the reply to a command. Both are in Extended JSON."""
-        with _unknown_effect():
+        with _errors_as_indeterminate():
             reply = self._driver[database].command(json_util.loads(json.dumps(command)))
         if "writeConcernError" in reply:
             raise Indeterminate(reply["writeConcernError"]["errmsg"])
         return json.loads(json_util.dumps(reply))
 
     def documents(self) -> list[Document]:
-        with _no_effect():
+        with _errors_as_refused():
             return list(self._driver[DATABASE][COLLECTION].find())
 
 
@@ -147,14 +147,14 @@ def _driver(uri: str) -> MongoClient[Document]:
     return MongoClient(uri, connectTimeoutMS=1000)
 
 
-def _describe(error: PyMongoError) -> str:
+def _describe_error(error: PyMongoError) -> str:
     """Return the error without the full reply or the topology, which differ every time."""
     text = re.split(r", (?:full error|Timeout):| \(configured timeouts", str(error))[0]
     return f"{type(error).__name__}: {text}"
 
 
 @contextmanager
-def _no_effect() -> Iterator[None]:
+def _errors_as_refused() -> Iterator[None]:
     """Raise Refused for any driver error in the block.
 
     Use it for a read, or for a statement in a transaction that is not committed after an error.
@@ -162,15 +162,15 @@ def _no_effect() -> Iterator[None]:
     try:
         yield
     except PyMongoError as error:
-        raise Refused(_describe(error)) from error
+        raise Refused(_describe_error(error)) from error
 
 
 @contextmanager
-def _unknown_effect() -> Iterator[None]:
+def _errors_as_indeterminate() -> Iterator[None]:
     """Raise Indeterminate for a driver error in a write, or Refused if no server was found to send it to."""
     try:
         yield
     except ServerSelectionTimeoutError as error:  # if a retry finds no server, the first error is raised
-        raise Refused(_describe(error)) from error
+        raise Refused(_describe_error(error)) from error
     except PyMongoError as error:
-        raise Indeterminate(_describe(error)) from error
+        raise Indeterminate(_describe_error(error)) from error

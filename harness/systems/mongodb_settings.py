@@ -19,7 +19,7 @@ from typing import Any
 
 from splitbrain.harness.systems import Options
 from splitbrain.harness.systems.search import SearchSpace, Setting
-from splitbrain.harness.systems.settings import configurations, find_fixed, find_invalid
+from splitbrain.harness.systems.settings import configurations, find_invalid, find_unchangeable_setting
 
 OWN = {
     "shards": ("0", "1", "2", "3", "4"),
@@ -112,7 +112,7 @@ def find_mistake(options: Options) -> str | None:
     if concern.isdigit() and int(concern) > len(options.nodes):
         return f"--setting=write_concern={concern}: there are only {len(options.nodes)} nodes"
     of_config = [name for name in options.upgraded().extra or {} if name.startswith(_CONFIG)]
-    return find_invalid(options, OWN) or find_fixed(options, [*OWN, *of_config])
+    return find_invalid(options, OWN) or find_unchangeable_setting(options, [*OWN, *of_config])
 
 
 def find_rejected(program: Sequence[str], options: Options) -> str | None:

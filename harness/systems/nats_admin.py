@@ -84,8 +84,8 @@ class Admin:
         return all(response["status"] == "ok" for response in responses)
 
     async def find_leader(self) -> str | None:
-        views = await self._survey()
-        stream = _select_stream(views)
+        views = await self._fetch_replicas()
+        stream = _find_stream_in_use(views)
         named = [view[stream].leader for view in views.values() if stream in view and view[stream].leader]
         return max(named, key=named.count) if named else None
 
@@ -95,12 +95,12 @@ class Admin:
         If the node is not meant to have a replica of a stream, the leader's figures are returned. So a
         comparison of the nodes finds only differences between real replicas.
         """
-        views = await self._survey()
+        views = await self._fetch_replicas()
         if node not in views:
             raise Refused(f"{node} does not report its streams")
         sizes: dict[str, tuple[str | None, int]] = {}
         for stream in sorted({stream for view in views.values() for stream in view}):
-            leading = _find_leading(views, stream)
+            leading = _find_leader_replica(views, stream)
             replica = views[node].get(stream) if node in leading.followers else leading
             if replica is None:
                 sizes[stream] = None, 0
@@ -112,12 +112,12 @@ class Admin:
         return sizes
 
     async def can_lose_a_server(self) -> bool:
-        views = await self._survey()
+        views = await self._fetch_replicas()
         streams = {stream for view in views.values() for stream in view}
-        are_redundant = all(_is_redundant(_find_leading(views, stream)) for stream in streams)
+        are_redundant = all(_is_redundant(_find_leader_replica(views, stream)) for stream in streams)
         return are_redundant and await self.are_healthy(self.options.nodes)
 
-    async def _survey(self) -> dict[str, dict[str, Replica]]:
+    async def _fetch_replicas(self) -> dict[str, dict[str, Replica]]:
         """Return the replicas of each server that responds, by node and stream."""
         views: dict[str, dict[str, Replica]] = {}
 
@@ -135,9 +135,9 @@ class Admin:
     async def operate(self, node: str, operation: str) -> None:
         """Do one of `OPERATIONS` through the node."""
         if operation in MOVES:
-            await (self._remove_peer(node) if operation == "peer-removal" else self._scale(node))
+            await (self._remove_peer(node) if operation == "peer-removal" else self._scale_and_restore(node))
             return
-        stream = _select_stream(await self._survey())
+        stream = _find_stream_in_use(await self._fetch_replicas())
         async with self._connect(node, is_admin=operation in ("meta-step-down", "reload")) as client:
             match operation:
                 case "stream-step-down":
@@ -156,14 +156,14 @@ class Admin:
         """Make the stream's leader step down until the node leads. Older servers take no preference."""
 
         async def step_down() -> bool:
-            views = await self._survey()
-            leading = _find_leading(views, _select_stream(views))
+            views = await self._fetch_replicas()
+            leading = _find_leader_replica(views, _find_stream_in_use(views))
             if node in leading.followers:
                 async with self._connect(node) as client:
                     await client.request(f"$JS.API.STREAM.LEADER.STEPDOWN.{leading.stream}")
             return node not in leading.followers
 
-        await _repeat(step_down, _HAND_OVER_SECONDS)
+        await _retry_until_true(step_down, _HAND_OVER_SECONDS)
         return await self.find_leader() == node
 
     async def _remove_peer(self, node: str) -> None:
@@ -180,7 +180,7 @@ class Admin:
             await client.request(f"$JS.API.STREAM.PEER.REMOVE.{leading.stream}", request)
         await self._await_peers(leading.stream, len(peers), without=peer)
 
-    async def _scale(self, node: str) -> None:
+    async def _scale_and_restore(self, node: str) -> None:
         """Change the stream's number of replicas, and then change it back.
 
         The number rises to five or to the number of nodes, whichever is less. If it is that high already, it
@@ -195,9 +195,9 @@ class Admin:
             await self._set_replicas(node, stream, count)
             await self._await_peers(stream, count)
         finally:
-            await self._restore(node, stream)
+            await self._restore_replica_count(node, stream)
 
-    async def _restore(self, node: str, stream: str) -> None:
+    async def _restore_replica_count(self, node: str, stream: str) -> None:
         count = replicas(self.options)
         await self._set_replicas(node, stream, count)
         await self._await_peers(stream, count)
@@ -208,11 +208,11 @@ class Admin:
 
         If an interrupted change has left too few replicas, their number is restored first.
         """
-        views = await self._survey()
-        leading = _find_leading(views, _select_stream(views))
+        views = await self._fetch_replicas()
+        leading = _find_leader_replica(views, _find_stream_in_use(views))
         if len(leading.followers) + 1 < replicas(self.options):
-            await self._restore(str(leading.leader), leading.stream)
-            leading = _find_leading(await self._survey(), leading.stream)
+            await self._restore_replica_count(str(leading.leader), leading.stream)
+            leading = _find_leader_replica(await self._fetch_replicas(), leading.stream)
         if not _is_redundant(leading) or not await self.are_healthy(leading.followers):
             raise Refused("the stream needs three or more replicas that are all current")
         return leading
@@ -221,18 +221,18 @@ class Admin:
         async with self._connect(node) as client:
             config = (await client.request(f"$JS.API.STREAM.INFO.{stream}"))["config"]
             if count < config["num_replicas"]:
-                leading = _find_leading(await self._survey(), stream)
+                leading = _find_leader_replica(await self._fetch_replicas(), stream)
                 if not _is_redundant(leading):
                     raise Refused("scaling down now could remove the current replicas")
             await client.request(f"$JS.API.STREAM.UPDATE.{stream}", {**config, "num_replicas": count})
 
     async def _await_peers(self, stream: str, count: int, without: str = "") -> None:
         async def has_moved() -> bool:
-            leading = _find_leading(await self._survey(), stream)
+            leading = _find_leader_replica(await self._fetch_replicas(), stream)
             peers = {leading.leader, *leading.followers}
             return len(peers) == count and without not in peers and all(leading.followers.values())
 
-        await _repeat(has_moved, _MOVE_SECONDS)
+        await _retry_until_true(has_moved, _MOVE_SECONDS)
 
     async def remove_server(self, node: str) -> None:
         """Remove the stopped node's server from the cluster, empty its disk, and give it a new name."""
@@ -252,7 +252,7 @@ class Admin:
         async def is_removed() -> bool:
             return True in await asyncio.gather(*map(is_removed_by, others), return_exceptions=True)
 
-        await _repeat(is_removed, _REMOVAL_SECONDS)
+        await _retry_until_true(is_removed, _REMOVAL_SECONDS)
         await self.cluster.wipe(node)
         generation = int(name.partition(_GENERATION)[2] or 0) + 1
         await self.cluster.write(node, _NAME_FILE, f"{node}{_GENERATION}{generation}".encode())
@@ -266,7 +266,7 @@ class Admin:
             await client.close()
 
 
-async def _repeat(attempt: Callable[[], Awaitable[bool]], seconds: float) -> None:
+async def _retry_until_true(attempt: Callable[[], Awaitable[bool]], seconds: float) -> None:
     """Repeat the attempt until it returns True. Raises TimeoutError."""
     async with asyncio.timeout(seconds):
         while True:
@@ -290,13 +290,13 @@ def _to_replica(detail: Mapping[str, Any], options: Options) -> Replica:
     return Replica(detail["name"], detail["state"], leader if leader in options.nodes else None, followers)
 
 
-def _select_stream(views: Mapping[str, Mapping[str, Replica]]) -> str:
+def _find_stream_in_use(views: Mapping[str, Mapping[str, Replica]]) -> str:
     """Return the name of the stream that the workload uses: the one with the highest sequence number."""
     every = [replica for view in views.values() for replica in view.values()]
     return max(every, key=lambda replica: replica.state["last_seq"]).stream if every else STREAM
 
 
-def _find_leading(views: Mapping[str, Mapping[str, Replica]], stream: str) -> Replica:
+def _find_leader_replica(views: Mapping[str, Mapping[str, Replica]], stream: str) -> Replica:
     """Return the leader's view of the stream. Raises Refused unless exactly one server claims to lead."""
     leading = [view[stream] for node, view in views.items() if stream in view and view[stream].leader == node]
     if len(leading) != 1:

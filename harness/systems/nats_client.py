@@ -115,7 +115,7 @@ class NatsClient:
     async def dequeue(self, queue: str) -> Any:
         try:
             with outcomes():
-                message = await self._next(queue)
+                message = await self._fetch_next_message(queue)
         except Indeterminate as error:  # nothing is taken before it is acknowledged
             raise Refused(str(error)) from error
         if message is None:
@@ -128,7 +128,7 @@ class NatsClient:
             raise Indeterminate(str(error), received=element) from error
         return element
 
-    async def _next(self, queue: str) -> Any:
+    async def _fetch_next_message(self, queue: str) -> Any:
         """Return the next message, or None if the server reports that there is none.
 
         The library's `fetch` raises the same error for an empty queue and for a timeout.
@@ -190,38 +190,38 @@ class NatsClient:
 
     async def read(self, key: str) -> Any:
         with outcomes():
-            return (await self._entry(key))[0]
+            return (await self._read_entry(key))[0]
 
     async def write(self, key: str, value: Any) -> None:
         with outcomes():
-            await (await self._keys()).put(key, json.dumps(value).encode())
+            await (await self._open_bucket()).put(key, json.dumps(value).encode())
 
     async def cas(self, key: str, old: Any, new: Any) -> bool:
         with outcomes():
-            value, revision = await self._entry(key)
+            value, revision = await self._read_entry(key)
             if value != old:
                 return False
-            await (await self._keys()).update(key, json.dumps(new).encode(), last=revision)
+            await (await self._open_bucket()).update(key, json.dumps(new).encode(), last=revision)
         return True
 
     async def delete(self, key: str) -> None:
         with outcomes():
-            await (await self._keys()).delete(key)
+            await (await self._open_bucket()).delete(key)
 
     async def close(self) -> None:
         await self._connection.close()
 
-    async def _keys(self) -> Any:
+    async def _open_bucket(self) -> Any:
         if self._bucket is None:
             self._bucket = await self._streams.key_value(BUCKET)
         return self._bucket
 
-    async def _entry(self, key: str) -> tuple[Any, int]:
+    async def _read_entry(self, key: str) -> tuple[Any, int]:
         """Return the value and the revision that wrote or deleted it, which is 0 for an unused key."""
         from nats.js.errors import NotFoundError
 
         try:
-            entry = await (await self._keys()).get(key)
+            entry = await (await self._open_bucket()).get(key)
         except NotFoundError as missing:  # the key, or the whole bucket
             deleted = getattr(missing, "entry", None)
             return None, deleted.revision if deleted else 0

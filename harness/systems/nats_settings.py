@@ -21,7 +21,7 @@ from typing import Any
 from splitbrain.harness.systems import Options
 from splitbrain.harness.systems.nats_client import ADMIN, CLIENT_PORT
 from splitbrain.harness.systems.search import SearchSpace, Setting
-from splitbrain.harness.systems.settings import configurations, find_fixed
+from splitbrain.harness.systems.settings import configurations, find_unchangeable_setting
 
 ROUTE_PORT = 6222
 MONITOR_PORT = 8222
@@ -110,7 +110,7 @@ def find_mistake(options: Options) -> str | None:
             if any(other.startswith(f"{name}.") for other in settings):
                 return f"{name} is set both as a whole and by its options: use one of the two"
     fields = [name for name in options.upgraded().extra or {} if name.startswith(_STREAM)]
-    return find_fixed(options, [*_OWN, *fields])
+    return find_unchangeable_setting(options, [*_OWN, *fields])
 
 
 def find_unsupported(options: Options) -> str | None:

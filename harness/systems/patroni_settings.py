@@ -19,7 +19,7 @@ from typing import Any
 
 from splitbrain.harness.systems import Options, postgres_search, postgres_settings
 from splitbrain.harness.systems.search import SearchSpace, Setting
-from splitbrain.harness.systems.settings import find_fixed, find_invalid
+from splitbrain.harness.systems.settings import find_invalid, find_unchangeable_setting
 
 TTL = 20
 """The default lifetime of the leader's key, in seconds. Since 3.2 Patroni raises any lower value to 20."""
@@ -76,11 +76,11 @@ SEARCH_SPACE = SearchSpace(
 
 def servers(options: Options) -> tuple[str, ...]:
     """Return the nodes that run Patroni and PostgreSQL."""
-    return options.nodes[:-1] if _choice(options, "etcd") == "dedicated" else options.nodes
+    return options.nodes[:-1] if _get_lowercase_setting(options, "etcd") == "dedicated" else options.nodes
 
 
 def etcd_members(options: Options) -> tuple[str, ...]:
-    return options.nodes[-1:] if _choice(options, "etcd") == "dedicated" else options.nodes
+    return options.nodes[-1:] if _get_lowercase_setting(options, "etcd") == "dedicated" else options.nodes
 
 
 def ttl(options: Options) -> int:
@@ -91,7 +91,11 @@ def ttl(options: Options) -> int:
 def is_synchronous(options: Options) -> bool:
     """Return whether a commit waits until a standby has it on disk."""
     commit = parameters(options, "primary").get("synchronous_commit", "on").lower()
-    return _choice(options, "synchronous_mode") != "false" and commit in ("on", "true", "remote_apply")
+    return _get_lowercase_setting(options, "synchronous_mode") != "false" and commit in (
+        "on",
+        "true",
+        "remote_apply",
+    )
 
 
 def parameters(options: Options, role: str = "") -> dict[str, str]:
@@ -132,7 +136,7 @@ def dynamic_configuration(options: Options) -> dict[str, Any]:
             for step in path:
                 inner = inner.setdefault(step, {})
             inner[key] = text if name.startswith(_PARAMETER) else _decode(text)
-    if _choice(options, "synchronous_mode") == "strict":
+    if _get_lowercase_setting(options, "synchronous_mode") == "strict":
         configuration |= {"synchronous_mode": True, "synchronous_mode_strict": True}
     return configuration
 
@@ -140,12 +144,12 @@ def dynamic_configuration(options: Options) -> dict[str, Any]:
 def find_mistake(options: Options, program: Sequence[str]) -> str | None:
     """Return an error message if a setting is wrong, or if the Patroni `program` would ignore it."""
     given = options.upgraded().extra or {}
-    if wrong := find_invalid(options, CHOICES) or find_fixed(options, given):
+    if wrong := find_invalid(options, CHOICES) or find_unchangeable_setting(options, given):
         return wrong
     if wrong := next(filter(None, map(_find_unknown, given)), None):
         return wrong
-    mode = _choice(options, "synchronous_mode")
-    if _choice(options, "synchronous_mode_strict") == "true" and mode == "false":
+    mode = _get_lowercase_setting(options, "synchronous_mode")
+    if _get_lowercase_setting(options, "synchronous_mode_strict") == "true" and mode == "false":
         return "synchronous_mode_strict has no effect without --setting=synchronous_mode=true"
     if not servers(options):
         return "--setting=etcd=dedicated needs at least two nodes"
@@ -170,7 +174,7 @@ def _find_unknown(name: str) -> str | None:
     return None
 
 
-def _choice(options: Options, name: str) -> str:
+def _get_lowercase_setting(options: Options, name: str) -> str:
     return (options.extra or {}).get(name, CHOICES[name][0]).lower()
 
 

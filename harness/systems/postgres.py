@@ -141,11 +141,11 @@ class Postgres(System):
         await cluster.write(node, "schema.sql", postgres_settings.schema(options).encode())
         segments = str(1024 // postgres_settings.segment_megabytes(options))
         flags = [f"--{flag}" for flag in postgres_settings.initdb_flags(options)]
-        command = ["sh", "-ec", _prefer_agent(options) + INSTALL, segments, *flags]
+        command = ["sh", "-ec", _build_path_assignment(options) + INSTALL, segments, *flags]
         (await cluster.run(node, command, timeout=60, user="postgres")).check()
 
     async def start(self, cluster: Cluster, options: Options, node: str) -> None:
-        script, primary = _prefer_agent(options) + START, cluster.address(options.nodes[0])
+        script, primary = _build_path_assignment(options) + START, cluster.address(options.nodes[0])
         await cluster.start(node, ["sh", "-c", script, primary, *_command(options)], {}, user="postgres")
 
     async def version(self, cluster: Cluster, options: Options) -> str:
@@ -164,7 +164,7 @@ class Postgres(System):
         if operation in STATEMENTS:
             await query(cluster, node, STATEMENTS[operation], _MAINTENANCE, _MAINTENANCE_SECONDS)
             return
-        command = ["sh", "-c", _prefer_agent(options) + _BACKUP, cluster.address(node)]
+        command = ["sh", "-c", _build_path_assignment(options) + _BACKUP, cluster.address(node)]
         done = await cluster.run(node, command, timeout=_MAINTENANCE_SECONDS)
         if done.returncode:
             raise Refused(done.stderr.decode(errors="replace").strip() or "pg_basebackup was killed")
@@ -180,7 +180,7 @@ class Postgres(System):
         return 15.0  # the server replays its log from the last checkpoint
 
 
-def _prefer_agent(options: Options) -> str:
+def _build_path_assignment(options: Options) -> str:
     """Return a shell line that puts the directory of the `--agent` program first in PATH, or "" without one.
 
     initdb and pg_basebackup then have the same version as the server.

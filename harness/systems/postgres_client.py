@@ -82,11 +82,11 @@ class PostgresClient:
         self._has_begun, self._transaction = True, None
 
     def commit(self) -> None:
-        self._think()
-        self._end("COMMIT")
+        self._sleep_think_time()
+        self._end_transaction("COMMIT")
 
     def rollback(self) -> None:
-        self._end("ROLLBACK")
+        self._end_transaction("ROLLBACK")
 
     def close(self) -> None:
         for connection in self._connections.values():
@@ -104,17 +104,17 @@ class PostgresClient:
         else:
             self._execute(self._primary, SET + updated, arguments)
 
-    def _think(self) -> None:
+    def _sleep_think_time(self) -> None:
         if self._think_ms and self._transaction is not None and random.random() < _THINK_CHANCE:
             time.sleep(random.uniform(0, self._think_ms) / 1000)
 
-    def _end(self, command: LiteralString) -> None:
+    def _end_transaction(self, command: LiteralString) -> None:
         connection, self._has_begun, self._transaction = self._transaction, False, None
         if connection is not None and _execute(connection, command).statusmessage != command:
             raise Refused("the transaction was rolled back")
 
     def _execute(self, server: str, statement: LiteralString, arguments: Any = ()) -> psycopg.Cursor[Any]:
-        self._think()
+        self._sleep_think_time()
         connection = self._transaction or self._connect(server)
         if self._has_begun and self._transaction is None:
             _execute(connection, "BEGIN")

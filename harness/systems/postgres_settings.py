@@ -19,7 +19,7 @@ import subprocess
 from collections.abc import Mapping, Sequence
 
 from splitbrain.harness.systems import Options
-from splitbrain.harness.systems.settings import configurations, find_fixed, find_invalid
+from splitbrain.harness.systems.settings import configurations, find_invalid, find_unchangeable_setting
 
 _ON, _OFF = ("on", "true", "yes", "1"), ("off", "false", "no", "0")
 _CHOICES = {
@@ -57,7 +57,9 @@ def find_mistake(options: Options) -> str | None:
         if not re.fullmatch("[0-9]{1,3}", setting(options, name)):
             return f"--setting={name}={setting(options, name)}: expected a whole number below 1000"
     is_mixed = any(setting(one, "synchronous_commit") == "mixed" for one in configurations(options))
-    return find_invalid(options, SETTINGS) or find_fixed(options, [*OWN, *["synchronous_commit"] * is_mixed])
+    return find_invalid(options, SETTINGS) or find_unchangeable_setting(
+        options, [*OWN, *["synchronous_commit"] * is_mixed]
+    )
 
 
 def parameters(options: Options) -> dict[str, str]:

@@ -75,7 +75,7 @@ class PySyncObj(System):
             stale = Promise("A node's state is a prefix of the committed log", RAFT, "consistent-prefix")
             promised["register"] = stale
             promised |= dict.fromkeys(("set", "counter"), replace(stale, staleness=CONVERGENCE_SECONDS))
-        is_durable = all(_conf(one)[name] for one in configurations(options) for name in _FILES)
+        is_durable = all(_build_syncobj_conf(one)[name] for one in configurations(options) for name in _FILES)
         unless = (UNSYNCED if is_durable else IN_MEMORY,)
         return {workload: replace(promise, unless=unless) for workload, promise in promised.items()}
 
@@ -91,7 +91,9 @@ class PySyncObj(System):
     async def start(self, cluster: Cluster, options: Options, node: str) -> None:
         addresses = [cluster.address(one) for one in sorted(options.nodes, key=lambda one: one != node)]
         python = options.agent or cluster.python(node)
-        await cluster.start(node, [*python, "node.py", "serve", json.dumps(_conf(options)), *addresses], {})
+        await cluster.start(
+            node, [*python, "node.py", "serve", json.dumps(_build_syncobj_conf(options)), *addresses], {}
+        )
 
     async def await_ready(self, cluster: Cluster, options: Options, timeout: float) -> None:
         async def not_ready(node: str) -> str:
@@ -147,7 +149,7 @@ class PySyncObj(System):
         return 5.0  # an election takes up to 1.4 s, and a new connection up to 5 s
 
     def recovery_bound(self, options: Options) -> float:
-        conf = _conf(options)
+        conf = _build_syncobj_conf(options)
         return 15.0 + float(conf.get("connectionTimeout", 3.5)) + float(conf.get("connectionRetryTime", 5.0))
 
 
@@ -226,7 +228,7 @@ async def _call_all(cluster: Cluster, options: Options, name: str, timeout: floa
     return [result for results in await asyncio.gather(*map(call, options.nodes)) for result in results]
 
 
-def _conf(options: Options) -> dict[str, Any]:
+def _build_syncobj_conf(options: Options) -> dict[str, Any]:
     """Return the arguments of `SyncObjConf`. A setting that is not JSON is a string."""
     conf: dict[str, Any] = dict(_DEFAULTS)
     for name, text in (options.extra or {}).items():
@@ -239,7 +241,7 @@ def _conf(options: Options) -> dict[str, Any]:
 
 def _find_mistake(options: Options) -> str | None:
     """Return an error message if the agent lacks the library, or if a setting is wrong."""
-    conf = _conf(options)
+    conf = _build_syncobj_conf(options)
     for name, value in _REQUIRED.items():
         if conf[name] != value:
             return f"--setting={name}: the node program needs it to be true"

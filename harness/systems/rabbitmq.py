@@ -151,14 +151,14 @@ class RabbitMQ(System):
         home, program = cluster.home(node), options.agent or [SERVER]
         listed = await cluster.run(node, ["sh", "-c", _LIST_APPLICATION, "sh", program[-1]])
         version = listed.stdout.decode().rpartition("/rabbit-")[2]
-        members = [_name(cluster, one) for one in options.nodes]
+        members = [_erlang_node_name(cluster, one) for one in options.nodes]
         await cluster.write(
             node, "rabbitmq.conf", rabbitmq_settings.render(options, members, version).encode()
         )
         await cluster.write(node, "enabled_plugins", b"[].")
         environment = {
             "HOME": home,
-            "RABBITMQ_NODENAME": _name(cluster, node),
+            "RABBITMQ_NODENAME": _erlang_node_name(cluster, node),
             "RABBITMQ_USE_LONGNAME": "true",
             "RABBITMQ_CONFIG_FILE": f"{home}/rabbitmq.conf",
             "RABBITMQ_ENABLED_PLUGINS_FILE": f"{home}/enabled_plugins",
@@ -183,12 +183,14 @@ class RabbitMQ(System):
         if unsupported := rabbitmq_settings.find_unsupported(options, version):
             raise SetupError(unsupported)
         if uses_khepri(options, version):
-            await _set_up(cluster, first, "rabbit_feature_flags:enable(khepri_db).", "Khepri is not enabled")
-        elif await _evaluate(cluster, first, "rabbit_khepri:is_enabled().") == "{ok, true}":
+            await _run_setup_expression(
+                cluster, first, "rabbit_feature_flags:enable(khepri_db).", "Khepri is not enabled"
+            )
+        elif await _evaluate_erlang(cluster, first, "rabbit_khepri:is_enabled().") == "{ok, true}":
             raise SetupError(f"RabbitMQ {version} uses Khepri: leave out --setting=partitions")
         kind = setting(options, "queue")
         if kind == "classic-mirrored":
-            await _set_up(cluster, first, MIRRORS, "the queues get no mirrors")
+            await _run_setup_expression(cluster, first, MIRRORS, "the queues get no mirrors")
         try:
             client = await self.kv(cluster, options, first)
             await client.declare(queue_arguments(options, kind))
@@ -205,13 +207,15 @@ class RabbitMQ(System):
     async def leader(self, cluster: Cluster, options: Options) -> str | None:
         """Return the node that most brokers name as the leader or master of the queue in use."""
         running = [node for node in options.nodes if cluster.running(node)]
-        responses = await asyncio.gather(*(_evaluate(cluster, node, LEADER) for node in running))
-        node_of = {f"{{ok, '{_name(cluster, node)}'}}": node for node in options.nodes}
+        responses = await asyncio.gather(*(_evaluate_erlang(cluster, node, LEADER) for node in running))
+        node_of = {f"{{ok, '{_erlang_node_name(cluster, node)}'}}": node for node in options.nodes}
         leaders = [node_of[one] for one in responses if one in node_of]
         return max(leaders, key=leaders.count) if leaders else None
 
     async def version(self, cluster: Cluster, options: Options) -> str:
-        response = await _evaluate(cluster, options.nodes[0], "rabbit_misc:version().", _OPERATION_SECONDS)
+        response = await _evaluate_erlang(
+            cluster, options.nodes[0], "rabbit_misc:version().", _OPERATION_SECONDS
+        )
         return response.removeprefix('{ok, "').removesuffix('"}')
 
     async def kv(self, cluster: Cluster, options: Options, node: str) -> Any:
@@ -225,7 +229,7 @@ class RabbitMQ(System):
 
     async def operate(self, cluster: Cluster, options: Options, node: str, operation: str) -> None:
         expression = f"{_WITH_QUEUES}{_OPERATIONS[operation]}, ok."
-        if (response := await _evaluate(cluster, node, expression, _OPERATION_SECONDS)) != "{ok, ok}":
+        if (response := await _evaluate_erlang(cluster, node, expression, _OPERATION_SECONDS)) != "{ok, ok}":
             raise Indeterminate(f"{operation}: {response[:200] or 'no response'}")
 
     def replicas(self, options: Options) -> Sequence[str]:
@@ -235,7 +239,7 @@ class RabbitMQ(System):
         """Return the number of messages in the node's replica of each quorum queue."""
         from splitbrain.harness.history import Versioned
 
-        response = await _evaluate(cluster, node, _COPY, _OPERATION_SECONDS)
+        response = await _evaluate_erlang(cluster, node, _COPY, _OPERATION_SECONDS)
         if not response.startswith("{ok, ["):
             raise Refused(response[:200] or "no response")
         counts = re.findall(r"%2F_(\w+)', (\d+)", response)
@@ -243,22 +247,32 @@ class RabbitMQ(System):
 
 
 async def _has_settled(cluster: Cluster, options: Options, node: str) -> bool:
-    return await _evaluate(cluster, node, SETTLED) == f"{{ok, {{{len(options.nodes)}, []}}}}"
+    return await _evaluate_erlang(cluster, node, SETTLED) == f"{{ok, {{{len(options.nodes)}, []}}}}"
 
 
-async def _set_up(cluster: Cluster, node: str, expression: str, failure: str) -> None:
-    if (response := await _evaluate(cluster, node, expression, 60)) != "{ok, ok}":
+async def _run_setup_expression(cluster: Cluster, node: str, expression: str, failure: str) -> None:
+    if (response := await _evaluate_erlang(cluster, node, expression, 60)) != "{ok, ok}":
         raise SetupError(f"{failure}: {response or 'no response'}")
 
 
-def _name(cluster: Cluster, node: str) -> str:
+def _erlang_node_name(cluster: Cluster, node: str) -> str:
     """Return the node's Erlang name."""
     return f"rabbit@{cluster.address(node)}"
 
 
-async def _evaluate(cluster: Cluster, node: str, expression: str, seconds: int = 1) -> str:
+async def _evaluate_erlang(cluster: Cluster, node: str, expression: str, seconds: int = 1) -> str:
     """Evaluate an Erlang expression on the node. Returns "{ok, ...}", an error, or "" after a timeout."""
     call = 'echo "$1" | timeout "$2" erl_call -c "$3" -name "$4" -h "$5" -e 2>&1'
     caller = f"c{next(_CALLS)}"  # a node rejects a second caller of one name
-    words = ["sh", "-c", call, "sh", expression, str(seconds), COOKIE, _name(cluster, node), caller]
+    words = [
+        "sh",
+        "-c",
+        call,
+        "sh",
+        expression,
+        str(seconds),
+        COOKIE,
+        _erlang_node_name(cluster, node),
+        caller,
+    ]
     return " ".join((await cluster.run(node, words, seconds + 10)).stdout.decode().split())

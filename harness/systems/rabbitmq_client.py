@@ -69,20 +69,20 @@ class _PublishingClient(RabbitClient):
         self._loop: asyncio.AbstractEventLoop | None = None
 
     async def publish(self, messages: Sequence[Any], wait: float) -> Sequence[Record]:
-        return await self._use_log().publish(messages, wait)
+        return await self._get_log_and_record_loop().publish(messages, wait)
 
     async def has_stream(self) -> bool:
-        return await self._use_log().exists()
+        return await self._get_log_and_record_loop().exists()
 
     async def read_stream(self, *, restart: bool) -> tuple[Sequence[Record], bool] | None:
-        return await self._use_log().read(restart=restart)
+        return await self._get_log_and_record_loop().read(restart=restart)
 
     def close(self) -> None:
         if self._loop is not None:
             self._loop.call_soon_threadsafe(self._log.close)
         super().close()
 
-    def _use_log(self) -> Log:
+    def _get_log_and_record_loop(self) -> Log:
         self._loop = asyncio.get_running_loop()
         return self._log
 

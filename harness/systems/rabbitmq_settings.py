@@ -20,7 +20,7 @@ from typing import Any
 
 from splitbrain.harness.systems import Options
 from splitbrain.harness.systems.search import SearchSpace, Setting
-from splitbrain.harness.systems.settings import find_fixed
+from splitbrain.harness.systems.settings import find_unchangeable_setting
 
 SETTINGS: Mapping[str, tuple[str, ...]] = {
     "queue": ("quorum", "classic-mirrored"),
@@ -111,7 +111,9 @@ def find_mistake(options: Options) -> str | None:
         return f"the adapter sets {reserved} itself: leave it out (--setting=partitions sets the handling)"
     if _given_arguments(options) and setting(options, "queue") != "quorum":
         return "arguments that begin with x- are for quorum queues: leave out --setting=queue"
-    return find_fixed(options, [*SETTINGS, *(name for name in names if name.startswith(_ARGUMENT))])
+    return find_unchangeable_setting(
+        options, [*SETTINGS, *(name for name in names if name.startswith(_ARGUMENT))]
+    )
 
 
 def find_unsupported(options: Options, version: str) -> str | None:

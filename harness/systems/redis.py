@@ -23,7 +23,7 @@ from splitbrain.harness.systems.redis_client import SCAN as SCAN
 from splitbrain.harness.systems.redis_client import WAIT_MS as WAIT_MS
 from splitbrain.harness.systems.redis_client import RedisKV as RedisKV
 from splitbrain.harness.systems.redis_search import SENTINEL_SEARCH_SPACE
-from splitbrain.harness.systems.settings import configurations, find_fixed, values
+from splitbrain.harness.systems.settings import configurations, find_unchangeable_setting, values
 from splitbrain.harness.worlds import Cluster
 
 if TYPE_CHECKING:  # clients import adapters on hosts that have only the standard library
@@ -224,7 +224,9 @@ def wrong_settings(options: Options, replicas: int) -> str | None:
             if rejection := redis_admin.find_rejection(tuple(program(one)), name, value):
                 return rejection
     upgraded = options.upgraded()
-    return find_fixed(options, (upgraded.extra or {}).keys() - _select_server_settings(upgraded))
+    return find_unchangeable_setting(
+        options, (upgraded.extra or {}).keys() - _select_server_settings(upgraded)
+    )
 
 
 def _select_server_settings(options: Options) -> dict[str, str]:

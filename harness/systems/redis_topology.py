@@ -154,14 +154,14 @@ class Migrations:
                 imported = View((await call_all(cluster, target, closing))[1]).myself
                 released = View((await call_all(cluster, source, closing))[1]).myself
             except (Refused, Indeterminate):
-                await _notify(cluster, [source, target], *setslot, "STABLE")
+                await _send_ignoring_errors(cluster, [source, target], *setslot, "STABLE")
                 raise
             if imported.epoch > released.epoch:
                 self._unchecked.remove(slot)
                 self._complete[slot] = shard
             masters = [find_node(cluster, one) for one in view.members if one.slots and one.is_healthy]
             others = [one for one in masters if one is not None and one not in (source, target)]
-            await _notify(cluster, others, *setslot, "NODE", taker.id)
+            await _send_ignoring_errors(cluster, others, *setslot, "NODE", taker.id)
 
     def confirm(self, views: Sequence[View]) -> None:
         """Mark each migration as confirmed whose new owner all nodes agree on. `views` must have every node's
@@ -201,7 +201,7 @@ class Migrations:
         return entries
 
 
-async def _notify(cluster: Cluster, nodes: Sequence[str], *command: object) -> None:
+async def _send_ignoring_errors(cluster: Cluster, nodes: Sequence[str], *command: object) -> None:
     """Send the command to the nodes, and ignore those that fail."""
 
     async def send(node: str) -> None:

@@ -34,7 +34,7 @@ def find_invalid(options: Options, allowed: Mapping[str, Sequence[str]]) -> str 
     return None
 
 
-def find_fixed(options: Options, names: Iterable[str]) -> str | None:
+def find_unchangeable_setting(options: Options, names: Iterable[str]) -> str | None:
     """Return an error message if `--upgrade-to` changes one of the settings in `names`.
 
     The caller lists the settings that a restart cannot change.

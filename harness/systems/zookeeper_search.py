@@ -8,7 +8,7 @@ from __future__ import annotations
 from splitbrain.harness.systems.search import SearchSpace, Setting
 
 
-def _optional(name: str, *values: str) -> Setting:
+def _build_optional_setting(name: str, *values: str) -> Setting:
     return Setting(name, values, optional=True)
 
 
@@ -22,15 +22,15 @@ SEARCH_SPACE = SearchSpace(
         Setting("autopurge.purgeInterval", ("1",)),
         Setting("syncLimit", ("3", "5")),
         Setting("globalOutstandingLimit", ("10",)),
-        _optional("commitLogCount", "5000"),
-        _optional("txnLogSizeLimitInKb", "16"),
-        _optional("flushDelay", "5", "50"),
-        _optional("maxBatchSize", "1", "10"),
-        _optional("commitProcessor.maxCommitBatchSize", "10"),
-        _optional("leader.maxConcurrentSnapSyncs", "1"),
-        _optional("learner.asyncSending", "true"),
-        _optional("learner.closeSocketAsync", "true"),
-        _optional("snapshot.compression.method", "gz"),
+        _build_optional_setting("commitLogCount", "5000"),
+        _build_optional_setting("txnLogSizeLimitInKb", "16"),
+        _build_optional_setting("flushDelay", "5", "50"),
+        _build_optional_setting("maxBatchSize", "1", "10"),
+        _build_optional_setting("commitProcessor.maxCommitBatchSize", "10"),
+        _build_optional_setting("leader.maxConcurrentSnapSyncs", "1"),
+        _build_optional_setting("learner.asyncSending", "true"),
+        _build_optional_setting("learner.closeSocketAsync", "true"),
+        _build_optional_setting("snapshot.compression.method", "gz"),
     ),
     nodes=(3, 5),  # only with five can two servers fall behind at once
     moments={"demotion": "Incremental reconfig"},

@@ -87,7 +87,7 @@ def refusal_reason(found: ModuleLocation, file: Path) -> str | None:
     if is_loaded or parts[0] == "splitbrain" or (parts[0] in _OWN_PACKAGES and is_alias):
         return None
     for source in found.files:
-        if _has_arrived_with(file, source, found):
+        if _may_have_come_with_file(file, source, found):
             return f"would import {source}, which may have arrived with the file"
     if not found.is_complete:
         return "names a module that does not exist"
@@ -116,7 +116,7 @@ def _find_specs(name: str) -> Iterator[ModuleSpec]:
 # --- Rule 1 -------------------------------------------------------------------------------------------------
 
 
-def _has_arrived_with(file: Path, source: Path, found: ModuleLocation) -> bool:
+def _may_have_come_with_file(file: Path, source: Path, found: ModuleLocation) -> bool:
     source = Path(os.path.abspath(source))
     depth = len(found.specs) if found.specs[-1].submodule_search_locations else len(found.specs) - 1
     root = Path(os.path.abspath(found.files[-1])).parents[min(depth, len(found.files[-1].parents) - 1)]
@@ -130,14 +130,14 @@ def _has_arrived_with(file: Path, source: Path, found: ModuleLocation) -> bool:
     if (source.parent / "test.json").exists() and (source.parent / "history.jsonl").exists():
         return True
     for directory in {Path(os.path.abspath(file)).parent, file.parent.resolve(), file.resolve().parent}:
-        if is_implicit and here in unpack_directories(directory):
+        if is_implicit and here in guess_unpack_directories(directory):
             return True
         if directory.is_relative_to(package) and (root == here or source.is_relative_to(directory)):
             return True
     return False
 
 
-def unpack_directories(directory: Path) -> list[Path]:
+def guess_unpack_directories(directory: Path) -> list[Path]:
     """Guess where an archive was unpacked, given the `directory` of one of its files.
 
     The result starts with `directory`. For a stored run or night, it also has the parent. If the directory is

@@ -8,7 +8,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from splitbrain.harness import registry
-from splitbrain.harness.trust.modules import unpack_directories
+from splitbrain.harness.trust.modules import guess_unpack_directories
 
 
 def search_directories(file: Path) -> list[Path]:
@@ -16,7 +16,7 @@ def search_directories(file: Path) -> list[Path]:
     first."""
     path = file.resolve()
     directory = path if path.is_dir() else path.parent
-    around = unpack_directories(directory)
+    around = guess_unpack_directories(directory)
     # A project keeps its modules next to its store and to a sweep's failures.
     is_in_project = len(around) > 2 or directory.name == "failures"
     return [*around, around[-1].parent] if is_in_project else around

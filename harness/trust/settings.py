@@ -38,14 +38,14 @@ def is_harmless(system: System, name: str, value: str) -> bool:
     if system.settings is None:
         is_plain = all(
             _NAME.fullmatch(key) and not _RISKY.search(key) and _QUANTITY.fullmatch(text)
-            for key, text in _flatten(name, value)
+            for key, text in _flatten_json_setting(name, value)
         )
     else:
         is_plain = name in system.settings and bool(_WORD.fullmatch(value) or _QUANTITY.fullmatch(value))
     return is_plain or any(system.knobs(Random(seed)).get(name) == value for seed in range(_SEEDS))
 
 
-def _flatten(name: str, value: str) -> Iterator[tuple[str, str]]:
+def _flatten_json_setting(name: str, value: str) -> Iterator[tuple[str, str]]:
     """Yield the (name, value) pairs to check: `a={"b": 1}` gives `("a.b", "1")`.
 
     The setting itself is yielded if its value is not a flat JSON object, is an empty one, or repeats a key.

@@ -86,7 +86,7 @@ class Hub:
         if self._processes[node].writer is None:
             raise Refused(f"{node} does not run")
         if not self._processes[node].ready:
-            why = self._describe_unmatched(node) or "does the program flush its output?"
+            why = self._describe_unmatched_reply(node) or "does the program flush its output?"
             raise Refused(f"{node} has not answered `init`: {why}")
 
     async def ask(self, client: str, node: str, body: Body) -> Body:
@@ -163,23 +163,23 @@ class Hub:
             self._send(client, node, {**body, "msg_id": msg_id})
             return await reply
         except asyncio.CancelledError:
-            self._count_unmatched(node)
+            self._count_unmatched_reply(node)
             raise
         finally:
             del self._requests[client, msg_id]
 
-    def _count_unmatched(self, node: str) -> None:
+    def _count_unmatched_reply(self, node: str) -> None:
         """Count a request that timed out because the node's reply lacked `in_reply_to`.
 
         After a few such timeouts, fail the setup with a message that says how to fix the program.
         """
-        if node not in self._answering and (mistake := self._describe_unmatched(node)):
+        if node not in self._answering and (mistake := self._describe_unmatched_reply(node)):
             self._processes[node].unmatched = ""
             self._unmatched[node] += 1
             if self._unmatched[node] == _UNMATCHED_MAX:
                 self.reject(mistake)
 
-    def _describe_unmatched(self, node: str) -> str:
+    def _describe_unmatched_reply(self, node: str) -> str:
         says = self._processes[node].unmatched
         return says and f"{node} replied `{says}` without `in_reply_to`: set it to the request's msg_id"
 

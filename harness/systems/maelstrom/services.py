@@ -41,7 +41,11 @@ class Services:
     """The three key-value stores and the timestamp oracle, which all nodes share."""
 
     def __init__(self) -> None:
-        self._stores = {"lin-kv": _Linearizable(), "seq-kv": _Sequential(), "lww-kv": _LastWriteWins()}
+        self._stores = {
+            "lin-kv": _LinearizableStore(),
+            "seq-kv": _SequentialStore(),
+            "lww-kv": _LastWriteWinsStore(),
+        }
         self._times = itertools.count(0)
 
     def answer(self, service: str, node: str, body: _Fields) -> _Fields:
@@ -58,7 +62,7 @@ class Services:
         return store.serve(node, _canonicalize(body.get("key")), body)
 
 
-def _apply(body: _Fields, value: Any) -> tuple[_Fields, Any]:
+def _evaluate_request(body: _Fields, value: Any) -> tuple[_Fields, Any]:
     """Evaluate a read, write or cas request on a key whose current value is `value`.
 
     Returns the reply and the key's new value. The new value is _MISSING if nothing is to be written.
@@ -85,7 +89,7 @@ def _build_error(code: Code, text: str) -> _Fields:
     return {"type": "error", "code": code, "text": text}
 
 
-class _Linearizable:
+class _LinearizableStore:
     """A linearizable store that keeps every past state. State n is the result of the first n writes."""
 
     def __init__(self) -> None:
@@ -98,19 +102,19 @@ class _Linearizable:
         return self._execute(key, body, self._writes)
 
     def _execute(self, key: str, body: _Fields, state: int) -> _Fields:
-        reply, written = _apply(body, self._find(key, state))
+        reply, written = _evaluate_request(body, self._find_value_in_state(key, state))
         if written is not _MISSING:
             self._writes += 1
             self._versions[key].append((self._writes, written))
         return reply
 
-    def _find(self, key: str, state: int) -> Any:
+    def _find_value_in_state(self, key: str, state: int) -> Any:
         versions = self._versions[key]
         place = bisect_right(versions, state, key=lambda one: one[0])
         return versions[place - 1][1] if place else _MISSING
 
 
-class _Sequential(_Linearizable):
+class _SequentialStore(_LinearizableStore):
     """A sequentially consistent store. A request may see an old state, but none older than its node saw last.
 
     A request that would change the state that it sees runs on the newest state instead. A failed cas and a
@@ -124,15 +128,15 @@ class _Sequential(_Linearizable):
     def serve(self, node: str, key: str, body: _Fields) -> _Fields:
         oldest = max(self._seen[node], self._writes - _STALE_STATES_MAX)
         self._seen[node] = self._random.randint(oldest, self._writes)
-        value = self._find(key, self._seen[node])
-        reply, written = _apply(body, value)
+        value = self._find_value_in_state(key, self._seen[node])
+        reply, written = _evaluate_request(body, value)
         if written is not _MISSING and (value is _MISSING or _canonicalize(written) != _canonicalize(value)):
             reply = self._execute(key, body, self._writes)
             self._seen[node] = self._writes
         return reply
 
 
-class _LastWriteWins(_Linearizable):
+class _LastWriteWinsStore(_LinearizableStore):
     """A store that serves half of all requests, even compare-and-sets, from a replica that lags."""
 
     _replica = 0

@@ -46,7 +46,7 @@ def test_a_member_without_a_log_starts_once_the_others_know_all_members(tmp_path
     async def work(cluster: Watched, environment: Environment) -> None:
         await cluster.kill("n5")  # who is not there is not waited for
         system = Booting()
-        await system._await_others(cluster, environment.options, "n1")
+        await system._await_peers_ready(cluster, environment.options, "n1")
         assert [system.known[node] for node in ("n2", "n3", "n4")] == [[5]] * 3
 
     on_cluster(tmp_path, work)
