@@ -171,6 +171,7 @@ MOVED_NAMES = {
     "harness.run.progress.Phases": "harness.run.progress.PhaseRecorder",
     "harness.simulation.scenario.failure_of": "harness.simulation.scenario.failure_signature",
     "harness.store.redaction.setting": "harness.store.redaction.redact_setting",
+    "harness.test.Followed": "harness.test.HasOnlineCheckers",
     "harness.systems.Transactional": "harness.systems.clients.Transactional",
     "harness.systems.Watching": "harness.systems.clients.Watching",
     "harness.systems.nats.ACK_SECONDS": "harness.systems.nats_client.ACK_SECONDS",

@@ -44,12 +44,12 @@ def nested(depth: int) -> str:
 
 
 OVERSIZED = {
-    "deep.json": (nested(100_000), "more than 64 deep"),
-    "medium.json": (nested(500), "more than 64 deep"),
-    "deep-json.hcl": (nested(100_000), "more than 64 deep"),
-    "medium-json.hcl": (nested(500), "more than 64 deep"),
-    "deep.hcl": ("a = " + "[" * 100_000, "more than 64 deep"),
-    "labels.hcl": ("watches " + "a " * 5000 + "{}", "more than 64 deep"),
+    "deep.json": (nested(100_000), "more than 64 levels deep"),
+    "medium.json": (nested(500), "more than 64 levels deep"),
+    "deep-json.hcl": (nested(100_000), "more than 64 levels deep"),
+    "medium-json.hcl": (nested(500), "more than 64 levels deep"),
+    "deep.hcl": ("a = " + "[" * 100_000, "more than 64 levels deep"),
+    "labels.hcl": ("watches " + "a " * 5000 + "{}", "more than 64 levels deep"),
     "number.json": ('{"retry_max": ' + "9" * 100_000 + "}", "out of range"),
     "wide.json": ('{"retry_max": ' + "9" * 30 + "}", "retry_max: the number does not fit"),
     "number.hcl": ("retry_max = " + "9" * 100_000, "does not fit into 64 bits"),

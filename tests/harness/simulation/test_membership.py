@@ -35,5 +35,5 @@ def test_a_clone_of_a_living_server_has_no_say(play: Play, monkeypatch: pytest.M
     acknowledged entries in the other one's name."""
     small = {"nodes": 3, "servers": 3, "rate": 20.0}
     assert play("register", "membership", 1, **small).failure is None
-    monkeypatch.setattr(Gossip, "_objections", lambda self, alive: {})
+    monkeypatch.setattr(Gossip, "_find_rejected_members", lambda self, alive: {})
     assert play("register", "membership", 1, **small).failure == "invalid: Acknowledged Entries Stay"

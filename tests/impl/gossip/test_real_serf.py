@@ -291,7 +291,7 @@ def test_real_agents_exchange_our_keys_and_we_theirs(tmp_path: Path) -> None:
             await serf.run("keys", "-install", NEW)
             await serf.run("keys", "-use", NEW)
             assert [b64encode(key).decode() for key in ours.keys.keyring.keys] == [NEW, OLD]
-            answers = await ours.ask(keys.REMOVE, keys.encode_request(bytes((1,)) * 16), 0)
+            answers = await ours.query(keys.REMOVE, keys.encode_request(bytes((1,)) * 16), 0)
             assert answers.asked == 2
             reports = {name: keys.decode_report(payload) for name, payload in answers.payloads.items()}
             assert reports == {"ours": keys.KeyReport(True), "serf": keys.KeyReport(True)}
