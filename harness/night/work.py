@@ -157,6 +157,8 @@ class EntryRunner:
             crowding=crowding,
         )
         done.seconds = round(time.monotonic() - began, 3)
+        if any(problem.kind == "interrupted" for problem in results.problems):
+            self._deadline = began  # the run has absorbed the Ctrl-C, and no rerun may follow
         if (why := _explain_early_end(results)) is not None:
             self._mark_interrupted(why)
         else:

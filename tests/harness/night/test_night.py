@@ -108,6 +108,19 @@ def test_a_rerun_that_passes_does_not_hide_the_failure_of_the_sweep(outcome, tmp
     assert "kept" not in (root / "summary.md").read_text().splitlines()[0]
 
 
+def test_a_failed_run_that_ctrl_c_ended_is_not_rerun(tmp_path, monkeypatch):
+    def fail_and_absorb_ctrl_c(*arguments, real=work.execute, **options):
+        directory, results = real(*arguments, **options)
+        problems = [store.ProblemRecord(kind="interrupted", message="stopped by Ctrl-C")]
+        return directory, msgspec.structs.replace(results, outcome="invalid", problems=problems)
+
+    monkeypatch.setattr(work, "execute", fail_and_absorb_ctrl_c)
+    (entry,) = read_plan(tmp_path / plan(tmp_path, QUICK), [], seed=0).entries
+    entry.state = "running"
+    work.EntryRunner(work.Job(entry=entry, store=str(tmp_path / "store"), seconds=600), lambda _: None).run()
+    assert (entry.state, entry.outcomes) == ("done", ["invalid"])
+
+
 def test_one_quiet_run_mends_nothing(tmp_path: Path) -> None:
     (entry,) = read_plan(tmp_path / plan(tmp_path, QUICK), [], seed=0).entries
     entry.state, entry.because = "running", record.NOT_VALID_BEFORE
