@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from . import wire
 from .encryption import Keyring
 from .errors import Malformed
-from .wire import Fields
+from .wire import FieldReader
 
 LIST, INSTALL, USE, REMOVE = ("_serf_list-keys", "_serf_install-key", "_serf_use-key", "_serf_remove-key")
 """The names of the queries."""
@@ -45,7 +45,7 @@ def decode_request(payload: bytes) -> bytes:
     """Return the key in a keyring query's payload. Raises Malformed."""
     if payload[:1] != _REQUEST:
         raise Malformed("the payload is not a key request")
-    return Fields("key request", wire.unpack(payload[1:])).octets("Key", wire.PACKET_BYTES_MAX)
+    return FieldReader("key request", wire.unpack(payload[1:])).octets("Key", wire.PACKET_BYTES_MAX)
 
 
 def encode_report(report: KeyReport) -> bytes:
@@ -62,7 +62,7 @@ def decode_report(payload: bytes) -> KeyReport:
     """Decode the response to a keyring query. Raises Malformed."""
     if payload[:1] != _RESPONSE:
         raise Malformed("the payload is not a key response")
-    fields = Fields("key response", wire.unpack(payload[1:]))
+    fields = FieldReader("key response", wire.unpack(payload[1:]))
     keys = fields.raw("Keys") or []
     if not isinstance(keys, list) or not all(isinstance(key, bytes) and key.isascii() for key in keys):
         raise fields.make_error("Keys", "is not an array of keys")

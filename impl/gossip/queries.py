@@ -19,7 +19,7 @@ from splitbrain.impl.formats.regexp import make_matcher
 from . import wire
 from .effects import Address, Query
 from .errors import Malformed
-from .wire import Fields
+from .wire import FieldReader
 
 KIND, RESPONSE, RELAY = b"\x04", b"\x05", b"\x09"
 """The type bytes of a query, a response and a relayed response."""
@@ -75,7 +75,7 @@ def encode(query: Query, timeout_ns: int) -> bytes:
 
 def decode(payload: bytes) -> Query:
     """Decode a query from the payload of a user message. Raises Malformed."""
-    fields = Fields("query", wire.unpack(payload[1:]))
+    fields = FieldReader("query", wire.unpack(payload[1:]))
     filters = fields.raw("Filters") or []
     if not isinstance(filters, list) or not all(isinstance(one, bytes) and one for one in filters):
         raise fields.make_error("Filters", "is not an array of filters")
@@ -106,7 +106,7 @@ def encode_response(response: Response) -> bytes:
 
 def decode_response(payload: bytes) -> Response:
     """Decode a response from the payload of a user message. Raises Malformed."""
-    fields = Fields("answer to a query", wire.unpack(payload[1:]))
+    fields = FieldReader("answer to a query", wire.unpack(payload[1:]))
     return Response(
         fields.integer("LTime", _LAMPORT_MAX),
         fields.integer("ID", 0xFFFF_FFFF),
@@ -127,10 +127,10 @@ def decode_relay(payload: bytes) -> tuple[Address, str, bytes]:
     unpacker = msgpack.Unpacker(raw=True, max_buffer_size=wire.PACKET_BYTES_MAX)
     try:
         unpacker.feed(payload[1:])
-        header = Fields("relay", unpacker.unpack())
+        header = FieldReader("relay", unpacker.unpack())
     except wire.MSGPACK_ERRORS as error:
         raise Malformed(f"relay: not msgpack: {str(error) or type(error).__name__}") from None
-    to = Fields("relay", header.raw("DestAddr"))
+    to = FieldReader("relay", header.raw("DestAddr"))
     address = wire.address_of(to.address("IP"), to.integer("Port", 0xFFFF))
     return address, header.text("DestName"), payload[1 + unpacker.tell() :]
 
@@ -141,7 +141,7 @@ def _passes_filter(encoded: bytes, name: str, tags: Mapping[str, str]) -> bool:
     if encoded[0] == _ONLY_NODES and isinstance(body, list):
         return name.encode() in body
     if encoded[0] == _ONLY_TAG and isinstance(body, dict):
-        fields = Fields("filter", body)
+        fields = FieldReader("filter", body)
         try:
             return make_matcher(fields.text("Expr"))(tags.get(fields.text("Tag"), ""))
         except ValueError as error:

@@ -18,7 +18,7 @@ from typing import Any
 
 from . import wire
 from .errors import Malformed, TooLarge
-from .wire import Fields
+from .wire import FieldReader
 
 _TAGS = 0xFF
 LAMPORT_MAX = 0xFFFF_FFFF_FFFF_FFFF
@@ -112,15 +112,15 @@ def decode(data: bytes) -> Message | None:
         raise Malformed("empty Serf message")
     match data[0]:
         case _MessageType.LEAVE:
-            fields = Fields("leave intent", wire.unpack(data[1:]))
+            fields = FieldReader("leave intent", wire.unpack(data[1:]))
             return LeaveIntent(
                 _read_lamport_time(fields, "LTime"), fields.name("Node"), fields.boolean("Prune")
             )
         case _MessageType.JOIN:
-            fields = Fields("join intent", wire.unpack(data[1:]))
+            fields = FieldReader("join intent", wire.unpack(data[1:]))
             return JoinIntent(_read_lamport_time(fields, "LTime"), fields.name("Node"))
         case _MessageType.USER_EVENT:
-            fields = Fields("user event", wire.unpack(data[1:]))
+            fields = FieldReader("user event", wire.unpack(data[1:]))
             return EventMessage(
                 _read_lamport_time(fields, "LTime"),
                 fields.text("Name"),
@@ -156,7 +156,7 @@ def decode_state(data: bytes) -> UserState:
     """Decode the user state of a push/pull. Raises `Malformed`."""
     if data[:1] != bytes((_MessageType.PUSH_PULL,)):
         raise Malformed("user state is not Serf's push/pull")
-    fields = Fields("Serf push/pull", wire.unpack(data[1:], _NODES_MAX))
+    fields = FieldReader("Serf push/pull", wire.unpack(data[1:], _NODES_MAX))
     times = fields.raw("StatusLTimes") or {}
     if not isinstance(times, dict) or not all(
         type(time) is int and 0 <= time <= LAMPORT_MAX for time in times.values()
@@ -200,19 +200,19 @@ def _decode_event_buffer(values: list[object]) -> tuple[EventBucket | None, ...]
 
 
 def _decode_events(value: object) -> EventBucket:
-    fields = Fields("events", value)
+    fields = FieldReader("events", value)
     events = []
     for item in _read_list(fields, "Events"):
-        event = Fields("event", item)
+        event = FieldReader("event", item)
         events.append((event.text("Name"), event.octets("Payload", wire.PACKET_BYTES_MAX)))
     return EventBucket(_read_lamport_time(fields, "LTime"), tuple(events))
 
 
-def _read_lamport_time(fields: Fields, field: str) -> int:
+def _read_lamport_time(fields: FieldReader, field: str) -> int:
     return fields.integer(field, LAMPORT_MAX)
 
 
-def _read_list(fields: Fields, field: str) -> list[object]:
+def _read_list(fields: FieldReader, field: str) -> list[object]:
     value = fields.raw(field)
     if value is None:
         return []
@@ -221,7 +221,7 @@ def _read_list(fields: Fields, field: str) -> list[object]:
     return value
 
 
-def _decode_names(fields: Fields, field: str, values: Iterable[Any]) -> list[str]:
+def _decode_names(fields: FieldReader, field: str, values: Iterable[Any]) -> list[str]:
     try:
         return [value.decode() for value in values]
     except (AttributeError, UnicodeDecodeError):

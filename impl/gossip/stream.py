@@ -15,7 +15,7 @@ import msgpack
 
 from . import wire
 from .errors import Malformed
-from .wire import Fields, Kind
+from .wire import FieldReader, Kind
 
 
 def encode_user(payload: bytes) -> bytes:
@@ -30,7 +30,7 @@ class StreamReader:
         self._kind: int | None = None
         self._unpacker = _make_unpacker()
         self._received = 0
-        self._header: Fields | None = None
+        self._header: FieldReader | None = None
         self._body = bytearray()
         """The bytes of a push/pull that were fed to the unpacker."""
         self._parsed_bytes = 0
@@ -102,11 +102,11 @@ class StreamReader:
             return None
         return wire.PushPull(header.boolean("Join"), tuple(self._nodes), user_state)
 
-    def _read_header(self, name: str) -> Fields | None:
+    def _read_header(self, name: str) -> FieldReader | None:
         if self._header is None:
             value = self._next_value()
             if value is not _MISSING:
-                self._header = Fields(name, value)
+                self._header = FieldReader(name, value)
                 self._parsed_bytes = self._unpacker.tell()
         return self._header
 

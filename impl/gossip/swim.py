@@ -35,8 +35,8 @@ from .broadcasts import TransmitQueue
 from .config import Config
 from .effects import Address, Effect, LogWarning
 from .suspicion import Suspicion
-from .table import Node, Table
-from .timers import Timer, Timers
+from .table import Node, NodeTable
+from .timers import Timer, TimerHeap
 from .wire import ALIVE, DEAD, LEFT, SUSPECT, Alive, Dead, NodeState, State, Suspect, Versions
 
 VERSIONS: Versions = (1, 5, 2, 2, 5, 5)
@@ -70,8 +70,8 @@ class Swim:
         self._random = random
         self._now = now_ns
         self._effects: list[Effect] = []
-        self._timers = Timers()
-        self._table = Table(random, config.gossip_to_the_dead_ns, config.tombstone_timeout_ns)
+        self._timers = TimerHeap()
+        self._table = NodeTable(random, config.gossip_to_the_dead_ns, config.tombstone_timeout_ns)
         self._broadcasts = TransmitQueue()
         self._suspicion_timers: dict[str, _SuspicionTimer] = {}
         self._health = 0
