@@ -49,9 +49,9 @@ EVIDENCE_MAX = 5
 class Counter:
     """Checker that every read of a counter lies within the bounds that the additions allow.
 
-    `initial` is the initial value of all counters, or a map from key to initial value. With `converges`, only
-    reads that begin at least that many seconds after the last addition are checked. With `stale_reads`, a
-    read may miss any addition.
+    `initial` is the initial value of all counters, or a map from key to initial value. With `converges`, a
+    read is checked only if it begins at least that many seconds after the last addition to any counter, not
+    just to its own. With `stale_reads`, a read may miss any addition.
     """
 
     initial: Any = None

@@ -179,8 +179,7 @@ def also_searching(directories: Sequence[Path]) -> Iterator[None]:
 
 
 def also_used() -> list[Path]:
-    """Return those directories passed to the current `also_searching` block from which a module was
-    imported."""
+    """Return the directories of the current `also_searching` block that supplied an imported module."""
     return [directory for directory in _also_searched if str(directory) in sys.path]
 
 

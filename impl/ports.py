@@ -6,9 +6,9 @@ Rules
 2. The cores (`impl/raft`, `impl/gossip`) do not use the ports: they take inputs and return effects.
 3. A write is durable only after `sync` or `replace` has returned.
 
-The shell runs on `impl.real_ports` (uvloop, sockets, files) or on any other implementation of these
-protocols, such as a simulator's. The network port uses asyncio's transports and protocols, so that
-third-party servers such as uvicorn run on any implementation of it.
+The agent's I/O layer (the shell) runs on `impl.real_ports` (uvloop, sockets, files) or on any other
+implementation of these protocols, such as a simulator's. The network port uses asyncio's transports and
+protocols, so that third-party servers such as uvicorn run on any implementation of it.
 """
 
 from __future__ import annotations

@@ -101,7 +101,7 @@ def _describe_skew(skew: Skew) -> dict[str, float]:
 
 
 def clock(nodes: int, timing: Timing, random: Random, able: frozenset[str]) -> Package:
-    """Return the package of clock faults."""
+    """Return the nemesis and schedule for clock faults."""
     kinds = [kind for kind, capability in KINDS.items() if capability in able]
     specifications: Sequence[Any] = [[target, kind] for kind in kinds for target in _TARGETS]
     if "clock rate" in able and not KINDS.keys() & set(timing.targets):

@@ -1,4 +1,4 @@
-"""Draws nemesis packages from a seed, and composes several into one."""
+"""Builds packages (a nemesis with its schedule) from a seed, and combines several into one."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ RUN_CAPABILITIES = {
 
 
 def draw(name: str, factory: Factory, nodes: int, timing: Timing, seed: int, able: frozenset[str]) -> Package:
-    """Build the package of the nemesis `name`, with a random schedule from `seed`. Raises UnknownTarget."""
+    """Build the nemesis `name`, with a random schedule from `seed`. Raises UnknownTarget."""
     return with_spare_faults(
         lambda own, random: factory(nodes, own, random, able), timing, f"{seed}/nemesis/{name}"
     )

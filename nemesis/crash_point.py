@@ -181,7 +181,7 @@ async def _draw_plan(environment: Environment, given: Any) -> dict[str, Any]:
 
 
 def crash_point(nodes: int, timing: Timing, random: Random, able: frozenset[str]) -> Package:
-    """Return the package of crash points, for every kind of record and every step."""
+    """Return the nemesis and schedule for crash points, for every kind of record and every step."""
     specifications = [
         [target, step, record]
         for record in RECORDS

@@ -90,7 +90,7 @@ class Disk:
 
 
 def broken_disk(nodes: int, timing: Timing, random: Random, able: frozenset[str]) -> Package:
-    """Return the package of disks that fill up, fail, become read-only or corrupt data.
+    """Return the nemesis and schedule for disks that fill up, fail, become read-only or corrupt data.
 
     An agent may stop serving, but must not serve wrong data. A full disk loses nothing, so it may hit all
     nodes.
@@ -114,7 +114,7 @@ def broken_disk(nodes: int, timing: Timing, random: Random, able: frozenset[str]
 
 
 def disk(nodes: int, timing: Timing, random: Random, able: frozenset[str]) -> Package:
-    """Return the package of slow disks."""
+    """Return the nemesis and schedule for slow disks."""
     return Package(
         name="disk",
         capabilities=frozenset({"slow disk"}),

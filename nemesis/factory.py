@@ -1,4 +1,4 @@
-"""The signature of a function that builds a nemesis package, and the error for one that cannot be built."""
+"""The signature of a function that builds a nemesis with its schedule, and the error for when it cannot."""
 
 from __future__ import annotations
 

@@ -55,12 +55,12 @@ def bridge(nodes: Sequence[str]) -> Grudge:
 
 
 def majorities_ring(nodes: Sequence[str], random: Random) -> Grudge:
-    """Return the links to cut so that each node still reaches a majority, but the majorities overlap.
+    """Return the links to cut so that each node reaches only its own majority of the nodes.
 
-    With 4 or 5 nodes, the nodes form a ring in random order, and each reaches its two neighbours. With any
-    other number, links are added at random, to the least connected node first, until each node reaches a
-    majority. With 3 to 5 nodes, no two reach the same majority. These are Jepsen's `majorities-ring-perfect`
-    and `-stochastic`.
+    Four or five nodes form a ring in random order, in which each reaches its two neighbours (Jepsen's
+    `majorities-ring-perfect`). Any other number of nodes start unconnected, and the least connected node
+    gains a link until each reaches a majority (Jepsen's `majorities-ring-stochastic`). Two nodes may reach
+    the same majority only if there are more than five.
     """
     count = len(nodes)
     if count < 3:

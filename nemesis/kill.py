@@ -41,7 +41,7 @@ async def restart_nodes(environment: Environment, nodes: Sequence[str] | None = 
 
 
 def kill(nodes: int, timing: Timing, random: Random, able: frozenset[str]) -> Package:
-    """Return the package of kills."""
+    """Return the nemesis and schedule for kills."""
     return Package(
         name="kill",
         capabilities=frozenset({"kill"}),

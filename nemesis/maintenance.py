@@ -102,7 +102,7 @@ async def _run_maintenance(
 
 
 def maintenance(nodes: int, timing: Timing, random: Random, able: frozenset[str]) -> Package:
-    """Return the package that runs the maintenance operations which the system's adapter offers."""
+    """Return the nemesis and schedule for the maintenance operations that the system's adapter offers."""
     works = sorted(one.removeprefix(OPERATION) for one in able if one.startswith(OPERATION))
     specifications = [[target, work] for work in works or ("none",) for target in ("leader", "one", "all")]
     return Package(

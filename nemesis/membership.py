@@ -188,7 +188,7 @@ def _as_injection_error(what: str) -> Iterator[None]:
 
 
 def membership(nodes: int, timing: Timing, random: Random, able: frozenset[str]) -> Package:
-    """Return the package of membership changes."""
+    """Return the nemesis and schedule for membership changes."""
     specifications = [["one", "replace"], ["leader", "replace"], ["all", "restart"], ["one", "hand-over"]]
     if "identity" in able:
         specifications += [["one", "rename"], ["one", "move"]]

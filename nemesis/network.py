@@ -171,7 +171,7 @@ async def _resolve_links(environment: Environment, specification: Any) -> tuple[
 
 
 def network(nodes: int, timing: Timing, random: Random, able: frozenset[str]) -> Package:
-    """Return the package of network faults.
+    """Return the nemesis and schedule for network faults.
 
     With `timing.short_reigns`, the only fault is a constant delay on all links. Without that delay, every
     leader would finish its work before it is hit. All links get the same delay, so that shrinking a failing

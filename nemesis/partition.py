@@ -137,7 +137,7 @@ async def _draw_grudge(
 
 
 def partition(nodes: int, timing: Timing, random: Random, able: frozenset[str]) -> Package:
-    """Return the package of all partitions that this number of nodes allows."""
+    """Return the nemesis and schedule for all partitions that this number of nodes allows."""
     nodes = max(nodes, 2)  # a single node has no links, which the caller reports
     possible = [
         target

@@ -54,7 +54,7 @@ class Pause:
 
 
 def pause(nodes: int, timing: Timing, random: Random, able: frozenset[str]) -> Package:
-    """Return the package of pauses."""
+    """Return the nemesis and schedule for pauses."""
     return Package(
         name="pause",
         capabilities=frozenset({"pause"}),

@@ -29,7 +29,7 @@ class Power:
 
 
 def power(nodes: int, timing: Timing, random: Random, able: frozenset[str]) -> Package:
-    """Return the package of power cuts."""
+    """Return the nemesis and schedule for power cuts."""
     return Package(
         name="power",
         capabilities=frozenset({"power"}),

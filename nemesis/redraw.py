@@ -83,9 +83,10 @@ def _has_started_nodes(completed: Op) -> bool:
 
 
 def with_spare_faults(make: Callable[[Timing, Random], Package], timing: Timing, stream: str) -> Package:
-    """Build a package with `make`, and add spare schedules for retrying a kind of fault that had no effect.
+    """Build a nemesis and its schedule with `make`, and add spare schedules.
 
-    `stream` is the seed of the random choices.
+    The run uses a spare schedule to retry a kind of fault that had no effect. `stream` is the seed of the
+    random choices.
     """
     package = make(timing, Random(stream))
     if timing.duration and isinstance(package.generator, list):

@@ -1,4 +1,4 @@
-"""Builds the package that a value of `--nemesis` names."""
+"""Builds the nemeses that a value of `--nemesis` names, and their schedule."""
 
 from __future__ import annotations
 
@@ -40,12 +40,13 @@ def package(
     moment: str = "",
     forbidden: Mapping[str, str] | None = None,
 ) -> Package:
-    """Return the package for a value of `--nemesis`: comma-separated names, `none`, `all` or `swarm`.
+    """Build the nemeses and their schedule for a value of `--nemesis`.
 
-    A name may have a target (`kill:leader`), or be a user's class (`module:Class`). If `from_record`, the
-    package only serves to check a stored run, and no user's class is imported. `forbidden` has the remedy for
-    each missing capability that the user could enable. Raises NemesisError for an unknown name, or a fault
-    that the world lacks.
+    `names` is `none`, `all`, `swarm`, or comma-separated names. A name may have a target (`kill:leader`), or
+    be a user's class (`module:Class`). Set `from_record` when checking a stored run: no user's class is
+    imported then. `forbidden` maps each disabled capability to advice on how to enable it.
+
+    Raises NemesisError for an unknown name, or a fault that the world does not support.
     """
     if nodes < 2:
         capabilities -= _LINK_CAPABILITIES

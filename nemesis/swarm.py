@@ -38,7 +38,8 @@ def swarm(
     forbidden: Mapping[str, str],
     moment: str = "",
 ) -> Package:
-    """Return a package with a random subset of the faults that the world supports, chosen by `seed`.
+    """Return the nemeses and schedule for a random subset of the faults that the world supports, chosen by
+    `seed`.
 
     `forbidden` has advice on how to enable missing capabilities, for the error message.
     """

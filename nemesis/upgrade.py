@@ -77,7 +77,8 @@ class Upgrade:
 
 
 def upgrade(nodes: int, timing: Timing, random: Random, able: frozenset[str]) -> Package:
-    """Return the package that upgrades all nodes, or only some, so that two versions run side by side."""
+    """Return the nemesis and schedule that upgrade all nodes, or only some, so that two versions run side by
+    side."""
     possible = targets.filter_possible_targets(nodes, "all", "minority", "one")
     return Package(
         name="upgrade",

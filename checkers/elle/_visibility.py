@@ -49,7 +49,8 @@ def empty_edges(room: int) -> CommitEdges:
 
 @njit(cache=True, nogil=True)
 def _append_edge(older: CommitEdges, source: int, target: int, read: int) -> CommitEdges:
-    """Append an edge, and return the columns, which are reallocated if they were full."""
+    """Append an edge to `older` and return it. If `older` is full, append to a larger copy and return
+    that."""
     at = older.used[0]
     if at == len(older.source):
         more = empty_edges(2 * at + 16)

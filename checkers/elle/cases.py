@@ -21,7 +21,7 @@ from splitbrain.harness.verdict import Evidence
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Case:
-    """One example of an anomaly. Cases are compared by identity, because their columns are arrays."""
+    """One example of an anomaly. Cases are compared by identity, because they hold numpy arrays."""
 
     columns: Transactions
     """The history's transactions, into which `transactions` indexes."""

@@ -35,8 +35,12 @@ KIND_NAMES = ("ww", "wr", "rw", "process", "realtime", "link")
 
 @dataclass(frozen=True, slots=True)
 class Graph:
-    """A graph as columns of edges. The nodes below `transactions` are transactions, and the rest are
-    auxiliary."""
+    """A directed graph in parallel arrays: edge i leads from `source[i]` to `target[i]` and has kind
+    `edge[i]`.
+
+    Nodes 0 to `transactions - 1` are transactions. Higher numbers are helper nodes, which only link
+    transactions to each other.
+    """
 
     transactions: int
     nodes: int

@@ -140,8 +140,9 @@ class VersionDescriber:
         """Explain a cycle of versions in which each must be older than the next. Return the text and the
         operations it cites.
 
-        `circle` has (version, label of the incoming edge) pairs. If a label is an operation,
-        `demand(older_version, operation)` is called to explain that edge.
+        `circle` has (version, cause) pairs. The cause is the operation that requires the previous version to
+        be older than this one, and `demand(previous_version, operation)` explains why. The cause is -1 if
+        real time, a version number or a compare-and-set requires that order.
         """
         steps: list[str] = []
         operations: list[int] = []

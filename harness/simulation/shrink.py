@@ -103,7 +103,10 @@ class Shrinker:
         return played if played.reason == self.played.reason else None
 
     def try_change(self, **fields: Any) -> bool:
-        """Try `best` with these fields replaced. Return whether that changed `best`."""
+        """Run a copy of the best scenario with these fields replaced.
+
+        If the copy fails for the same reason, make it the new `best` and return True.
+        """
         candidate = msgspec.structs.replace(self.best, **fields)
         return candidate != self.best and self.try_candidate(candidate)
 

@@ -102,7 +102,7 @@ def _get_body(response: Answer) -> bytes:
 
 
 def prefix_range(prefix: str) -> dict[str, Any]:
-    """Return the fields of a request that select all keys with the prefix."""
+    """Return the fields of a request that select all keys with the prefix, which must not be empty."""
     end = prefix[:-1] + chr(ord(prefix[-1]) + 1)
     return {"key": encode(prefix), "range_end": encode(end)}
 

@@ -113,6 +113,7 @@ class Nats(System):
 
     async def form(self, cluster: Cluster, options: Options) -> None:
         async def not_ready(node: str) -> str:
+            """Return why JetStream is not ready on the node, or "" if it is ready."""
             group = (await monitor(cluster, node, "/jsz")).get("meta_cluster", {})
             known = group.get("cluster_size") == len(options.nodes) and group.get("leader")
             return "" if known else "JetStream has no leader"

@@ -72,9 +72,11 @@ class PostgresClient:
         self._put(key, amount, "to_jsonb(kv.value::int + %(value)s::int)")
 
     def count(self, key: str) -> int:
+        """Return the value of the counter `key`, or 0 if it does not exist."""
         return self.read(key) or 0
 
     def generate(self, name: str) -> int:
+        """Return a new unique id from the sequence `ids`, which all names share."""
         ((number,),) = self._execute(self._primary, "SELECT nextval('ids')").fetchall()
         return int(number)
 

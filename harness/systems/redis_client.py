@@ -75,6 +75,7 @@ class RedisKV:
         return int(self._execute("GET", key) or 0)
 
     def generate(self, name: str) -> int:
+        """Return a new unique id, by incrementing the key `name`."""
         return int(self._execute_write("INCR", name))
 
     def enqueue(self, queue: str, element: Any) -> None:

@@ -178,11 +178,11 @@ class Migrations:
             del self._complete[slot]
 
     def describe(self, view: View, names: Mapping[str, str], node: str) -> dict[str, str]:
-        """Return the slot owners in the node's view as pseudo-keys, such as `{"slot 7": "owned by n2"}`.
+        """Return the slot owners that `node` sees, as entries such as `{"slot 7": "owned by n2"}`.
 
-        The replica check requires them to be equal on all nodes. A slot without an owner and a reverted
-        migration are wrong even if all nodes agree. Their keys therefore include the node's name, which makes
-        the nodes differ. `names` maps addresses to nodes.
+        The replica check fails if these entries differ between nodes. An unowned slot or a reverted migration
+        must fail it even if all nodes agree, so its entry has the node's name in the key. `names` maps
+        addresses to nodes.
         """
         members = view.list_owners()
         owners = [names.get(one.address, one.id) if one else "no node" for one in members]

@@ -388,7 +388,8 @@ class Enterable(Protocol):
     """A cluster on whose nodes the user can open a shell."""
 
     def enter(self, node: str) -> str:
-        """Return a command line that opens a shell on the node. Any program can replace its final `sh`."""
+        """Return a command line that opens a shell on the node. To run another program, replace the final
+        `sh`."""
         ...
 
 

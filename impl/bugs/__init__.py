@@ -1,4 +1,4 @@
-"""Known bugs that can be planted in proconsul, each by replacing a core, the state machine or the shell.
+"""Known bugs that can be planted in proconsul, each by replacing a core, the state machine or the I/O layer.
 
 Each bug is a small override, which shows exactly what is broken. The agent itself imports none of them
 (`tests/test_tidy.py`). A number at the start of a bug's docstring identifies it in `tests/support/mutants`.

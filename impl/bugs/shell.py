@@ -1,4 +1,4 @@
-"""Parts of an agent's shell with one known bug each."""
+"""Parts of an agent's I/O layer (its shell), with one known bug each."""
 
 from __future__ import annotations
 

@@ -348,6 +348,8 @@ class _ServiceOperation(msgspec.Struct, frozen=True):
 
 
 class _CheckOperation(msgspec.Struct, frozen=True):
+    """An operation on a health check, as it appears in a transaction's JSON."""
+
     verb: str = ""
     check: catalog.CheckBody = catalog.CheckBody()
 

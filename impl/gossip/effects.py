@@ -1,4 +1,4 @@
-"""The output of the gossip core: I/O requests and notifications for the shell.
+"""The output of the gossip core: I/O requests and notifications for its caller, the shell.
 
 The core queues effects in order until `Gossip.take()`. The shell must carry out `SendDatagram` and
 `OpenStream`. The other effects are notifications.

@@ -1,7 +1,8 @@
 """Serf queries: requests that are broadcast to all agents, which respond directly to the originator.
 
-An agent rebroadcasts each query once, and acks it on request. The shell provides the response. If the query
-has a relay factor, other members also relay the response, in case the direct one is lost.
+An agent rebroadcasts each query once, and acks it on request. The caller of the gossip core provides the
+response. If the query has a relay factor, other members also relay the response, in case the direct one is
+lost.
 
 Source: serf.go (`Query`, `handleQuery`, `handleQueryResponse`), query.go (`shouldProcessQuery`,
 `relayResponse`), messages.go.

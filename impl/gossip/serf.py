@@ -1,4 +1,5 @@
-"""Serf, on top of memberlist: graceful leaves, user events and queries. `Gossip` is the shell's interface.
+"""Serf, on top of memberlist: graceful leaves, user events and queries. `Gossip` is the interface for the
+caller, which does the I/O.
 
 Rules
 -----

@@ -1,8 +1,8 @@
 """The consensus module of one server: its inputs and its output.
 
 The inputs (`tick`, `receive`, `propose`, ...) change the state and queue messages. `take` returns everything
-that the shell must then do. A hundred proposals between two calls of `take` thus become one AppendEntries per
-follower and one sync, and a hundred reads share one round of heartbeats.
+that the caller (the shell, which does all I/O) must then do. A hundred proposals between two calls of `take`
+thus become one AppendEntries per follower and one sync, and a hundred reads share one round of heartbeats.
 
 `Raft` is one object whose methods are spread over base classes, one per subject. They all share the fields of
 `RaftState`, and each calls only methods of its own bases. A known bug (`impl.bugs.raft`) is a subclass that
@@ -107,8 +107,8 @@ class Raft(Elections, Heartbeats, Reconfiguration):
     def receive(self, message: Message, now_ns: int) -> None:
         """Handle a message from another server.
 
-        Raises MisdirectedMessage if it is addressed to another server, and OtherEra if it is from another
-        era.
+        Raises MisdirectedMessage if it is addressed to another server, and OtherEra if it is from another era
+        (the sender has been through different manual recoveries).
         """
         if message.target != self.id:
             raise MisdirectedMessage(f"{type(message).__name__} for {message.target} came to {self.id}")

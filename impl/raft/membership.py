@@ -96,8 +96,10 @@ class Recovery(msgspec.Struct, frozen=True):
     """An operator's list of the surviving servers, after a quorum was lost permanently.
 
     All survivors get the same list. Their logs are unchanged; the leader that they elect reconciles them.
-    Servers that are not listed stay in the old era, and their messages are refused: they may hold entries
-    that were committed without the survivors, and may form a quorum of their own.
+
+    The survivors move to a new range of terms, called an era, and refuse messages with terms outside it. This
+    shuts out the unlisted servers, which may hold entries that were committed without the survivors, and may
+    form a quorum of their own.
     """
 
     term: int

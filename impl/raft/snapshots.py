@@ -1,6 +1,6 @@
 """Log compaction and the transfer of snapshots (Raft section 7).
 
-Each server takes its own snapshots: the shell stores one and then calls `compact`. If a follower needs an
+Each server takes its own snapshots: the caller stores one and then calls `compact`. If a follower needs an
 entry that the leader has compacted, the leader sends its snapshot instead, one chunk at a time. The follower
 answers each chunk with the offset that it needs next, and the last one with an ordinary acknowledgement.
 """

@@ -130,4 +130,4 @@ def _discard(frame: bytes) -> None:
 
 
 def _do_nothing() -> None:
-    """Do nothing. This is the default for the other callbacks of `FramedConnection`."""
+    """Ignore the event. This is the default for the `lost` and `writable` callbacks of `FramedConnection`."""

@@ -268,7 +268,7 @@ class Router:
         return datacenters_by_distance(self.gossip, self._config.datacenter)
 
     def identity(self) -> Identity:
-        """Return this server's id, datacenter, cluster id, Raft peers and era."""
+        """Return this server's id, datacenter, cluster id, Raft peers and era (see `impl.raft.terms`)."""
         assert self._driver is not None
         name = get_cluster(self._driver.machine.store).id
         peers = tuple(server.id for server in self.core.configuration.servers)

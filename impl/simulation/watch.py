@@ -1,8 +1,8 @@
 """Invariant checks for complete agents of all datacenters that run in one simulator process.
 
 A simulator creates one `Watch` per cluster (see `impl.program` for the convention), reports every agent that
-starts or stops, and calls `observe` after every step. The watch checks cores and state machines, not shells:
-`raft.invariants`, `gossip.invariants`, and that equal logs produce equal states.
+starts or stops, and calls `observe` after every step. The watch checks cores and state machines, not the I/O
+layer: `raft.invariants`, `gossip.invariants`, and that equal logs produce equal states.
 """
 
 from __future__ import annotations

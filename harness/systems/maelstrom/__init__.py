@@ -63,6 +63,7 @@ class Maelstrom(System):
         return {name: replace(one, source=SOURCE, totally_available=total) for name, one in promises.items()}
 
     def missing(self, options: Options) -> str | None:
+        """Return why the `--agent` program cannot be run with these options, or None if it can."""
         if not options.agent:
             return "name the program to test: --agent=./node.py"
         try:

@@ -65,7 +65,10 @@ class Journal:
             self._left_out += 1
 
     def delivered(self, id_: str, moment: Moment) -> None:
-        """Record a delivery. For a duplicated message, only the first one counts."""
+        """Record a delivery. For a duplicated message, only the first one counts.
+
+        Once the journal is full and has left out a message, it records only deliveries of messages it holds.
+        """
         if not self._left_out or id_ in self._sent:
             self._delivered.setdefault(id_, moment)
 

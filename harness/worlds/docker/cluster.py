@@ -184,7 +184,8 @@ class Docker:
     async def open(
         self, nodes: Sequence[str], directory: Path, seed: int = 0
     ) -> DockerCluster | AdoptedCluster:
-        """Create a cluster of 1 to 126 nodes, from new containers or from the first of those to adopt."""
+        """Create a cluster of 1 to 126 nodes. Adopt existing containers if the user chose some, or start new
+        ones."""
         if not 1 <= len(nodes) <= NODES_MAX or len(set(nodes)) != len(nodes):
             raise SetupError(
                 f"a docker cluster has 1 to {NODES_MAX} nodes with different names, not {nodes!r}"

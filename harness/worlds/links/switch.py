@@ -134,6 +134,7 @@ class _PacketForwarder:
         self._numbers = itertools.count()
 
     def replace(self, carried: Configuration) -> None:
+        """Replace all routes and their shapes with those in `carried`, and open or close sockets to match."""
         before, self._models = self._models, {}
         for shape, routes in carried:
             for sender, address, receiver in routes:

@@ -28,7 +28,7 @@ _guarded: Counter[str] = Counter()
 
 
 def guard(prefix: str) -> None:
-    """Forbid this process to dial addresses that start with `prefix`."""
+    """Forbid this process's Python sockets to connect or send to addresses that start with `prefix`."""
     _install_hook()
     _guarded[prefix] += 1
 

@@ -199,9 +199,10 @@ class Disk:
         await asyncio.sleep(duration_ns / 1e9)
 
     def _drop_writes(self, file: _File, count: int) -> None:
-        """Simulate the data loss of a failed sync: zero random sectors of the first `count` unsynced changes.
+        """Simulate the data loss of a failed sync.
 
-        Readers see the original data for now. Only what reaches the disk is damaged.
+        Random sectors of the appends among the first `count` unsynced changes are overwritten with zeros.
+        Only the data that goes to the disk is damaged: reads still return the original, as from a page cache.
         """
         offset = 0 if file.durable is None else len(file.durable)
         for number, change in enumerate(file.changes[: max(0, count)]):

@@ -34,8 +34,8 @@ The class that `instrument` returns reports its state at every `take`. To report
     invariants.observe(core, effects)             its core handled an input and returned these effects
     invariants.check_all_members(core)            optional, at any time: check its whole member list
 
-Each call may raise PropertyViolated, which names the invariant, the observer and the member. A shell might
-catch that exception with its other errors, so the first one is also stored in `violation`.
+Each call may raise PropertyViolated, which names the invariant, the observer and the member. The core's
+caller might catch that exception with its other errors, so the first one is also stored in `violation`.
 
 Cost
 ----

@@ -51,11 +51,11 @@ In both cases, also report these if they are available:
     asked = invariants.committed_index            when a read is requested; and when it is confirmed:
     invariants.check_read(id, asked, index)
 
-Each call may raise PropertyViolated, which names the invariant, the servers and the index. A shell might
-catch that exception with its other errors, so the first one is also stored in `violation`. Given a `clock`
-that returns each server's local time, leases are checked after every election and at every observation of a
-stale leader. Watch a cluster from its start: a snapshot is trusted only while no entry is known to be
-committed.
+Each call may raise PropertyViolated, which names the invariant, the servers and the index. The core's caller
+might catch that exception with its other errors, so the first one is also stored in `violation`. Given a
+`clock` that returns each server's local time, leases are checked after every election and at every
+observation of a stale leader. Watch a cluster from its start: a snapshot is trusted only while no entry is
+known to be committed.
 
 Cost
 ----
