@@ -114,6 +114,11 @@ class CrashPoint:
         task.add_done_callback(on_restart_done)
 
     async def _stop(self, environment: Environment) -> Any:
+        """Clear all crash points and restart the dead nodes.
+
+        Return the fields for the history: the restarted nodes (`nodes`), and those that reached a crash point
+        (`fell`). Raises InjectionError if an earlier restart failed.
+        """
         for task, starting in list(self._restarts.items()):
             if starting:  # a cancelled start would obstruct the next one
                 await asyncio.wait([task])

@@ -156,6 +156,7 @@ class Membership:
         self._stopped.remove(node)
 
     async def _replace(self, environment: Environment, node: str) -> None:
+        """Remove the stopped node from the cluster, wipe its data, and start it as a new member."""
         system: Any = environment.system
         with _as_injection_error(f"{node} cannot be replaced"):
             await system.forget(environment.cluster, environment.options, node)

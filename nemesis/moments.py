@@ -266,6 +266,7 @@ async def _repeat_election(environment: Environment, recorded: Mapping[str, Any]
 
 
 async def _depose(environment: Environment, leader: str, heir: str | None) -> None:
+    """Cause an election: hand the leadership to `heir` if possible, or else kill and restart `leader`."""
     system, cluster = environment.system, environment.cluster
     if isinstance(system, Reconfigurable) and heir is not None:
         try:

@@ -78,6 +78,7 @@ class RetryAfterRestart(Wrapper, frozen=True):
 
 
 def _has_started_nodes(completed: Op) -> bool:
+    """Return whether this completed nemesis operation started or restarted any node."""
     starts = not is_start(completed.f) and kind_of(kind_name(completed.f)).stop_starts != "none"
     return bool(completed.value.get("restarted") or (starts and completed.value.get("nodes")))
 

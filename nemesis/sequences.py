@@ -74,11 +74,13 @@ class _SequenceSteps:
         self._quiet = interval - self._duration
 
     def draw_rolling(self) -> Iterator[_Step]:
+        """Yield steps that hit each node in turn, in a random order that repeats."""
         for position in cycle(self._random.sample(self._positions, len(self._positions))):
             yield position, self._draw_length()
             yield None, self._draw_gap()
 
     def draw_relapses(self) -> Iterator[_Step]:
+        """Yield pairs of faults. The first hits one node, and the second follows soon after it is healed."""
         everyone = "one-way" if self._kind == "partition" else "all"
         while True:
             position = self._random.choice(self._positions)
@@ -91,6 +93,7 @@ class _SequenceSteps:
             yield None, self._quiet
 
     def draw_leaders(self) -> Iterator[_Step]:
+        """Yield steps that hit one leader after another."""
         for number in count():
             yield LEADER, self._draw_length()
             if self._kind == "pause" and number % 2 == 0:

@@ -100,6 +100,8 @@ def choose_datacenter_nodes(environment: Environment) -> Sequence[str]:
 
 
 async def _await_leader(environment: Environment) -> tuple[str, dict[str, Any]]:
+    """Wait for a leader and return it. If none is known in time, return a random server and a note for the
+    history."""
     cluster = environment.cluster
     # An adapter without `leader` never names one, so waiting would only shorten the fault.
     named = getattr(type(environment.system), "leader", None) is not System.leader

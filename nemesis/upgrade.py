@@ -56,6 +56,10 @@ class Upgrade:
     async def _restart_in_turn(
         self, environment: Environment, nodes: Sequence[str], options: Options
     ) -> None:
+        """Restart the nodes one at a time with `options`, and wait for the cluster to be ready after each.
+
+        Once a wait has failed, restart the remaining nodes without waiting.
+        """
         cluster, system = environment.cluster, environment.system
         timeout = min(_READY_TIMEOUT_SECONDS, system.recovery_bound(environment.options))
         for node in nodes:

@@ -44,6 +44,7 @@ class DirectDecisions:
     decided: dict[str, Decision] = field(default_factory=dict)
 
     def of(self, model: str) -> Decision:
+        """Return the result of checking the consistency model. Each model is checked only once."""
         if model not in self.decided:
             self.decided[model] = self._decide(model)
         return self.decided[model]
@@ -102,6 +103,8 @@ class DirectDecisions:
         return HOLDS
 
     def _decide_by_related_models(self, model: str) -> Decision:
+        """Decide a model that has no check of its own. It fails if a weaker model fails, and holds if a
+        stronger one holds."""
         for weaker in rules.weaker_decidable_models(model):
             if (decision := self.of(weaker)).anomalies:
                 return decision
