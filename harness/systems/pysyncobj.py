@@ -1,13 +1,15 @@
 """PySyncObj, a Raft library for Python. Each node runs the key-value server in `pysyncobj_node`.
 
-`--agent` is a Python interpreter that has the library. Settings are arguments of `SyncObjConf`, with JSON
-values. Reads go through the log, unless `--reads=stale` serves them from the node's own state.
+`--agent` is a Python interpreter that has the library. It does not inherit PYTHONPATH. Settings are arguments
+of `SyncObjConf`, with JSON values. Reads go through the log, unless `--reads=stale` serves them from the
+node's own state.
 """
 
 from __future__ import annotations
 
 import asyncio
 import json
+import os
 import subprocess
 import sys
 from collections import Counter
@@ -91,9 +93,8 @@ class PySyncObj(System):
     async def start(self, cluster: Cluster, options: Options, node: str) -> None:
         addresses = [cluster.address(one) for one in sorted(options.nodes, key=lambda one: one != node)]
         python = options.agent or cluster.python(node)
-        await cluster.start(
-            node, [*python, "node.py", "serve", json.dumps(_build_syncobj_conf(options)), *addresses], {}
-        )
+        command = [*python, "node.py", "serve", json.dumps(_build_syncobj_conf(options)), *addresses]
+        await cluster.start(node, command, _build_environment(options))
 
     async def await_ready(self, cluster: Cluster, options: Options, timeout: float) -> None:
         async def not_ready(node: str) -> str:
@@ -239,6 +240,12 @@ def _build_syncobj_conf(options: Options) -> dict[str, Any]:
     return conf
 
 
+def _build_environment(options: Options) -> dict[str, str]:
+    """Return the variables to add to the node program's environment."""
+    # In a hunt, PYTHONPATH lists the harness's packages, which would hide the agent's version of the library.
+    return {"PYTHONPATH": ""} if options.agent else {}
+
+
 def _find_mistake(options: Options) -> str | None:
     """Return an error message if the agent lacks the library, or if a setting is wrong."""
     conf = _build_syncobj_conf(options)
@@ -251,8 +258,11 @@ def _find_mistake(options: Options) -> str | None:
     python = options.agent or [sys.executable]
     # Standard input, because Python would find this adapter as `pysyncobj` next to the program's file.
     command = [*python, "-", "check", json.dumps(conf)]
+    env = os.environ | _build_environment(options)
     try:
-        done = subprocess.run(command, input=PROGRAM.read_text(), capture_output=True, text=True, check=False)
+        done = subprocess.run(
+            command, input=PROGRAM.read_text(), env=env, capture_output=True, text=True, check=False
+        )
     except OSError as error:
         return f"--agent must be a Python interpreter: {error}"
     if "No module named 'pysyncobj'" in done.stderr:

@@ -1,9 +1,13 @@
 """PySyncObj's adapter, with the real library."""
 
+import asyncio
+import os
+import subprocess
 import sys
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -32,6 +36,19 @@ def test_a_wrong_setting_is_named(settings, message):
 def test_an_interpreter_without_the_library_is_named():
     options = replace(options_of(3), agent=[sys.executable, "-S"])
     assert "-m pip install pysyncobj" in SYSTEM.missing(options)
+
+
+def test_an_agent_imports_its_own_library_and_not_the_one_on_the_harness_path(tmp_path, monkeypatch):
+    (tmp_path / "pysyncobj.py").write_text("raise SystemExit('the harness has this copy')")
+    monkeypatch.setenv("PYTHONPATH", str(tmp_path))
+    assert SYSTEM.missing(options_of(1)) == "the harness has this copy"
+
+    options = replace(options_of(1), agent=[sys.executable])
+    assert SYSTEM.missing(options) is None
+    cluster = AsyncMock(address=str)
+    asyncio.run(SYSTEM.start(cluster, options, "n1"))
+    _, argv, env = cluster.start.call_args.args
+    subprocess.run([argv[0], "-c", "import pysyncobj"], env=os.environ | env, check=True)
 
 
 def test_the_search_space_is_accepted():
