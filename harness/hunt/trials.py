@@ -19,11 +19,12 @@ from random import Random
 from typing import Literal
 
 from splitbrain.harness import assembly
+from splitbrain.harness.faults.kinds import KINDS
 from splitbrain.harness.hunt.experience import Experience
 from splitbrain.harness.hunt.faults import Faults, draw_faults
 from splitbrain.harness.hunt.space import Space
 from splitbrain.harness.night import plan
-from splitbrain.harness.options import Options, parsed, value
+from splitbrain.harness.options import Options, parsed, resolve, value
 from splitbrain.harness.store.night import EntryRecord, NightRecord
 from splitbrain.harness.test import Workload
 
@@ -85,10 +86,23 @@ def draw(
         words += [f"--nodes={nodes}"] if nodes else []
         words += _draw_times(space, given, assembly.find_workload(name), faults, is_high, random)
         # The user's options come last, so they override the drawn ones.
-        entry = plan.entry_of(parsed([*words, *space.fixed]), name, seed)
-        if entry.state == "planned":
+        options = parsed([*words, *space.fixed])
+        entry = plan.entry_of(options, name, seed)
+        if entry.state == "planned" and (value(given, "nemesis") or not _is_futile(options, entry)):
             return entry
     raise plan.PlanError(entry.reason)
+
+
+def _is_futile(options: Options, entry: EntryRecord) -> bool:
+    """Return whether the trial cuts the power of a system that then promises neither safety nor recovery."""
+    kinds = (KINDS.get(name.partition(":")[0]) for name in entry.nemesis.split(","))
+    if not any(kind is not None and kind.loses_unsynced for kind in kinds):
+        return False
+    promise = assembly.test_of(resolve.record(options, entry.workload, entry.nemesis)).promise
+    return promise is not None and any(
+        one.after == "power cut" and one.count == 1 and not one.nodes and not one.recovers
+        for one in promise.unless
+    )
 
 
 def _draw_workload(space: Space, experience: Experience, random: Random) -> str:

@@ -13,7 +13,9 @@ from splitbrain.harness.hunt.trials import draw
 from splitbrain.harness.night.plan import PlanError, entry_of, parse_entry_options
 from splitbrain.harness.options import parsed, resolve, validate, value
 from splitbrain.harness.store.night import RunRecord, TrialRecord
+from splitbrain.harness.systems import Exemption, Promise
 from splitbrain.harness.systems.memory import Memory
+from splitbrain.harness.systems.proconsul import Proconsul
 from splitbrain.harness.systems.search import SearchSpace, Setting
 from splitbrain.nemesis import unsurvivable_faults
 
@@ -143,6 +145,20 @@ def test_a_workload_that_keeps_failing_in_a_known_way_is_drawn_less():
         trial = draw(space, seed, "some", Experience(entries))
         entries.append(judged(trial, *["Lost"] * (trial.workload == "set")))
     assert 0 < sum(entry.workload == "set" for entry in entries) < 20
+
+
+def test_power_cuts_are_drawn_only_with_settings_that_promise_to_survive_them(declare, monkeypatch):
+    def promises(self, options):
+        unless = () if (options.extra or {}).get("sync") else (Exemption("power cut", recovers=False),)
+        return {"register": Promise("Linearizable", unless=unless)}
+
+    space = SearchSpace(settings=[Setting("sync", ["always"])])
+    store = type("Store", (Proconsul,), {"promises": promises, "settings": ("sync",), "search_space": space})
+    declare()
+    monkeypatch.setattr(sys.modules["own_store"], "Store", store)
+    space = explore([*SIMULATED, "--system=own_store:Store"])
+    cuts = [trial for seed in range(60) if "power" in (trial := draw(space, seed)).nemesis]
+    assert cuts and all("--setting=sync=always" in trial.options for trial in cuts)
 
 
 def test_a_short_hunt_leaves_no_workload_out():
