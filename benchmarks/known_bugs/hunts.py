@@ -89,12 +89,19 @@ class Hunt:
         """Yield the failures of the rows in `waiting`, and remove those rows."""
         for seconds, directory, options in sorted(self._list_failed_runs()):
             if directory not in self._results:
+                self._check_version(Path(directory))
                 self._results[directory] = store.read_results(Path(directory))
             for row, result in list(waiting.items()):
                 evidence = row.find_symptom(self._results[directory]) if row.has_trigger(options) else None
                 if evidence is not None and all(one.options != options for one in result.rejected):
                     del waiting[row]
                     yield row, Failure(seconds=seconds, options=options, evidence=evidence, run=directory)
+
+    def _check_version(self, run: Path) -> None:
+        """Raise HuntError if the system in a run reported another version than the release's."""
+        version = store.read_test(run).versions.get(self._release.system, "")
+        if version and self._release.version not in version:
+            raise HuntError(f"{run} tested version {version}, not {self._release}")
 
     def _list_failed_runs(self) -> Iterator[tuple[float, str, list[str]]]:
         """Yield the time of the verdict, the directory and the options of each failed trial or rerun."""

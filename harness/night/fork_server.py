@@ -26,7 +26,7 @@ from typing import IO, NoReturn
 
 import msgspec
 
-from splitbrain import ROOT
+from splitbrain.harness.night.import_path import build_worker_environment
 
 _DESCRIPTORS = 4
 _MESSAGE_BYTES_MAX = 4096
@@ -53,7 +53,7 @@ class ForkServer:
                 stdin=theirs.fileno(),
                 stdout=subprocess.DEVNULL,
                 stderr=subprocess.DEVNULL,
-                env=os.environ | {"PYTHONPATH": os.pathsep.join([str(ROOT), *filter(None, sys.path)])},
+                env=build_worker_environment(),
                 process_group=0,  # the scheduler passes Ctrl-C on
             )
 

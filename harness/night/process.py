@@ -11,8 +11,8 @@ from typing import IO, Protocol
 
 import msgspec
 
-from splitbrain import ROOT
 from splitbrain.harness.night.fork_server import ForkServer
+from splitbrain.harness.night.import_path import build_worker_environment
 from splitbrain.harness.night.work import Job
 from splitbrain.harness.options import SIMULATED_WORLD
 from splitbrain.harness.store.night import EntryRecord
@@ -136,7 +136,7 @@ def _start_interpreter(stderr: IO[bytes]) -> subprocess.Popen[bytes]:
         stdin=subprocess.PIPE,
         stdout=subprocess.PIPE,
         stderr=stderr,
-        env=os.environ | {"PYTHONPATH": os.pathsep.join([str(ROOT), *filter(None, sys.path)])},
+        env=build_worker_environment(),
         # The scheduler passes Ctrl-C on. A new session would do too, but priorities count only within one.
         process_group=0,
     )

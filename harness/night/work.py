@@ -36,7 +36,7 @@ import msgspec
 
 from splitbrain.harness import assembly, store
 from splitbrain.harness.execution import MissingDependency, execute
-from splitbrain.harness.night import plan, trial
+from splitbrain.harness.night import import_path, plan, trial
 from splitbrain.harness.options import SIMULATED_WORLD, rerun, resolve
 from splitbrain.harness.run.crowding import CpuLoadMonitor
 from splitbrain.harness.run.recorder import Unwritable
@@ -279,6 +279,7 @@ def _explain_early_end(results: Results) -> str | None:
 
 def main() -> None:
     """Do the job that arrives on standard input."""
+    import_path.restore_user_path()
     told = os.fdopen(os.dup(1), "wb")
     os.dup2(2, 1)
     # Unbuffered, because Python cannot exit while a daemon thread holds the lock of a buffer.

@@ -242,7 +242,7 @@ def _build_syncobj_conf(options: Options) -> dict[str, Any]:
 
 def _build_environment(options: Options) -> dict[str, str]:
     """Return the variables to add to the node program's environment."""
-    # In a hunt, PYTHONPATH lists the harness's packages, which would hide the agent's version of the library.
+    # A copy of the library on the harness's PYTHONPATH would hide the agent's version.
     return {"PYTHONPATH": ""} if options.agent else {}
 
 

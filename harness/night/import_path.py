@@ -1,0 +1,28 @@
+"""Gives a worker the scheduler's import path, without passing it on to the system under test.
+
+A node that runs another Python would otherwise import the harness's libraries instead of its own.
+"""
+
+from __future__ import annotations
+
+import os
+import sys
+
+from splitbrain import ROOT
+
+_SAVED = "SPLITBRAIN_USER_PYTHONPATH"
+
+
+def build_worker_environment() -> dict[str, str]:
+    """Return the environment for an interpreter that imports what this one can."""
+    path = os.pathsep.join([str(ROOT), *filter(None, sys.path)])
+    return os.environ | {"PYTHONPATH": path, _SAVED: os.environ.get("PYTHONPATH", "")}
+
+
+def restore_user_path() -> None:
+    """Put the user's PYTHONPATH back into a worker's environment. The worker's `sys.path` is unchanged."""
+    if saved := os.environ.get(_SAVED):
+        os.environ["PYTHONPATH"] = saved
+    elif saved is not None:
+        del os.environ["PYTHONPATH"]
+    os.environ.pop(_SAVED, None)
