@@ -1,7 +1,7 @@
 """The rules of the benchmark of published bugs."""
 
 import re
-from dataclasses import replace
+from dataclasses import dataclass, replace
 
 import pytest
 
@@ -73,12 +73,15 @@ def test_a_failed_installation_names_the_command_and_its_log(tmp_path):
         _run(tmp_path, "no-such-client")
 
 
+@dataclass(frozen=True)
 class Planted(Release):
-    """proconsul in the simulator, with the bug that `version` names."""
+    """proconsul in the simulator, with a bug."""
+
+    bug: str = ""
 
     @property
     def options(self):
-        return ["--world=sim", "--workload=set", "--nemesis=none", "--time-limit=2", f"--bug={self.version}"]
+        return ["--world=sim", "--workload=set", "--nemesis=none", "--time-limit=2", f"--bug={self.bug}"]
 
     def install(self):
         pass
@@ -86,7 +89,7 @@ class Planted(Release):
 
 @pytest.mark.nightly
 def test_a_row_is_found_only_if_its_fixed_version_passes(tmp_path):
-    broken, correct = Planted("proconsul", "AppliesByChance"), Planted("proconsul", "")
+    broken, correct = Planted("proconsul", "", "AppliesByChance"), Planted("proconsul", "")
     real = Row(1, "Real", "https://example.org", broken, correct, "problem/violation")
     unfixed = replace(real, number=2, fixed=broken)
     command.measure([real, unfixed], tmp_path)
