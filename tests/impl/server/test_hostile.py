@@ -240,7 +240,8 @@ async def test_nothing_is_registered_that_is_too_deep_to_be_passed_on(cluster: A
             encoded = msgspec.msgpack.encode(command)
             for depth in (150, 940):
                 deep = encoded.replace(b"\xa4deep\x01", b"\xa4deep" + b"\x91" * depth + b"\xc0")
-                assert "nested too deeply" in (await call(leader.host, deep, False)).text
+                refusal = (await call(leader.host, deep, False)).text
+                assert "nested more than 100 levels deep" in refusal or "nested too deeply" in refusal
             for depth in range(880, 1000, 4):  # a follower may have read what it cannot write again
                 deep = encoded.replace(b"\xa4deep\x01", b"\xa4deep" + b"\x91" * depth + b"\xc0")
                 try:
