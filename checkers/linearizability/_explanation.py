@@ -376,7 +376,11 @@ def misplaced_append_evidence(history: History, found: MisplacedAppend) -> Evide
     one, other = found.reads
     piece = describe.value_text(history.ops[int(history.operations.invoke[found.makers[0]])].value)
     first, second = (f"{describe.value_text(text) if text else 'nothing'}" for text in found.after)
-    if one == other:
+    if len(found.makers) > 1:
+        kind = "Appended twice" if one == other else "Two orders"
+        description = "; ".join(describe.describe(history, read) for read in found.all_reads)
+        description += f". {piece} is at {found.positions} positions there, and too few appends wrote it"
+    elif one == other:
         kind, description = "Appended twice", f"{describe.describe(history, one)}, which has {piece}"
         description += f" both after {first} and after {second}"
     else:
@@ -385,7 +389,7 @@ def misplaced_append_evidence(history: History, found: MisplacedAppend) -> Evide
         description += f"{describe.describe(history, other)}, which has it after {second}"
     name = history.keys[found.key]
     where = "" if name is None else f" on key {name}"
-    rows = sorted({one, other, *found.makers})
+    rows = sorted({one, other, *found.all_reads, *found.makers})
     return Evidence(
         kind=describe.slug(kind),
         summary=f"{kind}{where}: {description}.",

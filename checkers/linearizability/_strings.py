@@ -56,6 +56,9 @@ class MisplacedAppend:
     """Two reads that saw the piece at different positions. They may be the same read."""
     after: tuple[str, str]
     """The text before the piece in each of the two reads."""
+    all_reads: Sequence[int] = ()
+    """A read for each position of the string, if it was written several times."""
+    positions: int = 2
 
 
 @dataclass(frozen=True, slots=True)
@@ -164,7 +167,8 @@ def _possible_register_translations(
         if piece in put and piece in appended and len(behind) < len(places):
             return None  # the object may have been in that state twice
         if len(behind) > len(makers[piece]) - (piece in put) or len(places) > len(makers[piece]):
-            places = (behind + places)[:2]
+            # Equal strings that were written n times explain n positions, so the evidence needs one more.
+            places = (behind + places)[:2] if len(makers[piece]) == 1 else behind + places
             found.two_places.append(_build_misplaced_append(key, calls, tree, nodes, makers[piece], places))
             return []
         if math.perm(len(makers[piece]), len(places)) > CHOICES_MAX:
@@ -211,13 +215,15 @@ def _build_misplaced_append(
 ) -> MisplacedAppend:
     saw = [
         next(at for at, node in enumerate(nodes) if node >= 0 and place in tree.path_to_root(node))
-        for place in places[:2]
+        for place in places
     ]
     return MisplacedAppend(
         key=key,
         makers=[int(calls.rows[at]) for at in makers],
         reads=(int(calls.rows[saw[0]]), int(calls.rows[saw[1]])),
         after=(tree.texts[tree.before[places[0]]], tree.texts[tree.before[places[1]]]),
+        all_reads=sorted({int(calls.rows[at]) for at in saw}),
+        positions=len(set(places)),
     )
 
 

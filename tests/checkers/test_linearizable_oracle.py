@@ -7,7 +7,7 @@ from typing import Any
 
 import msgspec
 import numpy as np
-from hypothesis import assume, given
+from hypothesis import assume, example, given
 from hypothesis import strategies as st
 
 from splitbrain.checkers._common import describe
@@ -223,11 +223,18 @@ def strings_from(choices: Choices, pieces: str, lies: int) -> History:
     return History(events)
 
 
+THREE_APPENDS_AND_A_READ_OF_FOUR = [
+    *((1, 1, 0), (3, 2, 0), (0, 1, 0), (0, 1, 0), (3, 1, 0), (2, 0, 0), (1, 1, 0)),
+    *((3, 0, 0), (3, 0, 0), (2, 1, 0), (2, 0, 0), (3, 1, 0), (0, 0, 0), (3, 23, 0)),
+]
+
+
 @EXHAUSTIVE
 @given(
     steps(34),
     st.sampled_from(["abcdefghijklmnopqrstuvwxyz", "abcdef", "ab"]),
     st.sampled_from([0, 5]),
 )
+@example(THREE_APPENDS_AND_A_READ_OF_FOUR, "ab", 5)
 def test_strings_agree_with_every_order(choices: Choices, pieces: str, lies: int) -> None:
     agree(strings_from(choices, pieces, lies), model="kv", oracle=strings_are_linearizable)
