@@ -12,7 +12,7 @@ from splitbrain.harness.history import History
 
 
 class VersionDescriber:
-    """Describes the versions and operations of one history in words, for the evidence of a verdict.
+    """Describes the versions and operations of one history as text, for the evidence of a verdict.
 
     An operation is identified by its position in the arrays of `known.registers`. If `known` was computed
     from a rewritten history, pass the original as `history`, so that the text describes what the clients

@@ -137,7 +137,7 @@ class MembershipBounds:
     converge: float
     """The longest time from the last heal until every live node sees every live node as alive."""
     formula: str
-    """The derivation of the bounds, in words, for the report."""
+    """The derivation of the bounds, as text, for the report."""
     spread: float = 0.0
     """The longest time that an event needs to reach every node while there is no fault."""
     discover: float = 0.0

@@ -238,7 +238,7 @@ def test_a_server_that_restarts_in_the_middle_of_a_restore_has_the_state_of_the_
     half = len(state) // 2
     machine = states.empty()
     commands = [
-        snapshot.StageRestorePart(snapshot.RestorePart("another", 0, b"of somebody who gave up")),
+        snapshot.StageRestorePart(snapshot.RestorePart("another", 0, b"of an abandoned restore")),
         snapshot.StageRestorePart(snapshot.RestorePart("id", 1, state[half:])),
         snapshot.StageRestorePart(snapshot.RestorePart("id", 0, state[:half])),
         snapshot.Restore("id", 2),
