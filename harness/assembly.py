@@ -32,7 +32,11 @@ if TYPE_CHECKING:
 
 
 def new_test_record(spec: Spec) -> TestRecord:
-    """Return the record of a run that has not started. Raises `registry.UnknownName`."""
+    """Build the `TestRecord` for a run that has not started yet. Its start time, command, promise and marks
+    are empty.
+
+    Raises `registry.UnknownName` if the spec's workload is unknown.
+    """
     name = re.sub(r"[^\w.-]+", "-", f"{find_workload(spec.workload).name}-{spec.nemesis}")
     return TestRecord(**msgspec.structs.asdict(spec), name=name, started="", command=[], promise="", marks=[])
 

@@ -26,7 +26,11 @@ class Refused(Exception):
 
 
 class Disconnected(Refused):
-    """A `Refused` that also means that the client is unusable. The next operation gets a new client."""
+    """An exception that a client raises if its operation had no effect and its connection is no longer
+    usable.
+
+    Like `Refused`, it is recorded as `fail`. The thread's next operation gets a new client.
+    """
 
 
 class Indeterminate(Exception):
@@ -44,11 +48,18 @@ class Indeterminate(Exception):
 
 
 class Unanswered(Indeterminate):
-    """An `Indeterminate` for a missing response. The client is kept, so its connection outlives the fault."""
+    """An exception that a client raises if no response arrived, but its connection is still usable.
+
+    Like `Indeterminate`, it is recorded as `info`. The client is not closed, so its connection outlives the
+    fault.
+    """
 
 
 class ClientError(Exception):
-    """An unexpected exception of a client inside the cluster. The message gives its type and location."""
+    """An error for a client whose process runs inside the cluster's network, and which failed unexpectedly.
+
+    If the client raised an exception, the message gives its type and location.
+    """
 
 
 def describe_exception(error: BaseException) -> str:

@@ -32,12 +32,12 @@ class LimitExceeded(Exception):
 
 
 class InvalidSetting(ValueError):
-    """A `--limit` option, or `SPLITBRAIN_LIMITS`, cannot be understood."""
+    """An error for a malformed `--limit` option or `SPLITBRAIN_LIMITS` environment variable."""
 
 
 @dataclass(frozen=True, slots=True)
 class Limit:
-    """The largest accepted amount of something."""
+    """An upper bound on some quantity in the input, such as a line's length or the number of nodes."""
 
     name: str
     subject: str
@@ -48,16 +48,21 @@ class Limit:
 
     @property
     def value(self) -> int:
-        """The limit in force. Raises InvalidSetting."""
+        """The limit's current value: the user's override if there is one, or else the default.
+
+        Raises InvalidSetting if the overrides are malformed.
+        """
         return _parse([os.environ.get(VARIABLE, "")]).get(self.name, self.default)
 
     def check(self, amount: int, place: object) -> None:
-        """Raise LimitExceeded if the amount is over the limit."""
+        """Raise LimitExceeded if `amount` is over the limit. `place` tells the user where the input came
+        from.
+        """
         if amount > self.value:
             raise LimitExceeded(place, self)
 
     def format(self) -> str:
-        """Return the limit in force with its unit: "64 MB"."""
+        """Format the limit's current value with its unit, such as "64 MB"."""
         value = self.value
         if self.unit == "bytes" and value % _MULTIPLES["M"] == 0:
             return f"{value // _MULTIPLES['M']:,} MB"
@@ -104,7 +109,10 @@ def check_unpacked(unpacked: int, packed: int, place: object) -> None:
 
 @contextmanager
 def override_limits(settings: Iterable[str]) -> Iterator[None]:
-    """Apply settings such as "line=1G" within a block, also to child processes. Raises InvalidSetting."""
+    """Override input limits within a `with` block, in this process and in the child processes that it starts.
+
+    Each setting has the form `NAME=VALUE`, such as "line=1G". Raises InvalidSetting if one is malformed.
+    """
     before = os.environ.get(VARIABLE)
     values = _parse([before or "", *settings])
     if values:

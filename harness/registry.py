@@ -53,7 +53,10 @@ _also_searched: Sequence[Path] = ()
 
 
 class UnknownName(Exception):
-    """A name is unknown, or its class is unusable. The message lists the choices or the missing members."""
+    """An error for a name of a system, world or workload that is unknown, or whose class cannot be used.
+
+    The message lists the valid names, or the members that the class lacks.
+    """
 
 
 def world(name: str) -> World:
@@ -115,10 +118,12 @@ def is_implementation(named: object, protocol: type) -> bool:
 
 
 def load(kind: str, name: str, target: str | None = None, *, search_here: bool) -> Callable[[], Any]:
-    """Import and return a class given as `module:Class`. Raises UnknownName.
+    """Import and return the class that `target` names in the form `module:Class`. `target` defaults to
+    `name`.
 
-    That text is `target`, or `name` if there is no target. With `search_here`, the module is also looked for
-    in the current directory, which then stays on `sys.path`.
+    With `search_here`, the module is also looked for in the current directory, which stays on `sys.path` if
+    it has the module. `kind` is a word for error messages, such as "system". Raises UnknownName if the import
+    fails.
     """
     module_name, _, class_name = (target or name).partition(":")
     here = os.getcwd()
@@ -179,7 +184,10 @@ def also_searching(directories: Sequence[Path]) -> Iterator[None]:
 
 
 def also_used() -> list[Path]:
-    """Return the directories of the current `also_searching` block that supplied an imported module."""
+    """Return the extra search directories from which `load` has imported a module.
+
+    The extra directories are those that were passed to the enclosing `also_searching` block.
+    """
     return [directory for directory in _also_searched if str(directory) in sys.path]
 
 

@@ -271,8 +271,10 @@ class Mark:
 
 @dataclass(frozen=True, slots=True)
 class SpareFaults:
-    """A source of extra faults of one type, such as partitions. They are injected if none of the scheduled
-    ones took effect."""
+    """A source of extra faults of one type, such as partitions.
+
+    The run injects the extra faults if none of the scheduled faults of that type took effect.
+    """
 
     draw: Callable[[int, int], Source]
     """Takes the number of the attempt and the run's time in nanoseconds, and returns a schedule."""
@@ -323,7 +325,7 @@ class Package:
 
 @dataclass(frozen=True, slots=True)
 class Script:
-    """The explicit operations and faults of a replayed run. They replace the generators."""
+    """The fixed lists of operations and faults that a replayed run performs instead of generating new ones."""
 
     operations: Source
     """The clients' operations with their times, up to the end of the recovery."""
@@ -411,7 +413,9 @@ class Test:
                 )
 
     def demand(self, client: Any, *methods: str) -> None:
-        """Call `require_methods`. This is its name in earlier releases."""
+        """Raise SetupError unless the client has each of `methods`. This is an older name of
+        `require_methods`.
+        """
         self.require_methods(client, *methods)
 
     @property
@@ -422,7 +426,9 @@ class Test:
 
     @property
     def fresh(self) -> bool:
-        """Whether single-key reads must never be stale."""
+        """Whether a read of a single key must return the latest write. That is assumed if there is no
+        promise.
+        """
         return self.promise is None or self.promise.fresh
 
     def shaped_by(self, world: World) -> str | None:

@@ -191,9 +191,9 @@ def _is_custom_model(model: str) -> bool:
 
 
 def _validate_stored_run(path: Path) -> None:
-    """Raise StoreError if the run at `path` is unsafe to read.
+    """Raise StoreError if a newer release wrote the run at `path`, or if a symbolic link leads out of the
+    run.
 
-    That is so if a newer release wrote it, or if it has a symbolic link that points outside its directory.
     `path` is a run's directory or its history.jsonl. Other paths are not checked.
     """
     from splitbrain.harness.store import formats, paths
@@ -276,8 +276,9 @@ def _model_functions(model: str) -> Collection[str]:
 def _default_model(history: History) -> str:
     """Return the name of the model to use when `--model` is not given.
 
-    That is `kv` for a history of gets and appends, and otherwise the register model. A history of only gets
-    and puts counts as a register's: they were renamed to reads and writes when it was loaded.
+    The result is `kv` for a history of gets and appends, and otherwise the register model. A history of only
+    gets and puts gets the register model, because the reader has already renamed those operations to reads
+    and writes.
     """
     functions = {history.fs[f] for f in set(history.operations.f.tolist())} if "get" in history.fs else set()
     return "kv" if functions and functions <= set(_model_functions("kv")) else _DEFAULT_MODEL

@@ -193,7 +193,11 @@ def _resume(root: Path, options: argparse.Namespace) -> RecordWriter:
 
 
 def check_trust(writer: RecordWriter, entries: Iterable[EntryRecord]) -> None:
-    """Check that the stored entries may run without `--trust`. Raises Untrusted, WrongOption, UnknownName."""
+    """Raise Untrusted if resuming these entries of a stored night requires the `--trust` flag.
+
+    The flag is required if, for example, an entry chooses machines or names untrusted code. Raises
+    WrongOption or UnknownName if an entry is invalid.
+    """
     import msgspec
 
     from splitbrain.harness import trust

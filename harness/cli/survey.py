@@ -212,8 +212,9 @@ def _list_findings(results: Results) -> Iterator[str]:
 def save_row(new: SurveyRow, root: Path, table: Path) -> None:
     """Save the row in the store's survey file, and rewrite the survey table in the Markdown file `table`.
 
-    If `table` is in the store, it links to the runs' HTML reports. Otherwise its readers cannot reach those,
-    so it links to short reports in a second Markdown file in the same directory.
+    If `table` is inside the store, each row links to the runs' HTML reports. A reader of a table outside the
+    store cannot reach those reports, so short reports are written to a second Markdown file beside `table`,
+    and linked instead.
     """
     stored = {(row.system, row.known.run): row for row in _read_rows(root)}
     if new.runs or (new.system, new.known.run) not in stored:

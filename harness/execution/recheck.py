@@ -45,10 +45,11 @@ def trust_flag(directory: Path, record: TestRecord) -> list[str]:
 
 
 def _may_import(file: Path, record: TestRecord) -> bool:
-    """Return whether to import the adapter and workload that a stored run names.
+    """Return whether the adapter and workload modules that a stored run names should be imported to check it
+    again.
 
-    Return True if checking the run needs them and they are the user's own code. Return False if the run can
-    be checked without them. Otherwise raise `trust.Untrusted` or `registry.UnknownName`.
+    The result is True if the check needs the modules and they are the user's own code. It is False if the run
+    can be checked without them. Otherwise `trust.Untrusted` or `registry.UnknownName` is raised.
     """
     is_self_contained = record.said is not None and ":" not in record.workload
     if is_self_contained and record.judging is not None:

@@ -71,10 +71,10 @@ class WarmUp:
 
 @contextmanager
 def serialize_compilation(workload: str) -> Iterator[None]:
-    """Hold a lock shared by all trials within a block, unless the workload's Numba functions are already
+    """Let only one trial at a time execute the `with` block while the workload's Numba functions are not
     cached.
 
-    Without the lock, parallel trials on a new machine would all compile the same functions.
+    Without this lock, parallel trials on a new machine would all compile the same functions.
     """
     is_cached = ":" in workload or _compiled_marker_path(workload).exists() or not cache.keeps()
     with nullcontext() if is_cached else _lock("trials"):
@@ -168,7 +168,10 @@ def _check_sample_run(workload: str) -> None:
 
 
 def _check_sample_search() -> None:
-    """Check a history with a repeated value, which forces the linearizability checker to search."""
+    """Compile the linearizability checker's search by checking a tiny history.
+
+    The history writes one value twice, which makes the checker use its search.
+    """
     from splitbrain.harness.assembly import checkers_of, test_of
     from splitbrain.harness.history import History, Op
     from splitbrain.harness.run.checking import judge

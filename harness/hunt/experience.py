@@ -14,10 +14,10 @@ WEIGHT_MIN = 0.25
 
 
 class Experience:
-    """Statistics of a hunt's earlier trials.
+    """Statistics about a hunt's earlier trials, which guide the random choice of the next trial.
 
-    They count how often each workload and fault type only repeated a known failure. They also list the trials
-    in which each log event of the search space occurred.
+    For each workload and fault type, they count the trials that only repeated a known failure. For each log
+    event that the search space declares, they list the trials in which the event occurred.
     """
 
     def __init__(self, entries: Iterable[EntryRecord] = ()) -> None:
@@ -41,17 +41,19 @@ class Experience:
                     self.trials_by_event[event].append(entry)
 
     def weigh(self, choice: str) -> float:
-        """Return a factor between WEIGHT_MIN and 1 for the chance of drawing this workload or fault type.
+        """Return the factor, between WEIGHT_MIN and 1, by which to scale the weight of a workload or fault
+        type.
 
-        The more of its trials only repeated a known failure, the smaller the factor.
+        The factor shrinks as more of the trials that used `choice` only repeat failures that are already
+        known.
         """
         return max(WEIGHT_MIN, 1 - self._wasted[choice] / (self._tried[choice] + 1))
 
     def draw_evenly(self, weights: Mapping[str, float], random: Random) -> str:
-        """Draw a name from `weights`, preferring those that have been drawn less often than their weight asks
-        for.
+        """Make a weighted random choice among the keys of `weights`, favouring those that earlier trials
+        underused.
 
-        The names are workloads or operator actions. Independent draws would leave some of them out of a short
-        hunt. Without earlier trials, each name's probability is proportional to its weight.
+        The keys are workloads or operator actions. Independent draws would leave some of them out of a short
+        hunt. Without earlier trials, each key's probability is proportional to its weight.
         """
         return min(weights, key=lambda name: (self._drawn[name] + random.expovariate(1)) / weights[name])

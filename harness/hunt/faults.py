@@ -77,9 +77,10 @@ def draw_faults(
 
 
 class _FaultStyles:
-    """The ways to draw a trial's faults, one for each method, such as a random mixture or a full outage.
+    """A random sampler of a trial's faults. Each public method draws one style, such as a mixture or a full
+    outage.
 
-    A method returns None if the system, the world or the earlier trials do not allow its kind of faults.
+    A method returns None if the system, the world or the earlier trials do not allow its style.
     """
 
     def __init__(self, space: Space, nodes: int | None, experience: Experience, random: Random) -> None:
@@ -180,10 +181,10 @@ class _FaultStyles:
         durations: Sequence[float] = _BRIEF * 2 + _LONG,
         quiets: Sequence[float] = _QUIET,
     ) -> Faults:
-        """Return the named faults with a random duration and a random pause between two faults.
+        """Return a `Faults` with the given names, a random fault duration, and a random pause between faults.
 
-        The pause grows with the number of fault types that take nodes out, so that the system still serves
-        requests.
+        The pause grows with the number of fault types that isolate nodes, so that the system still has time
+        to serve requests.
         """
         duration, quiet = self._random.choice(durations), self._random.choice(quiets)
         isolating = sum(kind_of(name.partition(":")[0]).isolates for name in names)
@@ -220,10 +221,10 @@ class _FaultStyles:
 
 
 def _get_fault_weight(name: str) -> int:
-    """Return the weight with which a fault type is drawn.
+    """Return the relative probability with which a hunt draws the fault type `name`.
 
-    Faults that take nodes out or change the membership weigh most. A power cut weighs less than a kill,
-    because it has a similar effect and needs a more expensive disk.
+    Faults that isolate nodes or change the membership are the most likely. A power cut is less likely than a
+    kill, because it has a similar effect and needs a more expensive disk.
     """
     kind = kind_of(name)
     if kind.isolates:

@@ -25,7 +25,7 @@ from splitbrain.harness.worlds import SetupError
 
 
 def create_records(plan: Plan, seed: int) -> list[NightRecord]:
-    """Return a record for each hunt of the plan. Raises PlanError if one has a mistake."""
+    """Return a new record for each hunt in a night's plan. Raises PlanError if a hunt's options are invalid."""
     records = []
     for hunt in plan.hunts:
         try:
@@ -37,9 +37,9 @@ def create_records(plan: Plan, seed: int) -> list[NightRecord]:
 
 
 def list_stand_ins(writer: RecordWriter) -> Iterator[EntryRecord]:
-    """Yield the entries that the trust checks must pass before a night's unfinished hunts are resumed.
+    """Yield the entries to check for untrusted options before a night's unfinished hunts are resumed.
 
-    These are the pending trials, and placeholders for the trials that are not drawn yet.
+    The entries are the unfinished trials, plus placeholders for the trials that have not been drawn yet.
     """
     for record in map(night.read, night.list_hunts(writer.folder)):
         if record.finished is None and record.hunt is not None:

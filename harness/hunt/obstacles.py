@@ -11,11 +11,13 @@ IN_A_ROW_MAX = 4
 
 
 class Obstacle(Exception):
-    """The hunt cannot go on. The message says why."""
+    """An error that stops a hunt because its trials fail to start. The message gives the reason."""
 
 
 class ObstacleDetector:
-    """A detector of hunts whose trials fail to start. It is given each trial when that trial ends."""
+    """A monitor that inspects each finished trial, and stops the hunt if the system under test fails to
+    start.
+    """
 
     def __init__(self, record: NightRecord) -> None:
         self._record = record
@@ -24,9 +26,9 @@ class ObstacleDetector:
         """Whether the trial with all settings did not start. The trial without any may still be running."""
 
     def check(self, ended: EntryRecord) -> None:
-        """Record a finished trial, and raise Obstacle if the hunt should stop.
+        """Record a finished trial, and raise Obstacle if start-up failures make the hunt pointless.
 
-        It should stop if the first trial did not start, if the system does not start with the settings of its
+        The hunt stops if its first trial did not start, if the system does not start with the settings of its
         search space, or if IN_A_ROW_MAX trials in a row did not start.
         """
         entries, why = self._record.entries, _why_not_started(ended)

@@ -69,7 +69,7 @@ def describe_result(record: NightRecord, root: Path) -> Sequence[str]:
 
 
 class _ProgressPrinter:
-    """Prints a line for each run as soon as it has a verdict."""
+    """A printer of a hunt's progress. It prints a line for each run as soon as the run has a verdict."""
 
     def __init__(self, record: NightRecord, say: Callable[[str], None]) -> None:
         self._record = record

@@ -56,10 +56,11 @@ class Space:
 
 
 def explore(fixed: Sequence[str], *, is_local: bool = True) -> Space:
-    """Return what a hunt can draw from, given the user's command line options `fixed`.
+    """Build a hunt's search space: the workloads, faults, cluster sizes and settings that its trials may use.
 
-    `fixed` must name the world. `is_local` says that the trials run on this machine, so that the installed
-    system can be examined. Raises PlanError, WrongOption and UnknownName.
+    `fixed` has the user's command-line options, which apply to every trial and must name the world.
+    `is_local` says that the trials run on this machine, so that the installed system can be examined. Raises
+    PlanError, WrongOption and UnknownName.
     """
     given = parsed(fixed, "hunt")
     system = registry.system(value(given, "system"))
@@ -144,7 +145,7 @@ def _list_node_counts(given: Options, declared: SearchSpace) -> Sequence[int | N
 
 
 def _options_with_all_faults(fixed: Sequence[str], nodes: int | None) -> Options:
-    """Return the user's options with `--nemesis=all` and this number of nodes as defaults."""
+    """Parse the user's options `fixed`, with `--nemesis=all` and `--nodes=<nodes>` as the defaults."""
     return parsed(["--nemesis=all", *([f"--nodes={nodes}"] if nodes else []), *fixed])
 
 
@@ -156,10 +157,11 @@ def _build_test(options: Options, workload: str) -> Test:
 
 
 def _find_promises(options: Options, names: Sequence[str], *, is_named: bool) -> dict[str, str]:
-    """Return the text of the system's promise for each workload that is worth hunting, by workload name.
+    """Map each workload that the hunt can usefully test to the text of the system's promise for that
+    workload.
 
-    `is_named` says that the user chose the workloads. Raises PlanError if such a workload has no promise, or
-    if no workload has one.
+    `is_named` says that the user chose the workloads. Raises PlanError if the system has no promise for a
+    workload that the user chose, or none for any workload.
     """
     tests = {name: assembly.test_of(resolve.record(options, name, "none")) for name in names}
     refusals = {name: why for name, test in tests.items() if (why := assembly.explain_missing_promise(test))}
@@ -174,7 +176,11 @@ def _find_promises(options: Options, names: Sequence[str], *, is_named: bool) ->
 def _select_settings(
     test: Test, declared: SearchSpace, *, can_ask: bool
 ) -> tuple[dict[str, Sequence[str]], dict[str, str]]:
-    """Return the settings to draw from, and the reason for each that is left out."""
+    """Decide which of the system's declared settings a hunt can vary.
+
+    Return two mappings by setting name: the possible values of each usable setting, and the reason why each
+    other one is left out. Settings that the user has fixed are in neither.
+    """
     drawn: dict[str, Sequence[str]] = {}
     left_out: dict[str, str] = {}
     taken = {name.lstrip("-") for name in test.options.upgraded().extra or {}}

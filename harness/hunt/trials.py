@@ -94,7 +94,10 @@ def draw(
 
 
 def _is_futile(options: Options, entry: EntryRecord) -> bool:
-    """Return whether the trial cuts the power of a system that then promises neither safety nor recovery."""
+    """Return whether the trial has power cuts although the system promises nothing after a power cut.
+
+    Such a trial could show neither a safety violation nor a failure to recover.
+    """
     kinds = (KINDS.get(name.partition(":")[0]) for name in entry.nemesis.split(","))
     if not any(kind is not None and kind.loses_unsynced for kind in kinds):
         return False
@@ -127,7 +130,7 @@ def _draw_load(
 def _draw_times(
     space: Space, given: Options, workload: Workload, faults: Faults, is_high: bool, random: Random
 ) -> Iterator[str]:
-    """Yield the options for the faults and for the length of the main phase."""
+    """Yield the command-line options for a trial's nemesis, the timing of its faults, and its time limit."""
     yield f"--nemesis={faults.nemesis}"
     yield f"--moment={faults.moment}"
     least = HIGH_LOAD_SECONDS if is_high else TIME_LIMIT_SECONDS

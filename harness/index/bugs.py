@@ -85,8 +85,9 @@ class Bug:
 
     @property
     def is_inconclusive(self) -> bool:
-        """Whether this item only explains why runs were inconclusive, and is not a failure of the tested
-        system."""
+        """Whether this `Bug` is only a reason why runs were inconclusive, rather than a failure of the tested
+        system.
+        """
         return self.last.outcome not in FAILED
 
 
@@ -118,10 +119,10 @@ def track_bugs(nights: Sequence[Night]) -> list[Bug]:
 
 
 def _is_doubt_resolved(doubt: Bug, since: Sequence[Digest]) -> bool:
-    """Return whether a cause of inconclusive runs should no longer be shown.
+    """Return whether the index should stop listing `doubt`, a reason why earlier runs were inconclusive.
 
-    It is hidden if no run of this night had it. A failed set-up is also hidden once the same system has
-    started in the same world. `since` has the runs after its last occurrence.
+    The reason is dropped if no run of the current night had it. A failed set-up is also dropped once the same
+    system has started in the same world. `since` has the runs after the reason's last occurrence.
     """
     if not doubt.runs:
         return True
@@ -161,10 +162,10 @@ def _probability_of_clean_streak(seen: int, tried: int, quiet: int) -> float:
 
 
 def _count_runs_until_fixed(seen: int, tried: int, quiet: int) -> int | None:
-    """Return how many clean runs in a row it takes for a bug to count as fixed.
+    """Return the number of consecutive clean runs after which a bug counts as fixed.
 
-    The bug showed in `seen` of `tried` runs, and `quiet` clean runs have followed. Return None if those are
-    not yet enough.
+    The bug showed in `seen` of `tried` runs, and `quiet` clean runs have followed. Return None if more than
+    `quiet` clean runs are needed.
     """
     if _probability_of_clean_streak(seen, tried, quiet) >= CHANCE:
         return None

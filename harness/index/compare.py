@@ -24,7 +24,7 @@ REPORTED_FACTOR = 1.2
 
 
 class UnknownRunSelection(Exception):
-    """The store has no run, night or version of that name. The message lists those that it has."""
+    """An error for a name that matches no run, night or version in the store. The message lists the choices."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -34,7 +34,7 @@ _SUMMARY_LENGTH_MAX = 400
 
 
 class Digest(msgspec.Struct, kw_only=True, omit_defaults=True, gc=False):
-    """The summary of one run."""
+    """The summary of one run, as stored in one line of the store's runs.jsonl."""
 
     format: int | None = None
     """None in lines that were written before they had a version, which have format 1."""
@@ -202,7 +202,9 @@ class DigestFile:
 
 @contextmanager
 def open_locked(root: Path) -> Iterator[DigestFile]:
-    """Open and lock the store's digests for appending, within a block. Raises StoreError."""
+    """Open the store's runs.jsonl for appending, and hold its lock within the `with` block. Raises
+    StoreError.
+    """
     path = paths.check(root / FILE)
     try:
         file = path.open("a+b")
@@ -219,7 +221,10 @@ def open_locked(root: Path) -> Iterator[DigestFile]:
 
 
 def read(root: Path) -> dict[str, Digest]:
-    """Return the store's digests by run, without taking the lock. Raises StoreError."""
+    """Return the run summaries in the store's runs.jsonl, keyed by run directory. Raises StoreError.
+
+    The file is read without taking its lock.
+    """
     path = paths.check(root / FILE)
     try:
         return {one.run: one for one in _decode_lines(path, path.read_bytes())}

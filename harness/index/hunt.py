@@ -28,7 +28,7 @@ class FailureGroup:
 
     @property
     def run(self) -> str | None:
-        """The directory of the example's first run."""
+        """The directory of the first run of the trial that serves as this group's example, or None."""
         return next((run.folder for run in self.example.trial_runs), None)
 
     @property
@@ -211,8 +211,9 @@ def _list_choices(entry: EntryRecord) -> Iterator[tuple[str, str]]:
 
 
 def _list_moments(entry: EntryRecord) -> list[str]:
-    """Return the trial's `--moment` value without its "+seconds" delay, in a list that is empty if there is
-    none."""
+    """Return the trial's `--moment` values, which name the events that trigger faults, without any "+seconds"
+    delay.
+    """
     return [re.sub(r"^(\w+)\+[\d.]+", r"\1", moment) for moment in _list_option_values(entry, "moment")]
 
 
@@ -233,7 +234,7 @@ def _count_reproductions(entry: EntryRecord) -> int:
 
 
 def _build_causes(trials: Mapping[str, Sequence[EntryRecord]]) -> list[FailureGroup]:
-    """Build a `FailureGroup` from each name and its trials. Those with the most trials come first."""
+    """Turn a mapping from failure causes to trials into `FailureGroup`s, the largest group first."""
     causes = [
         FailureGroup(
             name,

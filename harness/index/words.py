@@ -203,8 +203,11 @@ def describe_bug_history(bug: Bug) -> str:
 
 
 def _describe_appearance(bug: Bug) -> str:
-    """Return a clause on what changed when the bug appeared: " with memory 1.3: 1.2 did not show it on
-    ..."."""
+    """Return the end of a sentence about a new bug, which names the last version or date that did not show
+    the bug.
+
+    An example is " with memory 1.3: 1.2 did not show it on 2026-03-04 22:00".
+    """
     if bug.before is None:
         return ": nothing that could show it had run before"
     date = date_text(bug.before.night)
@@ -256,9 +259,9 @@ def outcome_symbol(outcome: Outcome) -> str:
 
 
 def cell_text(cell: Cell) -> str:
-    """Return the note in a cell of the workload-by-nemesis table.
+    """Return the note for a cell of the workload-by-nemesis table.
 
-    It says how many of the night's runs had the cell's outcome, and how many recent runs failed.
+    The note says how many of the night's runs had the cell's outcome, and how many recent runs failed.
     """
     parts = []
     if len(cell.runs) > 1:

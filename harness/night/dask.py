@@ -34,7 +34,7 @@ _POLL_SECONDS = 1.0
 
 
 class Result(msgspec.Struct):
-    """A worker's result for one entry."""
+    """The result that a Dask worker returns for one plan entry: the updated entry and an archive of its runs."""
 
     entry: EntryRecord
     runs: bytes
@@ -42,14 +42,14 @@ class Result(msgspec.Struct):
 
 
 class _UnsafeResult(Exception):
-    """A worker's result names a path outside the run."""
+    """An error for a Dask worker's result that contains a path outside the run's directory."""
 
 
 class Cluster:
     """The workers of a Dask cluster. Implements `harness.night.process.Machines`."""
 
     def __init__(self, address: str) -> None:
-        """Raises `harness.workers.dask.NoCluster`."""
+        """Connect to the Dask scheduler at `address`. Raises `harness.workers.dask.NoCluster` if that fails."""
         self._client = dask.connect(address)
 
     def count_slots(self) -> int:
@@ -108,7 +108,10 @@ class Remote:
 
 
 def _unpack(result: Result, root: Path) -> None:
-    """Extract the runs into the store. A run whose name is taken gets the next free one."""
+    """Extract the run directories in a worker's result into the store at `root`.
+
+    If the store already has a directory with a run's name, a number is appended to the name.
+    """
     with tarfile.open(fileobj=io.BytesIO(result.runs)) as archive:
         for run in result.entry.runs:
             if run.folder is None:
@@ -157,7 +160,7 @@ def _extract(archive: tarfile.TarFile, folder: str, target: Path) -> None:
 
 
 def _check_relative(name: str) -> str:
-    """Return the name. Raises _UnsafeResult if it leads out of the directory that it is joined to."""
+    """Return the path `name` unchanged. Raises _UnsafeResult if it is absolute or has a ".." component."""
     if os.path.isabs(name) or ".." in Path(name).parts:
         raise _UnsafeResult(f"the worker sent a path outside its run: {name!r}")
     return name

@@ -14,7 +14,9 @@ _SAVED = "SPLITBRAIN_USER_PYTHONPATH"
 
 
 def build_worker_environment() -> dict[str, str]:
-    """Return the environment for an interpreter that imports what this one can."""
+    """Return the environment variables for a worker process, so that it can import the same modules as this
+    process.
+    """
     path = os.pathsep.join([str(ROOT), *filter(None, sys.path)])
     return os.environ | {"PYTHONPATH": path, _SAVED: os.environ.get("PYTHONPATH", "")}
 

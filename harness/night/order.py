@@ -37,8 +37,12 @@ class _LastResult(NamedTuple):
 
 
 def order_entries(entries: Iterable[EntryRecord], earlier: Sequence[NightRecord]) -> list[EntryRecord]:
-    """Return the entries in the order in which to run them. `earlier`: the previous nights, the newest
-    first."""
+    """Sort a night's entries by priority: recent failures first, then new entries, then the least recently
+    run.
+
+    `earlier` has the previous nights, the newest first. An entry that failed in its last night gets the seed
+    that failed. An entry's `because` is set to the reason for its priority, if there is one.
+    """
     last: dict[tuple[str, ...], _LastResult] = {}
     for ago, night in enumerate(earlier, 1):
         for entry in night.entries:

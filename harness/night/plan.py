@@ -193,7 +193,10 @@ def _parse(text: str, name: str) -> dict[str, Any]:
 
 
 def _describe_pasted_character(text: str, error: tomllib.TOMLDecodeError) -> str:
-    """Name the character at the error if it is not ASCII, such as a no-break space from a web page."""
+    """Return advice to retype the character at a TOML syntax error if it is not ASCII, and otherwise "".
+
+    A typical cause is a no-break space that was pasted from a web page.
+    """
     place = re.search(r"\(at line (\d+), column (\d+)\)$", str(error))
     if place is None:
         return ""
@@ -213,7 +216,10 @@ def _check_values(item: object, name: str, depth: int) -> None:
 
 
 def _check_combinations(tables: list[dict[str, Any]], kind: str = "runs") -> None:
-    """Raise LimitExceeded if the tables have too many combinations, without expanding them."""
+    """Raise LimitExceeded if a plan's tables would expand to too many combinations of their values.
+
+    The combinations are only counted, not built.
+    """
     total = 0
     for number, table in enumerate(tables, 1):
         lists = (item for key, item in table.items() if isinstance(item, list) and key != "setting")

@@ -39,7 +39,9 @@ class Worker(Protocol):
         ...
 
     def acknowledge(self) -> None:
-        """Let the worker continue, after its update was recorded."""
+        """Confirm to the worker that its last update was saved. The worker waits for this before it
+        continues.
+        """
         ...
 
     def interrupt(self) -> None:
@@ -143,7 +145,11 @@ def _start_interpreter(stderr: IO[bytes]) -> subprocess.Popen[bytes]:
 
 
 def mark_ended(entry: EntryRecord, died: str | None) -> EntryRecord:
-    """Return the entry after its worker has exited. If it was still running, mark it as interrupted."""
+    """Update and return an entry whose worker has exited. An entry that was still running becomes
+    interrupted.
+
+    `died` describes how the worker died, and is stored as the reason.
+    """
     if entry.state == "running":
         entry.state, entry.reason = "interrupted", died or "its process ended too early"
     return entry

@@ -198,7 +198,9 @@ class Scheduler:
         return TrialContext(known_causes=known, events=self.record.hunt.events, night=directory)
 
     def _list_fitting(self) -> list[int]:
-        """Return the planned entries that fit in the remaining time."""
+        """Return the indices of the entries that have not started and can finish within the remaining time
+        budget.
+        """
         return [
             number
             for number, demand in self._demands.items()
@@ -206,9 +208,11 @@ class Scheduler:
         ]
 
     def _draw_trial(self) -> list[int]:
-        """Draw random trials until one fits in the remaining time, and append it to the hunt's entries.
+        """Draw random trials until one fits in the remaining time, and append that trial to the hunt's
+        entries.
 
-        Return a list with its index. If none fits, return an empty list, and draw no more in this hunt.
+        Return a list with the new entry's index. If no trial fits, return an empty list, and stop drawing
+        trials for the rest of the hunt.
         """
         for entry in itertools.islice(self._drawn or (), _DRAWS_MAX):
             demand = _Requirements.of(entry, self._root)
@@ -220,7 +224,7 @@ class Scheduler:
         return []
 
     def _choose_next(self) -> int | None:
-        """Return the number of the entry to start next, or None."""
+        """Return the index of the plan entry to start next, or None if no entry can start now."""
         taken = {place for number in self._workers for place in self._demands[number].places}
         in_time = self._list_fitting() or self._draw_trial()
         possible = [number for number in in_time if taken.isdisjoint(self._demands[number].places)]
@@ -301,7 +305,7 @@ class Scheduler:
 
 @dataclass(frozen=True)
 class _Requirements:
-    """The time and the hosts that an entry needs."""
+    """The estimated running time of a plan entry, and the hosts that it occupies while it runs."""
 
     seconds: float
     places: frozenset[str]

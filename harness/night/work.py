@@ -217,7 +217,10 @@ class EntryRunner:
             self._shrink(self._root / done.folder)
 
     def _sweep(self, common: sweep.Plan) -> sweep.SeedRun | None:
-        """Try the seeds, and return the first run that fails, if any."""
+        """Simulate the entry's seeds in order, and return the first run that fails.
+
+        Return None if all seeds pass, or if the time runs out first.
+        """
         entry, told = self.entry, time.monotonic()
         entry.tried = 0
         for seed in range(entry.seed, entry.seed + entry.seeds):
@@ -278,7 +281,9 @@ def _explain_early_end(results: Results) -> str | None:
 
 
 def main() -> None:
-    """Do the job that arrives on standard input."""
+    """Run a worker process: read one `Job` from standard input, run it, and write its updates to standard
+    output.
+    """
     import_path.restore_user_path()
     told = os.fdopen(os.dup(1), "wb")
     os.dup2(2, 1)

@@ -42,7 +42,7 @@ _LIMIT = "splitbrain_limit"
 
 
 class WrongOption(Exception):
-    """An invalid option. The message names it and gives the reason."""
+    """An error for an invalid command-line option. The message names the option and gives the reason."""
 
 
 def default_nodes(datacenters: int) -> int:
@@ -100,7 +100,7 @@ class Option:
         return (self.defaults or {}).get(command, self.default)
 
     def words(self, value: Any) -> list[str]:
-        """Return the command-line words that parse to `value`."""
+        """Return the command-line arguments that set this option to `value`, such as `["--nodes=3"]`."""
         if self.kind == "flag":
             return [f"--{self.name}"] if value else []
         values = value if self.kind == "repeated" else [value]
@@ -376,7 +376,10 @@ def add_limit_option(add: Callable[..., Any]) -> None:
 
 
 def adjusted_limits(options: Options) -> AbstractContextManager[None]:
-    """Apply `--limit` within a block. Entering it raises InvalidSetting."""
+    """Return a context manager that applies the input limits given with `--limit`.
+
+    Entering it raises InvalidSetting if a limit is malformed.
+    """
     settings = getattr(options, _LIMIT, None)
     return adjusted(settings) if settings else nullcontext()
 
@@ -387,7 +390,10 @@ class _RaisingParser(argparse.ArgumentParser):
 
 
 def parser(command: Command = "test") -> argparse.ArgumentParser:
-    """Return a parser of the options of `command` and no others. It raises WrongOption."""
+    """Return an argument parser for the run options that `command` accepts.
+
+    On invalid arguments, the parser raises WrongOption instead of exiting.
+    """
     made = _RaisingParser(add_help=False, allow_abbrev=False)
     add_options(made.add_argument, command)
     return made

@@ -30,7 +30,7 @@ def parse_positive_number(text: str) -> float:
 
 
 def parse_command(text: str) -> str:
-    """Accept text that a shell could split into words."""
+    """Return `text` unchanged. Raises ArgumentTypeError if a shell could not split it into words."""
     try:
         shlex.split(text)
     except ValueError as error:

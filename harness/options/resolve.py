@@ -53,7 +53,7 @@ def choose_world(options: Options) -> str | None:
 
 @cache
 def _probe_real_world() -> str | None:
-    """Return what this machine lacks for the real world, or None."""
+    """Return what this machine lacks to run nodes as real processes, or None if it lacks nothing."""
     from splitbrain.harness import registry
 
     return registry.world(REAL_WORLD).missing()

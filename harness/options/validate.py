@@ -151,8 +151,8 @@ def _check_datacenters(options: Options) -> None:
 def _check_world(options: Options) -> None:
     """Raise WrongOption if the options do not suit the selected world.
 
-    That is so if an option belongs to another world, if `--nodes` exceeds the listed hosts or containers, or
-    if the system cannot run in the world.
+    They do not suit it if an option belongs to another world, if `--nodes` exceeds the listed hosts or
+    containers, or if the system cannot run in the world.
     """
     from splitbrain.harness import registry
     from splitbrain.harness.worlds import Configurable

@@ -34,7 +34,9 @@ _BEND = 34.0  # how far the two arrows between two boxes curve apart
 
 
 class _RecordedStep(msgspec.Struct):
-    """One step of the cycle, as the checker recorded it."""
+    """One transaction of a dependency cycle and its edge to the next one, as stored in the checker's
+    evidence.
+    """
 
     op: int = -1
     text: str = ""

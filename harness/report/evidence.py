@@ -134,7 +134,7 @@ def lay_out(history: History, evidence: Evidence, faults: Sequence[LabelledFault
 
 
 def rows_width(labels: Sequence[str]) -> float:
-    """Return the width in which no row's label is clipped."""
+    """Return the width in pixels that the longest of a diagram's row labels needs."""
     return max(map(len, labels), default=0) * CHARACTER_WIDTH + 4
 
 

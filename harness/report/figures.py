@@ -143,7 +143,7 @@ def _make_axis(kind: str, label: str) -> Model:
 
 
 class Literal:
-    """A JSON value that is serialized without Bokeh's encoding."""
+    """A wrapper for a JSON value that goes into a Bokeh document as it is, without Bokeh's type encoding."""
 
     def __init__(self, value: Any) -> None:
         self.value = value

@@ -94,7 +94,11 @@ def _allowed_headline(verdict: Verdict) -> str:
 
 
 def strip_evidence(summary: str, verdicts: Iterable[Verdict]) -> str:
-    """Remove the quoted evidence and the bounds from a summary, for places that show them separately."""
+    """Return a run's summary without the evidence that it quotes, and without the time bounds that follow the
+    quote.
+
+    Use it where the evidence is shown separately.
+    """
     for verdict in verdicts:
         for one in verdict.evidence[:1]:
             summary = re.sub(f": {re.escape(one.summary)}(; bounds: .*)?", ".", summary)

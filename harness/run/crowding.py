@@ -41,7 +41,7 @@ class CpuLoadMonitor:
     def should_wait_again(self) -> bool:
         """Return whether to retry a wait that has just timed out.
 
-        It is retried if the CPUs were saturated during the wait, at most EXTRA_WAITS times.
+        A wait is retried if the CPUs were saturated while it lasted, at most EXTRA_WAITS times.
         """
         earlier, self._sample = self._sample, load.take_sample()
         is_saturated = _is_saturated(earlier, self._sample)

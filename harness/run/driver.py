@@ -74,6 +74,8 @@ class Driver:
             return None
 
     async def idle_until(self, time_ns: int) -> None:
-        """Do nothing until `time_ns`. A replay does this where the recorded run was waiting."""
+        """Wait until `time_ns` without starting operations. A replay uses this to reproduce the original
+        run's pauses.
+        """
         if (left_ns := time_ns - self.now()) > 0 and not self.problems.has("interrupted"):
             await self.drive(gen.nemesis(gen.sleep(left_ns / 1e9)), await_clients=False)

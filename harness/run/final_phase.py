@@ -17,7 +17,7 @@ FINAL_TIMEOUT = 30.0
 
 
 async def run(test: Test, cluster: Cluster, driver: Driver) -> None:
-    """Do the final operations on every running node."""
+    """Perform the workload's final operations, such as final reads, on every running node."""
     driver.begin("final")
     running = {node for node in test.nodes if cluster.running(node)}
     await _run_round(test, driver, final_operations(test, running))
@@ -83,12 +83,18 @@ class LastOutcomes:
         self._latest: dict[str, Op] = {}
 
     def note(self, event: Op) -> bool:
-        """Record a completion. Returns False, so that it can serve as the interpreter's `stop_when`."""
+        """Store a completion event as the latest one on its node.
+
+        Always returns False, so that the method can serve as the interpreter's `stop_when` without stopping
+        the run.
+        """
         self._latest[str(event.node)] = event
         return False
 
     def describe_failures(self, seconds: float) -> str | None:
-        """Name the nodes whose last operation did not succeed; None if there are none."""
+        """Return a message that lists the nodes whose last operation did not succeed, or None if there are
+        none.
+        """
         failing = sorted(node for node, event in self._latest.items() if event.type != "ok")
         if not failing:
             return None

@@ -29,7 +29,7 @@ from splitbrain.harness.worlds.instants import VirtualTime
 
 
 class Injector:
-    """Injects the faults of one run, verifies them, and knows which kinds have taken effect."""
+    """The component that injects a run's faults, verifies them, and tracks which kinds have taken effect."""
 
     def __init__(
         self,
@@ -49,12 +49,18 @@ class Injector:
         self._repeating: asyncio.Task[None] | None = None
 
     async def prepare(self) -> None:
-        """Calibrate the audit of link faults. Call it before the first operation."""
+        """Find out which links deliver test packets, so that network faults can be verified later.
+
+        Call it before the first operation. It does nothing if the run has no network faults.
+        """
         if any(KINDS[name].affects_only_links for name in self._package.kinds & KINDS.keys()):
             await self._audit.calibrate()
 
     async def inject(self, operation: Operation, timeout: float) -> Any:
-        """Return the value of the operation's completion. Raises InjectionError."""
+        """Perform a nemesis operation, verify its effect, and return the value for its completion event.
+
+        Raises InjectionError if the operation fails, has no effect, or takes more than `timeout` seconds.
+        """
         self._environment.plans.clear()
         self._began = asyncio.get_running_loop().time()
         try:

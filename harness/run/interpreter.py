@@ -73,7 +73,7 @@ _Outcome = tuple[OpType, Any, str | None]
 
 
 class FailedFault(InjectionError):
-    """A fault that was begun and then failed. `value` is recorded as the value of its completion."""
+    """An error for a fault injection that failed after it had begun. `value` goes into its completion event."""
 
     def __init__(self, message: str, value: Any) -> None:
         super().__init__(message)
@@ -309,7 +309,7 @@ class Interpreter:
         self._sleeps[thread] = self._loop.call_later(seconds, self._wake, thread)
 
     def _wake(self, thread: Thread) -> None:
-        """End a thread's sleep."""
+        """End the `sleep` or `log` operation of a thread, and mark the thread as free."""
         self._sleeps.pop(thread).cancel()
         self._context = self._context.freed(thread)
         self._on_thread_freed()

@@ -227,7 +227,9 @@ class _Run:
         self.observer.phase(phase)
 
     async def _inspect(self, cluster: Cluster) -> None:
-        """Let the user inspect the unchanged cluster, if a promise was broken."""
+        """If the run found a violation, pause it so that the user can inspect the cluster in its current
+        state.
+        """
         broken = next((problem for problem in self.problems if problem.kind == "violation"), None)
         if broken is None or self.inspect is None:
             return

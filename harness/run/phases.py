@@ -203,7 +203,9 @@ class Phases:
         return value
 
     async def _compare_replicas(self) -> Any:
-        """Compare the nodes' data. They get the system's whole recovery bound to converge."""
+        """Compare the nodes' copies of the data, retrying for up to the system's `recovery_bound` until they
+        agree.
+        """
         system, options = self.test.system, self.test.options
         assert isinstance(system, Replicated)
         bound = system.recovery_bound(options)

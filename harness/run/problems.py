@@ -60,14 +60,20 @@ class Problems:
         self._problems.append(Problem(kind, message, at))
 
     def add_bug(self, message: str) -> None:
-        """Add a bug in a client, adapter or nemesis, once: a client may hit it a thousand times."""
+        """Record a bug in a client, adapter or nemesis as a problem, unless the same bug is already recorded.
+
+        A client may hit one bug a thousand times.
+        """
         signature = re.sub(r"'[^']*'|\b\d+\b(?!\))", "", message)  # drops keys and values, keeps the line
         if signature not in self._bugs:
             self._bugs.add(signature)
             self.add("harness", message)
 
     def add_unsuccessful(self, counts: Mapping[str, Mapping[str, int]], errors: Mapping[str, str]) -> None:
-        """Add a problem for each function that never succeeded. `errors` has each function's last error."""
+        """Add a problem for each type of operation, such as "read", that never succeeded during the run.
+
+        `counts` has each type's numbers of events, and `errors` has its last error.
+        """
         if not counts and not self.has("setup"):
             self.add("no-success", "no operation was attempted")
         for f, count in counts.items():

@@ -54,7 +54,7 @@ class Progress:
         self._print_status()
 
     def print_line(self, line: str) -> None:
-        """Print a permanent line."""
+        """Print a line that stays on the screen, unlike the status line, which is redrawn."""
         self._console.print(line, soft_wrap=True, markup=False)
 
     def event(self, event: Op) -> None:
@@ -128,8 +128,10 @@ class Progress:
 
 @contextmanager
 def _show_live(live: Live) -> Iterator[None]:
-    """Show `live` within a block. Stop it explicitly, because Ctrl-C during its start would leave the cursor
-    hidden."""
+    """Show a Rich `Live` display within the `with` block.
+
+    The display is also stopped explicitly, because Ctrl-C while it starts would leave the cursor hidden.
+    """
     try:
         with live:
             yield
@@ -139,7 +141,9 @@ def _show_live(live: Live) -> Iterator[None]:
 
 @contextmanager
 def show_compilation(name: str, file: TextIO) -> Iterator[None]:
-    """Show the progress of compiling kernels within a block, whenever a checker waits for one."""
+    """Within the `with` block, show the progress of Numba's compilation whenever a checker has to wait for
+    it.
+    """
     console = Console(file=file, highlight=False)
 
     def line() -> Text:

@@ -28,7 +28,7 @@ _encoder = msgspec.json.Encoder(decimal_format="number")  # some databases retur
 
 
 class Unwritable(Exception):
-    """The history cannot be written: free some disk space, or choose another store."""
+    """An error for a history file that cannot be written, for example because the disk is full."""
 
 
 class Unrecordable(Exception):

@@ -140,7 +140,7 @@ class Scenario(BaseSpec, frozen=True, kw_only=True, forbid_unknown_fields=True):
         return ",".join(sorted(kinds)) or "none"
 
     def size(self) -> str:
-        """Return the numbers of nodes, operations, faults and departures as text."""
+        """Describe the scenario's size, as in "3 nodes, 2 operations, 1 fault, 0 departures"."""
         parts = [(self.nodes, "node"), (len(self.operations), "operation"), (len(self.faults), "fault")]
         parts.append((len(self.departures), "departure"))
         return ", ".join(f"{count} {what}{'s' * (count != 1)}" for count, what in parts)
@@ -222,7 +222,7 @@ def read(path: Path) -> Scenario:
 
 
 class _Header(msgspec.Struct):
-    """The part of a scenario that every version has."""
+    """The `version` field of a scenario file, which is decoded first because every file format has it."""
 
     version: int = VERSION
 
@@ -368,9 +368,9 @@ class RunResult:
 
     @property
     def reason(self) -> tuple[str | None, object]:
-        """A key that identifies the failure more precisely than `failure` does.
+        """A key that identifies the run's failure more precisely than the `failure` signature does.
 
-        For example, it differs for a stale read and a lost write, and for two crashes with different
+        For example, the key differs for a stale read and a lost write, and for two crashes with different
         messages.
         """
         if self.evidence is not None:

@@ -41,7 +41,7 @@ class Plan(BaseSpec, frozen=True, kw_only=True):
 
     @classmethod
     def from_options(cls, options: Options, workloads: Iterable[str]) -> Plan:
-        """Return the plan that validated options describe."""
+        """Build a sweep's plan from validated command-line options and the names of the workloads to run."""
         given = resolve.spec_fields(options)
         swept = {option.field for option in options_for("sweep")} - {"workload"}
         fields = {name: value for name, value in given.items() if name in swept}
@@ -129,7 +129,7 @@ def play_seed(plan: Plan, workload: str, seed: int) -> SeedRun:
 
 
 def dead_process_result(workload: str, seed: int, summary: str, seconds: float) -> SeedResult:
-    """Return the result for a seed that killed its process."""
+    """Return a failed `SeedResult` for a seed whose simulator process died before it reported a result."""
     return _crash_result(workload, seed, "simulator: its process died", summary, seconds)
 
 

@@ -61,7 +61,7 @@ class NotFailing(Exception):
 
 @dataclass
 class Shrinker:
-    """The state of a shrink: the smallest failing scenario so far, and the budget of runs."""
+    """The state of a search for a minimal failing scenario: the smallest one so far, and the budget of runs."""
 
     best: Scenario
     played: RunResult
@@ -77,7 +77,9 @@ class Shrinker:
     """The hashes of the candidates that have been tried."""
 
     def try_candidate(self, candidate: Scenario) -> bool:
-        """Run the candidate, and make it `best` if it fails for the same reason. Return whether it did."""
+        """Run the candidate scenario. If it reproduces the original failure, store it as `best` and return
+        True.
+        """
         # Keep only a hash: there may be thousands of candidates, each of megabytes.
         key = blake2b(msgspec.json.encode(candidate)).digest()
         if self.runs >= self.runs_max or key in self.seen or self.enough():
@@ -111,10 +113,10 @@ class Shrinker:
         return candidate != self.best and self.try_candidate(candidate)
 
     def try_smaller(self, candidate: Scenario) -> bool:
-        """Run a smaller scenario, and keep it as `best` if it still fails for the same reason. Return whether
-        it does.
+        """Run the candidate scenario with its own random seed, and then with each seed in `entropies`.
 
-        If it does not, retry it with each alternative random seed in `entropies`.
+        Stop at the first run that reproduces the original failure, store its scenario as `best`, and return
+        True. Return False if none does.
         """
         return self.try_candidate(candidate) or any(
             self.try_candidate(msgspec.structs.replace(candidate, entropy=entropy))
@@ -190,7 +192,7 @@ def _run_passes(state: Shrinker, passes: Sequence[Callable[[Shrinker], None]]) -
 
 
 def _drop_after_evidence(state: Shrinker) -> None:
-    """Remove everything that happens after the evidence of the failure."""
+    """Try removing the steps of the scenario that come after the operations which show the failure."""
     played = state.played
     last_ns = int(played.history.time[-1]) if len(played.history) else 0
     if played.evidence is not None and played.evidence.operations:
@@ -477,7 +479,9 @@ def _drop_clients(state: Shrinker) -> None:
 
 
 def _merge_clients(state: Shrinker) -> None:
-    """Move each operation to the lowest-numbered thread on which the failure remains."""
+    """Try to use fewer clients, by moving each operation to the lowest-numbered thread that still reproduces
+    the failure.
+    """
     for position in range(len(state.best.operations)):
         for thread in range(state.best.operations[position].thread):
             operations = list(state.best.operations)
@@ -487,7 +491,7 @@ def _merge_clients(state: Shrinker) -> None:
 
 
 def _start_all_at_once(state: Shrinker) -> None:
-    """Start all operations at once, without faults or departures. A plain race needs nothing else."""
+    """Try starting all operations at time 0, without any faults. A simple race condition needs nothing else."""
     operations = [msgspec.structs.replace(one, at=0.0) for one in state.best.operations]
     state.try_change(operations=operations, faults=[], departures=[])
 
@@ -503,7 +507,7 @@ def _shift_to_zero(state: Shrinker) -> None:
 
 
 def _round_times(state: Shrinker) -> None:
-    """Round times to the fewest digits that keep the failure."""
+    """Round the scenario's times to the fewest digits that still reproduce the failure."""
     for digits in (1, 2, 3):
         state.try_change(
             operations=[_round_time(one, digits) for one in state.best.operations],

@@ -145,7 +145,10 @@ def sweep(
 
 @contextmanager
 def _watch_ctrl_c() -> Iterator[Event]:
-    """Yield an event that Ctrl-C sets. Python swallows a KeyboardInterrupt that is raised in a finalizer."""
+    """Yield an `Event` that is set when the user presses Ctrl-C within the `with` block.
+
+    KeyboardInterrupt alone is unreliable, because Python discards it if it is raised in a finalizer.
+    """
     pressed = Event()
     if (
         threading.current_thread() is not threading.main_thread()

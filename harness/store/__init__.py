@@ -177,7 +177,10 @@ def write(path: Path, value: msgspec.Struct) -> None:
 
 
 def read(path: Path, kind: type[_Record]) -> _Record:
-    """Read a JSON file as a `kind`. Raises StoreError; FileNotFoundError if there is no such file."""
+    """Read a JSON file, and decode it as the type `kind`.
+
+    Raises FileNotFoundError if there is no such file, and StoreError if it cannot be read or decoded.
+    """
     try:
         data = paths.check(path).read_bytes()
         formats.check_file(path, data)

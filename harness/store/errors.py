@@ -11,7 +11,9 @@ class StoreError(Exception):
 
 
 class NewerFormat(StoreError):
-    """A newer release wrote the file. It must be neither interpreted nor changed."""
+    """An error for a file that a newer release of splitbrain wrote. Such a file must not be interpreted or
+    changed.
+    """
 
     def __init__(self, place: object, found: int, known: int) -> None:
         super().__init__(

@@ -63,13 +63,13 @@ def check_file(path: Path, data: bytes) -> None:
 
 
 def check_directory(directory: Path) -> None:
-    """Raise NewerFormat if a run or a night has a file of a newer release."""
+    """Raise NewerFormat if the directory of a run or a night has a file that a newer release wrote."""
     for name in _BY_FILE:
         check_file(directory / name, _read_bytes(directory / name))
 
 
 def check_store(root: Path) -> None:
-    """Raise NewerFormat if any run, night or line of runs.jsonl is of a newer release."""
+    """Raise NewerFormat if a newer release wrote any run, any night or any line of runs.jsonl in the store."""
     for line in _read_bytes(root / "runs.jsonl").splitlines():
         check(root / "runs.jsonl", line, DIGEST)
     for directory in sorted(root.glob("*/*/")):

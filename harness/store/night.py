@@ -74,7 +74,7 @@ class TrialRecord(msgspec.Struct, kw_only=True):
 
 
 class RunRecord(msgspec.Struct, kw_only=True):
-    """One run of an entry."""
+    """The stored result of one run of a night's entry. An entry has several if it is rerun."""
 
     folder: str | None = None
     """The run's directory, relative to the store; None if its process died before creating it."""
@@ -123,7 +123,7 @@ class EntryRecord(msgspec.Struct, kw_only=True):
 
     @property
     def shown(self) -> list[str]:
-        """The options without their secrets, for pages and terminals."""
+        """The entry's command-line options with secrets redacted, for display."""
         return list(map(redaction.redact_argument, self.options))
 
     @property
@@ -181,7 +181,7 @@ class HuntRecord(msgspec.Struct, kw_only=True):
 
     @property
     def shown(self) -> list[str]:
-        """The options without their secrets, for pages and terminals."""
+        """The hunt's command-line options with secrets redacted, for display."""
         return list(map(redaction.redact_argument, self.options))
 
 

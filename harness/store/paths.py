@@ -49,8 +49,8 @@ def may_follow(path: Path, directory: Path) -> bool:
 def check(path: Path) -> Path:
     """Check that a path in the store is safe to open, and return it. The path need not exist.
 
-    Raises StoreError for an untrusted symbolic link that points outside its directory. Also raises it for a
-    pipe or a device, which could block.
+    Raises StoreError if the path is an untrusted symbolic link that points outside its directory, or if it is
+    a pipe or a device, which could block.
     """
     if os.path.islink(path) and not may_follow(path, path.parent):
         raise StoreError(

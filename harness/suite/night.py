@@ -100,7 +100,9 @@ class PlannedRun:
             pytest.xfail(entry.summary)
 
     def keep(self) -> None:
-        """Call `run`. This is its older name."""
+        """Wait for the entry's result, and fail the test if a promise was broken. This is an older name of
+        `run`.
+        """
         self.run()
 
     def _fail(self, entry: EntryRecord, directory: Path) -> NoReturn:

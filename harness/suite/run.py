@@ -67,7 +67,7 @@ class Promise:
             pytest.fail(explain_failure(self._record, directory, results), pytrace=False)
 
     def keep(self) -> None:
-        """Call `run`. This is its older name."""
+        """Perform the run, and fail the test if a promise was broken. This is an older name of `run`."""
         self.run()
 
     def _execute(self) -> tuple[Path, Results]:

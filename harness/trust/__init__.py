@@ -35,7 +35,9 @@ _PROTOCOLS: dict[str, type] = {"system": System, "workload": Workload, "world": 
 
 
 class _Nemesis(Protocol):
-    """The methods of `nemesis.custom.Nemesis`, which the harness may not import."""
+    """The interface of a custom nemesis. It copies `nemesis.custom.Nemesis`, which the harness may not
+    import.
+    """
 
     def start(self) -> object: ...
 

@@ -29,7 +29,9 @@ _WEAKER_MODELS = {
 
 @cache
 def restore_members() -> None:
-    """Give systems `promise` and clusters `directory`."""
+    """Add back two deprecated methods, `System.promise` and `Cluster.directory`, for adapters of earlier
+    releases.
+    """
 
     def init_subclass(cls: Any, /, **arguments: Any) -> None:
         super(System, cls).__init_subclass__(**arguments)
@@ -49,7 +51,10 @@ def _subclasses(base: Any) -> Iterator[Any]:
 
 
 def _bridge_promises(cls: Any) -> None:
-    """Define whichever of `promise` and `promises` the class lacks in terms of the other."""
+    """Give an adapter class both the deprecated `promise` method and the current `promises` method.
+
+    If the class defines only one of them, the other is added as a wrapper around it.
+    """
 
     def promise(self: System, workload: str, options: Options) -> str | None:
         warnings.warn(
@@ -76,7 +81,10 @@ def _bridge_promises(cls: Any) -> None:
 
 
 class _PromiseText(str):
-    """A promise as text. It keeps the promise whole for a subclass that returns `super().promise(...)`."""
+    """The string that the deprecated `System.promise` returns. It also carries the original `Promise` object.
+
+    No field is then lost if a subclass's `promise` returns `super().promise(...)`.
+    """
 
     promise: Promise
 
@@ -87,7 +95,10 @@ class _PromiseText(str):
 
 
 class _LegacyPromises(Mapping[str, Promise]):
-    """Asks the old method for each workload on demand, because a user's workload can have any name."""
+    """A mapping from workload names to promises, backed by an adapter's deprecated `promise` method.
+
+    The method is called on each lookup, because a user's workload can have any name.
+    """
 
     def __init__(self, owner: Any, system: System, options: Options) -> None:
         self._owner = owner

@@ -25,7 +25,11 @@ stop_assertion_rewriting()
 def pytest_load_initial_conftests(
     early_config: pytest.Config, parser: pytest.Parser, args: list[str]
 ) -> Generator[None, Any, Any]:
-    """Load the plugin for one of its options, once the suite and the other plugins have declared theirs."""
+    """Load splitbrain's pytest plugin if the command line uses one of its options.
+
+    This happens after the test suite and the other plugins have declared their options, so an option that
+    they define does not load the plugin.
+    """
     result = yield
     if is_loaded(early_config.pluginmanager):
         return result
@@ -41,7 +45,7 @@ def pytest_load_initial_conftests(
 
 
 def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
-    """Load the plugin for the first test that asks for its fixture."""
+    """Load splitbrain's pytest plugin when the first test that uses its fixture is collected."""
     manager = metafunc.config.pluginmanager
     if _FIXTURE not in metafunc.fixturenames or is_loaded(manager):
         return
@@ -64,7 +68,7 @@ def _explain_option_conflicts(cause: str) -> Generator[None, None, None]:
 
 @pytest.hookimpl(wrapper=True)
 def pytest_report_header() -> Generator[None, list[Any], list[Any]]:
-    """Remove this entry point from the header's list of plugins."""
+    """Remove splitbrain from the "plugins:" line of pytest's header."""
     results = yield
     for lines in results:
         if isinstance(lines, list):

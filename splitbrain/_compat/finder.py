@@ -25,9 +25,10 @@ _WITH_MOVED_NAMES = frozenset(_PREFIX + name.rpartition(".")[0] for name in MOVE
 
 
 class _Finder:
-    """An import hook for old paths. It is first in `sys.meta_path`, but consults the other finders first.
+    """An import hook that resolves the module paths of earlier releases.
 
-    If it were last, it would miss `harness` in a clone, which Python would then load a second time.
+    It is first in `sys.meta_path`, but lets the other finders try before it. If it were last, Python would
+    find `harness` in a clone of the repository without it, and load that package a second time.
     """
 
     def find_spec(
@@ -74,7 +75,11 @@ def _is_in_clone(init_file: str | None) -> bool:
 
 
 def _is_pytest_collecting() -> bool:
-    """Return whether pytest is importing a file by its path, as for `pytest harness/`. It needs no alias."""
+    """Return whether the current import comes from pytest loading a file by its path, as for `pytest
+    harness/`.
+
+    Such an import must not be redirected to an alias.
+    """
     machinery = (__name__, "splitbrain-compat.pth", "importlib", "_frozen_importlib")
     frame = sys._getframe()
     while frame.f_back and frame.f_globals.get("__name__", "").startswith(machinery):
@@ -93,7 +98,11 @@ def _is_our_submodule(name: str) -> bool:
 
 
 def _alias_spec(old: str, path: str) -> ModuleSpec | None:
-    """Return the spec that serves `old` by the module at `path`, which may itself have moved."""
+    """Return a module spec that makes the name `old` an alias of the module named `path`, or None if there is
+    none.
+
+    If `path` is itself an old name, the alias points to its current module.
+    """
     from importlib.util import find_spec
 
     new = find_spec(path)
@@ -108,7 +117,7 @@ def _alias_spec(old: str, path: str) -> ModuleSpec | None:
 
 
 class _AliasLoader:
-    """Puts the new module into `sys.modules` under the old name."""
+    """An import loader for an old module name. It puts the moved module into `sys.modules` under that name."""
 
     def __init__(self, new: ModuleSpec) -> None:
         self.new = new
@@ -134,7 +143,10 @@ class _AliasLoader:
 
 
 class _ForwardingLoader:
-    """Gives a new module the `__getattr__` for its moved names, and leaves the rest to its own loader."""
+    """An import loader that adds a module-level `__getattr__` for the names that have moved out of a module.
+
+    Everything else is delegated to the module's original loader.
+    """
 
     def __init__(self, loader: Any) -> None:
         self._loader = loader
@@ -169,9 +181,11 @@ def stop_assertion_rewriting() -> None:
 
 
 def forward_names(module: str) -> Callable[[str], object]:
-    """Return a `__getattr__` that finds the module's moved names.
+    """Return a module-level `__getattr__` that resolves names which have moved out of `module`, with a
+    warning.
 
-    For a package that took the path of a module, these include all names of that module.
+    If `module` is a package that replaced a single file of the same name, all names of that file count as
+    moved.
     """
     path = module.removeprefix(_PREFIX)
 

@@ -14,5 +14,8 @@ __all__ = ("WRITERS", "read", "write_edn", "write_json")
 
 
 def read(path: str | Path, *, keyed: bool = False, nameless: bool = False, keep: bool = False) -> History:
-    """Read a history. `nameless` is not needed: the reader always accepts a history without processes."""
+    """Read a history file, with the signature of earlier releases.
+
+    `nameless` is ignored, because the reader now always accepts events that have no process.
+    """
     return formats.read(path, keyed=keyed, keep=keep)
