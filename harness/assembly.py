@@ -56,7 +56,7 @@ def test_of(record: TestRecord, *, from_record: bool = False) -> Test:
 
     options = record.options(record.nodes, adopted=record.adopted)
     system, chosen, capabilities = (
-        _stub_adapter_and_workload(record) if from_record else _load_adapter_and_workload(record)
+        _build_stub_adapter_and_workload(record) if from_record else _load_adapter_and_workload(record)
     )
     timing = nemesis.Timing(
         record.time_limit, system.fault_seconds(options), chosen.long_fault_seconds(system, options)
@@ -73,7 +73,7 @@ def test_of(record: TestRecord, *, from_record: bool = False) -> Test:
             record.nemesis,
             capabilities=capabilities.union(
                 record.besides,
-                () if record.adopted else _adapter_capabilities(system, options),
+                () if record.adopted else _get_adapter_capabilities(system, options),
                 {schedule.SEVERAL_DATACENTERS} if record.datacenters > 1 else (),
             ),
             nodes=len(record.nodes),
@@ -111,10 +111,10 @@ def build_test_for_recheck(record: TestRecord, *, untrusted: bool = False) -> Te
     judging = record.judging
     assert judging is not None
     if untrusted or record.workload in workloads.registry():
-        system, chosen, _ = _stub_adapter_and_workload(record)
+        system, chosen, _ = _build_stub_adapter_and_workload(record)
     else:
         chosen = find_workload(record.workload)
-        system = _recorded_system(record, chosen)
+        system = _build_stub_adapter(record, chosen)
         # The checkers of a user's workload may call any method of the user's adapter.
         with suppress(registry.UnknownName):
             system = registry.system(record.system)
@@ -152,7 +152,7 @@ def probe_capabilities(world: World, nemesis: str) -> dict[str, Any]:
     return {"besides": sorted(world.besides()), "forbidden": dict(world.forbidden())}
 
 
-def _adapter_capabilities(system: System, options: Options) -> frozenset[str]:
+def _get_adapter_capabilities(system: System, options: Options) -> frozenset[str]:
     """Return the capabilities that the adapter adds to the world's, such as membership changes."""
     from splitbrain.harness.systems import Operated, Reconfigurable, Renamable
     from splitbrain.nemesis.maintenance import OPERATION
@@ -171,7 +171,7 @@ def _load_adapter_and_workload(record: TestRecord) -> tuple[System, Workload, fr
     return registry.system(record.system), find_workload(record.workload), world.capabilities
 
 
-def _stub_adapter_and_workload(record: TestRecord) -> tuple[System, Workload, frozenset[str]]:
+def _build_stub_adapter_and_workload(record: TestRecord) -> tuple[System, Workload, frozenset[str]]:
     """Return a stand-in adapter, the workload and the capabilities, without importing users' code."""
     from splitbrain import workloads
     from splitbrain.harness import registry
@@ -187,10 +187,10 @@ def _stub_adapter_and_workload(record: TestRecord) -> tuple[System, Workload, fr
             "history with --model, or if you trust this file, add --trust"
         )
     chosen = find_workload(record.workload)
-    return _recorded_system(record, chosen), chosen, frozenset(record.said.capabilities)
+    return _build_stub_adapter(record, chosen), chosen, frozenset(record.said.capabilities)
 
 
-def _recorded_system(record: TestRecord, chosen: Workload) -> System:
+def _build_stub_adapter(record: TestRecord, chosen: Workload) -> System:
     """Return a stub adapter that reports the promise and time bounds stored in the record."""
     from splitbrain.harness.store.recorded_system import RecordedReplicatedSystem, RecordedSystem
 
@@ -217,12 +217,12 @@ def complete_record(record: TestRecord, test: Test, world: World) -> TestRecord:
         ],
         skipped={**record.skipped, **test.nemesis.skipped},
         versions=versions(),
-        said=record_declarations(test, world),
+        said=collect_declared_properties(test, world),
         judging=build_judging_record(test),
     )
 
 
-def record_declarations(test: Test, world: World) -> SaidRecord:
+def collect_declared_properties(test: Test, world: World) -> SaidRecord:
     """Collect the adapter's and the world's properties that affect the verdict, for storing in test.json."""
     from splitbrain.harness.systems import Replicated
 
@@ -233,7 +233,7 @@ def record_declarations(test: Test, world: World) -> SaidRecord:
         fault_seconds=system.fault_seconds(options),
         membership=system.membership_bounds(options),
         replicated=isinstance(system, Replicated),
-        capabilities=sorted(world.capabilities | _adapter_capabilities(system, options)),
+        capabilities=sorted(world.capabilities | _get_adapter_capabilities(system, options)),
     )
 
 
@@ -272,7 +272,7 @@ def find_workload(name: str) -> Workload:
 
 def checkers_of(test: Test) -> list[Checker]:
     """Return the workload's checkers, plus the checkers that all runs share, such as replica convergence."""
-    return _with_common_checkers(test, test.workload.checkers(test))
+    return _add_common_checkers(test, test.workload.checkers(test))
 
 
 def in_process_checkers(test: Test) -> list[Checker]:
@@ -280,12 +280,12 @@ def in_process_checkers(test: Test) -> list[Checker]:
     runs."""
     from splitbrain.checkers.isolation import Isolation
 
-    return _with_common_checkers(
+    return _add_common_checkers(
         test, [one.here() if isinstance(one, Isolation) else one for one in test.workload.checkers(test)]
     )
 
 
-def _with_common_checkers(test: Test, own: Sequence[Checker]) -> list[Checker]:
+def _add_common_checkers(test: Test, own: Sequence[Checker]) -> list[Checker]:
     """Return the workload's checkers (`own`), plus the checkers that all runs share, such as fault coverage.
 
     The workload's checkers are wrapped so that only an anomaly that breaks the system's promise fails the

@@ -52,7 +52,7 @@ class Limit:
 
         Raises InvalidSetting if the overrides are malformed.
         """
-        return _parse([os.environ.get(VARIABLE, "")]).get(self.name, self.default)
+        return _parse_limit_settings([os.environ.get(VARIABLE, "")]).get(self.name, self.default)
 
     def check(self, amount: int, place: object) -> None:
         """Raise LimitExceeded if `amount` is over the limit. `place` tells the user where the input came
@@ -114,7 +114,7 @@ def override_limits(settings: Iterable[str]) -> Iterator[None]:
     Each setting has the form `NAME=VALUE`, such as "line=1G". Raises InvalidSetting if one is malformed.
     """
     before = os.environ.get(VARIABLE)
-    values = _parse([before or "", *settings])
+    values = _parse_limit_settings([before or "", *settings])
     if values:
         os.environ[VARIABLE] = ",".join(f"{name}={value}" for name, value in values.items())
     try:
@@ -126,7 +126,7 @@ def override_limits(settings: Iterable[str]) -> Iterator[None]:
             os.environ[VARIABLE] = before
 
 
-def _parse(settings: Iterable[str]) -> dict[str, int]:
+def _parse_limit_settings(settings: Iterable[str]) -> dict[str, int]:
     values = {}
     for setting in filter(None, ",".join(settings).split(",")):
         name, _, amount = setting.strip().partition("=")
@@ -140,7 +140,3 @@ def _parse(settings: Iterable[str]) -> dict[str, int]:
             )
         values[name] = int(match[1]) * _MULTIPLES[match[2]]
     return values
-
-
-# Earlier names.
-adjusted = override_limits

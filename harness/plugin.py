@@ -30,7 +30,7 @@ from splitbrain.harness.options import (
     TABLE,
     WrongOption,
     add_options,
-    adjusted_limits,
+    apply_limit_option,
     rerun,
     resolve,
     validate,
@@ -60,7 +60,7 @@ def pytest_configure(config: pytest.Config) -> None:
     # If a conftest.py loads the plugin during collection, pytest has parsed its options without ours.
     unparsed = [option for option in TABLE if not hasattr(config.option, option.destination)]
     for option in unparsed:
-        setattr(config.option, option.destination, option.default_for("test"))
+        setattr(config.option, option.destination, option.get_default("test"))
     if not hasattr(config.option, rerun.TYPED):
         arguments = list(map(str, config.invocation_params.args))
         setattr(
@@ -69,7 +69,7 @@ def pytest_configure(config: pytest.Config) -> None:
     cleanup = ExitStack()
     config.add_cleanup(cleanup.close)
     try:
-        cleanup.enter_context(adjusted_limits(config.option))
+        cleanup.enter_context(apply_limit_option(config.option))
         validate.check_night(config.option)
     except (InvalidSetting, WrongOption) as error:
         raise pytest.UsageError(str(error)) from error
@@ -106,7 +106,7 @@ def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
         tests = list(metafunc.config.stash[_NIGHT].tests)
         metafunc.parametrize(FIXTURE, tests, ids=tests, indirect=True)
         return
-    plans = _selected_runs(metafunc.config)
+    plans = _list_selected_runs(metafunc.config)
     metafunc.parametrize(FIXTURE, plans, ids=["-".join(plan) for plan in plans], indirect=True)
 
 
@@ -140,29 +140,29 @@ def pytest_collection_modifyitems(config: pytest.Config, items: Sequence[pytest.
         _choose_world(config)
         if not hasattr(config, "workerinput"):
             _check_options(config)
-            config.stash[_HEADER] = _header_lines(config)
+            config.stash[_HEADER] = _format_header_lines(config)
 
 
 @pytest.hookimpl(optionalhook=True)
 def pytest_xdist_node_collection_finished(node: Any, ids: Sequence[str]) -> None:
     """Validate the options and print the header in the pytest-xdist controller, which collects no tests."""
     config: pytest.Config = node.config
-    plans = {"-".join(plan) for plan in _selected_runs(config)}
+    plans = {"-".join(plan) for plan in _list_selected_runs(config)}
     if _HEADER in config.stash or not any(plan in one.partition("[")[2] for one in ids for plan in plans):
         return
     _choose_world(config)
     _check_options(config)
-    config.stash[_HEADER] = _header_lines(config)
+    config.stash[_HEADER] = _format_header_lines(config)
     terminal: Any = config.pluginmanager.getplugin("terminalreporter")
     for line in ["", *config.stash[_HEADER]]:
         terminal.write_line(line)
 
 
-def _selected_runs(config: pytest.Config) -> list[tuple[str, str]]:
-    return [(workload, value(config.option, "nemesis")) for workload in _selected_workloads(config)]
+def _list_selected_runs(config: pytest.Config) -> list[tuple[str, str]]:
+    return [(workload, value(config.option, "nemesis")) for workload in _list_selected_workloads(config)]
 
 
-def _selected_workloads(config: pytest.Config) -> list[str]:
+def _list_selected_workloads(config: pytest.Config) -> list[str]:
     from splitbrain import workloads
 
     asked = value(config.option, "workload")
@@ -180,7 +180,7 @@ def _check_options(config: pytest.Config) -> None:
 
     try:
         validate.check(config.option)
-        for number, (workload, nemesis) in enumerate(_selected_runs(config)):
+        for number, (workload, nemesis) in enumerate(_list_selected_runs(config)):
             test = _build_test(config, workload, nemesis)
             if number == 0 and (missing := execution.find_missing(test, resolve.world(config.option))):
                 raise pytest.UsageError(missing)
@@ -222,7 +222,7 @@ def splitbrain_promise(request: pytest.FixtureRequest) -> Promise | PlannedRun:
     reason = config.stash.get(_NO_REAL_WORLD, None)
     if reason is not None:
         record.skipped[f"world {REAL_WORLD}"] = f"simulated instead: {reason}"
-    return Promise(config, record, test, request.node.user_properties, _selected_workloads(config))
+    return Promise(config, record, test, request.node.user_properties, _list_selected_workloads(config))
 
 
 # --- Output ----------------------------------------------------------------------------------------------
@@ -233,7 +233,7 @@ def pytest_report_collectionfinish(config: pytest.Config) -> list[str]:
     return config.stash.get(_HEADER, [])
 
 
-def _header_lines(config: pytest.Config) -> list[str]:
+def _format_header_lines(config: pytest.Config) -> list[str]:
     from splitbrain.harness.test import online_checkers
     from splitbrain.harness.worlds import SetupError
 
@@ -252,7 +252,9 @@ def _header_lines(config: pytest.Config) -> list[str]:
             f"start or initialize it{setting}"
         )
     with suppress(SetupError):  # the run reports it
-        shaped_by = _build_test(config, *_selected_runs(config)[0]).shaped_by(resolve.world(config.option))
+        shaped_by = _build_test(config, *_list_selected_runs(config)[0]).shaped_by(
+            resolve.world(config.option)
+        )
         lines += [f"splitbrain: links are shaped by {shaped_by}"] * (shaped_by is not None)
     if value(config.option, "nemesis") == "none":
         lines.append("splitbrain: no faults; add some with --nemesis=partition,kill,pause")
@@ -264,17 +266,17 @@ def _header_lines(config: pytest.Config) -> list[str]:
     if value(config.option, "stop_on_violation"):
         lines += [
             f"splitbrain: {name} cannot be checked during the run{stale}: it is checked at the end"
-            for name in _selected_workloads(config)
+            for name in _list_selected_workloads(config)
             for test in [_build_test(config, name, "none")]
             for stale in ["" if test.fresh else " where reads may be stale"]
             if not online_checkers(test)
         ]
     unpromised = {
         name: assembly.explain_missing_promise(_build_test(config, name, "none"))
-        for name in _selected_workloads(config)
+        for name in _list_selected_workloads(config)
     }
     skipped = {name: why for name, why in unpromised.items() if why is not None}
-    skipped.update(_build_test(config, *_selected_runs(config)[0]).nemesis.skipped)
+    skipped.update(_build_test(config, *_list_selected_runs(config)[0]).nemesis.skipped)
     return lines + [f"splitbrain: skipping {name}: {why}" for name, why in skipped.items()]
 
 

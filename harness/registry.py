@@ -4,7 +4,7 @@ Rules
 -----
 1. A module is imported only when it is requested, because an unused world may need a missing library.
 2. A user's module is also searched for in the current directory, and last in the directories of
-   `also_searching`.
+   `extend_module_search_path`.
 3. A class that lacks a member of its protocol is rejected here, so that it cannot fail in the middle of a
    run.
 """
@@ -132,7 +132,7 @@ def load(kind: str, name: str, target: str | None = None, *, search_here: bool) 
             is_new = directory not in sys.path
             if is_new:
                 sys.path.append(directory)
-            if _is_on_path(module_name.partition(".")[0]):
+            if _is_importable(module_name.partition(".")[0]):
                 break
             if is_new:
                 sys.path.remove(directory)
@@ -141,7 +141,7 @@ def load(kind: str, name: str, target: str | None = None, *, search_here: bool) 
     except ModuleNotFoundError as error:
         if error.name is None or not f"{module_name}.".startswith(f"{error.name}."):
             raise UnknownName(f"{kind} {name!r}: {describe_exception(error)}") from error
-        raise no_module(kind, name, error.name) from error
+        raise make_missing_module_error(kind, name, error.name) from error
     except Exception as error:
         raise UnknownName(f"{kind} {name!r}: {describe_exception(error)}") from error
     made: Callable[[], Any] | None = getattr(module, class_name, None)
@@ -152,7 +152,7 @@ def load(kind: str, name: str, target: str | None = None, *, search_here: bool) 
     return made
 
 
-def no_module(kind: str, name: str, module: str) -> UnknownName:
+def make_missing_module_error(kind: str, name: str, module: str) -> UnknownName:
     """Return the error for a `module:Class` whose module cannot be found."""
     return UnknownName(
         f"{kind} {name!r}: there is no module {module}, neither here ({os.getcwd()}) nor where Python looks"
@@ -160,7 +160,7 @@ def no_module(kind: str, name: str, module: str) -> UnknownName:
 
 
 @contextmanager
-def also_searching(directories: Sequence[Path]) -> Iterator[None]:
+def extend_module_search_path(directories: Sequence[Path]) -> Iterator[None]:
     """Within a block, make `load` also look for modules in these directories, after all others.
 
     Modules imported from them are removed from `sys.modules` afterwards, because a later call may use other
@@ -173,7 +173,7 @@ def also_searching(directories: Sequence[Path]) -> Iterator[None]:
     try:
         yield
     finally:
-        for directory in also_used():
+        for directory in list_used_search_directories():
             new = set(sys.modules) - loaded
             theirs = {name for name in new if "." not in name and _is_module_in(directory, name)}
             for name in new:
@@ -183,10 +183,10 @@ def also_searching(directories: Sequence[Path]) -> Iterator[None]:
         _also_searched = before
 
 
-def also_used() -> list[Path]:
+def list_used_search_directories() -> list[Path]:
     """Return the extra search directories from which `load` has imported a module.
 
-    The extra directories are those that were passed to the enclosing `also_searching` block.
+    The extra directories are those that were passed to the enclosing `extend_module_search_path` block.
     """
     return [directory for directory in _also_searched if str(directory) in sys.path]
 
@@ -197,7 +197,7 @@ def _is_module_in(directory: Path, top_level_name: str) -> bool:
     return any(place and Path(place).parent == directory for place in places)
 
 
-def _is_on_path(top_level_name: str) -> bool:
+def _is_importable(top_level_name: str) -> bool:
     try:
         return importlib.util.find_spec(top_level_name) is not None
     except (ImportError, ValueError):

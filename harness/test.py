@@ -325,7 +325,7 @@ class Package:
 
 @dataclass(frozen=True, slots=True)
 class Script:
-    """The fixed lists of operations and faults that a replayed run performs instead of generating new ones."""
+    """The fixed operations and faults that a replayed run performs instead of generating new ones."""
 
     operations: Source
     """The clients' operations with their times, up to the end of the recovery."""

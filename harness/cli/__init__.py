@@ -48,11 +48,11 @@ def main(arguments: Sequence[str] | None = None) -> int:
     words = list(sys.argv[1:] if arguments is None else arguments)
     if words[:1] == ["test"] and not {"-h", "--help"} & set(words):
         return _run_test(words[1:])
-    from splitbrain.harness.options import adjusted_limits
+    from splitbrain.harness.options import apply_limit_option
 
     options = _build_parser().parse_args(words)
     try:
-        with adjusted_limits(options):
+        with apply_limit_option(options):
             code: int = options.run(options)
     except InvalidSetting as error:
         print_error(printable(f"splitbrain {words[0]}: {error}"))

@@ -48,7 +48,7 @@ def suggest_model_option(history: History, model: str, models: Mapping[str, Coll
     known = set(functions.get(model) or _CHECKERS.get(model.partition(":")[0], ()))
     if not known or used <= known:
         return None
-    if fitting := _suitable_models(history, used, functions):
+    if fitting := _list_suitable_models(history, used, functions):
         return f"try {' or '.join(f'--model={name}' for name in fitting[:_SHOWN_MAX])}"
     other = sorted(used - known)
     likely = sorted(known - used or known, key=lambda f: (f != "read", f))
@@ -82,7 +82,9 @@ def advise_if_not_register(history: History) -> str | None:
     return None
 
 
-def _suitable_models(history: History, used: set[str], functions: Mapping[str, Collection[str]]) -> list[str]:
+def _list_suitable_models(
+    history: History, used: set[str], functions: Mapping[str, Collection[str]]
+) -> list[str]:
     """Return the names of the checkers and models that could check this history, the best guess first.
 
     They must support the operations in `used`, and suit the history's values.

@@ -14,7 +14,7 @@ def add_trust_option(parser: argparse.ArgumentParser, command: Command, allows: 
     The option's help text begins with `allows`, which says what the option permits.
     """
 
-    def run(options: argparse.Namespace) -> int:
+    def run_with_link_trust(options: argparse.Namespace) -> int:
         from splitbrain.harness.store import paths
 
         with paths.trust_links(options.trust):
@@ -23,4 +23,4 @@ def add_trust_option(parser: argparse.ArgumentParser, command: Command, allows: 
     parser.add_argument(
         "--trust", action="store_true", help=f"{allows}; use it only for files that you trust"
     )
-    parser.set_defaults(run=run)
+    parser.set_defaults(run=run_with_link_trust)

@@ -96,22 +96,22 @@ def _run_with_limits(
     name: str, command: Callable[[argparse.Namespace], int], options: argparse.Namespace
 ) -> int:
     try:
-        with limits.adjusted(options.limit):
+        with limits.override_limits(options.limit):
             return command(options)
     except limits.InvalidSetting as error:
-        return _usage_error(name, str(error))
+        return _report_usage_error(name, str(error))
 
 
-def _print(line: str) -> None:
+def _print_line(line: str) -> None:
     sys.stdout.write(printable(line) + "\n")
 
 
-def _warn(line: str) -> None:
+def _print_to_stderr(line: str) -> None:
     sys.stderr.write(printable(line) + "\n")
 
 
-def _usage_error(command: str, message: str) -> int:
-    _warn(f"splitbrain {command}: {message}")
+def _report_usage_error(command: str, message: str) -> int:
+    _print_to_stderr(f"splitbrain {command}: {message}")
     return USAGE_ERROR
 
 
@@ -136,24 +136,24 @@ def _run_check(options: argparse.Namespace) -> int:
         try:
             _build_checker(options)
         except UnknownModel as error:
-            return _usage_error("check", f"{error}; or {', '.join(catalogue.NAMES)}")
+            return _report_usage_error("check", f"{error}; or {', '.join(catalogue.NAMES)}")
         except ValueError as error:
             prefix = f"--model={options.model}: " if options.initial is None else ""
-            return _usage_error("check", f"{prefix}{error}")
+            return _report_usage_error("check", f"{prefix}{error}")
     outcomes: list[Outcome] = []
     broken = False
     for path in options.paths:
         if not path.exists():
-            return _usage_error("check", f"{path}: there is no such file or directory")
+            return _report_usage_error("check", f"{path}: there is no such file or directory")
         histories = _find_histories(path)
         if not histories:
             broken = True
-            _warn(f"{path}: broken: no history.jsonl, history.edn or history.txt in it")
+            _print_to_stderr(f"{path}: broken: no history.jsonl, history.edn or history.txt in it")
         for history in histories:
             try:
                 with (
                     show_compilation("splitbrain check:", sys.stderr),
-                    search_path.search_beside(history, is_trusted=options.trust),
+                    search_path.allow_imports_near(history, is_trusted=options.trust),
                 ):
                     results, advice = _check_path(history, options)
             except (
@@ -168,16 +168,18 @@ def _run_check(options: argparse.Namespace) -> int:
                 OSError,
             ) as error:
                 broken = True
-                _warn(f"{history}: broken: {format_without_store_advice(error) or 'out of memory'}")
+                _print_to_stderr(
+                    f"{history}: broken: {format_without_store_advice(error) or 'out of memory'}"
+                )
                 continue
             outcomes.append(results.outcome)
-            headline, *details = _summary_lines(results)
-            _print(f"{history}: {results.outcome}: {headline}")
+            headline, *details = _format_summary_lines(results)
+            _print_line(f"{history}: {results.outcome}: {headline}")
             for line in details:
-                _print(f"  {line}")
+                _print_line(f"  {line}")
             if advice is not None:
                 sys.stdout.flush()
-                _warn(f"{history}: {advice}")
+                _print_to_stderr(f"{history}: {advice}")
     return BROKEN_INPUT if broken else EXIT_CODES[most_severe(outcomes)]
 
 
@@ -204,7 +206,7 @@ def _validate_stored_run(path: Path) -> None:
         formats.check_directory(directory)
 
 
-def _summary_lines(results: Results) -> list[str]:
+def _format_summary_lines(results: Results) -> list[str]:
     """Return the lines to print for a check's results.
 
     The first line is the summary. The transaction checker's first anomaly follows on a second line.
@@ -262,7 +264,7 @@ def _build_checker(
     return CoarseClocks(checker)
 
 
-def _model_functions(model: str) -> Collection[str]:
+def _list_supported_operations(model: str) -> Collection[str]:
     """Return the operations that a linearizability model supports, such as "read" and "write".
 
     The result is empty if `model` names another type of checker.
@@ -273,7 +275,7 @@ def _model_functions(model: str) -> Collection[str]:
     return () if model.partition(":")[0] in NAMES else model_named(model).functions
 
 
-def _default_model(history: History) -> str:
+def _choose_default_model(history: History) -> str:
     """Return the name of the model to use when `--model` is not given.
 
     The result is `kv` for a history of gets and appends, and otherwise the register model. A history of only
@@ -281,14 +283,16 @@ def _default_model(history: History) -> str:
     and writes.
     """
     functions = {history.fs[f] for f in set(history.operations.f.tolist())} if "get" in history.fs else set()
-    return "kv" if functions and functions <= set(_model_functions("kv")) else _DEFAULT_MODEL
+    return "kv" if functions and functions <= set(_list_supported_operations("kv")) else _DEFAULT_MODEL
 
 
 def _suggest_model(history: History, model: str) -> str | None:
     from splitbrain.checkers.linearizability.models import MODELS
     from splitbrain.harness.cli._advice import suggest_model_option
 
-    return suggest_model_option(history, model, {name: _model_functions(name) for name in (*MODELS, model)})
+    return suggest_model_option(
+        history, model, {name: _list_supported_operations(name) for name in (*MODELS, model)}
+    )
 
 
 def _check_path(path: Path, options: argparse.Namespace) -> tuple[Results, str | None]:
@@ -312,18 +316,18 @@ def _check_run_or_history(
     """
     from splitbrain.harness import index, store
     from splitbrain.harness.assembly import checkers_of
-    from splitbrain.harness.execution.recheck import stored_test
+    from splitbrain.harness.execution.recheck import load_stored_test
     from splitbrain.harness.run.checking import check_and_write_results, judge
 
     _validate_stored_run(path)
     is_own_run = (path / "test.json").exists() and (path / "history.jsonl").exists()
     uses_model = options.model is not None or options.initial is not None or not is_own_run
-    functions = _model_functions(options.model or _DEFAULT_MODEL) if uses_model else ()
+    functions = _list_supported_operations(options.model or _DEFAULT_MODEL) if uses_model else ()
     history = formats.read_with(path, arguments.read_options(options, functions), keep=True)
     for warning in history.warnings:
-        _warn(warning)
+        _print_to_stderr(warning)
     if uses_model:
-        default = _default_model(history) if options.initial is None else _DEFAULT_MODEL
+        default = _choose_default_model(history) if options.initial is None else _DEFAULT_MODEL
         results = judge(history, [_build_checker(options, default, is_own_run=is_own_run)], [])
         if results.outcome == "invalid" and options.model is None and not is_own_run:
             from splitbrain.harness.cli._advice import UnknownVerdictChecker, advise_if_not_register
@@ -335,7 +339,7 @@ def _check_run_or_history(
         return results, _suggest_model(
             history, options.model or default
         ) if results.outcome == "unknown" else None
-    test = stored_test(path, untrusted=untrusted, own_code_only=not options.trust)
+    test = load_stored_test(path, untrusted=untrusted, own_code_only=not options.trust)
     checkers, safety_only = checkers_of(test), test.nemesis.safety_only
     try:
         earlier = store.read_results(path)
@@ -355,27 +359,29 @@ def _run_export(options: argparse.Namespace) -> int:
 
     write = formats.WRITERS.get(options.target.suffix)
     if write is None:
-        return _usage_error(
+        return _report_usage_error(
             "export", f"{options.target}: the name must end in {' or '.join(formats.WRITERS)}"
         )
     try:
         _validate_stored_run(options.path)
         history = formats.read_with(options.path, arguments.read_options(options))
     except FileNotFoundError as error:
-        return _usage_error("export", f"{error.filename}: there is no such file or directory")
+        return _report_usage_error("export", f"{error.filename}: there is no such file or directory")
     except (BrokenHistory, limits.LimitExceeded, MemoryError, OSError, StoreError) as error:
-        _warn(f"{options.path}: broken: {str(error) or 'out of memory'}")
+        _print_to_stderr(f"{options.path}: broken: {str(error) or 'out of memory'}")
         return BROKEN_INPUT
     if options.target.exists() and options.target.samefile(history.source):
-        return _usage_error("export", f"{options.target}: this is the input; choose another name")
+        return _report_usage_error("export", f"{options.target}: this is the input; choose another name")
     try:
         write(history, options.target)
     except OSError as error:
-        return _usage_error("export", f"{options.target}: cannot be written: {error.strerror}")
+        return _report_usage_error("export", f"{options.target}: cannot be written: {error.strerror}")
     except TypeError as error:  # EDN's maps may have keys that JSON's cannot
         options.target.unlink()
-        return _usage_error("export", f"{options.target}: cannot be written as JSON, only as EDN: {error}")
+        return _report_usage_error(
+            "export", f"{options.target}: cannot be written as JSON, only as EDN: {error}"
+        )
     for warning in history.warnings:
-        _warn(warning)
-    _print(f"{options.target}: {len(history)} events")
+        _print_to_stderr(warning)
+    _print_line(f"{options.target}: {len(history)} events")
     return 0

@@ -40,15 +40,15 @@ def add_clean_command(commands: argparse._SubParsersAction[Any]) -> None:
         metavar="STORE",
         help="the directory of results (default: store)",
     )
-    clean.set_defaults(run=_clean)
+    clean.set_defaults(run=_run_clean)
 
 
-def _clean(options: argparse.Namespace) -> int:
+def _run_clean(options: argparse.Namespace) -> int:
     from splitbrain.harness import index
     from splitbrain.harness.store import LOCK, NewerFormat, file_locks, formats, runs
 
     if options.machines:
-        return _clean_machines(options.hosts)
+        return _remove_leftovers_from_machines(options.hosts)
     if options.hosts is not None:
         print_error("splitbrain clean: --hosts is for --machines; nothing was deleted")
         return USAGE_ERROR
@@ -77,7 +77,7 @@ def _clean(options: argparse.Namespace) -> int:
     return 0
 
 
-def _clean_machines(hosts: str | None) -> int:
+def _remove_leftovers_from_machines(hosts: str | None) -> int:
     from splitbrain.harness import registry
     from splitbrain.harness.store import EXIT_CODES
     from splitbrain.harness.worlds import Cleanable, Configurable, SetupError
@@ -87,17 +87,17 @@ def _clean_machines(hosts: str | None) -> int:
         world = registry.world(name)
         if isinstance(world, Cleanable):
             if isinstance(world, Configurable):
-                world.tell = partial(_print_for_world, name)
+                world.tell = partial(_print_with_world_prefix, name)
                 if "hosts" in world.options:
                     world.options["hosts"] = hosts
             try:
                 for removed in world.clean():
-                    _print_for_world(name, f"removed {removed}")
+                    _print_with_world_prefix(name, f"removed {removed}")
             except SetupError as error:
                 code = EXIT_CODES["setup failed"]
                 print_error(f"splitbrain clean: {name}: {error}")
     return code
 
 
-def _print_for_world(world: str, text: str) -> None:
+def _print_with_world_prefix(world: str, text: str) -> None:
     print_line(f"{world}: {text}")

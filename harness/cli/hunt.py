@@ -45,11 +45,13 @@ def add_hunt_command(commands: Any) -> None:
     )
     add_options(hunt.add_argument, "hunt")
     add_trust_option(
-        hunt, _run_command, "with --resume: use any code, commands and hosts that the hunt's record names"
+        hunt,
+        _run_hunt_command,
+        "with --resume: use any code, commands and hosts that the hunt's record names",
     )
 
 
-def _run_command(options: argparse.Namespace) -> int:
+def _run_hunt_command(options: argparse.Namespace) -> int:
     from splitbrain.harness.night.plan import PlanError
     from splitbrain.harness.registry import UnknownName
     from splitbrain.harness.store import StoreError
@@ -60,7 +62,7 @@ def _run_command(options: argparse.Namespace) -> int:
     root = Path(value(options, "store"))
     try:
         machines = night.choose_machines(options)
-        writer, space = _resume(root, options) if options.resume else _create_hunt(root, options)
+        writer, space = _open_hunt_to_resume(root, options) if options.resume else _create_hunt(root, options)
     except (PlanError, StoreError, NoCluster, WrongOption, UnknownName, Untrusted, SetupError) as error:
         return _print_error(str(error), USAGE_ERROR)
     signal.signal(signal.SIGTERM, night.interrupt_on_sigterm)
@@ -68,13 +70,13 @@ def _run_command(options: argparse.Namespace) -> int:
         return _run_and_report(writer, space, root, machines)
 
 
-def _list_fixed_options(options: argparse.Namespace) -> list[str]:
+def _list_options_for_every_trial(options: argparse.Namespace) -> list[str]:
     return [word for word in list_non_defaults(options, "hunt") if not word.startswith(_HUNT_OPTION_PREFIXES)]
 
 
 def _create_hunt(root: Path, options: argparse.Namespace) -> tuple[RecordWriter, Space]:
     from splitbrain.harness.hunt import session
-    from splitbrain.harness.hunt.space import explore
+    from splitbrain.harness.hunt.space import build_space
     from splitbrain.harness.night import plan
     from splitbrain.harness.options import resolve
     from splitbrain.harness.store import night as record
@@ -82,15 +84,15 @@ def _create_hunt(root: Path, options: argparse.Namespace) -> tuple[RecordWriter,
     budget = plan.parse_duration(value(options, "budget") or plan.HUNT_BUDGET)
     if (missing := resolve.choose_world(options)) is not None:
         _print_line(f"The hunt uses the simulator: {missing}")
-    space = explore(_list_fixed_options(options), is_local=options.on is None)
+    space = build_space(_list_options_for_every_trial(options), is_local=options.on is None)
     seed = value(options, "seed")
     seed = zlib.crc32(os.urandom(4)) if seed is None else seed
     planned = session.create_record(space, budget, seed, options.trials)
     return record.create(root, planned), space
 
 
-def _resume(root: Path, options: argparse.Namespace) -> tuple[RecordWriter, Space]:
-    from splitbrain.harness.hunt.space import explore
+def _open_hunt_to_resume(root: Path, options: argparse.Namespace) -> tuple[RecordWriter, Space]:
+    from splitbrain.harness.hunt.space import build_space
     from splitbrain.harness.night import plan
     from splitbrain.harness.store import night as record
 
@@ -111,8 +113,8 @@ def _resume(root: Path, options: argparse.Namespace) -> tuple[RecordWriter, Spac
                 "to extend it"
             )
         if not options.trust:
-            _check_trust(writer)
-        space = explore(hunt.options, is_local=options.on is None)
+            _check_hunt_trust(writer)
+        space = build_space(hunt.options, is_local=options.on is None)
         if budget is not None:
             stored.budget_seconds = stored.spent_seconds + plan.parse_duration(budget)
         if options.trials is not None or stored.finished is not None:
@@ -124,22 +126,22 @@ def _resume(root: Path, options: argparse.Namespace) -> tuple[RecordWriter, Spac
     return writer, space
 
 
-def _check_trust(writer: RecordWriter) -> None:
+def _check_hunt_trust(writer: RecordWriter) -> None:
     """Check that the hunt may be resumed without `--trust`. Raises Untrusted, WrongOption, UnknownName."""
-    from splitbrain.harness.hunt.space import stand_ins
+    from splitbrain.harness.hunt.space import build_placeholder_trials
 
     assert writer.record.hunt is not None
     unfinished = [entry for entry in writer.record.entries if entry.state not in ("done", "skipped")]
-    night.check_trust(writer, [*stand_ins(writer.record.hunt.options), *unfinished])
+    night.check_trust(writer, [*build_placeholder_trials(writer.record.hunt.options), *unfinished])
 
 
 def _format_resume_hint(writer: RecordWriter, root: Path) -> str:
-    return night.format_resume_hint("hunt", root, lambda: _check_trust(writer))
+    return night.format_resume_hint("hunt", root, lambda: _check_hunt_trust(writer))
 
 
 def _run_and_report(writer: RecordWriter, space: Space, root: Path, machines: Machines) -> int:
     from splitbrain.harness.hunt import session
-    from splitbrain.harness.hunt.obstacles import Obstacle
+    from splitbrain.harness.hunt.obstacles import HuntAborted
     from splitbrain.harness.index.hunt import summarize
     from splitbrain.harness.night.plan import PlanError
     from splitbrain.harness.store import EXIT_CODES, StoreError
@@ -151,10 +153,10 @@ def _run_and_report(writer: RecordWriter, space: Space, root: Path, machines: Ma
         stopped = f"stopped by Ctrl-C: {_format_resume_hint(writer, root)}", night.INTERRUPTED
     except StoreError as error:
         stopped = f"{error}; {_format_resume_hint(writer, root)}", EXIT_CODES["setup failed"]
-    except (Obstacle, PlanError) as error:
+    except (HuntAborted, PlanError) as error:
         stopped = str(error), EXIT_CODES["setup failed"]
     summary = summarize(writer.record)
-    if stopped is None or summary.conclusive_trials:
+    if stopped is None or summary.conclusive_trial_count:
         for line in [*session.describe_result(writer.record, root), f"Index: {root / 'index.html'}"]:
             _print_line(line)
     if stopped is None and not writer.record.entries:

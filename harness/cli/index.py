@@ -37,7 +37,7 @@ def add_index_commands(commands: Any) -> None:
     serve.add_argument(
         "--port", type=int, default=PORT, help=f"the port to listen on; 0 picks a free one (default: {PORT})"
     )
-    add_trust_option(serve, _serve, _TRUST)
+    add_trust_option(serve, _run_serve, _TRUST)
     for one in (index, serve):
         one.add_argument("store", nargs="?", type=Path, default=Path("store"), metavar="STORE", help=_STORE)
 
@@ -53,7 +53,7 @@ def add_index_commands(commands: Any) -> None:
         help="the baseline: a run's directory, a night (2026-03-04), or a version (1.3)",
     )
     compare.add_argument("after", metavar="B", help="the run, night or version to compare with A")
-    add_trust_option(compare, _compare, _TRUST)
+    add_trust_option(compare, _run_compare, _TRUST)
 
 
 def _rebuild_index(options: argparse.Namespace) -> int:
@@ -65,13 +65,13 @@ def _rebuild_index(options: argparse.Namespace) -> int:
         return _report_missing_store("index", options.store)
     try:
         formats.check_store(options.store)
-        _print(str(index.update(options.store, again=True)))
+        _print_line(str(index.update(options.store, again=True)))
     except StoreError as error:
-        return _fail(f"splitbrain index: {format_without_store_advice(error)}", BROKEN_INPUT)
+        return _report_error(f"splitbrain index: {format_without_store_advice(error)}", BROKEN_INPUT)
     return 0
 
 
-def _serve(options: argparse.Namespace) -> int:
+def _run_serve(options: argparse.Namespace) -> int:
     from splitbrain.harness.index.serve import HOST, create_server
     from splitbrain.harness.store import NewerFormat, formats
 
@@ -81,14 +81,14 @@ def _serve(options: argparse.Namespace) -> int:
         formats.check_store(options.store)
         serving = create_server(options.store, options.port)
     except NewerFormat as error:
-        return _fail(f"splitbrain serve: {error}", BROKEN_INPUT)
+        return _report_error(f"splitbrain serve: {error}", BROKEN_INPUT)
     except (OSError, OverflowError) as error:
         why = str(getattr(error, "strerror", None) or error).rstrip(".")
-        return _fail(
+        return _report_error(
             f"splitbrain serve: --port={options.port}: {why}; --port=0 takes any free one", USAGE_ERROR
         )
     with serving:
-        _print(f"http://{HOST}:{serving.server_port}/ shows {options.store}, until Ctrl-C")
+        _print_line(f"http://{HOST}:{serving.server_port}/ shows {options.store}, until Ctrl-C")
         try:
             serving.serve_forever()
         except KeyboardInterrupt:
@@ -96,33 +96,37 @@ def _serve(options: argparse.Namespace) -> int:
     return 0
 
 
-def _compare(options: argparse.Namespace) -> int:
+def _run_compare(options: argparse.Namespace) -> int:
     from splitbrain.harness.index import nights
-    from splitbrain.harness.index.compare import UnknownRunSelection, format_differences, select_side
+    from splitbrain.harness.index.compare import (
+        UnknownRunSelection,
+        format_differences,
+        select_runs_to_compare,
+    )
     from splitbrain.harness.store import StoreError, formats
 
     try:
         formats.check_store(options.store)
         seen = nights.read_store(options.store)
-        sides = [select_side(seen, name) for name in (options.before, options.after)]
+        sides = [select_runs_to_compare(seen, name) for name in (options.before, options.after)]
     except UnknownRunSelection as error:
-        return _fail(f"splitbrain compare: {error}", USAGE_ERROR)
+        return _report_error(f"splitbrain compare: {error}", USAGE_ERROR)
     except StoreError as error:
-        return _fail(f"splitbrain compare: {error}", BROKEN_INPUT)
+        return _report_error(f"splitbrain compare: {error}", BROKEN_INPUT)
     for line in format_differences(*sides):
-        _print(line)
+        _print_line(line)
     return 0
 
 
 def _report_missing_store(command: str, path: Path) -> int:
-    return _fail(f"splitbrain {command}: {path}: there is no such directory", USAGE_ERROR)
+    return _report_error(f"splitbrain {command}: {path}: there is no such directory", USAGE_ERROR)
 
 
-def _print(line: str) -> None:
+def _print_line(line: str) -> None:
     sys.stdout.write(f"{printable(line)}\n")
     sys.stdout.flush()
 
 
-def _fail(line: str, code: int) -> int:
+def _report_error(line: str, code: int) -> int:
     sys.stderr.write(f"{printable(line)}\n")
     return code

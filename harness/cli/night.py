@@ -57,7 +57,9 @@ def add_night_command(commands: Any) -> None:
     )
     add_options(night.add_argument, "night")
     add_trust_option(
-        night, _run_command, "with --resume: use any code, commands and hosts that the night's record names"
+        night,
+        _run_night_command,
+        "with --resume: use any code, commands and hosts that the night's record names",
     )
 
 
@@ -82,7 +84,7 @@ def choose_machines(options: argparse.Namespace) -> Machines:
     return ThisMachine(options.jobs) if options.on is None else Cluster(options.on)
 
 
-def _run_command(options: argparse.Namespace) -> int:
+def _run_night_command(options: argparse.Namespace) -> int:
     from splitbrain.harness.hunt import nightly
     from splitbrain.harness.night.plan import PlanError
     from splitbrain.harness.night.scheduler import Scheduler
@@ -95,17 +97,19 @@ def _run_command(options: argparse.Namespace) -> int:
     root = Path(value(options, "store"))
     try:
         if options.list:
-            night, hunts = _plan_with_hunts(options, options.plan)
+            night, hunts = _plan_night_and_hunts(options, options.plan)
             for hunt in hunts:
-                _print_line(f"hunt {nightly.describe(hunt)} --budget={hunt.budget_seconds:g}s")
+                _print_line(f"hunt {nightly.format_hunt_options(hunt)} --budget={hunt.budget_seconds:g}s")
             for entry in night.entries:
-                _print_line(" ".join(filter(None, [_format_name(entry), _format_order_reason(entry)])))
+                _print_line(
+                    " ".join(filter(None, [_format_entry_name(entry), _format_scheduling_reason(entry)]))
+                )
             return 0
         machines = choose_machines(options)
         if options.resume:
-            writer = _resume(root, options)
+            writer = _open_night_to_resume(root, options)
         else:
-            writer = record.create(root, *_plan_with_hunts(options, options.plan))
+            writer = record.create(root, *_plan_night_and_hunts(options, options.plan))
         try:
             if options.resume and not options.trust:
                 _check_night_trust(writer)
@@ -117,7 +121,9 @@ def _run_command(options: argparse.Namespace) -> int:
         return _print_error(f"splitbrain night: {error}", USAGE_ERROR)
     signal.signal(signal.SIGTERM, interrupt_on_sigterm)
     try:
-        run_hunts = partial(nightly.run_all, writer, root, machines, _print_line, is_local=options.on is None)
+        run_hunts = partial(
+            nightly.run_unfinished_hunts, writer, root, machines, _print_line, is_local=options.on is None
+        )
         return _run_and_report(scheduler, writer, root, run_hunts)
     finally:
         writer.close()
@@ -138,13 +144,13 @@ def plan_night(options: Options, path: Path | None) -> NightRecord:
     PlanError."""
     from splitbrain.harness.night.plan import PlanError
 
-    night, hunts = _plan_with_hunts(options, path)
+    night, hunts = _plan_night_and_hunts(options, path)
     if hunts:
         raise PlanError(f"{path}: pytest does not run [[hunts]]; use `splitbrain night {path}`")
     return night
 
 
-def _plan_with_hunts(options: Options, path: Path | None) -> tuple[NightRecord, list[NightRecord]]:
+def _plan_night_and_hunts(options: Options, path: Path | None) -> tuple[NightRecord, list[NightRecord]]:
     """Read the plan file, and return a new record for the night and one for each of its hunts. Raises
     PlanError."""
     from splitbrain.harness import store
@@ -168,7 +174,7 @@ def _plan_with_hunts(options: Options, path: Path | None) -> tuple[NightRecord, 
     return night, nightly.create_records(made, seed)
 
 
-def _resume(root: Path, options: argparse.Namespace) -> RecordWriter:
+def _open_night_to_resume(root: Path, options: argparse.Namespace) -> RecordWriter:
     """Open the store's last night to resume it. Raises PlanError, StoreError."""
     from splitbrain.harness.night import plan
     from splitbrain.harness.store import night as record
@@ -239,7 +245,7 @@ def format_resume_hint(command: str, root: Path, check: Callable[[], None]) -> s
 def _check_night_trust(writer: RecordWriter) -> None:
     from splitbrain.harness.hunt import nightly
 
-    check_trust(writer, [*writer.record.entries, *nightly.list_stand_ins(writer)])
+    check_trust(writer, [*writer.record.entries, *nightly.list_entries_for_trust_check(writer)])
 
 
 def _format_night_resume_hint(writer: RecordWriter, root: Path) -> str:
@@ -279,22 +285,22 @@ def format_entry(entry: EntryRecord) -> str:
     from splitbrain.harness.store import KEPT
 
     if entry.state != "done" or entry.outcome is None:
-        return f"{entry.state}: {_format_name(entry)}: {entry.reason}"
+        return f"{entry.state}: {_format_entry_name(entry)}: {entry.reason}"
     if entry.outcome in KEPT:
-        return f"{entry.outcome}: {_format_name(entry)}"
+        return f"{entry.outcome}: {_format_entry_name(entry)}"
     if entry.known is not None and not entry.failures:
-        return f"{entry.outcome}, a known result: {_format_name(entry)}: {entry.known.sentence}"
+        return f"{entry.outcome}, a known result: {_format_entry_name(entry)}: {entry.known.sentence}"
     failed, done = sum(outcome not in KEPT for outcome in entry.outcomes), len(entry.outcomes)
     often = f" in {failed} of {done} runs" if done > 1 else ""
-    return f"{entry.outcome}{often}: {_format_name(entry)}: {entry.summary}"
+    return f"{entry.outcome}{often}: {_format_entry_name(entry)}: {entry.summary}"
 
 
-def _format_name(entry: EntryRecord) -> str:
+def _format_entry_name(entry: EntryRecord) -> str:
     parts = [entry.system, entry.world, entry.workload, entry.nemesis, *entry.shown, f"--seed={entry.seed}"]
     return " ".join(parts)
 
 
-def _format_order_reason(entry: EntryRecord) -> str:
+def _format_scheduling_reason(entry: EntryRecord) -> str:
     if entry.state == "skipped":
         return f"(skipped: {entry.reason})"
     return f"({entry.because})" if entry.because else ""

@@ -68,7 +68,7 @@ def add_simulation_commands(commands: Any) -> None:
         help="the directory for the scenarios of failures (default: failures)",
     )
     add_options(sweep.add_argument, "sweep")
-    sweep.set_defaults(run=_sweep, splitbrain_world=SIMULATED_WORLD)
+    sweep.set_defaults(run=_run_sweep, splitbrain_world=SIMULATED_WORLD)
 
     replay = commands.add_parser(
         "replay",
@@ -88,7 +88,7 @@ def add_simulation_commands(commands: Any) -> None:
         help="the directory of results (default: store)",
     )
     add_limit_option(replay.add_argument)
-    add_trust_option(replay, partial(_run_with_scenario_modules, _replay), _TRUST)
+    add_trust_option(replay, partial(_run_with_scenario_import_path, _run_replay), _TRUST)
 
     shrink = commands.add_parser(
         "shrink",
@@ -110,12 +110,12 @@ def add_simulation_commands(commands: Any) -> None:
         help="the file for the shrunk scenario (default: the input's name with .small.json)",
     )
     of_seed = shrink.add_argument_group("options of the run, only with a SEED")
-    add_options(of_seed.add_argument, "shrink", store=_RecordGivenOption)
-    add_trust_option(shrink, partial(_run_with_scenario_modules, _shrink), _TRUST)
+    add_options(of_seed.add_argument, "shrink", store=_OptionTrackingAction)
+    add_trust_option(shrink, partial(_run_with_scenario_import_path, _run_shrink), _TRUST)
     shrink.set_defaults(splitbrain_world=SIMULATED_WORLD, given=())
 
 
-class _RecordGivenOption(argparse.Action):
+class _OptionTrackingAction(argparse.Action):
     """An argparse action that stores an option's value, and also appends the option to `namespace.given`.
 
     This distinguishes an option that the user set to its default value from one that the user left out.
@@ -132,10 +132,10 @@ class _RecordGivenOption(argparse.Action):
         namespace.given = (*namespace.given, f"{option_string}={values}")
 
 
-def _run_with_scenario_modules(command: Command, options: argparse.Namespace) -> int:
+def _run_with_scenario_import_path(command: Command, options: argparse.Namespace) -> int:
     from splitbrain.harness.trust import search_path
 
-    with search_path.search_beside(Path(options.scenario), is_trusted=options.trust):
+    with search_path.allow_imports_near(Path(options.scenario), is_trusted=options.trust):
         return command(options)
 
 
@@ -165,20 +165,20 @@ def _build_plan(options: argparse.Namespace) -> Plan:
         if value(options, "workload") != "all" or not promised:
             raise WrongOption(f"--workload={name}: {why}")
     if refusals:
-        _print(f"skipped, since {plan.system} does not promise them here: {', '.join(refusals)}")
+        _print_line(f"skipped, since {plan.system} does not promise them here: {', '.join(refusals)}")
     return msgspec.structs.replace(plan, workloads=promised)
 
 
-def _print(line: str) -> None:
+def _print_line(line: str) -> None:
     sys.stdout.write(printable(line) + "\n")
 
 
 def _print_lines(text: str) -> None:
     for line in text.split("\n"):
-        _print(line)
+        _print_line(line)
 
 
-def _fail(line: str, code: int) -> int:
+def _report_error(line: str, code: int) -> int:
     sys.stderr.write(printable(line) + "\n")
     return code
 
@@ -193,7 +193,7 @@ def _describe_error(error: Exception) -> str:
 # --- splitbrain sweep ---------------------------------------------------------------------------------------
 
 
-def _sweep(options: argparse.Namespace) -> int:
+def _run_sweep(options: argparse.Namespace) -> int:
     from rich.console import Console
     from rich.live import Live
 
@@ -208,28 +208,30 @@ def _sweep(options: argparse.Namespace) -> int:
     try:
         seeds, plan = parse_seeds(options.seeds), _build_plan(options)
     except (ValueError, WrongOption, UnknownName, NemesisError) as error:
-        return _fail(f"splitbrain sweep: {error}", USAGE_ERROR)
+        return _report_error(f"splitbrain sweep: {error}", USAGE_ERROR)
     if options.on is not None and options.jobs is not None:
-        return _fail(
+        return _report_error(
             "splitbrain sweep: --jobs: not allowed with --on, which uses every thread of the cluster",
             USAGE_ERROR,
         )
     if options.failures.exists() and not options.failures.is_dir():
-        return _fail(f"splitbrain sweep: --failures={options.failures}: is not a directory", USAGE_ERROR)
+        return _report_error(
+            f"splitbrain sweep: --failures={options.failures}: is not a directory", USAGE_ERROR
+        )
     console = Console(highlight=False, markup=False, emoji=False)
     last_printed = 0.0
     tally, interrupted = SweepTotals(), False
     with Live("", console=console, transient=True, refresh_per_second=4) as live:
 
-        def on_seed(seed: SeedResult, tally: SweepTotals) -> None:
+        def print_seed_progress(seed: SeedResult, tally: SweepTotals) -> None:
             nonlocal last_printed
             if seed.failure is not None:
                 found = f"{seed.workload}, seed {seed.seed}: {seed.failure}: {seed.summary}"
                 console.print(printable(found), soft_wrap=True)
-            live.update(tally.progress_line())
+            live.update(tally.format_progress_line())
             if not console.is_terminal and time.monotonic() - last_printed > 10:
                 last_printed = time.monotonic()
-                console.print(tally.progress_line())
+                console.print(tally.format_progress_line())
 
         try:
             sweep(
@@ -238,20 +240,20 @@ def _sweep(options: argparse.Namespace) -> int:
                 jobs=options.jobs,
                 on=options.on,
                 failures=options.failures,
-                on_seed=on_seed,
+                on_seed=print_seed_progress,
                 tally=tally,
             )
         except NoCluster as error:
-            return _fail(f"splitbrain sweep: {error}", USAGE_ERROR)
+            return _report_error(f"splitbrain sweep: {error}", USAGE_ERROR)
         except KeyboardInterrupt:
             interrupted = True
-    for line in tally.summary_lines():
-        _print(line)
+    for line in tally.format_summary_lines():
+        _print_line(line)
     if tally.last_kept is not None:
         command = shlex.join(["splitbrain", "shrink", *trust_flag(tally.last_kept)])
-        _print(f"their scenarios are in {options.failures}: minimize them with {command}")
+        _print_line(f"their scenarios are in {options.failures}: minimize them with {command}")
     if interrupted:
-        _print("stopped by Ctrl-C before all seeds were run")
+        _print_line("stopped by Ctrl-C before all seeds were run")
         if not tally.failures:
             return INTERRUPTED
     return EXIT_CODES[most_severe(tally.outcomes)]
@@ -260,7 +262,7 @@ def _sweep(options: argparse.Namespace) -> int:
 # --- splitbrain replay --------------------------------------------------------------------------------------
 
 
-def _replay(options: argparse.Namespace) -> int:
+def _run_replay(options: argparse.Namespace) -> int:
     from splitbrain.harness import registry
     from splitbrain.harness.run.recorder import Unwritable
     from splitbrain.harness.simulation import formatting
@@ -279,25 +281,25 @@ def _replay(options: argparse.Namespace) -> int:
         _print_lines(formatting.format_timeline(scenario))
         directory, results, notes = replay(scenario, world, options.store, trusted=options.trust)
     except (BrokenScenario, Untrusted) as error:
-        return _fail(f"splitbrain replay: {error}", BROKEN_INPUT)
+        return _report_error(f"splitbrain replay: {error}", BROKEN_INPUT)
     except (registry.UnknownName, NemesisError, StoreError, Unwritable, OSError) as error:
-        return _fail(f"splitbrain replay: {_describe_error(error)}", USAGE_ERROR)
+        return _report_error(f"splitbrain replay: {_describe_error(error)}", USAGE_ERROR)
     except asyncio.CancelledError:  # before the first operation, or by a second Ctrl-C
-        return _fail("splitbrain replay: stopped by Ctrl-C", INTERRUPTED)
+        return _report_error("splitbrain replay: stopped by Ctrl-C", INTERRUPTED)
     for note in notes:
-        _print(f"note: {note}")
-    _print(f"{results.outcome}: {results.summary}")
-    _print(f"report: {directory / 'report.html'}")
+        _print_line(f"note: {note}")
+    _print_line(f"{results.outcome}: {results.summary}")
+    _print_line(f"report: {directory / 'report.html'}")
     return EXIT_CODES[results.outcome]
 
 
 # --- splitbrain shrink --------------------------------------------------------------------------------------
 
 
-def _shrink(options: argparse.Namespace) -> int:
+def _run_shrink(options: argparse.Namespace) -> int:
     from splitbrain.harness.registry import UnknownName
     from splitbrain.harness.simulation import formatting
-    from splitbrain.harness.simulation.names import file_stem
+    from splitbrain.harness.simulation.names import make_file_stem
     from splitbrain.harness.simulation.scenario import (
         BrokenScenario,
         check_trust,
@@ -313,7 +315,7 @@ def _shrink(options: argparse.Namespace) -> int:
 
     small: Scenario | None = None
 
-    def on_progress(scenario: Scenario, runs: int) -> None:
+    def save_smaller_scenario(scenario: Scenario, runs: int) -> None:
         nonlocal small
         small = scenario
         with suppress(OSError):  # reported at the end
@@ -321,22 +323,24 @@ def _shrink(options: argparse.Namespace) -> int:
         sys.stderr.write(f"\r{runs:5} runs: {scenario.size()}".ljust(79))
         sys.stderr.flush()
 
-    def command(name: str) -> str:
+    def format_command(name: str) -> str:
         # The result names only what this process has run: the user's options, or a scenario that passed.
         flag = ["--trust"] if options.trust else trust_flag(out, small or scenario)
-        return shlex.join([*search_path.pythonpath_prefix(out), "splitbrain", name, *flag, str(out)])
+        return shlex.join([*search_path.build_pythonpath_prefix(out), "splitbrain", name, *flag, str(out)])
 
-    def on_exhausted(runs: int) -> None:
-        sys.stderr.write(f"\nstopped after {runs} runs (--runs); to go on: {printable(command('shrink'))}")
+    def report_run_limit(runs: int) -> None:
+        sys.stderr.write(
+            f"\nstopped after {runs} runs (--runs); to go on: {printable(format_command('shrink'))}"
+        )
 
     path, record, interrupted = Path(options.scenario), None, False
     try:
         if options.scenario.isdecimal():
             plan = _build_plan(options)
             if len(plan.workloads) != 1:
-                return _fail("splitbrain shrink: a seed needs one --workload", USAGE_ERROR)
+                return _report_error("splitbrain shrink: a seed needs one --workload", USAGE_ERROR)
             record = plan.record(plan.workloads[0], int(options.scenario))
-            path = Path(f"{file_stem(plan.workloads[0])}-{options.scenario}.json")
+            path = Path(f"{make_file_stem(plan.workloads[0])}-{options.scenario}.json")
         elif given := [*options.given, *list_non_defaults(options, "shrink")]:
             raise WrongOption(f"{given[0]}: it applies only to a seed; to change a scenario, edit {path}")
         else:
@@ -344,27 +348,31 @@ def _shrink(options: argparse.Namespace) -> int:
             if not options.trust:
                 check_trust(scenario, path)
     except (BrokenScenario, Untrusted) as error:
-        return _fail(f"splitbrain shrink: {error}", BROKEN_INPUT)
+        return _report_error(f"splitbrain shrink: {error}", BROKEN_INPUT)
     except (WrongOption, UnknownName, NemesisError, ValueError, OSError) as error:
-        return _fail(f"splitbrain shrink: {_describe_error(error)}", USAGE_ERROR)
+        return _report_error(f"splitbrain shrink: {_describe_error(error)}", USAGE_ERROR)
     out = options.out or path.with_suffix(".small.json")
     if not out.parent.is_dir():  # fail before the slow search
-        return _fail(f"splitbrain shrink: {out}: there is no directory {out.parent}", USAGE_ERROR)
+        return _report_error(f"splitbrain shrink: {out}: there is no directory {out.parent}", USAGE_ERROR)
     try:
         if record is not None:
             scenario = simulate_seed(record).scenario
         if scenario.world != "sim":
             sys.stderr.write(f"shrinking {scenario.size()} on real processes; Ctrl-C keeps the best so far\n")
-        small = shrink(scenario, runs_max=options.runs, on_progress=on_progress, on_exhausted=on_exhausted)
+        small = shrink(
+            scenario, runs_max=options.runs, on_progress=save_smaller_scenario, on_exhausted=report_run_limit
+        )
     except (NotFailing, UnknownName, NemesisError) as error:
-        return _fail(f"splitbrain shrink: {error}", USAGE_ERROR)
+        return _report_error(f"splitbrain shrink: {error}", USAGE_ERROR)
     except KeyboardInterrupt:
         if small is None:
-            return _fail("splitbrain shrink: stopped by Ctrl-C before anything was found", INTERRUPTED)
+            return _report_error(
+                "splitbrain shrink: stopped by Ctrl-C before anything was found", INTERRUPTED
+            )
         interrupted = True
     sys.stderr.write("\n")
     if scenario.failure not in (None, small.failure):
-        _print(
+        _print_line(
             f"note: the recorded failure did not return ({scenario.failure}); shrunk instead: {small.failure}"
         )
     try:
@@ -377,9 +385,9 @@ def _shrink(options: argparse.Namespace) -> int:
         _print_lines(f"{timeline}\n\n{formatting.format_pytest(small)}")
     else:
         _print_lines(formatting.format_timeline(small))
-    _print(kept)
-    _print(f"for its report: {command('replay')}")
+    _print_line(kept)
+    _print_line(f"for its report: {format_command('replay')}")
     if interrupted:
-        _print("stopped by Ctrl-C: the scenario may shrink further")
+        _print_line("stopped by Ctrl-C: the scenario may shrink further")
         return INTERRUPTED
     return 0

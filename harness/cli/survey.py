@@ -123,18 +123,18 @@ def _run_survey(options: argparse.Namespace) -> int:
         ]
         _read_rows(options.store)
     except registry.UnknownName as error:
-        return _usage_error(str(error))
+        return _report_usage_error(str(error))
     except msgspec.DecodeError as error:
-        return _usage_error(f"{options.store / FILE}: {error}; delete it, or choose another --store")
+        return _report_usage_error(f"{options.store / FILE}: {error}; delete it, or choose another --store")
     if not rows:
-        return _usage_error("no row is selected; `splitbrain survey --list` prints all rows")
+        return _report_usage_error("no row is selected; `splitbrain survey --list` prints all rows")
     if options.list:
         for row in rows:
             sys.stdout.write(f"{row.system}: {row.known.sentence}\n    {row.command}: {row.known.expected}\n")
         return 0
     try:
         for row in rows:
-            _run_row(row, options.runs, options.store)
+            _run_survey_row(row, options.runs, options.store)
             save_row(row, options.store, options.table or options.store / TABLE)
             sys.stdout.write(f"{row.system}: {row.known.sentence}: {_format_outcomes(row)}\n")
     except KeyboardInterrupt:
@@ -144,12 +144,12 @@ def _run_survey(options: argparse.Namespace) -> int:
     return 0 if all(row.runs for row in rows) else _UNTRIED
 
 
-def _usage_error(reason: str) -> int:
+def _report_usage_error(reason: str) -> int:
     sys.stderr.write(f"splitbrain survey: {reason}\n")
     return _USAGE_ERROR
 
 
-def _run_row(row: SurveyRow, runs: int, root: Path) -> None:
+def _run_survey_row(row: SurveyRow, runs: int, root: Path) -> None:
     """Run the row's test up to `runs` times, and append the results to `row.runs`.
 
     If the row expects an anomaly, stop as soon as a run shows it. Raises KeyboardInterrupt.

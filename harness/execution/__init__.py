@@ -15,7 +15,7 @@ from splitbrain.harness import index, store
 from splitbrain.harness.assembly import checkers_of, complete_record, in_process_checkers, write_sources
 from splitbrain.harness.execution.inspection import hold_for_inspection
 from splitbrain.harness.execution.recheck import trust_flag
-from splitbrain.harness.execution.warmup import WarmUp, serialize_compilation
+from splitbrain.harness.execution.warmup import WarmUp, lock_unless_compiled
 from splitbrain.harness.history import History
 from splitbrain.harness.run.checking import decide_outcome, judge, write_results_and_report
 from splitbrain.harness.run.crowding import CROWDED, CpuLoadMonitor
@@ -83,7 +83,7 @@ def execute(
         with show_compilation(record.name, terminal):
             history = History.read(directory / "history.jsonl", keep=not is_trial)
             if is_trial:
-                with serialize_compilation(record.workload):
+                with lock_unless_compiled(record.workload):
                     results = _check_trial(test, history, problems, crowding)
                 if results.outcome in store.KEPT:
                     store.write_results(directory, results)
@@ -134,14 +134,20 @@ def _run_with_progress(
     phases = PhaseRecorder(progress)
     followers = followers_of(test) if stop_on_violation else ()
 
-    async def inspect(broken: str, cluster: Cluster) -> None:
+    async def pause_at_violation(broken: str, cluster: Cluster) -> None:
         if stop_on_violation:
             await hold_for_inspection(broken, cluster, progress.print_line, terminal=0)
 
     try:
         with progress.show():
             problems = run_in(
-                test, world, directory, phases, followers=followers, inspect=inspect, crowding=crowding
+                test,
+                world,
+                directory,
+                phases,
+                followers=followers,
+                inspect=pause_at_violation,
+                crowding=crowding,
             )
             return problems, phases
     except Unwritable as error:

@@ -29,18 +29,18 @@ async def hold_for_inspection(
         say("Standard input is not a terminal, so the cluster is shut down now.")
         return
     say("The cluster stays as it is, with its faults, until you press Enter or Ctrl-C.")
-    await _await_enter(terminal)
+    await _wait_for_enter_key(terminal)
 
 
-async def _await_enter(terminal: int) -> None:
+async def _wait_for_enter_key(terminal: int) -> None:
     loop = asyncio.get_running_loop()
     pressed = asyncio.Event()
 
-    def read() -> None:
+    def on_terminal_input() -> None:
         os.read(terminal, 4096)
         pressed.set()
 
-    loop.add_reader(terminal, read)
+    loop.add_reader(terminal, on_terminal_input)
     try:
         await pressed.wait()
     finally:

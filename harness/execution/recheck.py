@@ -16,7 +16,7 @@ from splitbrain.harness.store import Results, TestRecord
 from splitbrain.harness.test import Test
 
 
-def stored_test(directory: Path, *, untrusted: bool = False, own_code_only: bool = False) -> Test:
+def load_stored_test(directory: Path, *, untrusted: bool = False, own_code_only: bool = False) -> Test:
     """Rebuild the `Test` of the stored run in `directory`, in order to check its history again.
 
     The result cannot be run. test.json may name Python modules. With `untrusted`, none of them is imported.
@@ -26,7 +26,7 @@ def stored_test(directory: Path, *, untrusted: bool = False, own_code_only: bool
     """
     record = store.read_test(directory)
     if own_code_only and not untrusted:
-        untrusted = not _may_import(directory / "test.json", record)
+        untrusted = not _should_import_user_code(directory / "test.json", record)
     if record.judging is None:
         try:
             results = store.read_results(directory)
@@ -41,10 +41,10 @@ def trust_flag(directory: Path, record: TestRecord) -> list[str]:
 
     Use it only to suggest a command for a run that the user has just made.
     """
-    return trust.trust_flag_for(lambda: _may_import(directory / "test.json", record))
+    return trust.trust_flag_for(lambda: _should_import_user_code(directory / "test.json", record))
 
 
-def _may_import(file: Path, record: TestRecord) -> bool:
+def _should_import_user_code(file: Path, record: TestRecord) -> bool:
     """Return whether the adapter and workload modules that a stored run names should be imported to check it
     again.
 
@@ -84,7 +84,7 @@ def _upgrade_record(record: TestRecord, results: Results | None, untrusted: bool
         if record.said is None:
             raise
         test = assembly.test_of(record, from_record=True)
-    said = record.said or assembly.record_declarations(test, registry.world(record.world))
+    said = record.said or assembly.collect_declared_properties(test, registry.world(record.world))
     judging = assembly.build_judging_record(test)
     if results is not None:
         verdicts = {verdict.checker: verdict.valid for verdict in results.verdicts}

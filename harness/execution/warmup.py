@@ -41,7 +41,7 @@ class WarmUp:
     def __init__(self, workloads: Sequence[str]) -> None:
         self._process: subprocess.Popen[bytes] | None = None
         built_in = [name for name in dict.fromkeys(workloads) if ":" not in name]
-        missing = [name for name in [*built_in, _SEARCH] if not _compiled_marker_path(name).exists()]
+        missing = [name for name in [*built_in, _SEARCH] if not _get_compiled_marker_path(name).exists()]
         if not missing or not cache.keeps():
             return
         path = os.pathsep.join([str(ROOT), *filter(None, sys.path)])
@@ -63,25 +63,25 @@ class WarmUp:
         if process is None:
             return
         if process.poll() is None:
-            _kill_group(process.pid)
+            _kill_process_group(process.pid)
         assert process.stdin is not None
         process.stdin.close()
         process.wait()
 
 
 @contextmanager
-def serialize_compilation(workload: str) -> Iterator[None]:
+def lock_unless_compiled(workload: str) -> Iterator[None]:
     """Let only one trial at a time execute the `with` block while the workload's Numba functions are not
     cached.
 
     Without this lock, parallel trials on a new machine would all compile the same functions.
     """
-    is_cached = ":" in workload or _compiled_marker_path(workload).exists() or not cache.keeps()
-    with nullcontext() if is_cached else _lock("trials"):
+    is_cached = ":" in workload or _get_compiled_marker_path(workload).exists() or not cache.keeps()
+    with nullcontext() if is_cached else _hold_compilation_lock("trials"):
         yield
 
 
-def _kill_group(leader: int) -> None:
+def _kill_process_group(leader: int) -> None:
     """Kill a process and the checkers' processes that it has started."""
     if hasattr(os, "killpg"):
         os.killpg(leader, signal.SIGKILL)
@@ -89,7 +89,7 @@ def _kill_group(leader: int) -> None:
         os.kill(leader, signal.SIGTERM)
 
 
-def _compiled_marker_path(workload: str) -> Path:
+def _get_compiled_marker_path(workload: str) -> Path:
     return cache.folder() / f"{workload}.done"
 
 
@@ -108,22 +108,24 @@ def _main(workloads: Sequence[str]) -> None:
         os.nice(19)
     cache.folder().mkdir(parents=True, exist_ok=True)
     for workload in workloads:
-        with _lock(workload):
-            if not _compiled_marker_path(workload).exists():
+        with _hold_compilation_lock(workload):
+            if not _get_compiled_marker_path(workload).exists():
                 try:
-                    _check_sample_search() if workload == _SEARCH else _check_sample_run(workload)
+                    _warm_up_linearizability_search() if workload == _SEARCH else _warm_up_workload_checkers(
+                        workload
+                    )
                 finally:  # a failure would only repeat
-                    _compiled_marker_path(workload).touch()
+                    _get_compiled_marker_path(workload).touch()
 
 
 def _end_with_parent() -> None:
     """Wait until standard input closes, and then kill this process and its children."""
     os.read(0, 1)
-    _kill_group(os.getpid())
+    _kill_process_group(os.getpid())
 
 
 @contextmanager
-def _lock(workload: str) -> Iterator[None]:
+def _hold_compilation_lock(workload: str) -> Iterator[None]:
     """Hold a file lock for `workload` within a block, so that parallel processes do not compile the same
     kernels."""
     try:
@@ -136,7 +138,7 @@ def _lock(workload: str) -> Iterator[None]:
         yield
 
 
-def _check_sample_run(workload: str) -> None:
+def _warm_up_workload_checkers(workload: str) -> None:
     """Check a short sample run of the workload, so that its checkers get compiled.
 
     The sample loses writes on purpose, so that the code that explains an anomaly is compiled too.
@@ -167,7 +169,7 @@ def _check_sample_run(workload: str) -> None:
         check_and_write_results(directory, history, checkers_of(test), problems)
 
 
-def _check_sample_search() -> None:
+def _warm_up_linearizability_search() -> None:
     """Compile the linearizability checker's search by checking a tiny history.
 
     The history writes one value twice, which makes the checker use its search.

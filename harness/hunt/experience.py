@@ -13,7 +13,7 @@ WEIGHT_MIN = 0.25
 """A choice that always fails may still hide another bug."""
 
 
-class Experience:
+class TrialStatistics:
     """Statistics about a hunt's earlier trials, which guide the random choice of the next trial.
 
     For each workload and fault type, they count the trials that only repeated a known failure. For each log
@@ -40,7 +40,7 @@ class Experience:
                 for event in run.trial.events:
                     self.trials_by_event[event].append(entry)
 
-    def weigh(self, choice: str) -> float:
+    def compute_weight_factor(self, choice: str) -> float:
         """Return the factor, between WEIGHT_MIN and 1, by which to scale the weight of a workload or fault
         type.
 
@@ -49,7 +49,7 @@ class Experience:
         """
         return max(WEIGHT_MIN, 1 - self._wasted[choice] / (self._tried[choice] + 1))
 
-    def draw_evenly(self, weights: Mapping[str, float], random: Random) -> str:
+    def draw_favouring_underused(self, weights: Mapping[str, float], random: Random) -> str:
         """Make a weighted random choice among the keys of `weights`, favouring those that earlier trials
         underused.
 

@@ -7,7 +7,7 @@ from dataclasses import dataclass, replace
 from random import Random
 
 from splitbrain.harness.faults.kinds import MAINTENANCE, MEMBERSHIP, UPGRADE, kind_of
-from splitbrain.harness.hunt.experience import Experience
+from splitbrain.harness.hunt.experience import TrialStatistics
 from splitbrain.harness.hunt.space import Space
 from splitbrain.harness.options import Options, parsed, value
 from splitbrain.harness.store.night import EntryRecord
@@ -52,10 +52,10 @@ class Faults:
 
 
 def draw_faults(
-    space: Space, given: Options, nodes: int | None, experience: Experience, random: Random
+    space: Space, given: Options, nodes: int | None, experience: TrialStatistics, random: Random
 ) -> Faults:
     """Draw the faults for a cluster of `nodes` nodes. `given` has the user's options, which are kept."""
-    draw = _FaultStyles(space, nodes, experience, random)
+    draw = _FaultSampler(space, nodes, experience, random)
     nemesis, moment = value(given, "nemesis"), value(given, "moment")
     if nemesis is not None:
         return replace(draw.draw_durations(nemesis.split(",")), moment=moment or "")
@@ -64,10 +64,10 @@ def draw_faults(
     styles: dict[Callable[[], Faults | None], int] = {
         draw.draw_mixture: 10,
         draw.draw_sequence: 8,
-        draw.aim_at_action: 7,
+        draw.draw_fault_after_operator_action: 7,
         draw.draw_outage: 2,
-        draw.aim_at_event: 2,
-        draw.aim_at_election: 1,
+        draw.draw_fault_after_log_event: 2,
+        draw.draw_faults_at_election: 1,
         draw.draw_no_faults: 0 if needs_faults else 2,
     }
     while faults is None:
@@ -76,14 +76,14 @@ def draw_faults(
     return replace(faults, names=[*faults.names, *upgrade], moment=moment or faults.moment)
 
 
-class _FaultStyles:
+class _FaultSampler:
     """A random sampler of a trial's faults. Each public method draws one style, such as a mixture or a full
     outage.
 
     A method returns None if the system, the world or the earlier trials do not allow its style.
     """
 
-    def __init__(self, space: Space, nodes: int | None, experience: Experience, random: Random) -> None:
+    def __init__(self, space: Space, nodes: int | None, experience: TrialStatistics, random: Random) -> None:
         self._space = space
         self._experience = experience
         self._random = random
@@ -99,7 +99,7 @@ class _FaultStyles:
     def draw_mixture(self) -> Faults:
         """Draw up to four fault types and perhaps some maintenance. They run independently, and may
         overlap."""
-        kinds = self._draw_kinds(self._kinds, self._random.choice(_KIND_COUNTS))
+        kinds = self._draw_fault_kinds(self._kinds, self._random.choice(_KIND_COUNTS))
         names = [*map(self._add_random_target, kinds), *self._draw_maintenance()]
         return self.draw_durations(names, (*_BRIEF, *_BRIEF, *_LONG, _LONGEST))
 
@@ -107,21 +107,21 @@ class _FaultStyles:
         """Draw faults that follow each other closely (`nemesis.sequences`)."""
         if not self._isolating:
             return None
-        [kind] = self._draw_kinds(self._isolating, 1)
+        [kind] = self._draw_fault_kinds(self._isolating, 1)
         sequence = self._random.choice([name for name in SEQUENCES if self._has_peers or name != SUCCESSIVE])
         names = [f"{kind}:{sequence}", *self._draw_maintenance()]
         if self._random.random() < _COMPANION_CHANCE:
             # A second kind that takes nodes out would seldom leave a majority.
             others = [other for other in self._kinds if other not in self._isolating]
-            names += map(self._add_random_target, self._draw_kinds(others, 1))
+            names += map(self._add_random_target, self._draw_fault_kinds(others, 1))
         return self.draw_durations(names, _LONG[1:] if sequence == SUCCESSIVE else _BRIEF + _LONG)
 
     def draw_outage(self) -> Faults | None:
         """Draw brief kills of all nodes at once."""
-        kinds = self._draw_kinds([kind for kind in self._isolating if kind_of(kind).kills], 1)
+        kinds = self._draw_fault_kinds([kind for kind in self._isolating if kind_of(kind).kills], 1)
         return self.draw_durations([f"{kinds[0]}:all"], _BRIEF, _QUIET[2:]) if kinds else None
 
-    def aim_at_action(self) -> Faults | None:
+    def draw_fault_after_operator_action(self) -> Faults | None:
         """Draw a fault that hits a node just after it has begun a maintenance operation or a membership
         change."""
         actions = [
@@ -130,10 +130,10 @@ class _FaultStyles:
         ]
         if not actions or not self._isolating:
             return None
-        action = self._experience.draw_evenly(dict.fromkeys(actions, 1.0), self._random)
+        action = self._experience.draw_favouring_underused(dict.fromkeys(actions, 1.0), self._random)
         # A crash interrupts the work for good, and any other fault only delays it.
         killing = [kind for kind in self._isolating if kind_of(kind).kills]
-        [kind] = self._draw_kinds(self._random.choice([killing or self._isolating, self._isolating]), 1)
+        [kind] = self._draw_fault_kinds(self._random.choice([killing or self._isolating, self._isolating]), 1)
         line = self._space.moments.get(action.partition(":")[2])
         moment = self._add_random_delay(
             self._random.choice([ACTION, LOG + line, LOG + line]) if line else ACTION
@@ -144,17 +144,17 @@ class _FaultStyles:
             self.draw_durations([f"{kind}:{target}", action], durations, _QUIET[2:-1]), moment=moment
         )
 
-    def aim_at_event(self) -> Faults | None:
+    def draw_fault_after_log_event(self) -> Faults | None:
         """Draw a fault that hits the node which has just logged an event, such as the end of a catch-up."""
         seen = [event for event in self._space.events if event in self._experience.trials_by_event]
         if not seen or not self._isolating:
             return None
         event = self._random.choice(seen)
         model = min(
-            self._shuffle(self._experience.trials_by_event[event]),
+            self._shuffle_entries(self._experience.trials_by_event[event]),
             key=lambda one: len(_list_operator_actions(one)),
         )
-        [kind] = self._draw_kinds(self._isolating, 1)
+        [kind] = self._draw_fault_kinds(self._isolating, 1)
         moment = self._add_random_delay(LOG + self._space.events[event])
         if actions := _list_operator_actions(model):
             return replace(self.draw_durations([f"{kind}:one", *actions], _BRIEF), moment=moment, model=model)
@@ -165,12 +165,12 @@ class _FaultStyles:
         duration = max(duration, _LONG[1])
         return Faults([f"{kind}:{ROLLING}"], duration, duration / 20, moment, model)
 
-    def aim_at_election(self) -> Faults | None:
+    def draw_faults_at_election(self) -> Faults | None:
         if not self._isolating or not self._has_peers:
             return None
         names = [
             self._add_random_target(kind)
-            for kind in self._draw_kinds(self._isolating, self._random.randint(1, 2))
+            for kind in self._draw_fault_kinds(self._isolating, self._random.randint(1, 2))
         ]
         # The run stands still while a fault waits for an election, so these faults are few.
         return replace(self.draw_durations(names, quiets=_QUIET[4:]), moment=self._add_random_delay(ELECTION))
@@ -190,10 +190,12 @@ class _FaultStyles:
         isolating = sum(kind_of(name.partition(":")[0]).isolates for name in names)
         return Faults(names, duration, quiet + duration * max(0, isolating - 1) / 2)
 
-    def _draw_kinds(self, possible: Sequence[str], count: int) -> list[str]:
+    def _draw_fault_kinds(self, possible: Sequence[str], count: int) -> list[str]:
         left, drawn = list(possible), []
         for _ in range(min(count, len(left))):
-            weights = [_get_fault_weight(kind) * self._experience.weigh(kind) for kind in left]
+            weights = [
+                _get_fault_weight(kind) * self._experience.compute_weight_factor(kind) for kind in left
+            ]
             drawn.append(self._random.choices(left, weights)[0])
             left.remove(drawn[-1])
         return drawn
@@ -216,7 +218,7 @@ class _FaultStyles:
         delay = self._random.choice(_DELAYS_SECONDS)
         return f"{name}+{delay:g}{colon}{text}" if delay else moment
 
-    def _shuffle(self, entries: Sequence[EntryRecord]) -> list[EntryRecord]:
+    def _shuffle_entries(self, entries: Sequence[EntryRecord]) -> list[EntryRecord]:
         return self._random.sample(entries, len(entries))
 
 

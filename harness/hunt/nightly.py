@@ -12,8 +12,8 @@ from typing import Any
 
 from splitbrain.harness import store
 from splitbrain.harness.hunt import session
-from splitbrain.harness.hunt.obstacles import Obstacle
-from splitbrain.harness.hunt.space import explore, stand_ins
+from splitbrain.harness.hunt.obstacles import HuntAborted
+from splitbrain.harness.hunt.space import build_placeholder_trials, build_space
 from splitbrain.harness.index.hunt import summarize
 from splitbrain.harness.night.plan import Plan, PlanError
 from splitbrain.harness.night.process import Machines
@@ -25,29 +25,29 @@ from splitbrain.harness.worlds import SetupError
 
 
 def create_records(plan: Plan, seed: int) -> list[NightRecord]:
-    """Return a new record for each hunt in a night's plan. Raises PlanError if a hunt's options are invalid."""
+    """Return a new record for each hunt in a night's plan. Raises PlanError if a hunt is invalid."""
     records = []
     for hunt in plan.hunts:
         try:
-            space = explore(hunt.options, is_local=False)
+            space = build_space(hunt.options, is_local=False)
             records.append(session.create_record(space, hunt.budget_seconds, seed, hunt.trials_max))
         except (PlanError, WrongOption, UnknownName, SetupError) as error:
             raise PlanError(f"{plan.record.path}: [[hunts]] number {hunt.number}: {error}") from error
     return records
 
 
-def list_stand_ins(writer: RecordWriter) -> Iterator[EntryRecord]:
+def list_entries_for_trust_check(writer: RecordWriter) -> Iterator[EntryRecord]:
     """Yield the entries to check for untrusted options before a night's unfinished hunts are resumed.
 
     The entries are the unfinished trials, plus placeholders for the trials that have not been drawn yet.
     """
     for record in map(night.read, night.list_hunts(writer.folder)):
         if record.finished is None and record.hunt is not None:
-            yield from stand_ins(record.hunt.options)
+            yield from build_placeholder_trials(record.hunt.options)
             yield from (entry for entry in record.entries if entry.state not in ("done", "skipped"))
 
 
-def run_all(
+def run_unfinished_hunts(
     writer: RecordWriter, root: Path, machines: Machines, say: Callable[[str], None], *, is_local: bool
 ) -> list[Outcome]:
     """Run the night's unfinished hunts, and return the outcome of each hunt that ran a trial.
@@ -78,9 +78,9 @@ def _run_hunt(
     if hunt is None:
         raise store.StoreError(f"{writer.folder}: this is not the record of a hunt")
     try:
-        session.run(writer, explore(hunt.options, is_local=is_local), root, machines, say)
-    except (Obstacle, PlanError, WrongOption, UnknownName, SetupError) as error:
-        say(f"The hunt of {describe(record)} cannot go on: {error}")
+        session.run(writer, build_space(hunt.options, is_local=is_local), root, machines, say)
+    except (HuntAborted, PlanError, WrongOption, UnknownName, SetupError) as error:
+        say(f"The hunt of {format_hunt_options(record)} cannot go on: {error}")
         if not record.entries:  # as for a run, a system that is not installed does not fail the night
             given = parsed(hunt.options, "hunt")
             names: dict[str, Any] = {
@@ -94,7 +94,7 @@ def _run_hunt(
             say(line)
 
 
-def describe(record: NightRecord) -> str:
+def format_hunt_options(record: NightRecord) -> str:
     """Return the options of a hunt, without secrets."""
     assert record.hunt is not None
     return " ".join(record.hunt.shown)

@@ -10,11 +10,11 @@ IN_A_ROW_MAX = 4
 """Trials that may fail to start one after the other. A single one may have been unlucky."""
 
 
-class Obstacle(Exception):
+class HuntAborted(Exception):
     """An error that stops a hunt because its trials fail to start. The message gives the reason."""
 
 
-class ObstacleDetector:
+class StartFailureDetector:
     """A monitor that inspects each finished trial, and stops the hunt if the system under test fails to
     start.
     """
@@ -26,25 +26,25 @@ class ObstacleDetector:
         """Whether the trial with all settings did not start. The trial without any may still be running."""
 
     def check(self, ended: EntryRecord) -> None:
-        """Record a finished trial, and raise Obstacle if start-up failures make the hunt pointless.
+        """Record a finished trial, and raise HuntAborted if start-up failures make the hunt pointless.
 
         The hunt stops if its first trial did not start, if the system does not start with the settings of its
         search space, or if IN_A_ROW_MAX trials in a row did not start.
         """
-        entries, why = self._record.entries, _why_not_started(ended)
+        entries, why = self._record.entries, _get_start_failure_reason(ended)
         if why is not None and ended is entries[0]:
-            raise Obstacle(_describe_obstacle(f"{ended.system} does not start", ended))
+            raise HuntAborted(_describe_start_failure(f"{ended.system} does not start", ended))
         if why is not None and ended is entries[1]:
             self._suspects_settings = bool(_list_settings(ended) - _list_settings(entries[0]))
         if self._suspects_settings and entries[0].state != "running":
             what = f"{ended.system} starts, but not with the settings of its search space"
-            raise Obstacle(_describe_obstacle(what, entries[1]))
+            raise HuntAborted(_describe_start_failure(what, entries[1]))
         self._in_a_row = 0 if why is None else self._in_a_row + 1
         if self._in_a_row >= IN_A_ROW_MAX and not self._suspects_settings:
-            raise Obstacle(_describe_obstacle(f"{IN_A_ROW_MAX} trials in a row did not start", ended))
+            raise HuntAborted(_describe_start_failure(f"{IN_A_ROW_MAX} trials in a row did not start", ended))
 
 
-def _why_not_started(entry: EntryRecord) -> str | None:
+def _get_start_failure_reason(entry: EntryRecord) -> str | None:
     if entry.outcome == "setup failed":
         return entry.summary
     return entry.reason if entry.outcome is None else None
@@ -54,6 +54,6 @@ def _list_settings(entry: EntryRecord) -> set[str]:
     return {word for word in entry.options if word.startswith("--setting=")}
 
 
-def _describe_obstacle(what: str, entry: EntryRecord) -> str:
-    why = (_why_not_started(entry) or "").rstrip()
+def _describe_start_failure(what: str, entry: EntryRecord) -> str:
+    why = (_get_start_failure_reason(entry) or "").rstrip()
     return f"{what}: {why}\nTo try it alone: {shlex.join(entry.command)}"

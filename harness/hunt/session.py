@@ -11,7 +11,7 @@ from pathlib import Path
 from splitbrain.harness import index, store
 from splitbrain.harness.execution.warmup import WarmUp
 from splitbrain.harness.hunt import trials
-from splitbrain.harness.hunt.obstacles import ObstacleDetector
+from splitbrain.harness.hunt.obstacles import StartFailureDetector
 from splitbrain.harness.hunt.space import Space
 from splitbrain.harness.index import hunt as result
 from splitbrain.harness.night.admission import SharedMachine
@@ -25,7 +25,7 @@ _INDEX_SECONDS = 30.0
 
 def create_record(space: Space, budget_seconds: float, seed: int, trials_max: int | None) -> NightRecord:
     """Return the record of a hunt that has not begun. Raises PlanError if no trial can be drawn."""
-    trials.draw(space, seed)
+    trials.draw_trial(space, seed)
     return NightRecord(
         started=store.now(),
         plan=PlanRecord(path=None, text=""),
@@ -41,7 +41,7 @@ def run(
 ) -> None:
     """Run trials until the budget is spent, and pass each line of progress to `say`.
 
-    Raises Obstacle, PlanError, StoreError and KeyboardInterrupt. All trials have ended by then.
+    Raises HuntAborted, PlanError, StoreError and KeyboardInterrupt. All trials have ended by then.
     """
     record, hunt = writer.record, writer.record.hunt
     assert hunt is not None
@@ -51,10 +51,10 @@ def run(
             machines = stack.enter_context(closing(SharedMachine(space.workloads, machines.jobs)))
             stack.enter_context(closing(WarmUp(space.workloads)))
         drawn, progress = trials.draw_trials(space, record), _ProgressPrinter(record, say)
-        scheduler = Scheduler(writer, root, machines, drawn=drawn, on_change=progress.show)
+        scheduler = Scheduler(writer, root, machines, drawn=drawn, on_change=progress.print_new_verdicts)
         budget = result.format_duration(scheduler.remaining_seconds())
         say(f"Hunting for {budget} with --seed={hunt.seed}: {writer.folder}")
-        obstacles, indexed = ObstacleDetector(record), time.monotonic()
+        obstacles, indexed = StartFailureDetector(record), time.monotonic()
         for entry in stack.enter_context(closing(scheduler.run_entries())):
             if scheduler.remaining_seconds() > 0 and entry.reason != scheduler.OUT_OF_TIME:
                 obstacles.check(entry)
@@ -76,9 +76,9 @@ class _ProgressPrinter:
         self._say = say
         self._shown = {number: len(entry.outcomes) for number, entry in enumerate(record.entries)}
 
-    def show(self, number: int) -> None:
+    def print_new_verdicts(self, number: int) -> None:
         runs = self._record.entries[number].trial_runs
         for position in range(self._shown.get(number, 0), len(runs)):
             if runs[position].outcome != "setup failed":  # an obstacle, or the result, reports it
-                self._say(result.progress_line(self._record, number, position))
+                self._say(result.format_progress_line(self._record, number, position))
         self._shown[number] = len(runs)

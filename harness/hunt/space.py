@@ -55,7 +55,7 @@ class Space:
         return {"workloads": list(self.workloads), "faults": sorted(kinds), "settings": settings}
 
 
-def explore(fixed: Sequence[str], *, is_local: bool = True) -> Space:
+def build_space(fixed: Sequence[str], *, is_local: bool = True) -> Space:
     """Build a hunt's search space: the workloads, faults, cluster sizes and settings that its trials may use.
 
     `fixed` has the user's command-line options, which apply to every trial and must name the world.
@@ -66,7 +66,7 @@ def explore(fixed: Sequence[str], *, is_local: bool = True) -> Space:
     system = registry.system(value(given, "system"))
     declared = _get_search_space(system)
     nodes = _list_node_counts(given, declared)
-    widest = {count: _options_with_all_faults(fixed, count) for count in dict.fromkeys(nodes)}
+    widest = {count: _parse_options_with_all_faults(fixed, count) for count in dict.fromkeys(nodes)}
     largest = widest[max(widest, key=lambda count: count or 0)]
     validate.check(largest)
     names = workloads.named(value(given, "workload") or "all")
@@ -92,7 +92,7 @@ def explore(fixed: Sequence[str], *, is_local: bool = True) -> Space:
     )
 
 
-def stand_ins(fixed: Sequence[str]) -> list[EntryRecord]:
+def build_placeholder_trials(fixed: Sequence[str]) -> list[EntryRecord]:
     """Return one placeholder trial with the user's options for each named workload.
 
     The placeholders never run. They let the trust checks see what the real trials could import or execute.
@@ -113,12 +113,12 @@ def stand_ins(fixed: Sequence[str]) -> list[EntryRecord]:
 def _get_search_space(system: System) -> SearchSpace:
     """Return the adapter's search space, or the default one. Raises PlanError if it has a mistake."""
     declared = getattr(system, "search_space", None) or SearchSpace()
-    if (mistake := _find_mistake(system, declared)) is not None:
+    if (mistake := _find_search_space_error(system, declared)) is not None:
         raise PlanError(f"the search space of {system.name}: {mistake}")
     return declared
 
 
-def _find_mistake(system: System, declared: object) -> str | None:
+def _find_search_space_error(system: System, declared: object) -> str | None:
     if not isinstance(declared, SearchSpace):
         return f"`search_space` must be a SearchSpace, not {type(declared).__name__}"
     for setting in declared.settings:
@@ -144,7 +144,7 @@ def _list_node_counts(given: Options, declared: SearchSpace) -> Sequence[int | N
     return [count for count in declared.nodes if count >= servers] or [servers]
 
 
-def _options_with_all_faults(fixed: Sequence[str], nodes: int | None) -> Options:
+def _parse_options_with_all_faults(fixed: Sequence[str], nodes: int | None) -> Options:
     """Parse the user's options `fixed`, with `--nemesis=all` and `--nodes=<nodes>` as the defaults."""
     return parsed(["--nemesis=all", *([f"--nodes={nodes}"] if nodes else []), *fixed])
 

@@ -20,7 +20,7 @@ from typing import Literal
 
 from splitbrain.harness import assembly
 from splitbrain.harness.faults.kinds import KINDS
-from splitbrain.harness.hunt.experience import Experience
+from splitbrain.harness.hunt.experience import TrialStatistics
 from splitbrain.harness.hunt.faults import Faults, draw_faults
 from splitbrain.harness.hunt.space import Space
 from splitbrain.harness.night import plan
@@ -61,16 +61,16 @@ def draw_trials(space: Space, record: NightRecord) -> Iterator[EntryRecord]:
     while hunt.trials_max is None or len(record.entries) < hunt.trials_max:
         seed = Random(f"{hunt.seed}/trial/{hunt.drawn}").getrandbits(31)
         hunt.drawn += 1
-        number, experience = len(record.entries), Experience(record.entries[-_EXPERIENCE_TRIALS:])
-        yield draw(space, seed, "none" if number == 0 else "all" if number == 1 else "some", experience)
+        number, experience = len(record.entries), TrialStatistics(record.entries[-_EXPERIENCE_TRIALS:])
+        yield draw_trial(space, seed, "none" if number == 0 else "all" if number == 1 else "some", experience)
 
 
-def draw(
-    space: Space, seed: int, settings: Settings = "some", experience: Experience | None = None
+def draw_trial(
+    space: Space, seed: int, settings: Settings = "some", experience: TrialStatistics | None = None
 ) -> EntryRecord:
     """Draw one trial from `seed`. Raises PlanError if the user's options allow no trial that can run."""
     random, given = Random(f"{seed}/hunt"), parsed(space.fixed, "hunt")
-    experience = experience or Experience()
+    experience = experience or TrialStatistics()
     for _ in range(_ATTEMPTS):
         nodes = random.choice(space.nodes)
         faults = draw_faults(space, given, nodes, experience, random)
@@ -78,22 +78,24 @@ def draw(
         is_high = faults.nemesis == "none" or random.random() < _HIGH_LOAD_CHANCE
         if (model := faults.model) is None:
             name = _draw_workload(space, experience, random)
-            words = [*_draw_load(given, nodes, assembly.find_workload(name), is_high, random)]
+            words = [*_draw_load_options(given, nodes, assembly.find_workload(name), is_high, random)]
             words += _draw_settings(space, settings, random)
         else:
             name, nodes = model.workload, value(parsed(model.options), "nodes")
             words = [word for word in model.options if word.startswith(_OF_MODEL) and word not in space.fixed]
         words += [f"--nodes={nodes}"] if nodes else []
-        words += _draw_times(space, given, assembly.find_workload(name), faults, is_high, random)
+        words += _draw_timing_options(space, given, assembly.find_workload(name), faults, is_high, random)
         # The user's options come last, so they override the drawn ones.
         options = parsed([*words, *space.fixed])
-        entry = plan.entry_of(options, name, seed)
-        if entry.state == "planned" and (value(given, "nemesis") or not _is_futile(options, entry)):
+        entry = plan.build_entry(options, name, seed)
+        if entry.state == "planned" and (
+            value(given, "nemesis") or not _has_no_promise_after_power_cut(options, entry)
+        ):
             return entry
     raise plan.PlanError(entry.reason)
 
 
-def _is_futile(options: Options, entry: EntryRecord) -> bool:
+def _has_no_promise_after_power_cut(options: Options, entry: EntryRecord) -> bool:
     """Return whether the trial has power cuts although the system promises nothing after a power cut.
 
     Such a trial could show neither a safety violation nor a failure to recover.
@@ -108,16 +110,18 @@ def _is_futile(options: Options, entry: EntryRecord) -> bool:
     )
 
 
-def _draw_workload(space: Space, experience: Experience, random: Random) -> str:
+def _draw_workload(space: Space, experience: TrialStatistics, random: Random) -> str:
     """Draw a workload. A long one is drawn less often, so that it gets no more than its share of the time."""
     weights = {
-        name: space.shares[name] * experience.weigh(name) / assembly.find_workload(name).time_limit
+        name: space.shares[name]
+        * experience.compute_weight_factor(name)
+        / assembly.find_workload(name).time_limit
         for name in space.workloads
     }
-    return experience.draw_evenly(weights, random)
+    return experience.draw_favouring_underused(weights, random)
 
 
-def _draw_load(
+def _draw_load_options(
     given: Options, nodes: int | None, workload: Workload, is_high: bool, random: Random
 ) -> Iterator[str]:
     size = (nodes or value(given, "nodes") or 5) * value(given, "datacenters")
@@ -127,7 +131,7 @@ def _draw_load(
     yield f"--rate={min(rate, max(_RATE_MAX, workload.rate)):g}"
 
 
-def _draw_times(
+def _draw_timing_options(
     space: Space, given: Options, workload: Workload, faults: Faults, is_high: bool, random: Random
 ) -> Iterator[str]:
     """Yield the command-line options for a trial's nemesis, the timing of its faults, and its time limit."""

@@ -113,12 +113,12 @@ def track_bugs(nights: Sequence[Night]) -> list[Bug]:
         tries = np.flatnonzero(could)
         bug = _track_bug(system, symptom, runs, mine, tries, nights[-1])
         failed = any(runs[at].outcome in FAILED for at in mine)
-        if failed or not _is_doubt_resolved(bug, runs[mine[-1] + 1 :]):
+        if failed or not _is_inconclusive_cause_resolved(bug, runs[mine[-1] + 1 :]):
             found.append(bug)
-    return sorted(found, key=_sort_key)
+    return sorted(found, key=_bug_sort_key)
 
 
-def _is_doubt_resolved(doubt: Bug, since: Sequence[Digest]) -> bool:
+def _is_inconclusive_cause_resolved(doubt: Bug, since: Sequence[Digest]) -> bool:
     """Return whether the index should stop listing `doubt`, a reason why earlier runs were inconclusive.
 
     The reason is dropped if no run of the current night had it. A failed set-up is also dropped once the same
@@ -136,7 +136,7 @@ def _is_doubt_resolved(doubt: Bug, since: Sequence[Digest]) -> bool:
 _ORDER: Sequence[Status] = ("new", "back", "goes on", "not seen", "not looked for", "mended")
 
 
-def _sort_key(bug: Bug) -> tuple[object, ...]:
+def _bug_sort_key(bug: Bug) -> tuple[object, ...]:
     newest = -int(bug.mended_in[:8]) if bug.mended_in else 0
     return (
         bug.is_inconclusive,

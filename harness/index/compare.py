@@ -24,7 +24,7 @@ REPORTED_FACTOR = 1.2
 
 
 class UnknownRunSelection(Exception):
-    """An error for a name that matches no run, night or version in the store. The message lists the choices."""
+    """An error for a name that matches no run, night or version. The message lists the choices."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,7 +35,7 @@ class ComparedRuns:
     runs: Sequence[Digest]
 
 
-def select_side(seen: StoreSnapshot, name: str) -> ComparedRuns:
+def select_runs_to_compare(seen: StoreSnapshot, name: str) -> ComparedRuns:
     """Return the runs that a name selects: the directory of a run or a night, a night's date, or a version.
 
     Raises UnknownRunSelection; StoreError if the run cannot be read.
@@ -79,7 +79,7 @@ def _read_digest(folder: Path) -> Digest:
 
 def format_differences(before: ComparedRuns, after: ComparedRuns) -> Iterator[str]:
     """Yield the differences between the two sides, as lines of text."""
-    yield f"{_describe_side(before)} → {_describe_side(after)}"
+    yield f"{_describe_compared_runs(before)} → {_describe_compared_runs(after)}"
     old, new = _group_by_series(before.runs), _group_by_series(after.runs)
     both = old.keys() & new.keys()
     if both:
@@ -95,7 +95,7 @@ def format_differences(before: ComparedRuns, after: ComparedRuns) -> Iterator[st
             yield f"Only in {name}: {'; '.join(sorted(_describe_series(series) for series in alone))}"
 
 
-def _describe_side(one: ComparedRuns) -> str:
+def _describe_compared_runs(one: ComparedRuns) -> str:
     return f"{one.name} ({words.pluralize(len(one.runs), 'run')})"
 
 
@@ -112,7 +112,7 @@ def _group_by_series(runs: Sequence[Digest]) -> _Runs:
 def _describe_series(series: tuple[str, ...]) -> str:
     system, world, workload, nemesis, options = series
     test = ", ".join(filter(None, (workload, nemesis, options)))
-    return f"{test} ({words.system_and_world_text(system, world)})"
+    return f"{test} ({words.format_system_and_world(system, world)})"
 
 
 def _compare_symptoms(old: _Runs, new: _Runs, both: set[tuple[str, ...]]) -> Iterator[str]:
@@ -129,16 +129,16 @@ def _compare_symptoms(old: _Runs, new: _Runs, both: set[tuple[str, ...]]) -> Ite
     )
     for symptom in shown:
         where = [s for s in both if any(symptom in run.symptoms for run in [*old[s], *new[s]])]
-        seen, tried = _count_sightings(old, where, symptom)
-        again, tried_again = _count_sightings(new, where, symptom)
+        seen, tried = _count_runs_with_symptom(old, where, symptom)
+        again, tried_again = _count_runs_with_symptom(new, where, symptom)
         if seen * tried_again == again * tried:
             continue
         chance = fisher_p_value(seen, tried, again, tried_again)
-        doubt = f", which may be chance ({words.percent_text(chance)})" if chance >= CHANCE else ""
+        doubt = f", which may be chance ({words.format_percent(chance)})" if chance >= CHANCE else ""
         yield f"{symptom}: in {seen} of {tried} runs before, in {again} of {tried_again} now{doubt}"
 
 
-def _count_sightings(runs: _Runs, where: Sequence[tuple[str, ...]], symptom: str) -> tuple[int, int]:
+def _count_runs_with_symptom(runs: _Runs, where: Sequence[tuple[str, ...]], symptom: str) -> tuple[int, int]:
     mine = [
         run for series in where for run in runs[series] if run.outcome in FAILED or run.outcome in store.KEPT
     ]
@@ -156,12 +156,13 @@ def fisher_p_value(seen: int, tried: int, again: int, tried_again: int) -> float
 
 
 def _compare_metrics(old: Sequence[Digest], new: Sequence[Digest]) -> Iterator[str]:
-    before, after = figures.median_metrics(old), figures.median_metrics(new)
+    before, after = figures.compute_median_metrics(old), figures.compute_median_metrics(new)
     for key in sorted(before.keys() & after.keys()):
         for name, (label, _) in FIGURES.items():
             one, other = before[key].get(name), after[key].get(name)
             if one and other and max(one / other, other / one) >= REPORTED_FACTOR:
                 yield (
-                    f"{words.series_label(key)}, {words.system_and_world_text(key[0], key[1])}: {label} "
-                    f"{words.metric_text(name, one)} → {words.metric_text(name, other)}"
+                    f"{words.format_series_label(key)}, "
+                    f"{words.format_system_and_world(key[0], key[1])}: {label} "
+                    f"{words.format_metric(name, one)} → {words.format_metric(name, other)}"
                 )

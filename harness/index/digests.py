@@ -95,7 +95,7 @@ def summarize_run(run: str, night: str, test: TestRecord, results: Results) -> D
         world=test.world,
         workload=test.workload,
         nemesis=test.nemesis,
-        options=format_distinguishing_options(_list_options(test)),
+        options=format_distinguishing_options(_list_non_default_options(test)),
         outcome=results.outcome,
         symptoms=tuple(symptoms(results)),
         said="" if results.outcome == "valid" else results.summary[:_SUMMARY_LENGTH_MAX],
@@ -140,7 +140,7 @@ def format_distinguishing_options(options: Iterable[str]) -> str:
     return " ".join(sorted(one for one in options if one.startswith(_DISTINGUISHING)))
 
 
-def _list_options(test: TestRecord) -> Iterator[str]:
+def _list_non_default_options(test: TestRecord) -> Iterator[str]:
     if test.reads != "consistent":
         yield f"--reads={test.reads}"
     nodes = len(test.nodes) // test.datacenters

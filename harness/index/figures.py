@@ -41,7 +41,7 @@ class MetricSeries:
         return self.values[-1]
 
     @property
-    def before(self) -> Sequence[float]:
+    def earlier_values(self) -> Sequence[float]:
         """The measured values of up to `LOOKED_BACK` nights before the last one."""
         return [value for value in self.values[:-1] if value is not None][-LOOKED_BACK:]
 
@@ -52,22 +52,25 @@ class MetricSeries:
 
         None if it is neither, or if there are too few values.
         """
-        if self.last is None or len(self.before) < 2:
+        if self.last is None or len(self.earlier_values) < 2:
             return None
-        high, low = self.last > _BEYOND * max(self.before), self.last * _BEYOND < min(self.before)
+        high, low = (
+            self.last > _BEYOND * max(self.earlier_values),
+            self.last * _BEYOND < min(self.earlier_values),
+        )
         return high != (self.figure in _BETTER_HIGH) if high or low else None
 
 
-def series_key(run: Digest) -> Key:
+def get_series_key(run: Digest) -> Key:
     return run.system, run.world, run.workload, run.options
 
 
-def median_metrics(runs: Sequence[Digest]) -> dict[Key, dict[str, float]]:
+def compute_median_metrics(runs: Sequence[Digest]) -> dict[Key, dict[str, float]]:
     """Group the runs by system, world, workload and options, and return each metric's median in each
     group."""
     found: defaultdict[Key, defaultdict[str, list[float]]] = defaultdict(lambda: defaultdict(list))
     for run in runs:
-        mine = found[series_key(run)]
+        mine = found[get_series_key(run)]
         for figure, value in run.figures.items():
             mine[figure].append(value)
     return {one: {name: median(values) for name, values in mine.items()} for one, mine in found.items()}
@@ -78,7 +81,7 @@ def collect_metric_series(nights: Sequence[Night]) -> Mapping[Key, Sequence[Metr
 
     They are grouped by system, world, workload and options.
     """
-    each = [median_metrics(night.runs) for night in nights]
+    each = [compute_median_metrics(night.runs) for night in nights]
     found = {}
     for one, mine in each[-1].items():
         values = {name: [night.get(one, {}).get(name) for night in each] for name in FIGURES if name in mine}

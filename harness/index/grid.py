@@ -36,7 +36,7 @@ class Cell:
         return self.runs[0].outcome if self.runs else None
 
     @property
-    def failed(self) -> int:
+    def recent_failure_count(self) -> int:
         """How many of the recent outcomes are failures."""
         return sum(one in FAILED for one in self.lately)
 
@@ -74,7 +74,7 @@ def build_grids(nights: Sequence[Night], planned: NightRecord | None) -> list[Gr
     for night in nights[-LOOKED_BACK:]:
         for run in night.runs:
             (tonight if night is nights[-1] else earlier)[run.series].append(run)
-    waiting = _index_entries(planned) if planned is not None else {}
+    waiting = _index_entries_by_series(planned) if planned is not None else {}
     places = dict.fromkeys([*tonight, *waiting, *earlier])
     cells = {
         place: _build_cell(tonight.get(place, []), waiting.get(place), earlier.get(place, []))
@@ -86,7 +86,7 @@ def build_grids(nights: Sequence[Night], planned: NightRecord | None) -> list[Gr
         )
         for system, world in dict.fromkeys(place[:2] for place in places)
     ]
-    return sorted(found, key=lambda grid: _sort_key(cell for row in grid.rows for cell in row.cells))
+    return sorted(found, key=lambda grid: _severity_sort_key(cell for row in grid.rows for cell in row.cells))
 
 
 def _build_cell(runs: Sequence[Digest], entry: EntryRecord | None, before: Sequence[Digest]) -> Cell:
@@ -98,12 +98,12 @@ def _build_cell(runs: Sequence[Digest], entry: EntryRecord | None, before: Seque
     )
 
 
-def _sort_key(cells: Iterable[Cell | None]) -> tuple[int, ...]:
+def _severity_sort_key(cells: Iterable[Cell | None]) -> tuple[int, ...]:
     """Return a sort key that puts the most severe outcomes of this night first."""
     return tuple(sorted(WEIGHT.index(cell.outcome) for cell in cells if cell and cell.outcome)) or (99,)
 
 
-def _index_entries(planned: NightRecord) -> dict[_Series, EntryRecord]:
+def _index_entries_by_series(planned: NightRecord) -> dict[_Series, EntryRecord]:
     """Return the night's planned entries, keyed by (system, world, workload, nemesis, options)."""
     return {
         (
@@ -128,4 +128,4 @@ def _build_grid(system: str, world: str, cells: Mapping[_Series, Cell]) -> Grid:
         )
         for workload, options in sorted({(place[2], place[4]) for place in cells})
     ]
-    return Grid(system, world, nemeses, sorted(rows, key=lambda row: _sort_key(row.cells)))
+    return Grid(system, world, nemeses, sorted(rows, key=lambda row: _severity_sort_key(row.cells)))

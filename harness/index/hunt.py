@@ -27,7 +27,7 @@ class FailureGroup:
     """The other symptoms of these trials and their reruns, each with the directories of its runs."""
 
     @property
-    def run(self) -> str | None:
+    def example_run_directory(self) -> str | None:
         """The directory of the first run of the trial that serves as this group's example, or None."""
         return next((run.folder for run in self.example.trial_runs), None)
 
@@ -69,7 +69,7 @@ class HuntSummary:
     """What the hunt did not test, under a heading each."""
 
     @property
-    def conclusive_trials(self) -> int:
+    def conclusive_trial_count(self) -> int:
         """How many trials passed or failed."""
         return sum(number for outcome, number in self.outcomes.items() if outcome in KEPT | FAILED)
 
@@ -81,7 +81,7 @@ class HuntSummary:
         """
         if self.failures:
             return most_severe(FAILED.intersection(self.outcomes))
-        return "valid" if 2 * self.conclusive_trials > self.outcomes.total() else "unknown"
+        return "valid" if 2 * self.conclusive_trial_count > self.outcomes.total() else "unknown"
 
     @property
     def headline(self) -> str:
@@ -93,7 +93,7 @@ class HuntSummary:
             f"{failed} failed" + f" ({_pluralize(len(self.failures), 'cause')})" * bool(failed),
             f"{self.outcomes['valid']} valid",
             *([f"{self.outcomes['allowed']} allowed"] if self.outcomes["allowed"] else []),
-            f"{total - self.conclusive_trials} without a verdict",
+            f"{total - self.conclusive_trial_count} without a verdict",
         ]
         return f"{_pluralize(total, 'trial')} in {format_duration(self.seconds)}: {', '.join(parts)}."
 
@@ -134,12 +134,12 @@ def summarize(record: NightRecord) -> HuntSummary:
         if outcome not in KEPT:
             (failures if outcome in FAILED else doubts)[trial.cause].append(entry)
         if outcome != "setup failed":
-            for group, name in dict.fromkeys(_list_choices(entry)):
+            for group, name in dict.fromkeys(_list_drawn_parameters(entry)):
                 tried[group][name] += 1
         for run in entry.trial_runs:
             faults.update(run.trial.faults if run.trial is not None else {})
         happened.update(trial.events, trial.faults, (name.partition(":")[0] for name in trial.faults))
-        happened.update(_list_moments(entry) if trial.aimed else ())
+        happened.update(_list_fault_triggers(entry) if trial.aimed else ())
     drawn = {name for counts in tried.values() for name in counts}
     expected = [name for name in tried["fault"] if name.partition(":")[0] in KINDS and name != "broken-disk"]
     gaps = {
@@ -149,7 +149,13 @@ def summarize(record: NightRecord) -> HuntSummary:
         "Left out": [f"{name} ({why})" for name, why in hunt.left_out.items()],
     }
     return HuntSummary(
-        record.spent_seconds, outcomes, _build_causes(failures), _build_causes(doubts), tried, faults, gaps
+        record.spent_seconds,
+        outcomes,
+        _build_failure_groups(failures),
+        _build_failure_groups(doubts),
+        tried,
+        faults,
+        gaps,
     )
 
 
@@ -159,19 +165,23 @@ def format_summary(summary: HuntSummary, root: Path) -> Iterator[str]:
     for cause in summary.failures:
         yield from ("", f"FAILED: {cause.name}", f"  {cause.description}")
         yield f"  {cause.example.summary.strip().splitlines()[0]}"
-        yield f"  report: {root / str(cause.run) / 'report.html'}"
+        yield f"  report: {root / str(cause.example_run_directory) / 'report.html'}"
         yield f"  again:  {cause.command}"
         for symptom, runs in cause.others.items():
             yield f"  also, in {_pluralize(len(runs), 'run')}: {symptom} ({root / runs[0] / 'report.html'})"
     for cause in summary.doubts:
         yield from ("", f"No verdict in {_pluralize(len(cause.trials), 'trial')}: {cause.name}")
-        yield f"  report: {root / cause.run / 'report.html'}" if cause.run else f"  again:  {cause.command}"
+        yield (
+            f"  report: {root / cause.example_run_directory / 'report.html'}"
+            if cause.example_run_directory
+            else f"  again:  {cause.command}"
+        )
     if summary.outcomes:
         yield ""
     yield from (f"{heading}: {text}" for heading, text in summary.coverage)
 
 
-def progress_line(record: NightRecord, number: int, position: int) -> str:
+def format_progress_line(record: NightRecord, number: int, position: int) -> str:
     """Return the progress line for a hunt's run that has just been checked.
 
     `number` identifies the trial. `position` is 0 for its first run, and 1 or more for a rerun.
@@ -197,7 +207,7 @@ def format_duration(seconds: float) -> str:
 _GROUPS = ("workload", "node count", "fault", "target", "moment", "setting")
 
 
-def _list_choices(entry: EntryRecord) -> Iterator[tuple[str, str]]:
+def _list_drawn_parameters(entry: EntryRecord) -> Iterator[tuple[str, str]]:
     yield "workload", entry.workload
     yield from (("node count", count) for count in _list_option_values(entry, "nodes"))
     for name in entry.nemesis.split(","):
@@ -206,11 +216,11 @@ def _list_choices(entry: EntryRecord) -> Iterator[tuple[str, str]]:
         yield "fault", kind if kind in KINDS and not is_work else name
         if kind in KINDS and target and not is_work:
             yield "target", name
-    yield from (("moment", moment) for moment in _list_moments(entry))
+    yield from (("moment", moment) for moment in _list_fault_triggers(entry))
     yield from (("setting", text) for text in _list_option_values(entry, "setting"))
 
 
-def _list_moments(entry: EntryRecord) -> list[str]:
+def _list_fault_triggers(entry: EntryRecord) -> list[str]:
     """Return the trial's `--moment` values, which name the events that trigger faults, without any "+seconds"
     delay.
     """
@@ -233,7 +243,7 @@ def _count_reproductions(entry: EntryRecord) -> int:
     return sum(_get_first_trial(entry).cause in trial.symptoms for trial in reruns)
 
 
-def _build_causes(trials: Mapping[str, Sequence[EntryRecord]]) -> list[FailureGroup]:
+def _build_failure_groups(trials: Mapping[str, Sequence[EntryRecord]]) -> list[FailureGroup]:
     """Turn a mapping from failure causes to trials into `FailureGroup`s, the largest group first."""
     causes = [
         FailureGroup(

@@ -29,8 +29,8 @@ def format_junit(view: NightView) -> str:
     for run in view.runs:
         _add_test_case(suite, run, names)
     for name, why in _list_skipped_cases(view):
-        case = SubElement(suite, "testcase", classname="splitbrain", name=_sanitize(name))
-        SubElement(case, "skipped", message=_sanitize(why))
+        case = SubElement(suite, "testcase", classname="splitbrain", name=_sanitize_for_xml(name))
+        SubElement(case, "skipped", message=_sanitize_for_xml(why))
     for attribute, tag in _COUNTS.items():
         suite.set(attribute, str(sum(1 for _ in suite.iter(tag))))
     suite.set("time", f"{sum(run.seconds for run in view.runs):.3f}")
@@ -41,21 +41,21 @@ def format_junit(view: NightView) -> str:
 
 
 def _add_test_case(suite: Element, run: Digest, names: Counter[str]) -> None:
-    name = _sanitize(words.run_label(run))
+    name = _sanitize_for_xml(words.format_run_label(run))
     names[name] += 1
     if names[name] > 1:  # CI systems merge cases that have the same name
         name = f"{name} ({names[name]})"
     case = SubElement(
         suite,
         "testcase",
-        classname=_sanitize(f"{run.system}.{run.world}"),
+        classname=_sanitize_for_xml(f"{run.system}.{run.world}"),
         name=name,
         time=f"{run.seconds:.3f}",
     )
     if run.outcome not in KEPT:
         how = "failure" if run.outcome in FAILED else "error"
-        element = SubElement(case, how, type=run.outcome, message=_sanitize("; ".join(run.symptoms)))
-        element.text = _sanitize(f"{run.said}\n{run.run}/report.html")
+        element = SubElement(case, how, type=run.outcome, message=_sanitize_for_xml("; ".join(run.symptoms)))
+        element.text = _sanitize_for_xml(f"{run.said}\n{run.run}/report.html")
 
 
 def _list_skipped_cases(view: NightView) -> Iterator[tuple[str, str]]:
@@ -66,5 +66,5 @@ def _list_skipped_cases(view: NightView) -> Iterator[tuple[str, str]]:
         yield one.run, f"{one.state}{f': {one.why}' if one.why else ''}"
 
 
-def _sanitize(text: str) -> str:
+def _sanitize_for_xml(text: str) -> str:
     return _INVALID_IN_XML.sub("�", text)

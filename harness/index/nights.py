@@ -169,14 +169,14 @@ def _read_new_runs(
     new: list[Digest] = []
     unjudged: list[UncheckedRun] = []
     unread = sorted(there - known.keys(), key=lambda run: run.rpartition("/")[2])
-    night_of = _make_night_finder(root, known.values()) if unread else None
+    find_night = _make_night_finder(root, known.values()) if unread else None
     for run in unread:
-        assert night_of is not None
+        assert find_night is not None
         folder = root / run
         test: TestRecord | None = None
         try:
             test = store.read_test(folder)
-            new.append(digests.summarize_run(run, night_of(run), test, store.read_results(folder)))
+            new.append(digests.summarize_run(run, find_night(run), test, store.read_results(folder)))
         except FileNotFoundError as error:
             state, why = _explain_missing_verdict(folder, str(error.filename))
             unjudged.append(UncheckedRun(run, state, why, test))
@@ -217,7 +217,7 @@ def _make_night_finder(root: Path, known: Iterable[Digest]) -> Callable[[str], s
     read: dict[str, frozenset[str]] = {}
     names = sorted({*records, *(one.night for one in known)})
 
-    def runs_of(name: str) -> frozenset[str]:
+    def list_night_runs(name: str) -> frozenset[str]:
         if name not in read:
             try:
                 planned = [record.read(root / FOLDER / name), *record.read_hunts(root / FOLDER / name)]
@@ -228,26 +228,30 @@ def _make_night_finder(root: Path, known: Iterable[Digest]) -> Callable[[str], s
             read[name] = frozenset[str]().union(*(one.list_runs() for one in planned))
         return read[name]
 
-    def night_of(run: str) -> str:
+    def find_night(run: str) -> str:
         stamp = run.rpartition("/")[2]
         latest = (parse_timestamp(stamp) + _CLOCKS_APART).strftime("%Y%m%dT%H%M%S")
         for name in [
             *[name for name in records if name <= stamp][:_RECORDS_READ],
             *[name for name in records if stamp < name <= latest],
         ]:
-            if run in runs_of(name):
+            if run in list_night_runs(name):
                 return name
         before = bisect_right(names, stamp)
         last = names[before - 1] if before else None
-        if last is not None and last not in records and _last_noon_date(last) == _last_noon_date(stamp):
+        if (
+            last is not None
+            and last not in records
+            and _get_date_of_previous_noon(last) == _get_date_of_previous_noon(stamp)
+        ):
             return last
         names.insert(before, stamp)
         return stamp
 
-    return night_of
+    return find_night
 
 
-def _last_noon_date(stamp: str) -> str:
+def _get_date_of_previous_noon(stamp: str) -> str:
     """Return the date of the most recent noon before `stamp`. An evening and the next morning get the same
     date."""
     return (parse_timestamp(stamp) - timedelta(hours=12)).strftime("%Y%m%d")

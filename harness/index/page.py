@@ -35,9 +35,9 @@ def render_night_page(view: NightView, *, within: bool, live: bool = False) -> s
     root, up = view.store.root, "../../" if within else ""
 
     def report_url(run: Digest) -> str | None:
-        return report_url_in(run.run)
+        return report_url_for_directory(run.run)
 
-    def report_url_in(run: str | None) -> str | None:
+    def report_url_for_directory(run: str | None) -> str | None:
         return f"{up}{run}/{REPORT}" if run is not None and (root / run / REPORT).exists() else None
 
     shown = [bug for bug in view.bugs if bug.status in words.OPEN]
@@ -64,9 +64,11 @@ def render_night_page(view: NightView, *, within: bool, live: bool = False) -> s
         ],
         figures={name: said for name, said in FIGURES.items() if any(name in drawn for _, drawn in trends)},
         months=_group_by_month(view.store, up),
-        latest=[_build_square(view.store, night, up) for night in reversed(view.store.nights[-_LATE:])],
+        latest=[
+            _build_calendar_square(view.store, night, up) for night in reversed(view.store.nights[-_LATE:])
+        ],
         report_url=report_url,
-        report_url_in=report_url_in,
+        report_url_for_directory=report_url_for_directory,
         runs_shown=_RUNS_SHOWN,
         words=words,
     )
@@ -82,7 +84,7 @@ class CalendarSquare:
     href: str | None
 
 
-def _build_square(seen: StoreSnapshot, night: Night, up: str) -> CalendarSquare:
+def _build_calendar_square(seen: StoreSnapshot, night: Night, up: str) -> CalendarSquare:
     tones = {words.TONES[run.outcome] for run in night.runs}
     tone: Tone = "bad" if "bad" in tones else "doubt" if "doubt" in tones or not tones else "good"
     href = f"{up}{record.FOLDER}/{night.name}/{PAGE}" if night.name in seen.pages else None
@@ -92,7 +94,7 @@ def _build_square(seen: StoreSnapshot, night: Night, up: str) -> CalendarSquare:
 def _group_by_month(seen: StoreSnapshot, up: str) -> Sequence[tuple[str, Sequence[CalendarSquare]]]:
     """Return the squares of all nights, grouped by month, the newest month first."""
     months = [
-        (f"{month[:4]}-{month[4:]}", [_build_square(seen, night, up) for night in some])
+        (f"{month[:4]}-{month[4:]}", [_build_calendar_square(seen, night, up) for night in some])
         for month, some in groupby(seen.nights, key=lambda night: night.name[:6])
     ]
     return months[::-1]
@@ -126,7 +128,7 @@ def _draw_sparkline(line: MetricSeries) -> Trend:
     high = max(value for value in line.values if value is not None) or 1.0
     step = WIDTH / max(1, len(line.values) - 1)
 
-    def point(place: int, value: float) -> tuple[float, float]:
+    def to_coordinates(place: int, value: float) -> tuple[float, float]:
         at = place * step if len(line.values) > 1 else WIDTH
         return round(at, 1), round(HEIGHT - 2 - value / high * (HEIGHT - 4), 1)
 
@@ -135,10 +137,10 @@ def _draw_sparkline(line: MetricSeries) -> Trend:
         if value is None:
             segments.append([])
         else:
-            segments[-1].append(point(place, value))
+            segments[-1].append(to_coordinates(place, value))
     return Trend(
         line,
         [" ".join(f"{x},{y}" for x, y in some) for some in segments if len(some) > 1],
-        point(len(line.values) - 1, line.last),
+        to_coordinates(len(line.values) - 1, line.last),
         words.trend_text(line),
     )

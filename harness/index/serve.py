@@ -45,7 +45,7 @@ class PageCache:
         self._made: tuple[str, bytes] | None = None
         self._good_until = 0.0
 
-    def current_page(self) -> tuple[str, bytes]:
+    def get_current_page(self) -> tuple[str, bytes]:
         """Return the ETag and the HTML of the store's page. Raises StoreError."""
         with self._lock:
             began = time.monotonic()
@@ -71,14 +71,14 @@ class _Handler(SimpleHTTPRequestHandler):
         super().__init__(*arguments, directory=str(pages.root))  # type: ignore[arg-type]
 
     def do_GET(self) -> None:
-        if not self._check_host():
+        if not self._check_host_header():
             return
         path = unquote(urlsplit(self.path).path)
         if path in ("/", f"/{nights.PAGE}"):
             self._send_store_page()
         elif (file := self._resolve_file()) is None:
-            self._refuse()
-        elif self._is_unfinished_report(file):
+            self._send_not_found()
+        elif self._can_render_missing_report(file):
             self._send_report(file.parent)
         else:
             super().do_GET()
@@ -91,7 +91,7 @@ class _Handler(SimpleHTTPRequestHandler):
             super().copyfile(source, outputfile)
 
     def list_directory(self, path: object) -> None:
-        self._refuse()
+        self._send_not_found()
 
     def guess_type(self, path: str | os.PathLike[str]) -> str:
         kind = "html" if Path(path).suffix == ".html" else "plain"
@@ -101,7 +101,7 @@ class _Handler(SimpleHTTPRequestHandler):
         self.send_header("X-Content-Type-Options", "nosniff")  # a log may look like HTML
         super().end_headers()
 
-    def _refuse(self) -> None:
+    def _send_not_found(self) -> None:
         self.send_error(HTTPStatus.NOT_FOUND, "Only the store's pages and logs are served")
 
     def _resolve_file(self) -> Path | None:
@@ -121,7 +121,7 @@ class _Handler(SimpleHTTPRequestHandler):
         is_public = file.name in (REPORT, nights.PAGE) or file.match("nodes/*/log")
         return file if is_public and paths.may_follow(file, self._pages.root) else None
 
-    def _check_host(self) -> bool:
+    def _check_host_header(self) -> bool:
         """Return whether the request's Host header names this machine. If it does not, respond with 403."""
         if self.headers.get("Host", "").partition(":")[0] in _HERE:
             return True
@@ -130,7 +130,7 @@ class _Handler(SimpleHTTPRequestHandler):
 
     def _send_store_page(self) -> None:
         try:
-            tag, text = self._pages.current_page()
+            tag, text = self._pages.get_current_page()
         except StoreError as error:
             self.send_error(HTTPStatus.INTERNAL_SERVER_ERROR, explain=str(error))
             return
@@ -138,15 +138,15 @@ class _Handler(SimpleHTTPRequestHandler):
             self.send_response(HTTPStatus.NOT_MODIFIED)
             self.end_headers()
             return
-        self._send(text, tag)
+        self._send_html(text, tag)
 
     def _send_report(self, directory: Path) -> None:
         try:
-            self._send(report.render_page(load(directory)).encode())
+            self._send_html(report.render_page(load(directory)).encode())
         except StoreError as error:
             self.send_error(HTTPStatus.INTERNAL_SERVER_ERROR, explain=str(error))
 
-    def _is_unfinished_report(self, file: Path) -> bool:
+    def _can_render_missing_report(self, file: Path) -> bool:
         """Return whether `file` is a run's report.html that does not exist yet and can be rendered on demand.
 
         It cannot if the run's directory has an untrusted symbolic link that points outside the store.
@@ -155,7 +155,7 @@ class _Handler(SimpleHTTPRequestHandler):
             return False
         return all(paths.may_follow(part, self._pages.root) for part in file.parent.iterdir())
 
-    def _send(self, text: bytes, tag: str | None = None) -> None:
+    def _send_html(self, text: bytes, tag: str | None = None) -> None:
         self.send_response(HTTPStatus.OK)
         self.send_header("Content-Type", "text/html; charset=utf-8")
         self.send_header("Content-Length", str(len(text)))

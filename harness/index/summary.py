@@ -52,7 +52,7 @@ def _format_bug(view: NightView, bug: Bug) -> Iterator[str]:
 
 
 def _format_grid(grid: Grid) -> Iterator[str]:
-    yield f"\n<details><summary>{escape(words.system_and_world_text(grid.system, grid.world))}</summary>\n"
+    yield f"\n<details><summary>{escape(words.format_system_and_world(grid.system, grid.world))}</summary>\n"
     yield f"| | {' | '.join(map(escape_markdown, grid.nemeses))} |"
     yield f"|---{'|---' * len(grid.nemeses)}|"
     for row in grid.rows:

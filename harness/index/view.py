@@ -65,7 +65,7 @@ def build_night_view(seen: StoreSnapshot, name: str | None = None) -> NightView:
     late = [] if is_hunt else shown[-max(figures.SHOWN, grid.LOOKED_BACK) :]
     directory = seen.root / record.FOLDER
     comparable = [
-        _without_hunt_trials(one, directory / one.name)
+        _exclude_hunt_trials(one, directory / one.name)
         for one in late
         if not record.is_hunt(directory / one.name)
     ]
@@ -83,7 +83,7 @@ def build_night_view(seen: StoreSnapshot, name: str | None = None) -> NightView:
     )
 
 
-def _without_hunt_trials(night: Night, directory: Path) -> Night:
+def _exclude_hunt_trials(night: Night, directory: Path) -> Night:
     trials = frozenset[str]().union(*(hunt.list_runs() for hunt in record.read_hunts(directory)))
     return Night(night.name, [run for run in night.runs if run.run not in trials]) if trials else night
 

@@ -81,7 +81,11 @@ def headline(view: NightView) -> tuple[str, Tone, str]:
         word, tone = "All runs kept their promises", "good"
     else:
         word, tone = "All promises were kept", "good"
-    return word, tone, f"{outcomes_text(runs)}{_describe_fixed(bugs, runs[-1].night)}{_describe_unseen(bugs)}"
+    return (
+        word,
+        tone,
+        f"{outcomes_text(runs)}{_describe_fixed_bugs(bugs, runs[-1].night)}{_describe_unseen_bugs(bugs)}",
+    )
 
 
 def _has_unfinished_entries(planned: NightRecord | None) -> bool:
@@ -149,7 +153,7 @@ def outcomes_text(runs: Sequence[Digest]) -> str:
     return f"Of {len(runs)} runs {', '.join(parts[:-1])} and {parts[-1]}."
 
 
-def _describe_fixed(bugs: Sequence[Bug], night: str) -> str:
+def _describe_fixed_bugs(bugs: Sequence[Bug], night: str) -> str:
     mended = [
         bug for bug in bugs if bug.mended_in == night and bug.status == "mended" and not bug.is_inconclusive
     ]
@@ -158,7 +162,7 @@ def _describe_fixed(bugs: Sequence[Bug], night: str) -> str:
     return f" {'One bug is' if len(mended) == 1 else f'{len(mended)} bugs are'} fixed."
 
 
-def _describe_unseen(bugs: Sequence[Bug]) -> str:
+def _describe_unseen_bugs(bugs: Sequence[Bug]) -> str:
     silent = sum(bug.status in ("not seen", "not looked for") and not bug.is_inconclusive for bug in bugs)
     if not silent:
         return ""
@@ -168,13 +172,13 @@ def _describe_unseen(bugs: Sequence[Bug]) -> str:
 def describe_bug_history(bug: Bug) -> str:
     """Describe a bug's history in a sentence or two, such as "Present since 2026-03-04 22:00, in 3 of 8 runs
     ..."."""
-    often = frequency_text(bug.seen, bug.tried)
+    often = format_frequency(bug.seen, bug.tried)
     match bug.status:
         case "new" | "back":
             came = "New" if bug.status == "new" else "Back after being fixed"
             if bug.before is None and bug.tried == 1:
                 return "New: seen in the first run that could show it."
-            return f"{came}{_describe_appearance(bug)}. Seen in {often}."
+            return f"{came}{_describe_first_sighting(bug)}. Seen in {often}."
         case "goes on":
             since = f" with {version_text(bug.first)}" if bug.first.version else ""
             return f"Present since {date_text(bug.first.night)}{since}, in {often}."
@@ -185,24 +189,24 @@ def describe_bug_history(bug: Bug) -> str:
             same = "" if changed or not bug.last.version else ", though the version is the same"
             return (
                 f"Fixed{by} on {date_text(bug.silent.night)}{same}: it was in "
-                f"{often}{_version_suffix(bug.last) if changed else ''}, "
+                f"{often}{_format_version_suffix(bug.last) if changed else ''}, "
                 f"and is in none of the {bug.quiet} since."
             )
         case "not seen":
             runs = "the last run" if bug.quiet == 1 else f"the last {bug.quiet} runs"
             return (
-                f"Not seen in {runs} that could show it, which may be chance ({percent_text(bug.chance)}): "
+                f"Not seen in {runs} that could show it, which may be chance ({format_percent(bug.chance)}): "
                 f"before, it was in {often}. "
-                f"Last seen on {date_text(bug.last.night)}{_version_suffix(bug.last)}."
+                f"Last seen on {date_text(bug.last.night)}{_format_version_suffix(bug.last)}."
             )
         case "not looked for":
             return (
                 f"No run of this night could show it. It was in {often}, the last time on "
-                f"{date_text(bug.last.night)}{_version_suffix(bug.last)}."
+                f"{date_text(bug.last.night)}{_format_version_suffix(bug.last)}."
             )
 
 
-def _describe_appearance(bug: Bug) -> str:
+def _describe_first_sighting(bug: Bug) -> str:
     """Return the end of a sentence about a new bug, which names the last version or date that did not show
     the bug.
 
@@ -219,7 +223,7 @@ def _describe_appearance(bug: Bug) -> str:
     return f" with {version_text(bug.first)}: {earlier} did not show it on {date}"
 
 
-def _version_suffix(run: Digest) -> str:
+def _format_version_suffix(run: Digest) -> str:
     return f" in {version_text(run)}" if run.version else ""
 
 
@@ -228,19 +232,19 @@ def version_text(run: Digest) -> str:
     return f"{run.system} {run.version}".rstrip()
 
 
-def frequency_text(seen: int, tried: int) -> str:
+def format_frequency(seen: int, tried: int) -> str:
     """Return a phrase such as "3 of 8 runs that could show it"."""
     if tried == 1:
         return "the only run that could show it"
     return f"{f'all {tried}' if seen == tried else f'{seen} of {tried}'} runs that could show it"
 
 
-def flakiness_label(bug: Bug) -> str:
+def format_flakiness_label(bug: Bug) -> str:
     """Return a label with a flaky bug's frequency; "" if the bug showed in every run."""
-    return "" if bug.seen == bug.tried else f"flaky: {percent_text(bug.seen / bug.tried)} of the runs"
+    return "" if bug.seen == bug.tried else f"flaky: {format_percent(bug.seen / bug.tried)} of the runs"
 
 
-def percent_text(chance: float) -> str:
+def format_percent(chance: float) -> str:
     return f"{100 * chance:.0f} %" if chance >= 0.01 else "below 1 %"
 
 
@@ -253,7 +257,7 @@ def day_text(stamp: str) -> str:
     return f"{stamp[:4]}-{stamp[4:6]}-{stamp[6:8]}"
 
 
-def outcome_symbol(outcome: Outcome) -> str:
+def get_outcome_symbol(outcome: Outcome) -> str:
     """Return a symbol for the outcome, which does not depend on colour."""
     return {"good": "✓", "kept": "✓", "bad": "✗", "doubt": "?"}[TONES[outcome]]
 
@@ -267,18 +271,18 @@ def cell_text(cell: Cell) -> str:
     if len(cell.runs) > 1:
         failed = sum(run.outcome == cell.outcome for run in cell.runs)
         parts.append(f"{failed} of {len(cell.runs)} runs")
-    if 0 < cell.failed < len(cell.lately):
-        parts.append(f"failed in {cell.failed} of the last {len(cell.lately)}")
+    if 0 < cell.recent_failure_count < len(cell.lately):
+        parts.append(f"failed in {cell.recent_failure_count} of the last {len(cell.lately)}")
     return ", ".join(parts)
 
 
-def series_label(key: Key) -> str:
+def format_series_label(key: Key) -> str:
     """Return the label of a metric's series, such as "set --reads=stale"."""
     _, _, workload, options = key
     return f"{workload} {options}".rstrip()
 
 
-def system_and_world_text(system: str, world: str) -> str:
+def format_system_and_world(system: str, world: str) -> str:
     """Return a phrase such as "etcd in the netns world"."""
     return f"{system} in the {world} world"
 
@@ -293,12 +297,12 @@ def check_command(view: NightView, one: UncheckedRun) -> str:
     return shlex.join(["splitbrain", "check", shorten_path(view.store.root / one.run)])
 
 
-def run_label(run: Digest) -> str:
+def format_run_label(run: Digest) -> str:
     """Return a run's name within its system and world, such as "set, partition, --reads=stale"."""
     return ", ".join(filter(None, (run.workload, run.nemesis, run.options)))
 
 
-def metric_text(name: str, value: float | None) -> str:
+def format_metric(name: str, value: float | None) -> str:
     """Format a metric's value with its unit, such as "2.1 ms"."""
     return "not measured" if value is None else f"{number_text(value)} {FIGURES[name][1]}"
 
@@ -311,17 +315,23 @@ def trend_text(line: MetricSeries) -> str:
     """Return a sparkline's text for screen readers: "latency p99 in 6 nights: 1.2 ms to 3 ms, the last 2.1
     ms"."""
     values = [value for value in line.values if value is not None]
-    low, high, last = (metric_text(line.figure, one) for one in (min(values), max(values), line.last))
+    low, high, last = (format_metric(line.figure, one) for one in (min(values), max(values), line.last))
     return f"{FIGURES[line.figure][0]} in {pluralize(len(values), 'night')}: {low} to {high}, the last {last}"
 
 
 def change_text(line: MetricSeries) -> str:
     """Compare a metric's latest value with earlier nights, as in "12 ms, 2.1 ms at most in the 10 nights
     before"."""
-    before = f"{len(line.before)} nights before"
-    most = max(line.before) if line.last is not None and line.last > max(line.before) else min(line.before)
-    bound = "at most" if most == max(line.before) else "at least"
-    return f"{metric_text(line.figure, line.last)}, {metric_text(line.figure, most)} {bound} in the {before}"
+    before = f"{len(line.earlier_values)} nights before"
+    most = (
+        max(line.earlier_values)
+        if line.last is not None and line.last > max(line.earlier_values)
+        else min(line.earlier_values)
+    )
+    bound = "at most" if most == max(line.earlier_values) else "at least"
+    return (
+        f"{format_metric(line.figure, line.last)}, {format_metric(line.figure, most)} {bound} in the {before}"
+    )
 
 
 def pluralize(number: int, thing: str) -> str:

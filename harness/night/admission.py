@@ -67,14 +67,14 @@ class SharedMachine:
             and capacity.available_memory_bytes() >= MEMORY_RESERVE_BYTES
         )
 
-    def begin(self, job: Job, output: Path) -> Process:
+    def start_worker(self, job: Job, output: Path) -> Process:
         if job.trial is not None:
             job.trial.is_overbooked = self._is_fixed and self._least > self._cores
-        self._workers.append(self._start(job, output))
+        self._workers.append(self._spawn_process(job, output))
         self._last_start = load.take_sample().seconds
         return self._workers[-1]
 
-    def _start(self, job: Job, output: Path) -> Process:
+    def _spawn_process(self, job: Job, output: Path) -> Process:
         if sys.platform == "linux":  # the system libraries of macOS do not survive a fork
             self._server = self._server or ForkServer(job.entry.system, job.entry.world, self._workloads)
             with suppress(OSError):

@@ -34,14 +34,14 @@ _POLL_SECONDS = 1.0
 
 
 class Result(msgspec.Struct):
-    """The result that a Dask worker returns for one plan entry: the updated entry and an archive of its runs."""
+    """A Dask worker's result for one plan entry: the updated entry and an archive of its runs."""
 
     entry: EntryRecord
     runs: bytes
     """The directories of the entry's runs, as a compressed tar file."""
 
 
-class _UnsafeResult(Exception):
+class _UnsafePathError(Exception):
     """An error for a Dask worker's result that contains a path outside the run's directory."""
 
 
@@ -49,14 +49,14 @@ class Cluster:
     """The workers of a Dask cluster. Implements `harness.night.process.Machines`."""
 
     def __init__(self, address: str) -> None:
-        """Connect to the Dask scheduler at `address`. Raises `harness.workers.dask.NoCluster` if that fails."""
+        """Connect to the Dask scheduler at `address`. Raises `harness.workers.dask.NoCluster`."""
         self._client = dask.connect(address)
 
     def count_slots(self) -> int:
         """Return the number of the workers' threads, or 1 while there is no worker."""
         return dask.count_worker_threads(self._client)
 
-    def begin(self, job: Job, output: Path) -> Remote:
+    def start_worker(self, job: Job, output: Path) -> Remote:
         return Remote(self._client, job)
 
     def close(self) -> None:
@@ -88,10 +88,10 @@ class Remote:
             )
             return None
         try:
-            _unpack(result, self._root)
+            _unpack_runs(result, self._root)
         except OSError as error:
             raise store.make_unwritable_error(self._root, error) from error
-        except _UnsafeResult as error:
+        except _UnsafePathError as error:
             self._died = str(error)
             return None
         return result.entry
@@ -102,12 +102,12 @@ class Remote:
     def interrupt(self) -> None:
         self._future.cancel()
 
-    def end(self) -> str | None:
+    def wait_for_exit(self) -> str | None:
         self.stdout.close()
         return self._died
 
 
-def _unpack(result: Result, root: Path) -> None:
+def _unpack_runs(result: Result, root: Path) -> None:
     """Extract the run directories in a worker's result into the store at `root`.
 
     If the store already has a directory with a run's name, a number is appended to the name.
@@ -116,7 +116,7 @@ def _unpack(result: Result, root: Path) -> None:
         for run in result.entry.runs:
             if run.folder is None:
                 continue
-            there, number = _check_relative(run.folder), 1
+            there, number = _check_path_stays_inside(run.folder), 1
             first = re.sub(r"(T\d{6})-\d+$", r"\1", there)
             while True:
                 with suppress(FileExistsError):
@@ -125,13 +125,13 @@ def _unpack(result: Result, root: Path) -> None:
                 number += 1
                 run.folder = f"{first}-{number}"
             try:
-                _extract(archive, there, root / run.folder)
-            except (OSError, _UnsafeResult):
+                _extract_directory(archive, there, root / run.folder)
+            except (OSError, _UnsafePathError):
                 shutil.rmtree(root / run.folder, ignore_errors=True)
                 raise
 
 
-def _extract(archive: tarfile.TarFile, folder: str, target: Path) -> None:
+def _extract_directory(archive: tarfile.TarFile, folder: str, target: Path) -> None:
     """Copy the archive's `folder` into `target`, and write nowhere else.
 
     tarfile's own `filter="data"` needs Python 3.11.4, and Debian 12 has 3.11.2. Owners and special modes are
@@ -142,7 +142,7 @@ def _extract(archive: tarfile.TarFile, folder: str, target: Path) -> None:
     for member in archive.getmembers():
         if not member.name.startswith(f"{folder}/"):
             continue
-        path = inside / _check_relative(member.name.removeprefix(f"{folder}/"))
+        path = inside / _check_path_stays_inside(member.name.removeprefix(f"{folder}/"))
         (path if member.isdir() else path.parent).mkdir(parents=True, exist_ok=True)
         if member.issym():
             links[path] = member.linkname
@@ -159,10 +159,10 @@ def _extract(archive: tarfile.TarFile, folder: str, target: Path) -> None:
         path.unlink()
 
 
-def _check_relative(name: str) -> str:
-    """Return the path `name` unchanged. Raises _UnsafeResult if it is absolute or has a ".." component."""
+def _check_path_stays_inside(name: str) -> str:
+    """Return the path `name` unchanged. Raises _UnsafePathError if it is absolute or has a ".." component."""
     if os.path.isabs(name) or ".." in Path(name).parts:
-        raise _UnsafeResult(f"the worker sent a path outside its run: {name!r}")
+        raise _UnsafePathError(f"the worker sent a path outside its run: {name!r}")
     return name
 
 
@@ -191,7 +191,7 @@ def _run_job(asked: bytes) -> bytes:
             elif wanted and task.state != "executing":
                 wanted = False
                 process.interrupt()
-        mark_ended(entry, process.end())
+        mark_ended(entry, process.wait_for_exit())
         packed = io.BytesIO()
         with tarfile.open(fileobj=packed, mode="w:gz", compresslevel=1) as archive:
             for run in entry.runs:

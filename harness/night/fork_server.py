@@ -70,7 +70,7 @@ class ForkServer:
                 os.close(their_stdin)
                 os.close(their_stdout)
                 their_status.close()
-            if (pid := _receive_number(status)) is None:
+            if (pid := _receive_pid_or_exit_code(status)) is None:
                 raise OSError("the process that starts the trials has died")
         except BaseException:
             for stream in (process.stdin, process.stdout, status):
@@ -103,11 +103,11 @@ class ForkedProcess:
     def wait(self) -> int:
         """Return the exit code, or the negated number of the signal that ended the worker."""
         with self._status:
-            code = _receive_number(self._status)
+            code = _receive_pid_or_exit_code(self._status)
         return -signal.SIGKILL if code is None else code
 
 
-def _receive_number(status: socket.socket) -> int | None:
+def _receive_pid_or_exit_code(status: socket.socket) -> int | None:
     """Read the next number, a worker's process id or exit code, from the process that monitors the worker.
 
     Return None if that process has died.
@@ -121,11 +121,11 @@ def _receive_number(status: socket.socket) -> int | None:
 # --- The server --------------------------------------------------------------------------------------------
 
 
-def _serve(system: str, world: str, *workloads: str) -> None:
+def _serve_fork_requests(system: str, world: str, *workloads: str) -> None:
     from splitbrain.harness.night import work
 
     with suppress(Exception):  # the first worker meets the same error, and reports it
-        _preload(system, world, workloads)
+        _preload_modules(system, world, workloads)
     gc.freeze()  # a collection in a worker would copy every page that holds an object
     signal.signal(signal.SIGCHLD, signal.SIG_IGN)  # the kernel reaps the monitors
     requests = socket.socket(fileno=os.dup(0))
@@ -140,7 +140,7 @@ def _serve(system: str, world: str, *workloads: str) -> None:
             os.close(descriptor)
 
 
-def _preload(system: str, world: str, workloads: Sequence[str]) -> None:
+def _preload_modules(system: str, world: str, workloads: Sequence[str]) -> None:
     """Import the built-in system, world and workloads, and initialize Numba, so that forked workers start
     quickly.
 
@@ -199,4 +199,4 @@ def _run_worker(main: Callable[[], None], streams: Sequence[int]) -> NoReturn:
 
 
 if __name__ == "__main__":
-    _serve(*sys.argv[1:])
+    _serve_fork_requests(*sys.argv[1:])

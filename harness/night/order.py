@@ -58,11 +58,11 @@ def order_entries(entries: Iterable[EntryRecord], earlier: Sequence[NightRecord]
             entry.because = "never done before"
         elif known is not None and known.nights_ago > 1:
             entry.because = f"not done for {known.nights_ago - 1} night{'s' * (known.nights_ago > 2)}"
-        arranged.append((_rank(known), -_count_fault_kinds(entry.nemesis), entry))
+        arranged.append((_compute_priority(known), -_count_fault_kinds(entry.nemesis), entry))
     return [entry for *_, entry in sorted(arranged, key=lambda one: one[:2])]
 
 
-def _rank(known: _LastResult | None) -> tuple[int, int]:
+def _compute_priority(known: _LastResult | None) -> tuple[int, int]:
     if known is None:
         return 1, 0
     return (0, 0) if known.failed else (2, -known.nights_ago)

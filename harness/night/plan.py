@@ -129,7 +129,7 @@ def read(path: Path | None, given: Sequence[str], seed: int) -> Plan:
     name = "the built-in plan" if path is None else str(path)
     try:
         text = BUILT_IN if path is None else read_text(path, limits.PLAN_SIZE)
-        content = _parse(text, name)
+        content = _parse_toml(text, name)
     except OSError as error:
         raise PlanError(f"{name}: {error.strerror}") from error
     except (NotText, limits.LimitExceeded, limits.InvalidSetting) as error:
@@ -151,7 +151,7 @@ def read(path: Path | None, given: Sequence[str], seed: int) -> Plan:
             or not all(isinstance(one, dict) for one in runs)
         ):
             raise PlanError("the plan has no runs: add a [[runs]] table")
-        _check_combinations(runs)
+        _check_combination_limit(runs)
         entries: dict[tuple[str, ...], EntryRecord] = {}
         for number, table in enumerate(runs, 1):
             try:
@@ -170,7 +170,7 @@ def read(path: Path | None, given: Sequence[str], seed: int) -> Plan:
     )
 
 
-def _parse(text: str, name: str) -> dict[str, Any]:
+def _parse_toml(text: str, name: str) -> dict[str, Any]:
     """Parse the TOML of the plan `name`. Raises PlanError, LimitExceeded."""
     if _DEEP_KEY.search(text):  # tomllib takes quadratic time in the parts of a dotted key
         raise limits.LimitExceeded(name, limits.NESTING)
@@ -183,16 +183,16 @@ def _parse(text: str, name: str) -> dict[str, Any]:
                 f'{name}: this looks like YAML, but plans are TOML: write budget = "8h", and a [[runs]] '
                 "table for each group of runs (docs/how-to/nightly.md)"
             ) from error
-        raise PlanError(f"{name}: {error}{_describe_pasted_character(text, error)}") from error
+        raise PlanError(f"{name}: {error}{_describe_non_ascii_character(text, error)}") from error
     except RecursionError:
         raise limits.LimitExceeded(name, limits.NESTING) from None
     except ValueError:  # Python's own limit on the digits of an integer
         raise limits.LimitExceeded(name, limits.NUMBER) from None
-    _check_values(content, name, depth=1)
+    _check_value_limits(content, name, depth=1)
     return content
 
 
-def _describe_pasted_character(text: str, error: tomllib.TOMLDecodeError) -> str:
+def _describe_non_ascii_character(text: str, error: tomllib.TOMLDecodeError) -> str:
     """Return advice to retype the character at a TOML syntax error if it is not ASCII, and otherwise "".
 
     A typical cause is a no-break space that was pasted from a web page.
@@ -204,18 +204,18 @@ def _describe_pasted_character(text: str, error: tomllib.TOMLDecodeError) -> str
     return "" if character.isascii() else f": retype the {unicodedata.name(character, 'character').lower()}"
 
 
-def _check_values(item: object, name: str, depth: int) -> None:
+def _check_value_limits(item: object, name: str, depth: int) -> None:
     """Raise LimitExceeded if a parsed value is nested too deeply or holds too long a number."""
     if isinstance(item, dict | list):
         if depth > limits.NESTING.default:
             raise limits.LimitExceeded(name, limits.NESTING)
         for inner in item.values() if isinstance(item, dict) else item:
-            _check_values(inner, name, depth + 1)
+            _check_value_limits(inner, name, depth + 1)
     elif isinstance(item, int) and item and math.log10(abs(item)) > limits.NUMBER.default:
         raise limits.LimitExceeded(name, limits.NUMBER)
 
 
-def _check_combinations(tables: list[dict[str, Any]], kind: str = "runs") -> None:
+def _check_combination_limit(tables: list[dict[str, Any]], kind: str = "runs") -> None:
     """Raise LimitExceeded if a plan's tables would expand to too many combinations of their values.
 
     The combinations are only counted, not built.
@@ -260,7 +260,7 @@ def _expand_table(table: dict[str, Any], given: Sequence[str], seed: int) -> Ite
     for key in table:
         if key not in known:
             raise PlanError(f"no key {key!r}; there are seeds, {', '.join(known)}")
-    for words in itertools.product(*(_to_arguments(key, item) for key, item in table.items())):
+    for words in itertools.product(*(_expand_key_to_arguments(key, item) for key, item in table.items())):
         options = parsed([*itertools.chain(*words), *given])
         resolve.choose_world(options)
         validate.check(options)
@@ -268,14 +268,14 @@ def _expand_table(table: dict[str, Any], given: Sequence[str], seed: int) -> Ite
         if seeds > 1 and not simulated and not _includes_simulated_world(table):
             raise PlanError(f'seeds: only the simulator sweeps seeds; add world = "{SIMULATED_WORLD}"')
         for workload in workloads.named(value(options, "workload") or "all"):
-            yield entry_of(options, workload, seed, seeds if simulated else 1)
+            yield build_entry(options, workload, seed, seeds if simulated else 1)
 
 
 def _list_hunts(tables: Any, given: Sequence[str]) -> list[PlannedHunt]:
     """Return the hunts that the [[hunts]] tables describe. Raises PlanError, LimitExceeded."""
     if not isinstance(tables, list) or not all(isinstance(table, dict) for table in tables):
         raise PlanError("hunts: must be [[hunts]] tables")
-    _check_combinations(tables, "hunts")
+    _check_combination_limit(tables, "hunts")
     hunts = []
     for number, table in enumerate(tables, 1):
         try:
@@ -284,7 +284,9 @@ def _list_hunts(tables: Any, given: Sequence[str]) -> list[PlannedHunt]:
                 raise PlanError(f"trials: must be a whole number of at least 1, not {trials!r}")
             for key in table.keys() - names("plan"):
                 raise PlanError(f"no key {key!r}; there are budget, trials, {', '.join(names('plan'))}")
-            for words in itertools.product(*(_to_arguments(key, item) for key, item in table.items())):
+            for words in itertools.product(
+                *(_expand_key_to_arguments(key, item) for key, item in table.items())
+            ):
                 options = parsed([*itertools.chain(*words), *given], "hunt")
                 resolve.choose_world(options)
                 hunts.append(PlannedHunt(number, list_non_defaults(options, "hunt"), budget, trials))
@@ -296,7 +298,7 @@ def _list_hunts(tables: Any, given: Sequence[str]) -> list[PlannedHunt]:
 def _includes_simulated_world(table: dict[str, Any]) -> bool:
     """Return whether the `world` key of a plan's table includes the simulator. `--world` is not
     considered."""
-    return [f"--world={SIMULATED_WORLD}"] in _to_arguments("world", table.get("world", ""))
+    return [f"--world={SIMULATED_WORLD}"] in _expand_key_to_arguments("world", table.get("world", ""))
 
 
 def _list_survey_entries(given: Sequence[str], seed: int) -> Iterator[EntryRecord]:
@@ -309,12 +311,12 @@ def _list_survey_entries(given: Sequence[str], seed: int) -> Iterator[EntryRecor
         words = [f"--system={system}", f"--world={REAL_WORLD}", *shlex.split(known.run)]
         if set(given) <= set(words):
             options = parsed(words)
-            entry = entry_of(options, value(options, "workload"), seed)
+            entry = build_entry(options, value(options, "workload"), seed)
             entry.known = known
             yield entry
 
 
-def _to_arguments(key: str, item: Any) -> list[list[str]]:
+def _expand_key_to_arguments(key: str, item: Any) -> list[list[str]]:
     """Convert a key of a plan's table to a list of alternatives, each a list of command-line arguments.
 
     For example, `nodes = [3, 5]` gives `[["--nodes=3"], ["--nodes=5"]]`. The values of `setting` all apply
@@ -327,7 +329,7 @@ def _to_arguments(key: str, item: Any) -> list[list[str]]:
     return [words] if key == "setting" else [[word] for word in words]
 
 
-def entry_of(options: Options, workload: str, seed: int, seeds: int = 1) -> EntryRecord:
+def build_entry(options: Options, workload: str, seed: int, seeds: int = 1) -> EntryRecord:
     """Build the plan entry for one run. Raises PlanError.
 
     The entry is marked as skipped if the system promises nothing for the workload, or the world cannot run

@@ -48,7 +48,7 @@ class Worker(Protocol):
         """Ask the worker to end gracefully."""
         ...
 
-    def end(self) -> str | None:
+    def wait_for_exit(self) -> str | None:
         """Wait for the worker to exit. Return how it died, or None if it exited normally."""
         ...
 
@@ -60,7 +60,7 @@ class Machines(Protocol):
         """Return how many entries may run at once."""
         ...
 
-    def begin(self, job: Job, output: Path) -> Worker:
+    def start_worker(self, job: Job, output: Path) -> Worker:
         """Start a worker for the job. `output` is the file for its standard error. Raises OSError."""
         ...
 
@@ -78,7 +78,7 @@ class ThisMachine:
     def count_slots(self) -> int:
         return self._room
 
-    def begin(self, job: Job, output: Path) -> Process:
+    def start_worker(self, job: Job, output: Path) -> Process:
         return Process(job, output)
 
 
@@ -114,7 +114,7 @@ class Process:
     def interrupt(self) -> None:
         self._process.send_signal(signal.SIGINT)
 
-    def end(self) -> str | None:
+    def wait_for_exit(self) -> str | None:
         try:
             self.stdin.close()
         except BrokenPipeError:

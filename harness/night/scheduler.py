@@ -85,7 +85,7 @@ class Scheduler:
         self._root = root
         self._machines = machines
         self._demands = {
-            number: _Requirements.of(entry, root)
+            number: _EntryRequirements.from_entry(entry, root)
             for number, entry in enumerate(self.record.entries)
             if entry.state not in ("done", "skipped")
         }
@@ -117,7 +117,7 @@ class Scheduler:
                     entry.state, entry.reason = "skipped", self.OUT_OF_TIME
                     yield entry
             self.record.finished = store.now()
-            self._save()
+            self._save_record()
         except StoreError:
             terminal = io.StringIO()  # the index would fail for the same reason, and say so again
             raise
@@ -128,17 +128,17 @@ class Scheduler:
 
     def remaining_seconds(self) -> float:
         """Return the seconds that are left of the budget."""
-        return self.record.budget_seconds - self._spent_seconds()
+        return self.record.budget_seconds - self._compute_spent_seconds()
 
-    def list_running(self) -> list[EntryRecord]:
+    def list_running_entries(self) -> list[EntryRecord]:
         """Return the running entries."""
         return [self.record.entries[number] for number in self._workers]
 
-    def _spent_seconds(self) -> float:
+    def _compute_spent_seconds(self) -> float:
         return self._spent_before + time.monotonic() - self._began
 
-    def _save(self) -> None:
-        self.record.spent_seconds = round(self._spent_seconds(), 1)
+    def _save_record(self) -> None:
+        self.record.spent_seconds = round(self._compute_spent_seconds(), 1)
         began = time.process_time()
         self._writer.save()
         self._next_save = time.monotonic() + _SAVE_SPACING * (time.process_time() - began)
@@ -147,21 +147,22 @@ class Scheduler:
     def _save_change(self, entry: EntryRecord) -> None:
         """Save night.json after an entry has changed. A hunt saves only periodically, or when the entry has
         failed."""
-        self.record.spent_seconds = round(self._spent_seconds(), 1)
+        self.record.spent_seconds = round(self._compute_spent_seconds(), 1)
         self._is_saved = False
         if self.record.hunt is None or entry.failures or time.monotonic() >= self._next_save:
-            self._save()
+            self._save_record()
 
     # --- Starting entries
 
     def _start_entries(self) -> bool:
         """Start as many entries as there is room for. Return whether any entry is running."""
         while (
-            len(self._workers) < self._machines.count_slots() and (number := self._choose_next()) is not None
+            len(self._workers) < self._machines.count_slots()
+            and (number := self._choose_next_entry()) is not None
         ):
             free = shutil.disk_usage(self._root).free
             entry = self.record.entries[number]
-            if free < self._disk_bytes_for(entry) * (len(self._workers) + 1):
+            if free < self._get_required_disk_bytes(entry) * (len(self._workers) + 1):
                 if self._workers:
                     break
                 raise StoreError(f"{self._root}: only {free >> 20} MB are free, too few for another run")
@@ -172,11 +173,11 @@ class Scheduler:
                 entry=entry,
                 store=str(self._root),
                 seconds=self.remaining_seconds(),
-                trial=self._describe_hunt(),
+                trial=self._build_trial_context(),
             )
             try:
                 output.parent.mkdir(exist_ok=True)
-                worker = self._machines.begin(job, output)
+                worker = self._machines.start_worker(job, output)
             except OSError as error:
                 entry.state = "planned"
                 raise store.make_unwritable_error(output, error) from error
@@ -187,17 +188,17 @@ class Scheduler:
             self._selector.register(worker.stdout, selectors.EVENT_READ, number)
         return bool(self._workers)
 
-    def _disk_bytes_for(self, entry: EntryRecord) -> int:
+    def _get_required_disk_bytes(self, entry: EntryRecord) -> int:
         is_real_trial = self.record.hunt is not None and entry.world not in (SIMULATED_WORLD, IN_MEMORY)
         return _TRIAL_FREE_DISK_BYTES if is_real_trial else _FREE_DISK_BYTES
 
-    def _describe_hunt(self) -> TrialContext | None:
+    def _build_trial_context(self) -> TrialContext | None:
         if self.record.hunt is None:
             return None
         known, directory = sorted(self.record.list_symptoms()), str(self._writer.folder.resolve())
         return TrialContext(known_causes=known, events=self.record.hunt.events, night=directory)
 
-    def _list_fitting(self) -> list[int]:
+    def _list_entries_that_fit_budget(self) -> list[int]:
         """Return the indices of the entries that have not started and can finish within the remaining time
         budget.
         """
@@ -215,7 +216,7 @@ class Scheduler:
         trials for the rest of the hunt.
         """
         for entry in itertools.islice(self._drawn or (), _DRAWS_MAX):
-            demand = _Requirements.of(entry, self._root)
+            demand = _EntryRequirements.from_entry(entry, self._root)
             if demand.seconds <= self.remaining_seconds():
                 self._demands[number := len(self.record.entries)] = demand
                 self.record.entries.append(entry)
@@ -223,18 +224,18 @@ class Scheduler:
         self._drawn = None
         return []
 
-    def _choose_next(self) -> int | None:
+    def _choose_next_entry(self) -> int | None:
         """Return the index of the plan entry to start next, or None if no entry can start now."""
         taken = {place for number in self._workers for place in self._demands[number].places}
-        in_time = self._list_fitting() or self._draw_trial()
+        in_time = self._list_entries_that_fit_budget() or self._draw_trial()
         possible = [number for number in in_time if taken.isdisjoint(self._demands[number].places)]
-        simulated = {entry.world == SIMULATED_WORLD for entry in self.list_running()}
+        simulated = {entry.world == SIMULATED_WORLD for entry in self.list_running_entries()}
 
-        def rank(number: int) -> tuple[bool, bool]:
+        def compute_priority(number: int) -> tuple[bool, bool]:
             entry = self.record.entries[number]
             return entry.because != _FAILED_ON_REAL_PROCESSES, (entry.world == SIMULATED_WORLD) in simulated
 
-        return min(possible, key=rank, default=None)
+        return min(possible, key=compute_priority, default=None)
 
     def _prioritize_simulation(self, over: EntryRecord) -> None:
         """After an entry fails on real processes, schedule the simulated entries for its system and workload
@@ -263,7 +264,7 @@ class Scheduler:
             else:
                 yield self.record.entries[number]
         if not self._is_saved and time.monotonic() >= self._next_save:
-            self._save()
+            self._save_record()
 
     def _receive_updates(self) -> Iterator[tuple[int, Worker | None]]:
         """Wait for messages from the workers, and update their entries in memory.
@@ -277,14 +278,14 @@ class Scheduler:
             if entry is not None:
                 if entry.trial_runs:
                     entry.judged_seconds = self.record.entries[number].judged_seconds or round(
-                        self._spent_seconds(), 1
+                        self._compute_spent_seconds(), 1
                     )
                 self.record.entries[number] = entry
                 yield number, worker
                 continue
             self._selector.unregister(worker.stdout)
             del self._workers[number]
-            self.record.entries[number] = mark_ended(self.record.entries[number], worker.end())
+            self.record.entries[number] = mark_ended(self.record.entries[number], worker.wait_for_exit())
             yield number, None
 
     def _stop_workers(self) -> None:
@@ -293,18 +294,18 @@ class Scheduler:
             worker.interrupt()
         while self._workers:
             for _, sender in self._receive_updates():
-                self._try_to_save()
+                self._try_to_save_record()
                 if sender is not None:
                     sender.acknowledge()
-        self._try_to_save()
+        self._try_to_save_record()
 
-    def _try_to_save(self) -> None:
+    def _try_to_save_record(self) -> None:
         with suppress(StoreError):  # if the disk is full, the last saved record is still true
-            self._save()
+            self._save_record()
 
 
 @dataclass(frozen=True)
-class _Requirements:
+class _EntryRequirements:
     """The estimated running time of a plan entry, and the hosts that it occupies while it runs."""
 
     seconds: float
@@ -312,7 +313,7 @@ class _Requirements:
     """The hosts that serve as the entry's nodes, if the plan names any."""
 
     @classmethod
-    def of(cls, entry: EntryRecord, root: Path) -> _Requirements:
+    def from_entry(cls, entry: EntryRecord, root: Path) -> _EntryRequirements:
         options = plan.parse_entry_options(entry, root)
         places = frozenset(resolve.places(options) or ())
         if entry.world == SIMULATED_WORLD:

@@ -39,7 +39,7 @@ def collect_statistics(directory: Path, results: Results, events: Mapping[str, s
     return TrialRecord(symptoms=symptoms(results), faults=dict(faults), aimed=aimed, events=sorted(happened))
 
 
-def keep_only_records(directory: Path) -> None:
+def delete_history_logs_and_data(directory: Path) -> None:
     """Delete the history, logs and data of a run."""
     for path in directory.iterdir():
         if path.is_dir() and not path.is_symlink():
@@ -48,7 +48,7 @@ def keep_only_records(directory: Path) -> None:
             path.unlink(missing_ok=True)
 
 
-def delete_data(directory: Path) -> None:
+def delete_node_data(directory: Path) -> None:
     """Delete the nodes' disks, which can take hundreds of megabytes."""
     for data in directory.glob("nodes/*/data"):
         shutil.rmtree(data, ignore_errors=True)

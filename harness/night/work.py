@@ -97,7 +97,7 @@ class EntryRunner:
             if self._trial is not None:
                 self._run_trial()
             elif entry.world == SIMULATED_WORLD:
-                self._simulate()
+                self._run_simulated_entry()
             elif (
                 self._run_once(self._make_test_record()).outcome is not None
                 and self._needs_rerun()
@@ -136,7 +136,7 @@ class EntryRunner:
         """
         entry, done, began = self.entry, RunRecord(seed=test_record.seed), time.monotonic()
 
-        def on_begin(directory: Path) -> None:
+        def on_run_started(directory: Path) -> None:
             done.folder = directory.relative_to(self._root.resolve()).as_posix()
             entry.runs.append(done)
             self._send_update(entry)
@@ -152,7 +152,7 @@ class EntryRunner:
             world,
             self._root,
             sys.stdout,
-            began=on_begin,
+            began=on_run_started,
             is_trial=self._trial is not None,
             crowding=crowding,
         )
@@ -197,15 +197,15 @@ class EntryRunner:
 
     def _delete_unneeded_files(self, directory: Path, results: Results, done: RunRecord) -> None:
         if results.outcome in store.KEPT:
-            trial.keep_only_records(directory)
+            trial.delete_history_logs_and_data(directory)
         elif not (self._has_new_symptom(done) and done is self.entry.trial_runs[0]):
-            trial.delete_data(directory)
+            trial.delete_node_data(directory)
 
     # --- In the simulator
 
-    def _simulate(self) -> None:
+    def _run_simulated_entry(self) -> None:
         common = sweep.Plan.from_options(self._options, [self.entry.workload])
-        failed = self._sweep(common)
+        failed = self._find_failing_seed(common)
         swept = common.record(self.entry.workload, self.entry.seed if failed is None else failed.result.seed)
         again = msgspec.structs.replace(swept, started=store.now(), command=rerun.command(swept))
         done = self._run_once(again, failed)
@@ -214,9 +214,9 @@ class EntryRunner:
             and done.folder is not None
             and self._has_time_left()
         ):
-            self._shrink(self._root / done.folder)
+            self._shrink_failed_run(self._root / done.folder)
 
-    def _sweep(self, common: sweep.Plan) -> sweep.SeedRun | None:
+    def _find_failing_seed(self, common: sweep.Plan) -> sweep.SeedRun | None:
         """Simulate the entry's seeds in order, and return the first run that fails.
 
         Return None if all seeds pass, or if the time runs out first.
@@ -250,18 +250,18 @@ class EntryRunner:
         self._send_update(entry)
         store_run(directory, test_record, failed)
 
-    def _shrink(self, folder: Path) -> None:
+    def _shrink_failed_run(self, folder: Path) -> None:
         """Shrink the failed run's scenario, and write the smallest one that still fails into the run's
         directory."""
         smallest = scenario.read(folder / "scenario.json")
         deadline = min(self._deadline, time.monotonic() + SHRINK_SECONDS)
 
-        def keep(found: scenario.Scenario, runs: int) -> None:
+        def remember_smallest(found: scenario.Scenario, runs: int) -> None:
             nonlocal smallest
             smallest = found
 
         try:
-            shrink.shrink(smallest, on_progress=keep, enough=lambda: time.monotonic() > deadline)
+            shrink.shrink(smallest, on_progress=remember_smallest, enough=lambda: time.monotonic() > deadline)
         except shrink.NotFailing:  # the scenario lacks some of the run's random choices
             return
         except KeyboardInterrupt:

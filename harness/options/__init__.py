@@ -18,7 +18,7 @@ from dataclasses import dataclass
 from typing import Any, Literal, NoReturn, TypeAlias
 
 from splitbrain.harness.faults.kinds import KINDS
-from splitbrain.harness.limits import OPTION_HELP, adjusted
+from splitbrain.harness.limits import OPTION_HELP, override_limits
 from splitbrain.harness.options.numbers import parse_command, parse_count, parse_positive_number
 
 Command = Literal["test", "night", "hunt", "plan", "sweep", "shrink"]
@@ -55,7 +55,7 @@ def default_servers(nodes: int) -> int:
     return min(nodes, 5)
 
 
-def _unchanged(value: Any) -> Any:
+def _identity(value: Any) -> Any:
     return value
 
 
@@ -82,24 +82,24 @@ class Option:
     """The defaults of the commands that have their own."""
     world: str | None = None
     """The world that takes this option. Giving the option selects that world."""
-    to_field: Callable[[Any], Any] = _unchanged
+    to_field: Callable[[Any], Any] = _identity
     """Converts the parsed value to the field's value."""
-    from_field: Callable[[Any], Any] = _unchanged
+    from_field: Callable[[Any], Any] = _identity
     """The inverse of `to_field`."""
 
     @property
     def destination(self) -> str:
         """The name of the attribute that holds the parsed value. It has a prefix, to avoid clashes with other
         pytest plugins."""
-        return _destination(self.name)
+        return _to_attribute_name(self.name)
 
-    def default_for(self, command: Command) -> Any:
+    def get_default(self, command: Command) -> Any:
         """Return the value that the option has in `command` when it is not given."""
         if self.kind != "value":
             return [] if self.kind == "repeated" else False
         return (self.defaults or {}).get(command, self.default)
 
-    def words(self, value: Any) -> list[str]:
+    def format_arguments(self, value: Any) -> list[str]:
         """Return the command-line arguments that set this option to `value`, such as `["--nodes=3"]`."""
         if self.kind == "flag":
             return [f"--{self.name}"] if value else []
@@ -336,14 +336,14 @@ TABLE: Sequence[Option] = (
 )
 
 
-def options_for(command: Command) -> list[Option]:
+def list_command_options(command: Command) -> list[Option]:
     """Return the definitions of the options that `command` accepts."""
     return [option for option in TABLE if command in option.commands]
 
 
 def names(command: Command = "test") -> list[str]:
     """Return the names of the options that `command` accepts, such as "time-limit"."""
-    return [option.name for option in options_for(command)]
+    return [option.name for option in list_command_options(command)]
 
 
 def add_options(
@@ -353,8 +353,8 @@ def add_options(
 
     `store` replaces argparse's action for the options that take a single value.
     """
-    for option in options_for(command):
-        default = option.default_for(command)
+    for option in list_command_options(command):
+        default = option.get_default(command)
         settings: dict[str, Any] = {
             "dest": option.destination,
             "default": default,
@@ -375,13 +375,13 @@ def add_limit_option(add: Callable[..., Any]) -> None:
     add("--limit", dest=_LIMIT, action="append", default=[], metavar="NAME=VALUE", help=OPTION_HELP)
 
 
-def adjusted_limits(options: Options) -> AbstractContextManager[None]:
+def apply_limit_option(options: Options) -> AbstractContextManager[None]:
     """Return a context manager that applies the input limits given with `--limit`.
 
     Entering it raises InvalidSetting if a limit is malformed.
     """
     settings = getattr(options, _LIMIT, None)
-    return adjusted(settings) if settings else nullcontext()
+    return override_limits(settings) if settings else nullcontext()
 
 
 class _RaisingParser(argparse.ArgumentParser):
@@ -406,20 +406,20 @@ def parsed(words: Sequence[str], command: Command = "test") -> Options:
 
 def value(options: Options, name: str) -> Any:
     """Return the value of the option `name`; None if the command does not have that option."""
-    return getattr(options, _BY_DESTINATION[_destination(name)].destination, None)
+    return getattr(options, _BY_DESTINATION[_to_attribute_name(name)].destination, None)
 
 
 def list_non_defaults(options: Options, command: Command = "test") -> list[str]:
     """Return the options of `command` that differ from their defaults, as command-line words."""
     return [
         word
-        for option in options_for(command)
-        if (given := value(options, option.name)) not in (None, option.default_for(command))
-        for word in option.words(given)
+        for option in list_command_options(command)
+        if (given := value(options, option.name)) not in (None, option.get_default(command))
+        for word in option.format_arguments(given)
     ]
 
 
-def _destination(name: str) -> str:
+def _to_attribute_name(name: str) -> str:
     return "splitbrain_" + name.replace("-", "_")
 
 

@@ -45,8 +45,8 @@ def spec_to_arguments(spec: Spec) -> list[str]:
         if option.field is None or option.field in ("workload", "nemesis"):
             continue
         given = nodes if option.field == "nodes" else option.from_field(getattr(spec, option.field))
-        if given != implied.get(option.field, option.default_for("test")):
-            found += option.words(given)
+        if given != implied.get(option.field, option.get_default("test")):
+            found += option.format_arguments(given)
     return found
 
 

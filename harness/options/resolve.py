@@ -45,14 +45,14 @@ def choose_world(options: Options) -> str | None:
     elif value(options, "system") == IN_MEMORY:
         chosen = IN_MEMORY
     else:
-        missing = _probe_real_world()
+        missing = _find_missing_for_real_world()
         chosen = REAL_WORLD if missing is None else SIMULATED_WORLD
     options.splitbrain_world = chosen
     return missing
 
 
 @cache
-def _probe_real_world() -> str | None:
+def _find_missing_for_real_world() -> str | None:
     """Return what this machine lacks to run nodes as real processes, or None if it lacks nothing."""
     from splitbrain.harness import registry
 
@@ -107,7 +107,7 @@ def nodes(options: Options) -> list[str]:
     return node_names(len(there), datacenters)
 
 
-def spec_fields(options: Options) -> dict[str, Any]:
+def build_spec_fields(options: Options) -> dict[str, Any]:
     """Convert the parsed options to keyword arguments for `Spec`. Defaults that depend on the workload are
     left out."""
     given = {
@@ -130,7 +130,7 @@ def spec(options: Options, workload: str, nemesis: str) -> Spec:
         "seed": 0,
         "rate": defaults.rate,
         "time_limit": defaults.time_limit,
-        **spec_fields(options),
+        **build_spec_fields(options),
         "workload": workload,
         "nemesis": nemesis,
     }

@@ -105,7 +105,7 @@ def _check_settings(options: Options) -> None:
         if (
             why := unknown_setting(system, change)
             if is_setting(change)
-            else _explain_unrunnable(options, change)
+            else _explain_unrunnable_command(options, change)
         ):
             raise WrongOption(f"--upgrade-to={change}: {why}")
 
@@ -122,7 +122,7 @@ def _check_bug(options: Options) -> None:
             raise WrongOption(f"--bug={bug}: {why}")
 
 
-def _explain_unrunnable(options: Options, command: str) -> str | None:
+def _explain_unrunnable_command(options: Options, command: str) -> str | None:
     """Return why `command` cannot run, or None. Programs on other machines are not checked."""
     try:
         program = next(iter(shlex.split(command)), "")

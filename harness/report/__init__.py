@@ -67,7 +67,7 @@ def render_page(run: Run) -> str:
         word=word,
         tone=tone,
         why=why,
-        faults=formatting.fault_statistics(run.results),
+        faults=formatting.get_fault_statistics(run.results),
         models=list(formatting.describe_consistency_models(run.results)),
         command=shlex.join(run.test.command) if run.test is not None else "",
         bokeh=_compress(bokeh.encode()),
@@ -139,12 +139,12 @@ def _build_history_content(run: Run, data: dict[str, Any]) -> dict[str, Any]:
     assert run.history is not None
     history, nodes = run.history, run.nodes
     marks = run.test.marks if run.test is not None else []
-    operations = series.operation_columns(history, run.test, nodes)
-    faults = series.fault_intervals(history, marks, nodes)
-    bands = series.membership_intervals(history, nodes)
-    answers = series.datacenter_intervals(history)
-    offsets = series.clock_offsets(history)
-    latencies = series.latency_table(history)
+    operations = series.build_operation_columns(history, run.test, nodes)
+    faults = series.extract_fault_intervals(history, marks, nodes)
+    bands = series.extract_membership_intervals(history, nodes)
+    answers = series.extract_datacenter_intervals(history)
+    offsets = series.extract_clock_offsets(history)
+    latencies = series.build_latency_table(history)
     if len(history):
         data["charts"] = charts.build_document(
             series.duration_seconds(history),
@@ -181,7 +181,7 @@ def _build_history_content(run: Run, data: dict[str, Any]) -> dict[str, Any]:
             outcome: sum(getattr(row, outcome) for row in latencies if row.f != "all" or len(latencies) == 1)
             for outcome in ("ok", "fail", "info")
         },
-        "answered_by": charts.datacenter_colours(answers),
+        "answered_by": charts.assign_datacenter_colours(answers),
         "clocks": charts.clock_colours(offsets),
         "has": {"faults": bool(faults), "operations": bool(len(operations.start)), "membership": bool(bands)},
     }

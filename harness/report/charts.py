@@ -21,7 +21,7 @@ from typing import TYPE_CHECKING, Any
 import numpy as np
 
 from splitbrain.harness.report import series
-from splitbrain.harness.report.figures import Figure, Model, Source, fixed_ticker, map_columns
+from splitbrain.harness.report.figures import Figure, Model, Source, make_fixed_ticker, map_columns
 from splitbrain.harness.report.figures import serialize_document as bokeh_document
 from splitbrain.harness.report.formatting import duration_text
 
@@ -91,7 +91,7 @@ def build_document(
     return bokeh_document(roots)
 
 
-def datacenter_colours(bands: Sequence[series.StatusInterval]) -> dict[str, str]:
+def assign_datacenter_colours(bands: Sequence[series.StatusInterval]) -> dict[str, str]:
     """Return the colour of each datacenter that responded to a query."""
     names = sorted({band.status for band in bands} - {series.NOWHERE})
     colours = {name: DATACENTERS[number % len(DATACENTERS)] for number, name in enumerate(names)}
@@ -111,7 +111,7 @@ class _ChartFactory:
     def draw_faults(self) -> Figure:
         """Draw one lane for each kind of fault. The browser hides labels that do not fit."""
         lanes = [number for number, source in enumerate(self.fault_sources) if len(source)]
-        plot = Figure("faults", 24 * len(lanes) + 54, self.span, _axis_range(-0.5, len(lanes) - 0.5))
+        plot = Figure("faults", 24 * len(lanes) + 54, self.span, _make_axis_range(-0.5, len(lanes) - 0.5))
         drawn = []
         for lane, number in enumerate(reversed(lanes)):
             source = self.fault_sources[number]
@@ -137,13 +137,15 @@ class _ChartFactory:
     def draw_latency(self, operations: series.Operations) -> Figure:
         """Draw each operation's latency against the time of its completion."""
         took = operations.end - operations.start
-        plot = self._new_figure("latency", 300, _latency_range(took[took > 0]), label="latency", log=True)
-        density = _empty_source("latency-density", "image", "x", "y", "dw", "dh")
+        plot = self._new_figure(
+            "latency", 300, _make_latency_range(took[took > 0]), label="latency", log=True
+        )
+        density = _make_empty_data_source("latency-density", "image", "x", "y", "dw", "dh")
         plot.draw("ImageRGBA", density, map_columns("image", "x", "y", "dw", "dh"))
         points = [
             plot.draw(
                 "Scatter",
-                _empty_source(f"latency-{outcome}", "x", "y", "marker"),
+                _make_empty_data_source(f"latency-{outcome}", "x", "y", "marker"),
                 map_columns("x", "y", "marker"),
                 tag=outcome,
                 size=size,
@@ -159,7 +161,7 @@ class _ChartFactory:
         finite = np.concatenate(
             [values[np.isfinite(values) & (values > 0)] for values in rates.quantiles.values()]
         )
-        y_range = _latency_range(finite)
+        y_range = _make_latency_range(finite)
         plot = self._new_figure("quantiles", 190, y_range, label="latency", log=True)
         middle = (rates.edges[1:] + rates.edges[:-1]) / 2
         for (name, values), dash in zip(rates.quantiles.items(), ([], [], [6, 3], [2, 2]), strict=True):
@@ -171,7 +173,7 @@ class _ChartFactory:
 
     def draw_rate(self, rates: series.Rates) -> Figure:
         high = max(1.0, *(float(values.max()) for values in (rates.ok, rates.fail, rates.info)))
-        plot = self._new_figure("rate", 190, _axis_range(0, high * 1.08), label="operations per second")
+        plot = self._new_figure("rate", 190, _make_axis_range(0, high * 1.08), label="operations per second")
         edges = np.repeat(rates.edges, 2)[1:-1]
         for outcome in ("ok", "fail", "info"):
             source = Source({"x": edges, "y": np.repeat(getattr(rates, outcome), 2)})
@@ -183,11 +185,11 @@ class _ChartFactory:
         """Draw one row per client thread, with a bar for each operation from invocation to completion."""
         count = len(operations.rows)
         height = int(min(max(count * 18, 160), max(480, count * 8))) + 44
-        plot = self._new_figure("timeline", height, _axis_range(count - 0.5, -0.5))
+        plot = self._new_figure("timeline", height, _make_axis_range(count - 0.5, -0.5))
         bars = [
             plot.draw(
                 "Quad",
-                _empty_source(f"timeline-{outcome}", *_SIDES),
+                _make_empty_data_source(f"timeline-{outcome}", *_SIDES),
                 _SIDES,
                 tag=outcome,
                 line_width=2 if outcome == "offence" else 0.5,
@@ -196,7 +198,7 @@ class _ChartFactory:
         ]
         flags = plot.draw(
             "Scatter",
-            _empty_source("timeline-flag", "x", "y"),
+            _make_empty_data_source("timeline-flag", "x", "y"),
             map_columns("x", "y"),
             tag="offence",
             marker="inverted_triangle",
@@ -204,7 +206,7 @@ class _ChartFactory:
         )
         plot.draw(
             "Text",
-            _empty_source("timeline-words", "left", "middle", "text", "ink"),
+            _make_empty_data_source("timeline-words", "left", "middle", "text", "ink"),
             map_columns("text", x="left", y="middle", text_color="ink"),
             x_offset=4,
             text_baseline="middle",
@@ -218,7 +220,7 @@ class _ChartFactory:
         centres = [(a + b - 1) / 2 for a, b in pairwise(starts)]
         every = len(centres) // 40 + 1
         plot.set_ticks(centres[::every], dict(zip(centres, first, strict=True)))
-        plot.grid.attributes["ticker"] = fixed_ticker(row - 0.5 for row in starts[1:-1])
+        plot.grid.attributes["ticker"] = make_fixed_ticker(row - 0.5 for row in starts[1:-1])
         return plot
 
     def draw_clocks(self, offsets: series.Offsets) -> Figure:
@@ -226,7 +228,7 @@ class _ChartFactory:
         ticks = {_offset_to_y(seconds): words for seconds, words in _OFFSETS.items()}
         heights = [_offset_to_y(one) for _, values in offsets.values() for one in values if np.isfinite(one)]
         low, high = min([*heights, -1.0]), max([*heights, 1.0])
-        plot = self._new_figure("clocks", 240, _axis_range(low * 1.08, high * 1.08), label="offset")
+        plot = self._new_figure("clocks", 240, _make_axis_range(low * 1.08, high * 1.08), label="offset")
         plot.set_ticks(ticks, ticks)
         drawn = []
         for node, colour in clock_colours(offsets).items():
@@ -306,7 +308,7 @@ class _ChartFactory:
         rows = Model("FactorRange", factors=lanes[::-1], range_padding=0.02)
         plot = self._new_figure("answers", max(120, 19 * len(lanes)) + 44, rows)
         drawn = []
-        for datacenter, colour in datacenter_colours(bands).items():
+        for datacenter, colour in assign_datacenter_colours(bands).items():
             chosen = [band for band in bands if band.status == datacenter]
             source = Source(
                 {
@@ -369,17 +371,17 @@ def _offset_to_y(offset: float) -> float:
     return math.copysign(math.log10(1 + abs(offset) / 0.003), offset)
 
 
-def _axis_range(start: float, end: float) -> Model:
+def _make_axis_range(start: float, end: float) -> Model:
     return Model("Range1d", start=start, end=end)
 
 
-def _latency_range(values: NDArray[np.float64]) -> Model:
+def _make_latency_range(values: NDArray[np.float64]) -> Model:
     """Return an axis range that covers all the latencies."""
     low, high = (float(values.min()), float(values.max())) if len(values) else (1e-3, 1.0)
-    return _axis_range(low / 1.5, high * 1.5)
+    return _make_axis_range(low / 1.5, high * 1.5)
 
 
-def _empty_source(name: str, *names: str) -> Source:
+def _make_empty_data_source(name: str, *names: str) -> Source:
     """Return a data source with empty columns, which the browser fills."""
     return Source({column: [] for column in (*names, "what", "when", "who", "hint")}, name)
 

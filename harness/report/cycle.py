@@ -155,22 +155,22 @@ def _place_boxes(count: int, width: float, height: float) -> list[tuple[float, f
         angles = [2 * pi * at / count - pi / 2 for at in range(count)]
         centres = [(across * cos(angle), down * sin(angle)) for angle in angles]
         around = pairwise([*centres, centres[0]])
-        if all(_gap_between_boxes(*ends, width, height) >= _ARROW for ends in around):
+        if all(_compute_gap_between_boxes(*ends, width, height) >= _ARROW for ends in around):
             return centres
         across, down = across * 1.08, down * 1.08
 
 
-def _fraction_inside_box(dx: float, dy: float, width: float, height: float) -> float:
+def _compute_fraction_inside_box(dx: float, dy: float, width: float, height: float) -> float:
     """Return the fraction of the vector (dx, dy), starting at a box's centre, that lies inside the box."""
     return min(width / 2 / abs(dx) if dx else 1.0, height / 2 / abs(dy) if dy else 1.0, 1.0)
 
 
-def _gap_between_boxes(
+def _compute_gap_between_boxes(
     one: tuple[float, float], other: tuple[float, float], width: float, height: float
 ) -> float:
     """Return the length of the line between two boxes' centres, without the parts inside the boxes."""
     dx, dy = other[0] - one[0], other[1] - one[1]
-    return hypot(dx, dy) * (1 - 2 * _fraction_inside_box(dx, dy, width, height))
+    return hypot(dx, dy) * (1 - 2 * _compute_fraction_inside_box(dx, dy, width, height))
 
 
 def _lay_out_arrow(
@@ -184,7 +184,7 @@ def _lay_out_arrow(
 ) -> Arrow:
     """Lay out an arrow between the borders of two boxes. It bends left, so opposite arrows do not overlap."""
     dx, dy = other[0] - one[0], other[1] - one[1]
-    within = _fraction_inside_box(dx, dy, width, height)
+    within = _compute_fraction_inside_box(dx, dy, width, height)
     length = hypot(dx, dy)
     start = one[0] + dx * within, one[1] + dy * within
     end = other[0] - dx * (within + 4 / length), other[1] - dy * (within + 4 / length)

@@ -18,7 +18,7 @@ from numpy.typing import NDArray
 
 from splitbrain.harness.history import OK, History
 from splitbrain.harness.report.formatting import duration_text, operation_text, outcome_hint, value_text
-from splitbrain.harness.report.shades import FaultBand, LabelledFault, lay_out_shades
+from splitbrain.harness.report.shades import FaultBand, LabelledFault, lay_out_fault_bands
 from splitbrain.harness.verdict import Evidence
 
 OPERATIONS_MAX = 40
@@ -97,22 +97,22 @@ def lay_out(history: History, evidence: Evidence, faults: Sequence[LabelledFault
         (int(columns.invoke[i]), int(columns.complete[i]) if columns.complete[i] >= 0 else horizon)
         for i in shown
     ]
-    culprit = _find_culprit(evidence, all_places, columns.invoke)
-    labels = [_bar_label(history, place, evidence, place == culprit) for place in shown]
+    culprit = _find_anomalous_operation(evidence, all_places, columns.invoke)
+    labels = [_format_bar_label(history, place, evidence, place == culprit) for place in shown]
     widths = [len(label) * CHARACTER_WIDTH + 2 * _PAD for label in labels]
     x, breaks = _place_events(history, spans, widths)
-    by_node = sorted(shown, key=lambda place: _node_and_process(history, place))
-    names = list(dict.fromkeys(_row_label(history, place) for place in by_node))
+    by_node = sorted(shown, key=lambda place: _get_node_and_process(history, place))
+    names = list(dict.fromkeys(_format_row_label(history, place) for place in by_node))
     rows = [Row(_TOP + number * _ROW + _BAR / 2, name) for number, name in enumerate(names)]
     bars = [
         Bar(
             x=x[begin],
-            y=_TOP + names.index(_row_label(history, place)) * _ROW,
+            y=_TOP + names.index(_format_row_label(history, place)) * _ROW,
             width=x[end] - x[begin],
             label=label,
             outcome=("", "ok", "fail", "info", "info")[int(columns.outcome[place])],
             culprit=place == culprit,
-            title=_bar_tooltip(history, place),
+            title=_format_bar_tooltip(history, place),
         )
         for place, (begin, end), label in zip(shown, spans, labels, strict=True)
     ]
@@ -120,12 +120,14 @@ def lay_out(history: History, evidence: Evidence, faults: Sequence[LabelledFault
     ends = [history.time[columns.complete[i]] / 1e9 for i in all_places if columns.complete[i] >= 0]
     width = max(x.values()) + 4
     return Diagram(
-        width=max(width, rows_width(names)),
+        width=max(width, measure_row_labels(names)),
         height=_TOP + len(names) * _ROW,
         bars=bars,
         rows=rows,
         breaks=breaks,
-        shades=lay_out_shades(((int(history.time[at]), x[at]) for at in x if at < horizon), width, faults),
+        shades=lay_out_fault_bands(
+            ((int(history.time[at]), x[at]) for at in x if at < horizon), width, faults
+        ),
         omitted=len(all_places) - len(shown),
         places=all_places,
         start=min(times),
@@ -133,7 +135,7 @@ def lay_out(history: History, evidence: Evidence, faults: Sequence[LabelledFault
     )
 
 
-def rows_width(labels: Sequence[str]) -> float:
+def measure_row_labels(labels: Sequence[str]) -> float:
     """Return the width in pixels that the longest of a diagram's row labels needs."""
     return max(map(len, labels), default=0) * CHARACTER_WIDTH + 4
 
@@ -179,17 +181,17 @@ def _place_events(
     return x, breaks
 
 
-def _node_and_process(history: History, place: int) -> tuple[str, int]:
+def _get_node_and_process(history: History, place: int) -> tuple[str, int]:
     columns = history.operations
     return history.ops[int(columns.invoke[place])].node or "", int(columns.process[place])
 
 
-def _row_label(history: History, place: int) -> str:
+def _format_row_label(history: History, place: int) -> str:
     op = history.ops[int(history.operations.invoke[place])]
     return f"{op.node} · process {op.process}" if op.node else f"process {op.process}"
 
 
-def _bar_label(history: History, place: int, evidence: Evidence, culprit: bool) -> str:
+def _format_bar_label(history: History, place: int, evidence: Evidence, culprit: bool) -> str:
     columns = history.operations
     complete = int(columns.complete[place])
     outcome = int(columns.outcome[place])
@@ -203,7 +205,7 @@ def _bar_label(history: History, place: int, evidence: Evidence, culprit: bool) 
     return label if outcome == OK else f"{label} ({'failed' if outcome == 2 else 'unknown'})"
 
 
-def _find_culprit(evidence: Evidence, named: list[int], invoke: NDArray[np.int64]) -> int | None:
+def _find_anomalous_operation(evidence: Evidence, named: list[int], invoke: NDArray[np.int64]) -> int | None:
     """Return the index of the operation to highlight as the anomaly, or None.
 
     That is `evidence.accused`, if it is set. Otherwise it is the operation that `evidence.summary` mentions
@@ -218,7 +220,7 @@ def _find_culprit(evidence: Evidence, named: list[int], invoke: NDArray[np.int64
     return min(((at, place) for at, place in found if at >= 0), default=(0, None))[1]
 
 
-def _bar_tooltip(history: History, place: int) -> str:
+def _format_bar_tooltip(history: History, place: int) -> str:
     columns = history.operations
     complete = int(columns.complete[place])
     outcome = int(columns.outcome[place])
@@ -226,5 +228,5 @@ def _bar_tooltip(history: History, place: int) -> str:
     end = history.ops[complete] if complete >= 0 else None
     until = f" to {end.time / 1e9:.6f} s" if end is not None else ""
     hint = outcome_hint(outcome, end.error if end is not None else None)
-    did = f"{_row_label(history, place)}: {operation_text(invoke, end, outcome)}"
+    did = f"{_format_row_label(history, place)}: {operation_text(invoke, end, outcome)}"
     return f"{did}, {invoke.time / 1e9:.6f} s{until}{f' ({hint})' if hint else ''}"

@@ -119,10 +119,10 @@ class Figure(Model):
 
     def set_ticks(self, ticks: Iterable[float], words: Mapping[Any, str]) -> None:
         """Set the ticks of the vertical axis, and their labels."""
-        self.axis.attributes |= {"ticker": fixed_ticker(ticks), "major_label_overrides": words}
+        self.axis.attributes |= {"ticker": make_fixed_ticker(ticks), "major_label_overrides": words}
 
 
-def fixed_ticker(ticks: Iterable[float]) -> Model:
+def make_fixed_ticker(ticks: Iterable[float]) -> Model:
     return Model("FixedTicker", ticks=list(ticks), minor_ticks=[])
 
 

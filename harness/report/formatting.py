@@ -65,10 +65,10 @@ def headline(results: Results | None) -> tuple[str, Tone, str]:
     words, tone = _HEADLINES[results.outcome]
     if results.outcome == "invalid":
         broken = [one for one in results.verdicts if one.valid == "invalid" and one.outcome == "safety"]
-        words = next(filter(None, map(_violation_headline, broken)), words)
+        words = next(filter(None, map(_get_violation_headline, broken)), words)
     elif results.outcome == "allowed":
         allowed = [one for one in results.verdicts if one.valid == "allowed"]
-        words = next((_allowed_headline(one) for one in allowed), words)
+        words = next((_format_allowed_anomaly_headline(one) for one in allowed), words)
     why = strip_evidence(results.summary, results.verdicts)
     for verdict in results.verdicts:
         why = why.removeprefix(f"{verdict.checker}: ")
@@ -77,17 +77,16 @@ def headline(results: Results | None) -> tuple[str, Tone, str]:
     return words, tone, why[:1].upper() + why[1:]
 
 
-def _violation_headline(verdict: Verdict) -> str | None:
+def _get_violation_headline(verdict: Verdict) -> str | None:
     """Return the specific headline for a violated promise, or None if the checker has none."""
     kind = str(verdict.evidence[0].details.get("kind")) if verdict.evidence else ""
     return _BROKEN_PROMISES.get(f"{verdict.checker} {kind}", _BROKEN_PROMISES.get(verdict.checker))
 
 
-def _allowed_headline(verdict: Verdict) -> str:
+def _format_allowed_anomaly_headline(verdict: Verdict) -> str:
     if verdict.hoped:
-        return (
-            f"{_violation_headline(verdict) or 'Something went wrong'}: the system does not promise otherwise"
-        )
+        violation = _get_violation_headline(verdict) or "Something went wrong"
+        return f"{violation}: the system does not promise otherwise"
     kept = " and ".join(map(model_text, verdict.models.promised if verdict.models is not None else ()))
     general = f"{kept[:1].upper()}{kept[1:]} held" if kept else _HEADLINES["allowed"][0]
     return _ALLOWED.get(verdict.checker, general)
@@ -134,7 +133,7 @@ def value_text(value: Any, limit: int = 48) -> str:
         shown = ", ".join(value_text(item, limit // 4) for item in value[:4])
         return f"[{shown}, … {len(value):,} in all]"
     if isinstance(value, dict) and value and all(isinstance(item, str) for item in value.values()):
-        return _format_by_value(value, limit)
+        return _format_grouped_by_value(value, limit)
     text = value if isinstance(value, str) else json.dumps(value, ensure_ascii=False)
     return text if len(text) <= limit else f"{text[: limit - 12]}… ({len(text):,} characters)"
 
@@ -144,15 +143,15 @@ def flatten_details(details: Mapping[str, Any]) -> list[tuple[str, str]]:
 
     After DETAILS_MAX pairs, a last pair says how many are omitted.
     """
-    found = list(_flatten("", details))
+    found = list(_flatten_detail("", details))
     left_out = len(found) - DETAILS_MAX
     return found if left_out <= 0 else [*found[:DETAILS_MAX], ("and", f"{left_out:,} more in verdicts.json")]
 
 
-def _flatten(name: str, value: Any) -> Iterator[tuple[str, str]]:
+def _flatten_detail(name: str, value: Any) -> Iterator[tuple[str, str]]:
     if isinstance(value, Mapping) and value:
         for inner, one in value.items():
-            yield from _flatten(f"{name} · {inner}" if name else str(inner), one)
+            yield from _flatten_detail(f"{name} · {inner}" if name else str(inner), one)
     elif isinstance(value, list):
         shown = ", ".join(_format_detail(one) for one in value[:6])
         yield name, (f"{shown}, … {len(value):,} in all" if len(value) > 6 else shown) or "none"
@@ -166,7 +165,7 @@ def _format_detail(value: Any) -> str:
     return f"{value:,}" if isinstance(value, int) and not isinstance(value, bool) else value_text(value, 200)
 
 
-def _format_by_value(value: dict[str, str], limit: int) -> str:
+def _format_grouped_by_value(value: dict[str, str], limit: int) -> str:
     """Format a mapping with its keys grouped by value: "alive: n1 n2 n3, failed: n4"."""
     groups: defaultdict[str, list[str]] = defaultdict(list)
     for name, status in value.items():
@@ -181,7 +180,7 @@ def operation_text(invoke: Op, complete: Op | None, outcome: int) -> str:
     """Format an operation without its process and time: "read 4", "cas 3 → 4", "r x [1 2], append y 3"."""
     f, argument = invoke.f, invoke.value
     result = complete.value if complete is not None and outcome == OK else None
-    if (described := _transaction_text(argument if result is None else result, outcome == OK)) is not None:
+    if (described := _format_transaction(argument if result is None else result, outcome == OK)) is not None:
         return described
     if f == "cas" and isinstance(argument, list) and len(argument) == 2:
         return f"cas {value_text(argument[0], 20)} → {value_text(argument[1], 20)}"
@@ -192,7 +191,7 @@ def operation_text(invoke: Op, complete: Op | None, outcome: int) -> str:
     return f"{f} {value_text(argument)} → {value_text(result)}"
 
 
-def _transaction_text(value: Any, known: bool) -> str | None:
+def _format_transaction(value: Any, known: bool) -> str | None:
     """Format a transaction as, for example, "r x [1 2], append y 3". Return None if `value` is not a
     transaction.
 
@@ -242,7 +241,7 @@ def duration_text(seconds: float) -> str:
     return f"{seconds * 1e9:.0f} ns"
 
 
-def timestamp_text(iso: str) -> str:
+def format_timestamp(iso: str) -> str:
     """Format an ISO timestamp to the second, with its UTC offset. Return any other text unchanged."""
     try:
         return datetime.fromisoformat(iso).isoformat(sep=" ", timespec="seconds")
@@ -257,7 +256,7 @@ def size_text(size: int) -> str:
     return f"{size / 1024:,.1f} KiB" if size < 1024**2 else f"{size / 1024**2:,.1f} MiB"
 
 
-def fault_statistics(results: Results | None) -> list[dict[str, Any]]:
+def get_fault_statistics(results: Results | None) -> list[dict[str, Any]]:
     """Return the per-fault statistics that the `faults` checker recorded."""
     verdicts = results.verdicts if results is not None else ()
     return next((one.details.get("faults", []) for one in verdicts if one.checker == "faults"), [])
@@ -298,13 +297,16 @@ def fault_text(nodes: Sequence[str], value: Any) -> str:
     if isinstance(value, dict):
         links = value.get("cut")
         if isinstance(links, list) and all(isinstance(link, list) and len(link) == 2 for link in links):
-            return partition_text(nodes, [(str(sender), str(receiver)) for sender, receiver in links])
+            return describe_partition(nodes, [(str(sender), str(receiver)) for sender, receiver in links])
         shaped = value.get("links")
         if isinstance(shaped, list) and all(isinstance(link, list) and len(link) == 2 for link in shaped):
-            return f"{_shape_text(value)} on {_links_text(nodes, shaped)}"
+            return f"{_describe_traffic_shaping(value)} on {_format_links(nodes, shaped)}"
         clocks = value.get("clocks")
         if isinstance(clocks, dict):
-            return ", ".join(f"{node} {_clock_text(clock)}" for node, clock in clocks.items()) or "no node"
+            return (
+                ", ".join(f"{node} {_describe_clock_skew(clock)}" for node, clock in clocks.items())
+                or "no node"
+            )
         hit = value.get("nodes")
         if isinstance(hit, list):
             how = " ".join(str(value[name]) for name in ("condition", "record", "step") if name in value)
@@ -312,7 +314,7 @@ def fault_text(nodes: Sequence[str], value: Any) -> str:
     return "" if value is None else value_text(value)
 
 
-def _shape_text(shape: Mapping[str, Any]) -> str:
+def _describe_traffic_shaping(shape: Mapping[str, Any]) -> str:
     """Describe how links are shaped: "5% lost, 10% late by up to 300 ms, 100 ms slower"."""
     chances = ("lost", "twice", "late", "corrupted")
     parts = [f"{100 * shape[name]:g}% {name}" for name in chances if shape.get(name)]
@@ -334,14 +336,14 @@ def _shape_text(shape: Mapping[str, Any]) -> str:
     return ", ".join(parts) or "ordinary"
 
 
-def _links_text(nodes: Sequence[str], links: Sequence[Sequence[str]]) -> str:
+def _format_links(nodes: Sequence[str], links: Sequence[Sequence[str]]) -> str:
     if len(links) == len(nodes) * (len(nodes) - 1):
         return "all links"
     few = ", ".join(f"{sender} → {receiver}" for sender, receiver in links)
     return few if len(links) <= 4 else f"{len(links)} links"
 
 
-def _clock_text(clock: Mapping[str, Any]) -> str:
+def _describe_clock_skew(clock: Mapping[str, Any]) -> str:
     """Describe a clock's skew: "+3 s, 0.9 times as fast", "drifts by +0.05 s a second"."""
     parts = [f"{clock['offset']:+g} s"] * bool(clock["offset"])
     if clock.get("drift"):
@@ -353,7 +355,7 @@ def _clock_text(clock: Mapping[str, Any]) -> str:
     return ", ".join(parts) or "no skew"
 
 
-def partition_text(nodes: Sequence[str], links: Sequence[tuple[str, str]]) -> str:
+def describe_partition(nodes: Sequence[str], links: Sequence[tuple[str, str]]) -> str:
     """Describe the directed links that a partition cuts.
 
     Separate groups give "n1 n2 | n3 n4 n5", and a few links give "n1 ↛ n3". Otherwise the text lists the
@@ -365,7 +367,7 @@ def partition_text(nodes: Sequence[str], links: Sequence[tuple[str, str]]) -> st
     all_nodes = sorted(
         {*nodes, *(node for link in links for node in link)}, key=lambda node: (len(node), node)
     )
-    groups = _connected_components(all_nodes, cut)
+    groups = _find_connected_components(all_nodes, cut)
     apart = {(one, other) for one in all_nodes for other in all_nodes if groups[one] != groups[other]}
     if cut == apart:
         members: defaultdict[str, list[str]] = defaultdict(list)
@@ -382,16 +384,16 @@ def partition_text(nodes: Sequence[str], links: Sequence[tuple[str, str]]) -> st
             f"{_format_nodes(senders)} ↛ {_format_nodes(unreached)}"
             for unreached, senders in receivers.items()
         )
-    reaches = (f"{one}–{_format_nodes(_reachable_peers(one, all_nodes, cut))}" for one in all_nodes)
+    reaches = (f"{one}–{_format_nodes(_list_reachable_peers(one, all_nodes, cut))}" for one in all_nodes)
     text = "still linked: " + ", ".join(reaches)
     return text if len(text) <= 90 else f"{len(cut)} of {len(all_nodes) * (len(all_nodes) - 1)} links cut"
 
 
-def _reachable_peers(node: str, all_nodes: Iterable[str], cut: set[tuple[str, str]]) -> list[str]:
+def _list_reachable_peers(node: str, all_nodes: Iterable[str], cut: set[tuple[str, str]]) -> list[str]:
     return [other for other in all_nodes if other != node and (node, other) not in cut]
 
 
-def _connected_components(all_nodes: list[str], cut: set[tuple[str, str]]) -> dict[str, str]:
+def _find_connected_components(all_nodes: list[str], cut: set[tuple[str, str]]) -> dict[str, str]:
     """Map each node to the first node of its connected component, using links that work in both
     directions."""
     found: dict[str, str] = {}

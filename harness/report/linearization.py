@@ -26,9 +26,15 @@ from typing import Any
 import msgspec
 
 from splitbrain.harness.history import History
-from splitbrain.harness.report.evidence import BREAK_SECONDS, CHARACTER_WIDTH, AxisBreak, Row, rows_width
+from splitbrain.harness.report.evidence import (
+    BREAK_SECONDS,
+    CHARACTER_WIDTH,
+    AxisBreak,
+    Row,
+    measure_row_labels,
+)
 from splitbrain.harness.report.formatting import duration_text, value_text
-from splitbrain.harness.report.shades import FaultBand, LabelledFault, lay_out_shades
+from splitbrain.harness.report.shades import FaultBand, LabelledFault, lay_out_fault_bands
 from splitbrain.harness.verdict import Evidence
 
 OPERATIONS_MAX = 40
@@ -131,16 +137,17 @@ class _LinearizationLayout:
         self.order = [at for at in dict.fromkeys(given.order) if 0 <= at < count and at != self.stuck]
         self.states = _format_states(given.states, len(given.order)) if self.order == given.order else []
         self.number = {at: number for number, at in enumerate(self.order, 1)}
-        self.places = _operation_indices(history, self.operations)
-        self.moments = _sort_keys(history, self.operations, self.places)
+        self.places = _find_operation_indices(history, self.operations)
+        self.moments = _build_event_sort_keys(history, self.operations, self.places)
         self.names = [
-            _row_key(history, one, place) for one, place in zip(self.operations, self.places, strict=True)
+            _row_sort_key(history, one, place)
+            for one, place in zip(self.operations, self.places, strict=True)
         ]
         self.timed = any(one.start or one.finish for one in self.operations)
         self.shown = self._select_operations()
 
     def build(self, faults: Sequence[LabelledFault]) -> Linearization:
-        labels = {at: self._bar_label(at) for at in self.shown}
+        labels = {at: self._format_bar_label(at) for at in self.shown}
         x, dots, breaks, width = self._place_events(labels)
         by_node = sorted(self.shown, key=lambda at: self.names[at])
         rows = list(dict.fromkeys(self.names[at][2] for at in by_node))
@@ -148,14 +155,17 @@ class _LinearizationLayout:
         steps = [at for at in self.order if at in dots]
         ends = [*(dots[at] for at in steps[1:]), width]
         step = {
-            at: Step(self.number[at], dots[at], end - dots[at], self._state_label(self.number[at]))
+            at: Step(self.number[at], dots[at], end - dots[at], self._format_state_label(self.number[at]))
             for at, end in zip(steps, ends, strict=False)  # one end is left over if there is no step
         }
         first = step[steps[0]] if steps else None
         before = None
         if self.states:
             before = Step(
-                0, 0.0, first.x if first else width, self._state_label(first.number - 1 if first else 0)
+                0,
+                0.0,
+                first.x if first else width,
+                self._format_state_label(first.number - 1 if first else 0),
             )
         bars = []
         for at in self.shown:
@@ -176,7 +186,7 @@ class _LinearizationLayout:
             )
         finish = self.moments[self.stuck][1] if self.stuck is not None else None
         return Linearization(
-            width=max(width + 4, rows_width(rows)),
+            width=max(width + 4, measure_row_labels(rows)),
             height=_LANE + len(rows) * _ROW + _STEP,
             bars=bars,
             rows=[Row(at + _BAR / 2, name) for name, at in y.items()],
@@ -189,14 +199,14 @@ class _LinearizationLayout:
                 for at in (*self.order, *([self.stuck] if self.stuck is not None else []))
             ],
             omitted=len(self.operations) - len(self.shown),
-            shades=lay_out_shades(self._times_and_positions(x), width, faults),
+            shades=lay_out_fault_bands(self._list_times_and_positions(x), width, faults),
         )
 
-    def _times_and_positions(self, x: dict[_Moment, float]) -> Iterator[tuple[int, float]]:
+    def _list_times_and_positions(self, x: dict[_Moment, float]) -> Iterator[tuple[int, float]]:
         """Yield (time, x) for each start and end that is drawn, unless the history has no times."""
         for at in self.shown if self.timed else ():
             for moment in self.moments[at]:
-                if moment is not None and (time := self._time_of(moment, at)) is not None:
+                if moment is not None and (time := self._get_event_time(moment, at)) is not None:
                     yield round(time), x[moment]
 
     def _select_operations(self) -> list[int]:
@@ -210,13 +220,13 @@ class _LinearizationLayout:
             return sorted(indices, key=lambda at: self.moments[at][0])
         start, finish = self.moments[self.stuck if self.stuck is not None else indices[-1]]
 
-        def distance(at: int) -> tuple[float, float]:
+        def distance_to_stuck_operation(at: int) -> tuple[float, float]:
             began, ended = self.moments[at]
             before = start[0] - ended[0] if ended is not None else 0.0
             after = began[0] - finish[0] if finish is not None else 0.0
             return max(before, after, 0.0), abs(start[0] - began[0])
 
-        nearest = sorted(indices, key=distance)[:OPERATIONS_MAX]
+        nearest = sorted(indices, key=distance_to_stuck_operation)[:OPERATIONS_MAX]
         return sorted(nearest, key=lambda at: self.moments[at][0])
 
     def _place_events(
@@ -235,28 +245,30 @@ class _LinearizationLayout:
         breaks = []
         at_x, lane, previous = (
             1.0 - _STEP,
-            self._state_width(self.number[waiting[0]] - 1 if waiting else 0),
+            self._measure_state_label(self.number[waiting[0]] - 1 if waiting else 0),
             None,
         )
         for moment in moments:
             at_x += _STEP
             operation = owner[moment]
-            gap = self._seconds_between(previous, moment, owner)
+            gap = self._seconds_between_events(previous, moment, owner)
             if gap >= BREAK_SECONDS:
                 breaks.append(AxisBreak(at_x + _STEP, duration_text(gap)))
                 at_x += _BREAK
             if moment == self.moments[operation][1]:
-                at_x = max(at_x, x[self.moments[operation][0]] + _label_width(labels[operation]))
+                at_x = max(at_x, x[self.moments[operation][0]] + _measure_label(labels[operation]))
             x[moment] = at_x
             while waiting and self.moments[waiting[0]][0] <= moment:
                 step = waiting.pop(0)
                 dots[step] = at_x = max(at_x + _DOT + 6, lane)
-                lane = at_x + max(self._state_width(self.number[step]), 2 * _DOT + 4)
+                lane = at_x + max(self._measure_state_label(self.number[step]), 2 * _DOT + 4)
                 at_x += _DOT - _STEP + 6
             previous = moment
         # An indeterminate operation extends past all completed ones.
         ends = [
-            x[self.moments[at][0]] + _label_width(labels[at]) for at in self.shown if not self._has_ended(at)
+            x[self.moments[at][0]] + _measure_label(labels[at])
+            for at in self.shown
+            if not self._has_ended(at)
         ]
         open_end = max([*x.values(), *ends]) + 40 if ends else 0.0
         return x, dots, breaks, max([*x.values(), open_end, lane])
@@ -264,23 +276,25 @@ class _LinearizationLayout:
     def _has_ended(self, at: int) -> bool:
         return self.moments[at][1] is not None
 
-    def _seconds_between(self, one: _Moment | None, other: _Moment, owner: dict[_Moment, int]) -> float:
+    def _seconds_between_events(
+        self, one: _Moment | None, other: _Moment, owner: dict[_Moment, int]
+    ) -> float:
         """Return the seconds between two consecutive events, each an operation's start or end. Return 0 if a
         time is unknown."""
         if one is None:
             return 0.0
-        before, after = (self._time_of(moment, owner[moment]) for moment in (one, other))
+        before, after = (self._get_event_time(moment, owner[moment]) for moment in (one, other))
         return 0.0 if before is None or after is None else (after - before) / 1e9
 
-    def _time_of(self, moment: _Moment, at: int) -> float | None:
+    def _get_event_time(self, moment: _Moment, at: int) -> float | None:
         one = self.operations[at]
         return one.start if moment == self.moments[at][0] else one.finish
 
-    def _bar_label(self, at: int) -> str:
+    def _format_bar_label(self, at: int) -> str:
         text = value_text(self.operations[at].text, LABEL_MAX)
         return f"✕ {text}" if at == self.stuck else text if self._has_ended(at) else f"{text} (unknown)"
 
-    def _state_label(self, number: int) -> str:
+    def _format_state_label(self, number: int) -> str:
         """Return the label of the state after `number` steps, or "" if the evidence has no states."""
         if not self.states:
             return ""
@@ -288,8 +302,8 @@ class _LinearizationLayout:
         cut = following is not None and following not in self.shown
         return value_text(self.states[number], STATE_MAX) + (" …" if cut else "")
 
-    def _state_width(self, number: int) -> float:
-        return _label_width(self._state_label(number)) if self.states else 0.0
+    def _measure_state_label(self, number: int) -> float:
+        return _measure_label(self._format_state_label(number)) if self.states else 0.0
 
     def _describe_operation(self, at: int) -> str:
         one = self.operations[at]
@@ -319,7 +333,7 @@ def _format_states(states: list[Any], steps: int) -> list[str]:
     return texts if len(texts) == steps + 1 else []
 
 
-def _operation_indices(history: History | None, operations: list[_Operation]) -> list[int | None]:
+def _find_operation_indices(history: History | None, operations: list[_Operation]) -> list[int | None]:
     """Return each operation's index in `History.operations`, or None for one that is not there."""
     if history is None or not len(history.operations):
         return [None] * len(operations)
@@ -332,7 +346,7 @@ def _operation_indices(history: History | None, operations: list[_Operation]) ->
     ]
 
 
-def _sort_keys(
+def _build_event_sort_keys(
     history: History | None, operations: list[_Operation], places: list[int | None]
 ) -> list[tuple[_Moment, _Moment | None]]:
     """Return the sort keys of each operation's start and end. An indeterminate operation's end is None."""
@@ -351,7 +365,7 @@ def _sort_keys(
     return made
 
 
-def _row_key(history: History | None, one: _Operation, place: int | None) -> tuple[str, int, str]:
+def _row_sort_key(history: History | None, one: _Operation, place: int | None) -> tuple[str, int, str]:
     """Return (node, process, label) for an operation's row. Rows are sorted by this tuple."""
     node = history.ops[int(history.operations.invoke[place])].node if history and place is not None else None
     number = one.process if isinstance(one.process, int) else -1
@@ -359,5 +373,5 @@ def _row_key(history: History | None, one: _Operation, place: int | None) -> tup
     return node or "", number, f"{node} · {name}" if node else name
 
 
-def _label_width(text: str) -> float:
+def _measure_label(text: str) -> float:
     return len(text) * CHARACTER_WIDTH + 2 * _PAD

@@ -29,11 +29,11 @@ def extract_steps(logs: Iterable[Log], history: History | None) -> Sequence[Step
     }
     found_steps = [step for log in logs for step in _parse_log(log, ids)]
     if found_steps and history is not None:
-        found_steps += _kill_steps(history)
+        found_steps += _extract_kill_steps(history)
     return sorted(found_steps, key=lambda step: step.at)
 
 
-def _kill_steps(history: History) -> Iterator[Step]:
+def _extract_kill_steps(history: History) -> Iterator[Step]:
     dead: frozenset[str] = frozenset()
     for condition in conditions(history):
         yield from (

@@ -32,7 +32,7 @@ def render(
     style = (_HERE / "base.css").read_text(encoding="utf-8") + styles.read_text(encoding="utf-8")
     policy = [
         "default-src 'none'",
-        "script-src " + " ".join(_csp_hash(script) for script in scripts.values() if script),
+        "script-src " + " ".join(_compute_csp_hash(script) for script in scripts.values() if script),
         "style-src 'unsafe-inline'",
         "img-src data:",
         *(["connect-src 'self'"] if live else []),
@@ -40,7 +40,7 @@ def render(
         "form-action 'none'",
     ]
     return (
-        _template_environment(template.parent)
+        _get_template_environment(template.parent)
         .get_template(template.name)
         .render(
             policy="; ".join(policy),
@@ -59,7 +59,7 @@ def write(path: Path, text: str) -> Path:
 
 
 @cache  # a template is compiled once
-def _template_environment(directory: Path) -> Environment:
+def _get_template_environment(directory: Path) -> Environment:
     from jinja2 import Environment, FileSystemLoader, StrictUndefined
 
     environment = Environment(
@@ -72,7 +72,7 @@ def _template_environment(directory: Path) -> Environment:
     environment.filters |= {
         "duration": formatting.duration_text,
         "size": formatting.size_text,
-        "moment": formatting.timestamp_text,
+        "moment": formatting.format_timestamp,
         # Faults have a table of their own.
         "figures": lambda verdict: (
             formatting.flatten_details(
@@ -88,5 +88,5 @@ def _template_environment(directory: Path) -> Environment:
     return environment
 
 
-def _csp_hash(script: str) -> str:
+def _compute_csp_hash(script: str) -> str:
     return f"'sha256-{base64.b64encode(hashlib.sha256(script.encode()).digest()).decode()}'"

@@ -33,18 +33,18 @@ def build_view(
     history: History | None,
 ) -> dict[str, Any]:
     """Return the data that `protocol.js` draws. Times are in seconds."""
-    broken = _violation_time(steps, results, history)
+    broken = _find_violation_time(steps, results, history)
     messages = steps[0].about == "message"
-    drawn = _select_steps(steps, broken) if messages else steps
+    drawn = _select_steps_to_draw(steps, broken) if messages else steps
     return {
         "nodes": nodes,
         "steps": drawn,
         "messages": _describe_traffic(steps, nodes, results) if messages else "",
-        "evidence": _evidence_responses(results, history),
+        "evidence": _list_evidence_responses(results, history),
         "faults": [
             {
                 "start": one.begin_ns / 1e9,
-                "end": _fault_end(one, history),
+                "end": _get_fault_end_seconds(one, history),
                 "colour": one.colour,
                 "text": one.text,
             }
@@ -65,11 +65,11 @@ def _explain_violation(results: Results | None) -> str:
         if problem.kind == "violation":
             what = problem.message.partition(" (seen on ")[0]
             return f"{what}. {RULES.get(what.partition(':')[0], '')}".strip()
-    evidence = _first_evidence(results)
+    evidence = _find_first_evidence(results)
     return "" if evidence is None else evidence.summary
 
 
-def _select_steps(steps: Sequence[Step], broken: float | None) -> Sequence[Step]:
+def _select_steps_to_draw(steps: Sequence[Step], broken: float | None) -> Sequence[Step]:
     """Return at most MESSAGES_MAX steps: those that lead up to the violation, or else the first ones."""
     end = 0 if broken is None else bisect_right(steps, broken, key=lambda step: step.at) + MESSAGES_MAX // 10
     start = max(0, min(end, len(steps)) - MESSAGES_MAX)
@@ -87,9 +87,9 @@ def _describe_traffic(steps: Sequence[Step], nodes: Sequence[str], results: Resu
     return f"The nodes sent each other {least}{count:,} messages{each}."
 
 
-def _evidence_responses(results: Results | None, history: History | None) -> list[dict[str, Any]]:
+def _list_evidence_responses(results: Results | None, history: History | None) -> list[dict[str, Any]]:
     """Return the time and text of the last few successful responses in the evidence."""
-    if results is None or history is None or (evidence := _first_evidence(results)) is None:
+    if results is None or history is None or (evidence := _find_first_evidence(results)) is None:
         return []
     answers = [op for index in sorted(evidence.operations) if (op := history.ops[index]).type == "ok"]
     return [{"at": op.time / 1e9, "text": _describe_response(op)} for op in answers[-EVIDENCE_MAX:]]
@@ -100,18 +100,20 @@ def _describe_response(op: Op) -> str:
     return f"{op.node} answers {op.f}{key}: {value_text(op.value, 24)}"
 
 
-def _first_evidence(results: Results) -> Evidence | None:
+def _find_first_evidence(results: Results) -> Evidence | None:
     broken = (verdict for verdict in results.verdicts if verdict.valid in ("invalid", "allowed"))
     return next((one for verdict in broken for one in verdict.evidence if one.operations), None)
 
 
-def _fault_end(fault: LabelledFault, history: History | None) -> float:
+def _get_fault_end_seconds(fault: LabelledFault, history: History | None) -> float:
     """Return the fault's end in seconds. A fault that was never healed extends past the last operation."""
     undone = history is not None and fault.end_ns < int(history.time[-1])
     return fault.end_ns / 1e9 if undone else 1e9
 
 
-def _violation_time(steps: Sequence[Step], results: Results | None, history: History | None) -> float | None:
+def _find_violation_time(
+    steps: Sequence[Step], results: Results | None, history: History | None
+) -> float | None:
     """Return the time at which the violation happened, in seconds, or None if there was none.
 
     If the violation stopped the run, that is the time of the last protocol step. Otherwise it is when the
@@ -121,7 +123,7 @@ def _violation_time(steps: Sequence[Step], results: Results | None, history: His
         return None
     if any(problem.kind == "violation" for problem in results.problems):
         return max((step.at for step in steps if not step.ended), default=None)
-    if history is None or (evidence := _first_evidence(results)) is None:
+    if history is None or (evidence := _find_first_evidence(results)) is None:
         return None
     ends = history.operations.complete[history.operations.invoke == evidence.accused]
     return int(history.time[ends[0] if len(ends) and ends[0] >= 0 else max(evidence.operations)]) / 1e9

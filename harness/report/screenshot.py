@@ -97,7 +97,7 @@ def read_console(driver: Chrome) -> list[dict[str, Any]]:
     return [entry for entry in entries if not entry["message"].startswith("chrome://")]
 
 
-def requested_urls(driver: Chrome) -> list[str]:
+def read_requested_urls(driver: Chrome) -> list[str]:
     """Return the URLs that pages have requested since the previous call, without Chromium's own."""
     entries = driver.get_log("performance")  # type: ignore[no-untyped-call]
     messages = [json.loads(entry["message"])["message"] for entry in entries]

@@ -102,7 +102,7 @@ def duration_seconds(history: History) -> float:
     return float(history.time[-1]) / 1e9 if len(history) else 0.0
 
 
-def operation_columns(history: History, test: TestRecord | None, nodes: Sequence[str]) -> Operations:
+def build_operation_columns(history: History, test: TestRecord | None, nodes: Sequence[str]) -> Operations:
     columns = history.operations
     start = history.time[columns.invoke] / 1e9
     completed = columns.complete >= 0
@@ -154,7 +154,7 @@ def _assign_rows(
     return row.astype(np.uint16), [names[i] for i in places.tolist()]
 
 
-def fault_intervals(
+def extract_fault_intervals(
     history: History, marks: Sequence[MarkRecord], nodes: Sequence[str]
 ) -> list[FaultInterval]:
     """Return the interval during which each fault was active, sorted by start.
@@ -183,7 +183,7 @@ Offsets = Mapping[str, tuple[list[float], list[float]]]
 """For each node, the times at which its wall clock was read, and its offsets in seconds (NaN if unknown)."""
 
 
-def clock_offsets(history: History) -> Offsets:
+def extract_clock_offsets(history: History) -> Offsets:
     found: dict[str, tuple[list[float], list[float]]] = {}
     for _, completed in history.nemesis:
         if completed is not None and completed.f == CHECK_OFFSETS and isinstance(completed.value, dict):
@@ -206,7 +206,7 @@ def compute_rates(history: History) -> Rates:
     outcome = columns.outcome[done]
     latency = (history.time[columns.complete[done]] - history.time[columns.invoke[done]]) / 1e9
 
-    def per_second(which: int) -> Floats:
+    def compute_outcome_rate(which: int) -> Floats:
         return np.bincount(bins[outcome == which], minlength=count) / np.diff(edges)
 
     quantiles = {name: np.full(count, np.nan) for name in ("p50", "p95", "p99", "max")}
@@ -217,10 +217,12 @@ def compute_rates(history: History) -> Rates:
         values = np.quantile(latency[ok[bounds[i] : bounds[i + 1]]], [0.5, 0.95, 0.99, 1.0])
         for series, value in zip(quantiles.values(), values.tolist(), strict=True):
             series[i] = value
-    return Rates(edges, per_second(OK), per_second(FAIL), per_second(INFO), quantiles)
+    return Rates(
+        edges, compute_outcome_rate(OK), compute_outcome_rate(FAIL), compute_outcome_rate(INFO), quantiles
+    )
 
 
-def latency_table(history: History) -> list[Latencies]:
+def build_latency_table(history: History) -> list[Latencies]:
     """Return a table row for each function, plus a total row if there are several functions."""
     columns = history.operations
     latency = (history.time[columns.complete] - history.time[columns.invoke]) / 1e9
@@ -238,7 +240,7 @@ def latency_table(history: History) -> list[Latencies]:
     return table
 
 
-def membership_intervals(history: History, nodes: Sequence[str]) -> list[StatusInterval]:
+def extract_membership_intervals(history: History, nodes: Sequence[str]) -> list[StatusInterval]:
     """Return the intervals during which one node saw another with a given status, such as alive or failed.
 
     The statuses come from the history's `members` operations. Each lasts until the observing node's next such
@@ -276,7 +278,7 @@ def membership_intervals(history: History, nodes: Sequence[str]) -> list[StatusI
 NOWHERE = "nowhere"
 
 
-def datacenter_intervals(history: History) -> list[StatusInterval]:
+def extract_datacenter_intervals(history: History) -> list[StatusInterval]:
     """Return the intervals during which each node's `nearest` queries were served by one datacenter."""
     bands: dict[tuple[str, str], StatusInterval] = {}
     found: list[StatusInterval] = []

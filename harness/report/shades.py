@@ -47,7 +47,7 @@ def label_faults(faults: Iterable[FaultInterval], marks: Sequence[MarkRecord]) -
     ]
 
 
-def lay_out_shades(
+def lay_out_fault_bands(
     events: Iterable[tuple[int, float]], width: float, faults: Iterable[LabelledFault]
 ) -> list[FaultBand]:
     """Return the shaded bands that show faults in a diagram. Faults outside the diagram are left out.
@@ -58,13 +58,16 @@ def lay_out_shades(
     ordered = sorted(events)
     times = [time for time, _ in ordered]
 
-    def x(at: int) -> float:
+    def time_to_x(at: int) -> float:
         after = bisect_left(times, at)
         if after in (0, len(times)):
             return width if after else 0.0
         return (ordered[after - 1][1] + ordered[after][1]) / 2
 
     found = [
-        FaultBand(x(one.begin_ns), x(one.end_ns) - x(one.begin_ns), one.colour, one.text) for one in faults
+        FaultBand(
+            time_to_x(one.begin_ns), time_to_x(one.end_ns) - time_to_x(one.begin_ns), one.colour, one.text
+        )
+        for one in faults
     ]
     return [one for one in found if one.width > 0]

@@ -94,9 +94,9 @@ class FaultVerifier:
             return ""
         if kind.cuts:
             self._cut = links_in(value, "cut") or frozenset()
-        await self._verify_cut()
+        await self._verify_cut_links()
         if kind is NETWORK and starts:
-            await self._verify_shape(value)
+            await self._verify_traffic_shaping(value)
         return self._unverified if starts else ""
 
     async def _verify_processes(self, kind: FaultKind, starts: bool, nodes: Collection[str]) -> None:
@@ -129,15 +129,17 @@ class FaultVerifier:
                     f"the clock of {node} is recorded as off by {wanted:g} s, but it is off by {found:.3f} s"
                 )
 
-    async def _verify_cut(self) -> None:
-        expected = set() if self._degrading else self._filter_running(self._links - self._cut)
+    async def _verify_cut_links(self) -> None:
+        expected = (
+            set() if self._degrading else self._filter_links_between_running_nodes(self._links - self._cut)
+        )
         crossed = await self._probe_links(expected | (self._links & self._cut), expected, ARRIVAL_SECONDS)
         if leaking := crossed & self._cut:
             raise InjectionError(f"a probe crossed {_describe_links(leaking)}, recorded as cut")
-        if blocked := self._filter_running(expected - crossed):
+        if blocked := self._filter_links_between_running_nodes(expected - crossed):
             raise InjectionError(f"no probe crossed {_describe_links(blocked)}, recorded as open")
 
-    async def _verify_shape(self, value: Mapping[str, Any]) -> None:
+    async def _verify_traffic_shaping(self, value: Mapping[str, Any]) -> None:
         shape = values.shape_of(value)
         links = self._links & (links_in(value, "links") or frozenset())
         if not links or shape.protocol == "tcp" or values.repeats_of(value).flap_seconds:
@@ -148,7 +150,7 @@ class FaultVerifier:
         count = math.ceil(needed / len(links))
         loses = shape.lost > 0 and count <= PROBES_MAX
         count = count if loses else 1
-        token, began = self._new_token(), loop.time()
+        token, began = self._new_probe_token(), loop.time()
         await self._probed.send_probes(token, links, count)
         arrived = await self._probed.receive_probes(token)
         if loses and all(arrived.get(link, 0) >= count for link in links) and not shape.twice:
@@ -171,20 +173,20 @@ class FaultVerifier:
             return crossed
         assert self._probed is not None
         loop = asyncio.get_running_loop()
-        token, deadline = self._new_token(), loop.time() + seconds
+        token, deadline = self._new_probe_token(), loop.time() + seconds
         while True:
             is_last = loop.time() >= deadline
             await self._probed.send_probes(token, links - crossed, 1)
             crossed.update(await self._probed.receive_probes(token))
-            if is_last or not self._filter_running(expected - crossed):
+            if is_last or not self._filter_links_between_running_nodes(expected - crossed):
                 return crossed
             await asyncio.sleep(_RETRY_SECONDS)
 
-    def _filter_running(self, links: Set[Link]) -> set[Link]:
+    def _filter_links_between_running_nodes(self, links: Set[Link]) -> set[Link]:
         """Return the links between running nodes. A node without power neither sends nor receives."""
         return {link for link in links if all(map(self._cluster.running, link))}
 
-    def _new_token(self) -> str:
+    def _new_probe_token(self) -> str:
         self._checks += 1
         return str(self._checks)
 

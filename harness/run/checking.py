@@ -138,10 +138,10 @@ def write_results_and_report(directory: Path, results: Results) -> Results:
         try:
             report.write(directory)
         except Exception as error:  # no error may hide the verdict
-            _add_late_problem(results, f"no report: {type(error).__name__}: {error}")
+            _add_problem_after_checking(results, f"no report: {type(error).__name__}: {error}")
             store.write_results(directory, results)
     except store.StoreError as error:
-        _add_late_problem(results, str(error))
+        _add_problem_after_checking(results, str(error))
     return results
 
 
@@ -154,7 +154,7 @@ def is_unknown_from_unresponsive_nodes(results: Results) -> bool:
     )
 
 
-def _add_late_problem(results: Results, message: str) -> None:
+def _add_problem_after_checking(results: Results, message: str) -> None:
     """Add a problem of the harness that occurred after the checkers had finished."""
     problem = ProblemRecord(kind="harness", message=message)
     results.problems.append(problem)

@@ -39,7 +39,7 @@ class Driver:
         """Return the nanoseconds since the first operation."""
         return self.recorder.now()
 
-    def begin(self, phase: str) -> None:
+    def begin_phase(self, phase: str) -> None:
         self.phase = phase
         self._on_phase(phase)
 

@@ -16,13 +16,13 @@ class CrashTracker:
         self._crashed_at: dict[tuple[str, str], float] = {}
         self._last_lines: dict[tuple[str, str], str] = {}
 
-    def note(self, cluster: Cluster, exit_: Exit, seconds: float) -> None:
+    def record_exit(self, cluster: Cluster, exit_: Exit, seconds: float) -> None:
         """Record an exit that happened `seconds` after the first operation."""
         if not exit_.expected:
             self._crashed_at.setdefault((exit_.node, exit_.status), seconds)
             self._last_lines[exit_.node, exit_.status] = tail_of_log(cluster, exit_.node, 1).strip()
 
-    def report(self, cluster: Cluster, problems: Problems) -> None:
+    def report_crashes(self, cluster: Cluster, problems: Problems) -> None:
         for exit_ in cluster.exits:
             if exit_.lost:
                 problems.add("injection", f"{exit_.node} was {exit_.status}")

@@ -18,34 +18,34 @@ FINAL_TIMEOUT = 30.0
 
 async def run(test: Test, cluster: Cluster, driver: Driver) -> None:
     """Perform the workload's final operations, such as final reads, on every running node."""
-    driver.begin("final")
+    driver.begin_phase("final")
     running = {node for node in test.nodes if cluster.running(node)}
-    await _run_round(test, driver, final_operations(test, running))
-    if (others := nodes_without_clients(test)) and not driver.problems.is_fatal():
+    await _run_final_operations(test, driver, build_final_operations(test, running))
+    if (others := list_nodes_without_clients(test)) and not driver.problems.is_fatal():
         driver.interpreter.add_threads(others)
-        await _run_round(test, driver, final_operations_on_clientless_nodes(test, running))
+        await _run_final_operations(test, driver, build_final_operations_for_clientless_nodes(test, running))
 
 
-async def _run_round(test: Test, driver: Driver, source: Source) -> None:
+async def _run_final_operations(test: Test, driver: Driver, source: Source) -> None:
     unserved = driver.problems.has("recovery")
     # A node that has not recovered in time is asked once more, and not for long.
     seconds = min(FINAL_TIMEOUT, 2 * test.operation_timeout) if unserved else FINAL_TIMEOUT
     deadline = driver.now() + gen.nanoseconds(seconds)
-    outcomes = LastOutcomes()
+    outcomes = LastOutcomeTracker()
     # A read of all data may take seconds. If it were restarted each second, it might never finish.
-    await driver.drive(source, deadline=deadline, stop_when=outcomes.note, patient=True)
+    await driver.drive(source, deadline=deadline, stop_when=outcomes.record_completion, patient=True)
     failures = outcomes.describe_failures(seconds)
     if failures is not None and not unserved and driver.now() >= deadline:
         # Checkers see only the nodes that answered, and would call the whole cluster valid.
         driver.problems.add("no-success", failures)
 
 
-def nodes_without_clients(test: Test) -> tuple[str, ...]:
+def list_nodes_without_clients(test: Test) -> tuple[str, ...]:
     """Return the nodes that no thread talks to, because there are fewer clients than nodes."""
     return test.nodes[test.concurrency :]
 
 
-def final_operations(test: Test, running: Set[str]) -> Generator:
+def build_final_operations(test: Test, running: Set[str]) -> Generator:
     """Return the workload's final operations, on the clients of the running nodes."""
     source = test.workload.final_generator(test)
     if len(running) < len(test.nodes):
@@ -55,12 +55,12 @@ def final_operations(test: Test, running: Set[str]) -> Generator:
     return _limit_rate(test, source)
 
 
-def final_operations_on_clientless_nodes(test: Test, running: Set[str]) -> Generator:
+def build_final_operations_for_clientless_nodes(test: Test, running: Set[str]) -> Generator:
     """Return the final operations for the running nodes that had no client during the main phase.
 
     The recovery phase did not wait for these nodes, so each is first probed until it responds.
     """
-    threads = {test.nodes.index(node) for node in nodes_without_clients(test) if node in running}
+    threads = {test.nodes.index(node) for node in list_nodes_without_clients(test) if node in running}
     probe = test.workload.probe()
     # A node that may refuse every probe is asked once.
     probes = gen.each_thread(
@@ -76,13 +76,13 @@ def _limit_rate(test: Test, source: Source) -> Generator:
     return gen.clients(gen.keyed("final", gen.stagger(1 / test.rate, source)))
 
 
-class LastOutcomes:
+class LastOutcomeTracker:
     """A record of the most recently completed operation on each node."""
 
     def __init__(self) -> None:
         self._latest: dict[str, Op] = {}
 
-    def note(self, event: Op) -> bool:
+    def record_completion(self, event: Op) -> bool:
         """Store a completion event as the latest one on its node.
 
         Always returns False, so that the method can serve as the interpreter's `stop_when` without stopping

@@ -48,7 +48,7 @@ class Injector:
         self._began = 0.0
         self._repeating: asyncio.Task[None] | None = None
 
-    async def prepare(self) -> None:
+    async def calibrate_verifier(self) -> None:
         """Find out which links deliver test packets, so that network faults can be verified later.
 
         Call it before the first operation. It does nothing if the run has no network faults.
@@ -76,7 +76,7 @@ class Injector:
             self._leaders.on_fault_start(kind_name(operation.f))
         elif is_fault(operation.f):
             self._leaders.on_fault_stop(kind_name(operation.f))
-            if isinstance(value, dict) and (changes := self._leaders.take_changes()):
+            if isinstance(value, dict) and (changes := self._leaders.take_leader_changes()):
                 return {**value, "leaders": changes}
         return value
 
@@ -104,11 +104,11 @@ class Injector:
         }
         return {name: found for name, found in observed.items() if found}
 
-    def note(self, event: Op) -> None:
-        """Record an event of the nemesis, for `list_missed_kinds` and `describe_unfinished`."""
+    def record_event(self, event: Op) -> None:
+        """Record a nemesis event, for `list_ineffective_fault_kinds` and `get_unfinished_operation`."""
         self._events.append(msgspec.structs.replace(event, index=len(self._events)))
 
-    def describe_unfinished(self) -> Operation | None:
+    def get_unfinished_operation(self) -> Operation | None:
         """Return the nemesis operation in progress, or None. Its value describes what it has done so far."""
         if len(self._events) % 2 == 0:
             return None
@@ -134,7 +134,7 @@ class Injector:
                 )
             )
 
-    def list_missed_kinds(self) -> list[str]:
+    def list_ineffective_fault_kinds(self) -> list[str]:
         """Return the types of fault, such as "partition", that were requested but never took effect.
 
         Types for which another attempt is impossible or pointless are left out. Call it after all faults are

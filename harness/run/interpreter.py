@@ -5,8 +5,8 @@ Rules
 1. Each thread performs one operation at a time. The invocation is recorded before the client is called, and
    the completion after the response. All of this runs on one event loop, so the recorded order is the real
    one.
-2. Only `_perform` decides an operation's outcome. A result is `ok`. `Refused`, and a client that could not be
-   opened, are `fail`. Everything else, including a timeout, is `info`.
+2. Only `_perform_client_operation` decides an operation's outcome. A result is `ok`. `Refused`, and a
+   client that could not be opened, are `fail`. Everything else, including a timeout, is `info`.
 3. After an `info`, a thread continues as process + concurrency, with a new client of the same node.
 4. An exception that no client should raise is `info` and a problem of the run.
 5. A thread waits at most `PATIENCE` for a response, and then continues as process + concurrency with a new
@@ -18,11 +18,11 @@ Rules
 
 Theory of operation
 -------------------
-`_dispatch` takes operations from the generator until none is due. It runs after every completion, and at the
-time of the next operation. A worker is a task that waits for its next operation, so an operation costs two
-wake-ups. An overdue worker gets a successor, and exits when its operation ends. The design is that of
-`jepsen.generator.interpreter`, with tasks for threads. Jepsen has no successors, so clients that hang on a
-partitioned leader test nothing until their timeout, which is longer than many faults.
+`_dispatch_due_operations` takes operations from the generator until none is due. It runs after every
+completion, and at the time of the next operation. A worker is a task that waits for its next operation, so an
+operation costs two wake-ups. An overdue worker gets a successor, and exits when its operation ends. The
+design is that of `jepsen.generator.interpreter`, with tasks for threads. Jepsen has no successors, so clients
+that hang on a partitioned leader test nothing until their timeout, which is longer than many faults.
 """
 
 from __future__ import annotations
@@ -73,7 +73,7 @@ _Outcome = tuple[OpType, Any, str | None]
 
 
 class FailedFault(InjectionError):
-    """An error for a fault injection that failed after it had begun. `value` goes into its completion event."""
+    """An error for a fault that failed after its injection began. `value` goes into the completion event."""
 
     def __init__(self, message: str, value: Any) -> None:
         super().__init__(message)
@@ -173,7 +173,7 @@ class Interpreter:
         self._finished = self._loop.create_future()
         try:
             if self._virtual is None:
-                self._dispatch()
+                self._dispatch_due_operations()
             else:
                 self._schedule_dispatch()
             await self._finished
@@ -209,7 +209,7 @@ class Interpreter:
         """Begin no further operations in the current call of `run`."""
         self._start_draining()
 
-    def extend(self, nanoseconds: int) -> None:
+    def extend_deadline(self, nanoseconds: int) -> None:
         """Postpone the deadline of the current call of `run`."""
         if self._deadline is not None:
             self._deadline += nanoseconds
@@ -232,7 +232,7 @@ class Interpreter:
 
     # --- Asking the generator --------------------------------------------------------------------------
 
-    def _dispatch(self) -> None:
+    def _dispatch_due_operations(self) -> None:
         """Begin all operations that are due."""
         self._pump_soon = False
         self._cancel_timer()
@@ -248,19 +248,19 @@ class Interpreter:
                     self._start_draining()
                     return
                 if step is PENDING:
-                    self._wake_at(now + int(_PENDING_POLL * 1e9), now)
+                    self._set_dispatch_timer(now + int(_PENDING_POLL * 1e9), now)
                     return
                 assert isinstance(step, tuple)
                 operation, generator = step
                 assert operation.time is not None
                 if operation.time > now:
-                    self._wake_at(operation.time, now)
+                    self._set_dispatch_timer(operation.time, now)
                     return
                 if self._virtual is not None and self._acted[operation.process != NEMESIS] == now:
-                    self._wake_at(now + 1, now)
+                    self._set_dispatch_timer(now + 1, now)
                     return
                 self._generator = generator
-                self._begin(operation)
+                self._begin_operation(operation)
                 if self._virtual is not None:
                     self._schedule_dispatch()
                     return
@@ -271,14 +271,14 @@ class Interpreter:
         if not self._pump_soon:
             self._pump_soon = True
             if self._virtual is None:
-                self._loop.call_soon(self._dispatch)
+                self._loop.call_soon(self._dispatch_due_operations)
             else:
-                self._virtual.call_when_idle(self._dispatch)
+                self._virtual.call_when_idle(self._dispatch_due_operations)
 
-    def _wake_at(self, time: int, now: int) -> None:
+    def _set_dispatch_timer(self, time: int, now: int) -> None:
         if self._deadline is not None and time > self._deadline:
             time = self._deadline
-        wake = self._dispatch if self._virtual is None else self._schedule_dispatch
+        wake = self._dispatch_due_operations if self._virtual is None else self._schedule_dispatch
         self._timer = self._loop.call_later((time - now) / 1e9, wake)
 
     def _cancel_timer(self) -> None:
@@ -286,7 +286,7 @@ class Interpreter:
             self._timer.cancel()
             self._timer = None
 
-    def _begin(self, operation: Operation) -> None:
+    def _begin_operation(self, operation: Operation) -> None:
         process = operation.process
         assert process is not None
         thread = self._context.thread(process)
@@ -306,15 +306,15 @@ class Interpreter:
         if operation.kind == "log":
             _log.info("%s", operation.value)
         seconds = operation.value / 1e9 if operation.kind == "sleep" else 0.0
-        self._sleeps[thread] = self._loop.call_later(seconds, self._wake, thread)
+        self._sleeps[thread] = self._loop.call_later(seconds, self._end_sleep, thread)
 
-    def _wake(self, thread: Thread) -> None:
+    def _end_sleep(self, thread: Thread) -> None:
         """End the `sleep` or `log` operation of a thread, and mark the thread as free."""
         self._sleeps.pop(thread).cancel()
         self._context = self._context.freed(thread)
         self._on_thread_freed()
 
-    def _complete(
+    def _record_completion(
         self, thread: Thread, operation: Operation, kind: OpType, value: Any, error: str | None
     ) -> Op:
         process = operation.process
@@ -337,7 +337,7 @@ class Interpreter:
             # `stop_when` sees every completion, even while the run is ending.
             if self._stop_when is not None and self._stop_when(event) and not self._ending:
                 self._start_draining()
-        except Exception as failure:  # as in `_dispatch`
+        except Exception as failure:  # as in `_dispatch_due_operations`
             self.fail(failure)
         self._on_thread_freed()
         return event
@@ -354,7 +354,7 @@ class Interpreter:
         self._ending = True
         self._cancel_timer()
         for thread in list(self._sleeps):
-            self._wake(thread)
+            self._end_sleep(thread)
         self._finish_if_idle()
 
     def _finish_if_idle(self) -> None:
@@ -371,7 +371,7 @@ class Interpreter:
         self._workers[worker] = None
         worker.add_done_callback(self._workers.pop)
 
-    async def _next_operation(self, thread: Thread) -> Operation:
+    async def _await_next_operation(self, thread: Thread) -> Operation:
         operation = await self._inboxes[thread]
         self._inboxes[thread] = self._loop.create_future()
         return operation
@@ -380,8 +380,8 @@ class Interpreter:
         """Perform the nemesis's operations, one at a time."""
         try:
             while True:
-                operation = await self._next_operation(NEMESIS)
-                self._end_operation(NEMESIS, operation, await self._inject(operation))
+                operation = await self._await_next_operation(NEMESIS)
+                self._end_operation(NEMESIS, operation, await self._perform_nemesis_operation(operation))
         except Exception as failure:  # a worker must not die silently; `run` raises this
             self.fail(failure)
 
@@ -395,17 +395,19 @@ class Interpreter:
         overdue_timer: asyncio.TimerHandle | None = None
         try:
             while True:
-                operation = await self._next_operation(thread)
+                operation = await self._await_next_operation(thread)
                 seconds = PATIENCE + self._waits(operation)
-                overdue_timer = self._loop.call_later(seconds, self._stop_waiting_for, thread, operation)
+                overdue_timer = self._loop.call_later(
+                    seconds, self._abandon_slow_operation, thread, operation
+                )
                 why, usable, attempt = None, True, Attempt()
                 if client is None:
-                    client, why = await self._open_for_thread(thread)
+                    client, why = await self._open_thread_client(thread)
                 if client is None:
                     ended: _Outcome = "fail", operation.value, why
                 else:
                     ATTEMPT.set(attempt)
-                    ended, usable = await self._perform(thread, client, operation)
+                    ended, usable = await self._perform_client_operation(thread, client, operation)
                 overdue_timer.cancel()
                 overdue = operation.process in self._overdue
                 if client is not None and (not usable or overdue):
@@ -422,7 +424,7 @@ class Interpreter:
             if client is not None:
                 self._discard_client(thread, client)
 
-    def _stop_waiting_for(self, thread: int, operation: Operation) -> None:
+    def _abandon_slow_operation(self, thread: int, operation: Operation) -> None:
         """Stop waiting for a slow operation: continue its thread with a new process number and a new task."""
         if self._patient:
             return
@@ -434,12 +436,16 @@ class Interpreter:
 
     def _end_operation(self, thread: Thread, operation: Operation, ended: _Outcome) -> Op:
         try:
-            return self._complete(thread, operation, *ended)
+            return self._record_completion(thread, operation, *ended)
         except Unrecordable as bug:
             self._on_bug(str(bug))
-            return self._complete(thread, operation, "info", operation.value, f"cannot be recorded: {bug}")
+            return self._record_completion(
+                thread, operation, "info", operation.value, f"cannot be recorded: {bug}"
+            )
 
-    async def _perform(self, thread: int, client: Client, operation: Operation) -> tuple[_Outcome, bool]:
+    async def _perform_client_operation(
+        self, thread: int, client: Client, operation: Operation
+    ) -> tuple[_Outcome, bool]:
         """Perform an operation. Return its outcome, and whether the client can be used again."""
         try:
             async with asyncio.timeout(self._operation_timeout):
@@ -463,7 +469,7 @@ class Interpreter:
             self._on_bug(f"client of {self._nodes[thread]}, {operation.f}: {describe_exception(bug)}")
             return ("info", operation.value, f"bug in the client: {type(bug).__name__}: {bug}"), False
 
-    async def _open_for_thread(self, thread: int) -> tuple[Client | None, str | None]:
+    async def _open_thread_client(self, thread: int) -> tuple[Client | None, str | None]:
         """Open a client for the thread. Return it, or None and the reason, in which case nothing was sent."""
         node = self._nodes[thread]
         try:
@@ -475,11 +481,11 @@ class Interpreter:
             ) else f"no client within {self._operation_timeout:g} s"
         except (Refused, Indeterminate, OSError) as error:
             return None, f"no client: {str(error) or type(error).__name__}"
-        except Exception as bug:  # as in `_perform`
+        except Exception as bug:  # as in `_perform_client_operation`
             self._on_bug(f"opening a client of {node}: {describe_exception(bug)}")
             return None, f"no client: bug: {type(bug).__name__}: {bug}"
 
-    async def _inject(self, operation: Operation) -> _Outcome:
+    async def _perform_nemesis_operation(self, operation: Operation) -> _Outcome:
         value = operation.value
         try:
             return "info", await self._nemesis(operation), None
@@ -493,15 +499,15 @@ class Interpreter:
 
     def _discard_client(self, thread: int, client: Client) -> None:
         """Close the thread's client without waiting for it."""
-        task = asyncio.create_task(self._close(client, self._nodes[thread]))
+        task = asyncio.create_task(self._close_client(client, self._nodes[thread]))
         self._closing.add(task)
         task.add_done_callback(self._closing.discard)
 
-    async def _close(self, client: Client, node: str) -> None:
+    async def _close_client(self, client: Client, node: str) -> None:
         try:
             async with asyncio.timeout(_CLOSE_TIMEOUT):
                 await client.close()
         except OSError:
             pass  # the connection is broken already, which does not affect the history
-        except Exception as bug:  # as in `_perform`
+        except Exception as bug:  # as in `_perform_client_operation`
             self._on_bug(f"closing a client of {node}: {describe_exception(bug)}")

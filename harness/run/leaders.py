@@ -46,7 +46,7 @@ class LeaderPoller:
         self._lasting.add(kind)
         self._must_record = True
         if self._poller is None:
-            self._poller = asyncio.create_task(self._poll())
+            self._poller = asyncio.create_task(self._poll_leader())
 
     def on_fault_stop(self, kind: str) -> None:
         """Note that the faults of this kind have stopped. Stop polling if no fault is left."""
@@ -54,7 +54,7 @@ class LeaderPoller:
         if not self._lasting:
             self.close()
 
-    def take_changes(self) -> list[tuple[float, str | None]]:
+    def take_leader_changes(self) -> list[tuple[float, str | None]]:
         """Return the leader changes seen since the previous call, as (time, new leader), and forget them."""
         changes, self._changes = self._changes, []
         return changes if self._has_named_leader else []
@@ -64,7 +64,7 @@ class LeaderPoller:
             self._poller.cancel()
             self._poller = None
 
-    async def _poll(self) -> None:
+    async def _poll_leader(self) -> None:
         while True:
             try:
                 leader = await self._ask()

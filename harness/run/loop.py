@@ -168,14 +168,14 @@ class _Run:
 
     async def run(self) -> Result:
         recorder = Recorder(
-            self.directory / "history.jsonl", on_event=self._on_event, on_error=self._on_unwritable
+            self.directory / "history.jsonl", on_event=self._on_event, on_error=self._on_history_write_error
         )
         try:
             with self._handle_ctrl_c():
                 await self._run_on_cluster(recorder)
         finally:
             recorder.close()
-        self.problems.add_unsuccessful(recorder.counts, self.errors)
+        self.problems.add_functions_without_success(recorder.counts, self.errors)
         return Result(recorder.counts, tuple(self.problems), recorder.now() / 1e9)
 
     async def _run_on_cluster(self, recorder: Recorder) -> None:
@@ -187,7 +187,7 @@ class _Run:
             if isinstance(self.world, PackageInstaller):
                 self.world.packages = getattr(self.test.system, "packages", DEFAULT_PACKAGES)
             cluster = await self.world.open(self.test.nodes, self._make_nodes_directory(), self.test.seed)
-            cluster.on_exit(lambda exit_: self._note_exit(cluster, exit_, recorder))
+            cluster.on_exit(lambda exit_: self._record_node_exit(cluster, exit_, recorder))
             cluster.on_violation(self._on_violation)
             try:
                 await self._start_system(cluster)
@@ -197,14 +197,14 @@ class _Run:
                 await self.phases.run()
             except StoppedAtViolation:
                 pass  # the violation is among the problems already
-            await self._inspect(cluster)
+            await self._pause_for_inspection(cluster)
         # after the set-up, the interpreter handles InjectionError
         except (SetupError, InjectionError) as error:
             self.problems.add("setup", str(error))
         finally:
             self._begin_phase("close")
             if cluster is not None:
-                self.exits.report(cluster, self.problems)
+                self.exits.report_crashes(cluster, self.problems)
                 self._write_protocol_trace(cluster, recorder)
                 try:
                     await cluster.close()
@@ -226,7 +226,7 @@ class _Run:
         self.phase = phase
         self.observer.phase(phase)
 
-    async def _inspect(self, cluster: Cluster) -> None:
+    async def _pause_for_inspection(self, cluster: Cluster) -> None:
         """If the run found a violation, pause it so that the user can inspect the cluster in its current
         state.
         """
@@ -260,9 +260,9 @@ class _Run:
                 raise StoppedAtViolation from None
             self.starting.cancel()
             raise
-        await self._note_version(cluster)
+        await self._record_system_version(cluster)
 
-    async def _note_version(self, cluster: Cluster) -> None:
+    async def _record_system_version(self, cluster: Cluster) -> None:
         """Ask the system for its version, and add it to the run's record."""
         system = self.test.system
         try:
@@ -282,7 +282,7 @@ class _Run:
     def _on_event(self, event: Op) -> None:
         self.observer.event(event)
         if self.phases is not None:
-            self.phases.note(event)
+            self.phases.on_event(event)
         if event.error is not None and self.errors.get(event.f) != UNSUPPORTED:
             self.errors[event.f] = event.error
         for follower in self.followers:
@@ -299,12 +299,12 @@ class _Run:
         elif self.starting is not None:
             self.starting.cancel()
 
-    def _on_unwritable(self, error: Unwritable) -> None:
+    def _on_history_write_error(self, error: Unwritable) -> None:
         if self.phases is not None:
             self.phases.driver.interpreter.fail(error)
 
-    def _note_exit(self, cluster: Cluster, exit_: Exit, recorder: Recorder) -> None:
-        self.exits.note(cluster, exit_, 0.0 if self.phase == "setup" else recorder.now() / 1e9)
+    def _record_node_exit(self, cluster: Cluster, exit_: Exit, recorder: Recorder) -> None:
+        self.exits.record_exit(cluster, exit_, 0.0 if self.phase == "setup" else recorder.now() / 1e9)
 
     @contextmanager
     def _handle_ctrl_c(self) -> Iterator[None]:
@@ -313,7 +313,7 @@ class _Run:
         task = asyncio.current_task()
         assert task is not None
 
-        def interrupt() -> None:
+        def on_sigint() -> None:
             if self.inspection is not None:
                 self.inspection.cancel()
                 return
@@ -325,7 +325,7 @@ class _Run:
             self.phases.stop()
 
         try:
-            loop.add_signal_handler(signal.SIGINT, interrupt)
+            loop.add_signal_handler(signal.SIGINT, on_sigint)
         except (ValueError, RuntimeError, NotImplementedError):
             yield  # not the main thread, or a loop without signals: the caller handles Ctrl-C
             return

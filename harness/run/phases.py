@@ -60,9 +60,9 @@ class Phases:
             recorder=recorder,
             node=test.node,
             open_client=lambda node: test.workload.open(test, cluster, node),
-            nemesis=self._inject,
+            nemesis=self._perform_nemesis_operation,
             on_bug=problems.add_bug,
-            on_injection_failure=self._note_failed_injection,
+            on_injection_failure=self._stop_on_failed_injection,
         )
         self.driver = Driver(interpreter, recorder, problems, on_phase)
         environment = Environment(
@@ -73,22 +73,22 @@ class Phases:
     async def run(self) -> None:
         """Run all phases, and close the clients. Raises StoppedAtViolation and Unwritable."""
         script, recorder = self.test.script, self.driver.recorder
-        await self.injector.prepare()
-        recorder.begin()
+        await self.injector.calibrate_verifier()
+        recorder.reset_clock()
         self.injector.replay_leader_lookups(() if script is None else script.lookups)
         try:
-            await self._run_in_order()
+            await self._run_all_phases()
         finally:
-            begun = self.injector.describe_unfinished()
+            begun = self.injector.get_unfinished_operation()
             self.injector.close()
             await self.driver.interpreter.close()
             if self.problems.has("violation") and begun is not None:
                 recorder.record("info", NEMESIS, begun.f, None, begun.value, "ended by a violation", None)
 
-    def note(self, event: Op) -> None:
+    def on_event(self, event: Op) -> None:
         """Update the state of the phases with an event that has just been recorded."""
         if event.process == NEMESIS:
-            self.injector.note(event)
+            self.injector.record_event(event)
         if event.type == "ok":  # the nemesis's events are all `info`
             self.driver.last_success_ns = event.time
 
@@ -97,14 +97,14 @@ class Phases:
         if not self.healing:
             self.driver.interpreter.stop()
 
-    async def _run_in_order(self) -> None:
+    async def _run_all_phases(self) -> None:
         test, script, problems = self.test, self.test.script, self.problems
         try:
             clients = await self._run_main_phase()
         finally:
-            await self._heal()
+            await self._heal_all_faults()
         for attempt in range(REDRAWS):
-            for kind in self.injector.list_missed_kinds():
+            for kind in self.injector.list_ineffective_fault_kinds():
                 if clients is not None and not (problems.has("interrupted") or problems.is_fatal()):
                     clients = await self._inject_extra_faults(clients, kind, attempt)
         # Fewer than three servers have no minority to leave out.
@@ -112,7 +112,7 @@ class Phases:
         if clients is not None and has_core and not problems.is_fatal():
             clients = await self._recover_with_nodes_down(clients)
         if clients is not None and not problems.is_fatal():
-            await self._recover(clients)
+            await self._run_recovery_phase(clients)
         if script is not None and script.healed_ns and not problems.is_fatal():
             await self.driver.idle_until(script.recovered_ns)
         if not problems.is_fatal() and (script is None or script.final):
@@ -123,7 +123,7 @@ class Phases:
     async def _run_main_phase(self) -> Generator | None:
         """Run the clients and the nemesis together, and return what is left of the clients' generator."""
         test = self.test
-        self.driver.begin("main")
+        self.driver.begin_phase("main")
         script = test.script
         if script is None:
             paced = gen.keyed("clients", gen.stagger(1 / test.rate, test.workload.generator(test)))
@@ -147,7 +147,7 @@ class Phases:
 
         Returns the generator of the clients' remaining operations.
         """
-        self.driver.begin("redraw")
+        self.driver.begin_phase("redraw")
         spare, now = self.test.nemesis.spare[kind], self.driver.now()
         try:
             left = await self.driver.drive(
@@ -156,15 +156,15 @@ class Phases:
                 await_clients=False,
             )
         finally:
-            await self._heal()
+            await self._heal_all_faults()
         return None if left is None else gen.clients(left)
 
-    async def _heal(self) -> None:
+    async def _heal_all_faults(self) -> None:
         """Undo all faults. This continues after a failed step or a first Ctrl-C; only cancellation stops
         it."""
         if self.problems.has("violation"):
             return
-        self.driver.begin("heal")
+        self.driver.begin_phase("heal")
         self.healing = True
         try:
             # Do not wait for the clients: their responses may depend on the heal.
@@ -176,30 +176,30 @@ class Phases:
     async def _recover_with_nodes_down(self, clients: Generator) -> Generator | None:
         """Check that the cluster recovers while some of its nodes are kept down, and then bring those nodes
         back."""
-        self.driver.begin("core")
+        self.driver.begin_phase("core")
         self.reducing = True
         try:
             await self.driver.drive(gen.nemesis(self.test.nemesis.core), await_clients=False)
         finally:
             self.reducing = False
-        left = None if self.problems.is_fatal() else await self._recover(clients)
+        left = None if self.problems.is_fatal() else await self._run_recovery_phase(clients)
         if self.test.script is not None and not self.problems.is_fatal():
             await self.driver.idle_until(self.test.script.rejoined_ns)
         self.left_out = frozenset()
-        await self._heal()
+        await self._heal_all_faults()
         return left
 
-    async def _recover(self, clients: Generator) -> Generator | None:
+    async def _run_recovery_phase(self, clients: Generator) -> Generator | None:
         return await Recovery(self.test, self.cluster, self.driver, self.left_out, self.crowding).run(clients)
 
-    async def _inject(self, operation: Operation) -> Any:
+    async def _perform_nemesis_operation(self, operation: Operation) -> Any:
         if operation.f == COMPARE:
             return await self._compare_replicas()
         value = await self.injector.inject(operation, NEMESIS_TIMEOUT)
         if self.reducing:
             self.left_out |= frozenset(value["nodes"])
         if self.test.script is None and isinstance(value, dict) and "moment" in value:
-            self.driver.interpreter.extend(gen.nanoseconds(value["waited"]))
+            self.driver.interpreter.extend_deadline(gen.nanoseconds(value["waited"]))
         return value
 
     async def _compare_replicas(self) -> Any:
@@ -218,6 +218,6 @@ class Phases:
             if not (value["differences"] and self.crowding is not None and self.crowding.should_wait_again()):
                 return value
 
-    def _note_failed_injection(self, message: str) -> None:
+    def _stop_on_failed_injection(self, message: str) -> None:
         self.problems.add("injection", message)
         self.stop()

@@ -69,7 +69,9 @@ class Problems:
             self._bugs.add(signature)
             self.add("harness", message)
 
-    def add_unsuccessful(self, counts: Mapping[str, Mapping[str, int]], errors: Mapping[str, str]) -> None:
+    def add_functions_without_success(
+        self, counts: Mapping[str, Mapping[str, int]], errors: Mapping[str, str]
+    ) -> None:
         """Add a problem for each type of operation, such as "read", that never succeeded during the run.
 
         `counts` has each type's numbers of events, and `errors` has its last error.

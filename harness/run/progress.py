@@ -23,7 +23,7 @@ _PLAIN_SECONDS = 5.0
 _STYLES = {"ok": "green", "fail": "yellow", "info": "magenta"}
 
 
-def _join_parts(parts: Mapping[str, Text]) -> Text:
+def _join_status_parts(parts: Mapping[str, Text]) -> Text:
     return Text("  ", no_wrap=True, overflow="ellipsis").join(parts.values())
 
 
@@ -59,7 +59,7 @@ class Progress:
 
     def event(self, event: Op) -> None:
         if event.process == NEMESIS:
-            self._note_fault(event)
+            self._update_active_faults(event)
             return
         if event.type != "invoke":
             self._counts[event.type] += 1
@@ -68,7 +68,7 @@ class Progress:
         if not self._console.is_terminal and time.monotonic() - self._printed > _PLAIN_SECONDS:
             self._print_status()
 
-    def _note_fault(self, event: Op) -> None:
+    def _update_active_faults(self, event: Op) -> None:
         """Update the displayed list of active faults from a nemesis event.
 
         Each nemesis operation has an invocation and a completion event. Only the completion changes the list.
@@ -106,10 +106,10 @@ class Progress:
         if self._faults:
             parts["faults"] = Text("  ".join(faults), style="bold red")
         for least in ("name", "rate", "phase", "info", "fail", "faults"):
-            if not self._console.is_terminal or _join_parts(parts).cell_len <= self._console.width:
+            if not self._console.is_terminal or _join_status_parts(parts).cell_len <= self._console.width:
                 break
             parts.pop(least, None)
-        return _join_parts(parts)
+        return _join_status_parts(parts)
 
     def __rich__(self) -> Text:
         return self.render_status()
@@ -120,14 +120,14 @@ class Progress:
         if not self._console.is_terminal:
             yield
             return
-        with _show_live(
+        with _show_live_display(
             Live(self, console=self._console, refresh_per_second=5, transient=True, redirect_stdout=False)
         ):
             yield
 
 
 @contextmanager
-def _show_live(live: Live) -> Iterator[None]:
+def _show_live_display(live: Live) -> Iterator[None]:
     """Show a Rich `Live` display within the `with` block.
 
     The display is also stopped explicitly, because Ctrl-C while it starts would leave the cursor hidden.
@@ -146,23 +146,30 @@ def show_compilation(name: str, file: TextIO) -> Iterator[None]:
     """
     console = Console(file=file, highlight=False)
 
-    def line() -> Text:
+    def render_compilation_status() -> Text:
         if not HEARD.waits():
             return Text()
         return Text(f"{name}  compiling kernels: {done()} done, {HEARD.seconds():.0f} s", no_wrap=True)
 
-    def tell() -> None:
+    def print_status_periodically() -> None:
         while not over.wait(_PLAIN_SECONDS):
             if HEARD.waits():
-                console.print(line(), soft_wrap=True)
+                console.print(render_compilation_status(), soft_wrap=True)
 
     over = threading.Event()
-    reporter = threading.Thread(target=tell, daemon=True)
+    reporter = threading.Thread(target=print_status_periodically, daemon=True)
     before = HEARD.tell
     HEARD.tell = lambda message: console.print(f"{name} {message}", soft_wrap=True, markup=False)
     try:
         if console.is_terminal:
-            with _show_live(Live(get_renderable=line, console=console, refresh_per_second=5, transient=True)):
+            with _show_live_display(
+                Live(
+                    get_renderable=render_compilation_status,
+                    console=console,
+                    refresh_per_second=5,
+                    transient=True,
+                )
+            ):
                 yield
         else:
             reporter.start()

@@ -63,7 +63,7 @@ class Recorder:
         """Return the nanoseconds since the recorder began."""
         return round((self._loop.time() - self._start) * 1e9)
 
-    def begin(self) -> None:
+    def reset_clock(self) -> None:
         """Reset the clock to 0, before the first event."""
         assert not self.recorded
         self._start = self._loop.time()

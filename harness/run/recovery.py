@@ -45,10 +45,10 @@ class Recovery:
 
     async def run(self, clients: Generator) -> Generator | None:
         """Run the clients until the system has recovered, and return what is left of their generator."""
-        self.driver.begin("recovery")
+        self.driver.begin_phase("recovery")
         if self.crowding is not None:
             self.crowding.begin_wait()
-        settling = asyncio.create_task(self._await_settled())
+        settling = asyncio.create_task(self._await_system_settled())
         try:
             return await self._await_recovery(settling, clients)
         finally:
@@ -100,10 +100,10 @@ class Recovery:
                 silent.discard(event.node)
             return has_recovered(event)
 
-        async def probe() -> None:
+        async def probe_silent_nodes() -> None:
             """Send read-only probes to each node that has not served a client yet, until it does."""
             one = gen.each_thread(gen.until_ok(gen.repeat(test.workload.probe())))
-            paced = gen.stagger(1 / test.rate, gen.on_threads(self._select_threads_of(silent), one))
+            paced = gen.stagger(1 / test.rate, gen.on_threads(self._make_thread_filter(silent), one))
             await self.driver.drive(paced, deadline=deadline, stop_when=has_recovered_by_probe)
 
         quiet = (
@@ -112,7 +112,7 @@ class Recovery:
             and test.random("quiet").random() < QUIET
         )
         if quiet and silent:
-            await probe()
+            await probe_silent_nodes()
             # Leave a gap after the last response, so that a replay by timestamps gets the same order.
             await asyncio.sleep(0.001)
             free = self.driver.now()
@@ -123,7 +123,7 @@ class Recovery:
         unasked = any(answered.get(node, 0) < promised for node in silent)
         if script is not None and silent and not self.problems.is_fatal() and self.driver.now() < deadline:
             if unasked or not script.healed_ns:
-                await probe()  # the script has ended, but the recovery is still undecided
+                await probe_silent_nodes()  # the script has ended, but the recovery is still undecided
             else:
                 await self.driver.idle_until(deadline)
         if left is None or self.problems.is_fatal():
@@ -136,7 +136,7 @@ class Recovery:
         ):
             # The workload may have spent all its operations on other nodes, which is no fault of this one.
             expired, deadline = deadline, self.driver.now() + gen.nanoseconds(test.operation_timeout)
-            await probe()
+            await probe_silent_nodes()
             deadline = expired
         if not settling.done():  # the clients' generator is exhausted
             await asyncio.wait([settling], timeout=max(0.0, (deadline - self.driver.now()) / 1e9))
@@ -144,7 +144,7 @@ class Recovery:
         while (silent or not settling.done()) and self._should_wait_again(deadline):
             is_late, deadline = True, self.driver.now() + gen.nanoseconds(bound)
             if silent:
-                await probe()
+                await probe_silent_nodes()
             await asyncio.wait([settling], timeout=max(0.0, (deadline - self.driver.now()) / 1e9))
         if is_late and not silent and settling.done():
             self.problems.add("crowded", CROWDED)
@@ -174,7 +174,7 @@ class Recovery:
             f"{what} in the {seconds:.1f} s after the last heal{without}; {system} promises {bound:g} s",
         )
 
-    async def _await_settled(self) -> int:
+    async def _await_system_settled(self) -> int:
         """Wait until the adapter reports that the system has settled, and return the time."""
         while not self.left_out:  # a system cannot settle while nodes are missing
             try:
@@ -191,5 +191,5 @@ class Recovery:
             await asyncio.sleep(_POLL_SECONDS)
         return self.driver.now()
 
-    def _select_threads_of(self, nodes: Set[str]) -> Callable[[Thread], bool]:
+    def _make_thread_filter(self, nodes: Set[str]) -> Callable[[Thread], bool]:
         return lambda thread: isinstance(thread, int) and self.test.node(thread) in nodes

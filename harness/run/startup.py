@@ -29,13 +29,13 @@ async def bring_up(test: Test, cluster: Cluster) -> None:
     if distances := options.distances():
         await cluster.shape(distances)
     if not isinstance(cluster, Adopted):
-        await _set_up(system, cluster, options)
+        await _install_and_start_cluster(system, cluster, options)
     await _call_adapter(system, "await_ready", cluster, options, READY_TIMEOUT)
     began = asyncio.get_running_loop().time()
     await await_nodes(cluster, READY_TIMEOUT, lambda node: _probe_node(test, cluster, node, began))
 
 
-async def _set_up(system: System, cluster: Cluster, options: Options) -> None:
+async def _install_and_start_cluster(system: System, cluster: Cluster, options: Options) -> None:
     for step in ("install", "start"):
         await asyncio.gather(*(_call_adapter(system, step, cluster, options, node) for node in cluster.nodes))
     await _call_adapter(system, "form", cluster, options)

@@ -20,7 +20,7 @@ from typing import Any
 
 import msgspec
 
-from splitbrain.harness.simulation.seeds import Plan, SeedResult, dead_process_result, run_seed
+from splitbrain.harness.simulation.seeds import Plan, SeedResult, make_dead_process_result, run_seed
 from splitbrain.harness.workers import dask
 
 _BATCH_SIZE = 16
@@ -78,7 +78,9 @@ def _run_batch(encoded: bytes) -> bytes:
             last_error = process.stderr.decode(errors="replace").splitlines()[-1:] or [
                 "the process printed no error"
             ]
-            done.append(dead_process_result(*batch.work[len(done)], last_error[0], time.monotonic() - began))
+            done.append(
+                make_dead_process_result(*batch.work[len(done)], last_error[0], time.monotonic() - began)
+            )
     return msgspec.json.encode(done)
 
 

@@ -49,9 +49,9 @@ def _format_operation(scenario: Scenario, one: Invocation) -> str:
     what = f"{one.f}"
     if one.key is not None:
         what += f" {one.key}"
-    if one.f == "cas" and _is_list_of(one.value, 2):
+    if one.f == "cas" and _is_list_of_length(one.value, 2):
         what += f": {one.value[0]} -> {one.value[1]}"
-    elif one.f == "txn" and _are_lists_of(one.value, 3):
+    elif one.f == "txn" and _are_all_lists_of_length(one.value, 3):
         what = ", ".join(f"{f} {key}" if f == "r" else f"{f} {key} {value}" for f, key, value in one.value)
     elif one.value is not None:
         what += f" := {one.value}" if one.f == "write" else f" {one.value}"
@@ -83,18 +83,18 @@ def _format_fault_value(value: Any) -> str:
 
 def _format_links(links: Any) -> str:
     """Format a list of links as "n1>n2, n2>n3". Any other value, such as "all", is converted with `str`."""
-    if not _are_lists_of(links, 2):
+    if not _are_all_lists_of_length(links, 2):
         return str(links)
     return ", ".join(f"{sender}>{receiver}" for sender, receiver in links)
 
 
-def _is_list_of(value: Any, length: int) -> bool:
+def _is_list_of_length(value: Any, length: int) -> bool:
     """Return whether the value is a list of that length. A hand-written scenario may have any value."""
     return isinstance(value, list | tuple) and len(value) == length
 
 
-def _are_lists_of(values: Any, length: int) -> bool:
-    return isinstance(values, list | tuple) and all(_is_list_of(one, length) for one in values)
+def _are_all_lists_of_length(values: Any, length: int) -> bool:
+    return isinstance(values, list | tuple) and all(_is_list_of_length(one, length) for one in values)
 
 
 def format_pytest(scenario: Scenario) -> str:

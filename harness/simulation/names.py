@@ -11,7 +11,7 @@ _STEM_BYTES_MAX = 150
 """File systems allow 255 bytes, which must also hold a seed and a suffix."""
 
 
-def file_stem(workload: str) -> str:
+def make_file_stem(workload: str) -> str:
     """Return the workload's name as one ordinary path component. Raises `registry.UnknownName`.
 
     A name that has to be changed gets a checksum, so that two workloads do not overwrite each other's files.

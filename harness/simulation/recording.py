@@ -51,7 +51,7 @@ class PhaseTimes:
         return PhaseTimes(len(history), end, rejoined, recovered)
 
 
-def recorded_faults(history: History, heal_event: int) -> tuple[list[RecordedFault], list[str]]:
+def extract_faults(history: History, heal_event: int) -> tuple[list[RecordedFault], list[str]]:
     """Extract a run's faults from its history. `heal_event` is the index of the event at which healing began.
 
     Return the faults before that event, and the nodes that were deliberately kept down during the recovery.
@@ -62,13 +62,13 @@ def recorded_faults(history: History, heal_event: int) -> tuple[list[RecordedFau
         if not is_fault(begun.f):
             continue
         if begun.index < heal_event:
-            faults += _faults_to_repeat(begun, completed)
+            faults += _convert_to_scenario_faults(begun, completed)
         elif is_start(begun.f) and completed is not None and completed.error is None:
             left_out = list(completed.value["nodes"])
     return faults, left_out
 
 
-def _faults_to_repeat(begun: Op, completed: Op | None) -> Iterator[RecordedFault]:
+def _convert_to_scenario_faults(begun: Op, completed: Op | None) -> Iterator[RecordedFault]:
     """Yield the scenario faults that reproduce one recorded nemesis operation."""
     if not is_start(begun.f):
         yield begun.time, begun.f, None
@@ -85,7 +85,7 @@ def _faults_to_repeat(begun: Op, completed: Op | None) -> Iterator[RecordedFault
             yield begun.time + round(seconds * 1e9), f, value
 
 
-def recorded_lookups(history: History) -> list[Lookup]:
+def extract_leader_lookups(history: History) -> list[Lookup]:
     """Return the leader lookups that the nemesis made."""
     values = [end.value for _, end in history.nemesis if end is not None and isinstance(end.value, dict)]
     return [Lookup(*lookup) for value in values for lookup in value.get("lookups", ())]

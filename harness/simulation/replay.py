@@ -78,7 +78,7 @@ def _run_and_check(
     record = msgspec.structs.replace(
         scenario.record(world_name),
         started=store.now(),
-        command=[*search_path.pythonpath_prefix(file), "splitbrain", "replay", *flags, str(file)],
+        command=[*search_path.build_pythonpath_prefix(file), "splitbrain", "replay", *flags, str(file)],
     )
     store.write_test(directory, complete_record(record, test, world))
     write_sources(directory, test)

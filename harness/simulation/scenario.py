@@ -36,8 +36,8 @@ from splitbrain.harness.run.checking import is_unknown_from_unresponsive_nodes, 
 from splitbrain.harness.run.loop import run_in
 from splitbrain.harness.run.progress import PhaseRecorder
 from splitbrain.harness.simulation.functions import FUNCTIONS
-from splitbrain.harness.simulation.names import file_stem
-from splitbrain.harness.simulation.recording import PhaseTimes, recorded_faults, recorded_lookups
+from splitbrain.harness.simulation.names import make_file_stem
+from splitbrain.harness.simulation.recording import PhaseTimes, extract_faults, extract_leader_lookups
 from splitbrain.harness.simulation.script import Invocation, ScriptedGenerator
 from splitbrain.harness.store import KEPT, Results, TestRecord, paths
 from splitbrain.harness.store.signatures import symptoms
@@ -159,7 +159,7 @@ class Scenario(BaseSpec, frozen=True, kw_only=True, forbid_unknown_fields=True):
         )
         return msgspec.structs.replace(
             new_test_record(spec),
-            name=f"{file_stem(self.workload)}-scenario",
+            name=f"{make_file_stem(self.workload)}-scenario",
             **({} if world == "sim" else probe_capabilities(registry.world(world), self.nemesis)),
         )
 
@@ -221,7 +221,7 @@ def read(path: Path) -> Scenario:
     return scenario
 
 
-class _Header(msgspec.Struct):
+class _VersionHeader(msgspec.Struct):
     """The `version` field of a scenario file, which is decoded first because every file format has it."""
 
     version: int = VERSION
@@ -229,7 +229,7 @@ class _Header(msgspec.Struct):
 
 def _check_version(path: Path, data: bytes) -> None:
     """Raise BrokenScenario for an unknown version, whatever other fields the file has."""
-    version = msgspec.json.decode(data, type=_Header).version
+    version = msgspec.json.decode(data, type=_VersionHeader).version
     if not 1 <= version <= VERSION:
         remedy = ": use the newer version of splitbrain that wrote it" if version > VERSION else ""
         raise BrokenScenario(f"{path}: version {version}; this program knows versions 1 to {VERSION}{remedy}")
@@ -405,7 +405,7 @@ def simulate(scenario: Scenario) -> SimulatedRun:
     Raises KeyboardInterrupt after Ctrl-C, because the verdict of a partial run is not reproducible.
     """
     with disable_automatic_gc():
-        return _simulate(scenario.test(), scenario.record("sim"), scenario.departed())
+        return _simulate_test(scenario.test(), scenario.record("sim"), scenario.departed())
 
 
 def simulate_seed(record: TestRecord) -> SimulatedRun:
@@ -414,10 +414,10 @@ def simulate_seed(record: TestRecord) -> SimulatedRun:
     Raises the same exceptions as `simulate`.
     """
     with disable_automatic_gc():
-        return _simulate(test_of(record), record, None)
+        return _simulate_test(test_of(record), record, None)
 
 
-def _simulate(
+def _simulate_test(
     test: Test, record: TestRecord, departures: dict[tuple[str, int], Departure] | None
 ) -> SimulatedRun:
     world = Sim(departures, tells=False)
@@ -475,7 +475,7 @@ def record_scenario(
     """Build the scenario that repeats a finished run."""
     departures = world.cluster.departures.happened if isinstance(world, Sim) and world.cluster else {}
     course = PhaseTimes.from_run(phases, history)
-    faults, left_out = recorded_faults(history, course.heal_event)
+    faults, left_out = extract_faults(history, course.heal_event)
     final = phases.first.get("final", len(history))
     return Scenario(
         **record.shared(),
@@ -498,7 +498,7 @@ def record_scenario(
             if op.type == "invoke" and isinstance(op.process, int)
         ],
         faults=[Fault(at_ns / 1e9, f, value) for at_ns, f, value in faults],
-        lookups=[*(test.script.lookups if test.script else ()), *recorded_lookups(history)],
+        lookups=[*(test.script.lookups if test.script else ()), *extract_leader_lookups(history)],
         departures=[
             Departed(place, number, departure.kind, departure.delay_ns / MILLISECOND_NS)
             for (place, number), departure in departures.items()

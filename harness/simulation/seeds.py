@@ -15,7 +15,7 @@ from splitbrain.harness import registry
 from splitbrain.harness.assembly import find_workload as workload_of
 from splitbrain.harness.assembly import new_test_record
 from splitbrain.harness.faults.timeline import hits, is_start
-from splitbrain.harness.options import SIMULATED_WORLD, Options, options_for, resolve
+from splitbrain.harness.options import SIMULATED_WORLD, Options, list_command_options, resolve
 from splitbrain.harness.simulation.scenario import Scenario, SimulatedRun, simulate_seed
 from splitbrain.harness.store import KEPT, Outcome, TestRecord
 from splitbrain.harness.store.spec import BaseSpec, Spec, node_names
@@ -42,8 +42,8 @@ class Plan(BaseSpec, frozen=True, kw_only=True):
     @classmethod
     def from_options(cls, options: Options, workloads: Iterable[str]) -> Plan:
         """Build a sweep's plan from validated command-line options and the names of the workloads to run."""
-        given = resolve.spec_fields(options)
-        swept = {option.field for option in options_for("sweep")} - {"workload"}
+        given = resolve.build_spec_fields(options)
+        swept = {option.field for option in list_command_options("sweep")} - {"workload"}
         fields = {name: value for name, value in given.items() if name in swept}
         return cls(**fields | {"workloads": tuple(workloads), "nodes": len(given["nodes"])})
 
@@ -112,7 +112,7 @@ def play_seed(plan: Plan, workload: str, seed: int) -> SeedRun:
     except Exception as error:
         summary = "".join(traceback.format_exception(error)[-3:])
         failure = f"simulator: {type(error).__name__}"
-        return SeedRun(_crash_result(workload, seed, failure, summary, time.monotonic() - began), None)
+        return SeedRun(_make_crash_result(workload, seed, failure, summary, time.monotonic() - began), None)
     result = SeedResult(
         workload,
         seed,
@@ -128,12 +128,12 @@ def play_seed(plan: Plan, workload: str, seed: int) -> SeedRun:
     return SeedRun(result, played)
 
 
-def dead_process_result(workload: str, seed: int, summary: str, seconds: float) -> SeedResult:
+def make_dead_process_result(workload: str, seed: int, summary: str, seconds: float) -> SeedResult:
     """Return a failed `SeedResult` for a seed whose simulator process died before it reported a result."""
-    return _crash_result(workload, seed, "simulator: its process died", summary, seconds)
+    return _make_crash_result(workload, seed, "simulator: its process died", summary, seconds)
 
 
-def _crash_result(workload: str, seed: int, failure: str, summary: str, seconds: float) -> SeedResult:
+def _make_crash_result(workload: str, seed: int, failure: str, summary: str, seconds: float) -> SeedResult:
     return SeedResult(workload, seed, "unknown", failure, summary, None, 0, {}, 0.0, seconds)
 
 

@@ -61,7 +61,7 @@ class NotFailing(Exception):
 
 @dataclass
 class Shrinker:
-    """The state of a search for a minimal failing scenario: the smallest one so far, and the budget of runs."""
+    """The state of a search for a minimal failing scenario: the smallest so far, and the run budget."""
 
     best: Scenario
     played: RunResult
@@ -71,7 +71,7 @@ class Shrinker:
     enough: Callable[[], bool] = lambda: False
     """Called before each run. Shrinking stops when it returns True."""
     entropies: range = range(0)
-    """The other `entropy` values that `try_smaller` tries."""
+    """The other `entropy` values that `try_candidate_with_reseeding` tries."""
     runs: int = 0
     seen: set[bytes] = field(default_factory=set)
     """The hashes of the candidates that have been tried."""
@@ -85,8 +85,8 @@ class Shrinker:
         if self.runs >= self.runs_max or key in self.seen or self.enough():
             return False
         self.seen.add(key)
-        played = self._reproduce(candidate)
-        if played is None or (candidate.world != "sim" and self._reproduce(candidate) is None):
+        played = self._reproduce_failure(candidate)
+        if played is None or (candidate.world != "sim" and self._reproduce_failure(candidate) is None):
             return False
         self.played = played
         met = {(departed.place, departed.number) for departed in played.scenario.departures}
@@ -96,7 +96,7 @@ class Shrinker:
         self.on_progress(self.best, self.runs)
         return True
 
-    def _reproduce(self, candidate: Scenario) -> RunResult | None:
+    def _reproduce_failure(self, candidate: Scenario) -> RunResult | None:
         self.runs += 1
         try:
             played = play(candidate)
@@ -112,7 +112,7 @@ class Shrinker:
         candidate = msgspec.structs.replace(self.best, **fields)
         return candidate != self.best and self.try_candidate(candidate)
 
-    def try_smaller(self, candidate: Scenario) -> bool:
+    def try_candidate_with_reseeding(self, candidate: Scenario) -> bool:
         """Run the candidate scenario with its own random seed, and then with each seed in `entropies`.
 
         Stop at the first run that reproduces the original failure, store its scenario as `best`, and return
@@ -123,12 +123,12 @@ class Shrinker:
             for entropy in self.entropies
         )
 
-    def try_removal(self, **fields: Any) -> bool:
+    def try_change_with_reseeding(self, **fields: Any) -> bool:
         """Try the best scenario with these fields replaced by smaller values. Return whether it still fails.
 
         Unlike `try_change`, this also retries with other random seeds.
         """
-        return self.try_smaller(msgspec.structs.replace(self.best, **fields))
+        return self.try_candidate_with_reseeding(msgspec.structs.replace(self.best, **fields))
 
 
 def shrink(
@@ -155,8 +155,8 @@ def shrink(
     if real:
         _run_passes(state, _ON_REAL_PROCESSES)
     else:
-        _drop_after_evidence(state)
-        _drop_other_keys(state)
+        _drop_steps_after_evidence(state)
+        _drop_keys_outside_evidence(state)
         _run_passes(state, _REDUCTIONS)
         state.entropies = range(ENTROPIES)
         _run_passes(state, _REDUCTIONS)
@@ -191,7 +191,7 @@ def _run_passes(state: Shrinker, passes: Sequence[Callable[[Shrinker], None]]) -
 # --- Passes -------------------------------------------------------------------------------------------------
 
 
-def _drop_after_evidence(state: Shrinker) -> None:
+def _drop_steps_after_evidence(state: Shrinker) -> None:
     """Try removing the steps of the scenario that come after the operations which show the failure."""
     played = state.played
     last_ns = int(played.history.time[-1]) if len(played.history) else 0
@@ -206,13 +206,13 @@ def _drop_after_evidence(state: Shrinker) -> None:
     )
 
 
-def _drop_other_keys(state: Shrinker) -> None:
+def _drop_keys_outside_evidence(state: Shrinker) -> None:
     evidence = state.played.evidence
     if evidence is not None and evidence.key is not None:
         state.try_change(operations=[one for one in state.best.operations if one.key in (evidence.key, None)])
 
 
-def _keep_only_evidence(state: Shrinker) -> None:
+def _keep_only_evidence_operations(state: Shrinker) -> None:
     """Try a scenario with only the operations that the evidence names, and the faults that began before they
     ended.
 
@@ -242,7 +242,7 @@ def _keep_only_evidence(state: Shrinker) -> None:
         (begun, done, STEP_SECONDS),
         (begun, due, 0.0),
     ):
-        end = max(map(_time_of, (*operations, *faults))) + STEP_SECONDS
+        end = max(map(_get_time, (*operations, *faults))) + STEP_SECONDS
         operations = [*operations, *(msgspec.structs.replace(one, at=end) for one in witnesses)]
         few = msgspec.structs.replace(
             scenario, operations=operations, faults=faults, time_limit=end + STEP_SECONDS
@@ -251,7 +251,7 @@ def _keep_only_evidence(state: Shrinker) -> None:
             return
 
 
-def _keep_near_evidence(state: Shrinker) -> None:
+def _keep_operations_near_evidence(state: Shrinker) -> None:
     """Try keeping only the operations near the evidence, or else all operations up to shortly after it."""
     played, scenario = state.played, state.best
     if played.evidence is None or not played.evidence.operations:
@@ -280,13 +280,13 @@ def _shorten_idle_gaps(state: Shrinker) -> None:
 
 def _clamp_gaps(scenario: Scenario, shortest: float, longest: float) -> Scenario:
     """Return the scenario with each gap between steps clamped to between `shortest` and `longest` seconds."""
-    times = sorted({0.0, scenario.time_limit, *map(_time_of, (*scenario.operations, *scenario.faults))})
+    times = sorted({0.0, scenario.time_limit, *map(_get_time, (*scenario.operations, *scenario.faults))})
     gaps = (min(max(later - earlier, shortest), longest) for earlier, later in pairwise(times))
     moved = {old: round(new, 4) for old, new in zip(times, accumulate(gaps, initial=0.0), strict=True)}
     return msgspec.structs.replace(
         scenario,
         operations=sorted(
-            (msgspec.structs.replace(one, at=moved[one.at]) for one in scenario.operations), key=_time_of
+            (msgspec.structs.replace(one, at=moved[one.at]) for one in scenario.operations), key=_get_time
         ),
         faults=[msgspec.structs.replace(one, at=moved[one.at]) for one in scenario.faults],
         time_limit=moved[scenario.time_limit],
@@ -312,20 +312,20 @@ def _drop_departures(state: Shrinker) -> None:
     _remove_chunks(state, "departures", state.try_change, size_min=len(state.best.departures) // PARTS_MAX)
 
 
-def _drop_lookups(state: Shrinker) -> None:
-    _remove_chunks(state, "lookups", state.try_removal, size_min=len(state.best.lookups) // 8)
+def _drop_leader_lookups(state: Shrinker) -> None:
+    _remove_chunks(state, "lookups", state.try_change_with_reseeding, size_min=len(state.best.lookups) // 8)
 
 
 def _drop_faults(state: Shrinker) -> None:
-    _remove_chunks(state, "faults", state.try_removal)
+    _remove_chunks(state, "faults", state.try_change_with_reseeding)
 
 
 def _drop_operations(state: Shrinker) -> None:
     for key in dict.fromkeys(one.key for one in state.best.operations):
         kept = [one for one in state.best.operations if one.key == key]
         if len(kept) < len(state.best.operations):
-            state.try_removal(operations=kept)
-    _remove_chunks(state, "operations", state.try_removal)
+            state.try_change_with_reseeding(operations=kept)
+    _remove_chunks(state, "operations", state.try_change_with_reseeding)
 
 
 def _remove_chunks(state: Shrinker, field: str, leave_out: Callable[..., bool], size_min: int = 0) -> None:
@@ -385,11 +385,14 @@ def _drop_fault_targets(state: Shrinker, position: int, name: str) -> None:
 def _drop_nodes(state: Shrinker) -> None:
     """Remove nodes while the failure remains, down to three."""
     while state.best.nodes > 3 and state.best.datacenters == 1:  # datacenters must have equal sizes
-        if not any(state.try_smaller(smaller) for smaller in _candidates_with_fewer_nodes(state.best)):
+        if not any(
+            state.try_candidate_with_reseeding(smaller)
+            for smaller in _generate_candidates_with_fewer_nodes(state.best)
+        ):
             return
 
 
-def _candidates_with_fewer_nodes(scenario: Scenario) -> Iterator[Scenario]:
+def _generate_candidates_with_fewer_nodes(scenario: Scenario) -> Iterator[Scenario]:
     """Yield the scenario without each node in turn. Servers are removed in pairs, to keep their number
     odd."""
     names = node_names(scenario.nodes)
@@ -399,10 +402,12 @@ def _candidates_with_fewer_nodes(scenario: Scenario) -> Iterator[Scenario]:
         gone = [{one, other} for one in reversed(names) for other in names if one > other]
     for nodes in gone:
         kept = [name for name in names if name not in nodes]
-        yield _keep_nodes(scenario, kept, len([name for name in kept if name in names[: scenario.servers]]))
+        yield _restrict_to_nodes(
+            scenario, kept, len([name for name in kept if name in names[: scenario.servers]])
+        )
 
 
-def _keep_nodes(scenario: Scenario, kept: Sequence[str], servers: int) -> Scenario:
+def _restrict_to_nodes(scenario: Scenario, kept: Sequence[str], servers: int) -> Scenario:
     """Return the scenario with only the `kept` nodes, renamed n1, n2, ..., and without the others' events."""
     new = {name: f"n{number}" for number, name in enumerate(kept, 1)}
     count = len(kept)
@@ -410,7 +415,7 @@ def _keep_nodes(scenario: Scenario, kept: Sequence[str], servers: int) -> Scenar
     for one in scenario.operations:
         node = f"n{one.thread % scenario.nodes + 1}"
         if node in new and one.thread not in threads:
-            threads[one.thread] = _next_thread(threads, kept.index(node), count)
+            threads[one.thread] = _find_unassigned_thread(threads, kept.index(node), count)
     departures = []
     for departed in scenario.departures:
         where, what = departed.place.split(" ")
@@ -436,7 +441,7 @@ def _keep_nodes(scenario: Scenario, kept: Sequence[str], servers: int) -> Scenar
     )  # fmt: skip
 
 
-def _next_thread(threads: dict[int, int], place: int, nodes: int) -> int:
+def _find_unassigned_thread(threads: dict[int, int], place: int, nodes: int) -> int:
     """Return the lowest unassigned thread that connects to the node at index `place`."""
     return place + nodes * sum(thread % nodes == place for thread in threads.values())
 
@@ -469,7 +474,9 @@ def _drop_clients(state: Shrinker) -> None:
     threads: dict[int, int] = {}
     for one in scenario.operations:
         if one.thread not in threads:
-            threads[one.thread] = _next_thread(threads, one.thread % scenario.nodes, scenario.nodes)
+            threads[one.thread] = _find_unassigned_thread(
+                threads, one.thread % scenario.nodes, scenario.nodes
+            )
     state.try_change(
         concurrency=max(threads.values(), default=0) + 1,
         operations=[
@@ -490,15 +497,15 @@ def _merge_clients(state: Shrinker) -> None:
                 break
 
 
-def _start_all_at_once(state: Shrinker) -> None:
-    """Try starting all operations at time 0, without any faults. A simple race condition needs nothing else."""
+def _start_operations_at_once(state: Shrinker) -> None:
+    """Try starting all operations at time 0, without faults. A simple race condition needs nothing else."""
     operations = [msgspec.structs.replace(one, at=0.0) for one in state.best.operations]
     state.try_change(operations=operations, faults=[], departures=[])
 
 
-def _shift_to_zero(state: Shrinker) -> None:
+def _shift_times_to_zero(state: Shrinker) -> None:
     """Shift all times so that the first step happens at 0."""
-    first = min(map(_time_of, (*state.best.operations, *state.best.faults)), default=0.0)
+    first = min(map(_get_time, (*state.best.operations, *state.best.faults)), default=0.0)
     state.try_change(
         operations=[_shift_time(one, -first) for one in state.best.operations],
         faults=[_shift_time(one, -first) for one in state.best.faults],
@@ -519,34 +526,34 @@ def _round_times(state: Shrinker) -> None:
                 if items[position] == _round_time(items[position], digits - 1):
                     continue
                 items[position] = _round_time(items[position], digits)
-                state.try_change(**{name: sorted(items, key=_time_of)})
+                state.try_change(**{name: sorted(items, key=_get_time)})
 
 
-def _time_of(item: Any) -> float:
+def _get_time(item: Any) -> float:
     at: float = item.at
     return at
 
 
 def _shift_time(item: Any, seconds: float) -> Any:
-    changed: Any = msgspec.structs.replace(item, at=_time_of(item) + seconds)
+    changed: Any = msgspec.structs.replace(item, at=_get_time(item) + seconds)
     return changed
 
 
 def _round_time(item: Any, digits: int) -> Any:
-    changed: Any = msgspec.structs.replace(item, at=round(_time_of(item), digits))
+    changed: Any = msgspec.structs.replace(item, at=round(_get_time(item), digits))
     return changed
 
 
 def _lower_time_limit(state: Shrinker) -> None:
     """Lower the time limit to shortly after the last step."""
-    last = max(map(_time_of, (*state.best.operations, *state.best.faults)), default=0.0)
+    last = max(map(_get_time, (*state.best.operations, *state.best.faults)), default=0.0)
     for time_limit in (round(last + 0.1, 1), round(last + 1.0), round(last + 2.0)):
         if time_limit < state.best.time_limit and state.try_change(time_limit=float(time_limit)):
             return
 
 
 _REDUCTIONS: Sequence[Callable[[Shrinker], None]] = (
-    _drop_lookups,
+    _drop_leader_lookups,
     _drop_faults,
     _drop_final_phases,
     _drop_nodes,
@@ -556,9 +563,9 @@ _REDUCTIONS: Sequence[Callable[[Shrinker], None]] = (
 )
 
 _ON_REAL_PROCESSES: Sequence[Callable[[Shrinker], None]] = (
-    _keep_only_evidence,
-    _keep_near_evidence,
-    _drop_other_keys,
+    _keep_only_evidence_operations,
+    _keep_operations_near_evidence,
+    _drop_keys_outside_evidence,
     _shorten_idle_gaps,
     _drop_final_phases,
     _drop_faults,
@@ -566,11 +573,11 @@ _ON_REAL_PROCESSES: Sequence[Callable[[Shrinker], None]] = (
 )
 
 _SIMPLIFICATIONS: Sequence[Callable[[Shrinker], None]] = (
-    _start_all_at_once,
+    _start_operations_at_once,
     _reduce_fault_targets,
     _merge_clients,
     _drop_clients,
-    _shift_to_zero,
+    _shift_times_to_zero,
     _lower_time_limit,
     _round_times,
 )

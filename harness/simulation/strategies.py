@@ -101,22 +101,22 @@ def histories(
     open_: dict[int, tuple[Op, str]] = {}
     names = list(range(processes))
 
-    def append(kind: Any, process: int, f: str, key: int | str | None, what: Any) -> Op:
+    def append_event(kind: Any, process: int, f: str, key: int | str | None, what: Any) -> Op:
         op = Op(len(events), len(events) * 1000, kind, process, f, key, what)
         events.append(op)
         return op
 
-    def complete(thread: int) -> None:
+    def complete_operation(thread: int) -> None:
         invoked, end = open_.pop(thread)
         result = draw(value) if invoked.f == "read" and end == "ok" else invoked.value
         if end != "open":
-            append(end, names[thread], invoked.f, invoked.key, result)
+            append_event(end, names[thread], invoked.f, invoked.key, result)
         if end in ("info", "open"):
             names[thread] += processes
 
     for thread in draw(st.lists(st.integers(0, processes - 1), max_size=2 * operations_max)):
         if thread in open_:
-            complete(thread)
+            complete_operation(thread)
             continue
         f = draw(st.sampled_from(fs))
         argument: Any = None
@@ -124,8 +124,8 @@ def histories(
             argument = draw(st.integers(0, values - 1))
         elif f == "cas":
             argument = [draw(st.integers(0, values - 1)), draw(st.integers(0, values - 1))]
-        invoked = append("invoke", names[thread], f, draw(st.sampled_from(keys)), argument)
+        invoked = append_event("invoke", names[thread], f, draw(st.sampled_from(keys)), argument)
         open_[thread] = (invoked, draw(st.sampled_from(ends)))
     for thread in list(open_):
-        complete(thread)
+        complete_operation(thread)
     return History(events)

@@ -21,14 +21,14 @@ from pathlib import Path
 from threading import Event
 from types import FrameType
 
-from splitbrain.harness.simulation.names import file_stem
+from splitbrain.harness.simulation.names import make_file_stem
 from splitbrain.harness.simulation.scenario import Scenario, write
 from splitbrain.harness.simulation.seeds import RATES as RATES
 from splitbrain.harness.simulation.seeds import Plan as Plan
 from splitbrain.harness.simulation.seeds import SeedResult as SeedResult
 from splitbrain.harness.simulation.seeds import SeedRun as SeedRun
 from splitbrain.harness.simulation.seeds import count_faults as count_faults
-from splitbrain.harness.simulation.seeds import dead_process_result
+from splitbrain.harness.simulation.seeds import make_dead_process_result
 from splitbrain.harness.simulation.seeds import play_seed as play_seed
 from splitbrain.harness.simulation.seeds import run_seed as run_seed
 from splitbrain.harness.store import Outcome
@@ -76,7 +76,7 @@ class SweepTotals:
     def elapsed_seconds(self) -> float:
         return time.monotonic() - self.began
 
-    def progress_line(self) -> str:
+    def format_progress_line(self) -> str:
         """Return a one-line progress report."""
         failed, allowed = (sum(map(len, kinds.values())) for kinds in (self.failures, self.allowed))
         unknown = self.outcomes["unknown"]
@@ -89,9 +89,9 @@ class SweepTotals:
             + (f", {allowed} allowed" if allowed else "")
         )
 
-    def summary_lines(self) -> Iterator[str]:
+    def format_summary_lines(self) -> Iterator[str]:
         """Yield the lines of the final summary."""
-        yield self.progress_line()
+        yield self.format_progress_line()
         yield f"{self.operations:,} operations in {self.virtual_seconds:,.0f} s of virtual time"
         reached = ", ".join(f"{what} {count:,}" for what, count in sorted(self.reached.items()))
         yield f"reached: {reached or 'no faults'}"
@@ -135,7 +135,7 @@ def sweep(
             tally.add(done)
             if done.scenario is not None and failures is not None:
                 _save_scenario(
-                    done.scenario, failures / f"{file_stem(done.workload)}-{done.seed}.json", tally
+                    done.scenario, failures / f"{make_file_stem(done.workload)}-{done.seed}.json", tally
                 )
             on_seed(done, tally)
             if pressed.is_set():
@@ -250,7 +250,7 @@ def _run_in_own_process(plan: Plan, workload: str, seed: int) -> SeedResult:
             return pool.submit(run_seed, plan, workload, seed).result()
         except BrokenProcessPool:
             summary = "the process crashed or was killed, and again when the seed ran alone"
-            return dead_process_result(workload, seed, summary, time.monotonic() - began)
+            return make_dead_process_result(workload, seed, summary, time.monotonic() - began)
 
 
 def _start_pool(jobs: int) -> ProcessPoolExecutor:

@@ -31,7 +31,7 @@ EMBEDDED_RUN = 1
 _BY_FILE = {"test.json": TEST, "verdicts.json": VERDICTS, "night.json": NIGHT}
 
 
-class _Header(msgspec.Struct):
+class _FormatHeader(msgspec.Struct):
     format: int = 1
     history_format: int = 1
     trace_format: int = 1
@@ -69,7 +69,7 @@ def check_directory(directory: Path) -> None:
 
 
 def check_store(root: Path) -> None:
-    """Raise NewerFormat if a newer release wrote any run, any night or any line of runs.jsonl in the store."""
+    """Raise NewerFormat if a newer release wrote any of the store's runs, nights or lines of runs.jsonl."""
     for line in _read_bytes(root / "runs.jsonl").splitlines():
         check(root / "runs.jsonl", line, DIGEST)
     for directory in sorted(root.glob("*/*/")):
@@ -83,7 +83,7 @@ def _read_bytes(path: Path) -> bytes:
     return b""
 
 
-def _parse_header(data: bytes) -> _Header:
+def _parse_header(data: bytes) -> _FormatHeader:
     with suppress(msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
-        return msgspec.json.decode(data, type=_Header)
-    return _Header()
+        return msgspec.json.decode(data, type=_FormatHeader)
+    return _FormatHeader()

@@ -224,7 +224,7 @@ class NightRecord(msgspec.Struct, kw_only=True):
         return symptoms
 
 
-class _HuntField(msgspec.Struct):
+class _HuntOnlyRecord(msgspec.Struct):
     hunt: HuntRecord | None = None
 
 
@@ -232,7 +232,7 @@ def is_hunt(folder: Path) -> bool:
     """Return whether the directory holds a hunt instead of a planned night. Return False if its record is
     unreadable."""
     try:
-        return store.read(folder / "night.json", _HuntField).hunt is not None
+        return store.read(folder / "night.json", _HuntOnlyRecord).hunt is not None
     except (StoreError, FileNotFoundError):
         return False
 
@@ -274,7 +274,7 @@ def read(folder: Path) -> NightRecord:
     Raises StoreError, or FileNotFoundError if there is no record.
     """
     before = is_running(folder)
-    record = _load(folder)
+    record = _load_night_record(folder)
     if not before:  # a night that ends after the check has saved its final states itself
         for entry in record.entries:
             if entry.state == "running":
@@ -282,7 +282,7 @@ def read(folder: Path) -> NightRecord:
     return record
 
 
-def _load(folder: Path) -> NightRecord:
+def _load_night_record(folder: Path) -> NightRecord:
     path = folder / "night.json"
     record = store.read(path, NightRecord)
     for run in (run for entry in record.entries for run in entry.runs if run.folder is not None):
@@ -319,7 +319,7 @@ class RecordWriter:
             raise StoreError(f"{folder}: this night is running in another process")
         try:
             # Load only now, because the lock's last holder may have written until it released it.
-            self.record = record or _load(folder)
+            self.record = record or _load_night_record(folder)
             self.save()
         except StoreError:
             self.close()

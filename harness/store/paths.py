@@ -56,12 +56,12 @@ def check(path: Path) -> Path:
         raise StoreError(
             f"{path}: it is a link that leaves its directory; if you trust this store, add --trust"
         )
-    if _can_block(path):
+    if _is_pipe_or_device(path):
         raise StoreError(f"{path}: it is not a regular file")
     return path
 
 
-def _can_block(path: Path) -> bool:
+def _is_pipe_or_device(path: Path) -> bool:
     try:
         return stat.S_IFMT(path.stat().st_mode) in (stat.S_IFIFO, stat.S_IFCHR, stat.S_IFBLK)
     except OSError:

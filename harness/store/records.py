@@ -112,7 +112,7 @@ class TestRecord(Spec, frozen=True, kw_only=True):
 
 
 class ProblemRecord(msgspec.Struct, kw_only=True):
-    """A failure that was seen during a run, as stored in verdicts.json. See `harness.run.problems.Problem`."""
+    """A failure seen during a run, as stored in verdicts.json. See `harness.run.problems.Problem`."""
 
     kind: str
     message: str

@@ -46,13 +46,13 @@ def redact_configuration(text: str) -> str:
         given = json.loads(text)
     except ValueError:
         return _LINE.sub(rf"\1{HIDDEN}", text)
-    shown = _hide_in_json(given, secret=False)
+    shown = _redact_json(given, secret=False)
     return text if shown == given else json.dumps(shown, indent=2 if "\n" in text else None)
 
 
-def _hide_in_json(value: Any, secret: bool) -> Any:
+def _redact_json(value: Any, secret: bool) -> Any:
     if isinstance(value, dict):
-        return {name: _hide_in_json(one, secret or bool(_NAME.search(name))) for name, one in value.items()}
+        return {name: _redact_json(one, secret or bool(_NAME.search(name))) for name, one in value.items()}
     if isinstance(value, list):
-        return [_hide_in_json(one, secret) for one in value]
+        return [_redact_json(one, secret) for one in value]
     return HIDDEN if secret and not isinstance(value, bool) else value

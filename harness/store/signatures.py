@@ -61,13 +61,13 @@ def symptoms(results: Results) -> list[str]:
     """
     if results.outcome in KEPT:
         return []
-    failed = [*_name_broken_promises(results), *_name_failures(results)]
-    return list(dict.fromkeys(failed or _name_inconclusive_reasons(results))) or [
+    failed = [*_list_safety_symptoms(results), *_list_crash_and_recovery_symptoms(results)]
+    return list(dict.fromkeys(failed or _list_inconclusive_reasons(results))) or [
         results.outcome.capitalize()
     ]
 
 
-def name_broken_promise(verdict: Verdict) -> list[str]:
+def list_verdict_symptoms(verdict: Verdict) -> list[str]:
     """Return the symptoms of an invalid verdict, one for each kind of its evidence."""
     kinds = [str(one.details["kind"]) for one in verdict.evidence if "kind" in one.details] or [""]
     names = [
@@ -90,16 +90,16 @@ def strip_run_specifics(text: str) -> str:
     return line if len(line) <= _NAME_MAX else f"{line[: _NAME_MAX - 1]}…"
 
 
-def _name_broken_promises(results: Results) -> list[str]:
-    names = [_name_violation(problem) for problem in results.problems if problem.kind == "violation"]
+def _list_safety_symptoms(results: Results) -> list[str]:
+    names = [_get_violation_symptom(problem) for problem in results.problems if problem.kind == "violation"]
     for verdict in results.verdicts:
         if verdict.valid == "invalid" and verdict.outcome == "safety":
-            names += name_broken_promise(verdict)
+            names += list_verdict_symptoms(verdict)
     unlisted = _ORDER[BROKEN[_UNLISTED]] + 0.5
     return sorted(names, key=lambda name: _ORDER.get(name, unlisted))
 
 
-def _name_violation(problem: ProblemRecord) -> str:
+def _get_violation_symptom(problem: ProblemRecord) -> str:
     """Return the short failure name for a violation that was detected while the run was in progress.
 
     The name is derived from the problem's message. That comes from an online checker ("event 12: Stale read
@@ -110,7 +110,7 @@ def _name_violation(problem: ProblemRecord) -> str:
     return _BY_KIND.get(match[1].lower(), _capitalize(match[1]))
 
 
-def _name_failures(results: Results) -> Iterator[str]:
+def _list_crash_and_recovery_symptoms(results: Results) -> Iterator[str]:
     """Yield the symptoms of crashes and of a failure to recover."""
     for problem in results.problems:
         if problem.kind == "crash":
@@ -131,7 +131,7 @@ def _describe_exit(problem: ProblemRecord) -> str:
     return strip_run_specifics(f"{status}, {last_line}" if last_line else status)
 
 
-def _name_inconclusive_reasons(results: Results) -> Iterator[str]:
+def _list_inconclusive_reasons(results: Results) -> Iterator[str]:
     if results.outcome == "setup failed":  # its reasons vary too much; the summary has this one
         yield NOT_SET_UP
         return

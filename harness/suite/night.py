@@ -30,7 +30,7 @@ class Night:
         path = value(config.option, "plan")
         self.root = Path(value(config.option, "store"))
         self._record = plan_night(config.option, None if path is None else Path(path))
-        self.tests = {_test_id(entry): entry for entry in self._record.entries}
+        self.tests = {_format_test_id(entry): entry for entry in self._record.entries}
         """The entries by test ID, in the order of the plan."""
         self._record_writer: record.RecordWriter | None = None
         self._finished: Generator[EntryRecord, None, None] | None = None
@@ -95,7 +95,7 @@ class PlannedRun:
             self._request.node.user_properties, self._name, directory, store.read_results(directory)
         )
         if entry.failures:
-            self._fail(entry, directory)
+            self._fail_test(entry, directory)
         if entry.outcome != "valid":
             pytest.xfail(entry.summary)
 
@@ -105,7 +105,7 @@ class PlannedRun:
         """
         self.run()
 
-    def _fail(self, entry: EntryRecord, directory: Path) -> NoReturn:
+    def _fail_test(self, entry: EntryRecord, directory: Path) -> NoReturn:
         lines = [explain_failure(store.read_test(directory), directory, store.read_results(directory))]
         lines += [
             f"repeated: {run.outcome}: {self._night.root / run.folder}"
@@ -117,7 +117,7 @@ class PlannedRun:
         pytest.fail("\n".join(lines), pytrace=False)
 
 
-def _test_id(entry: EntryRecord) -> str:
+def _format_test_id(entry: EntryRecord) -> str:
     others = (word.removeprefix("--") for word in entry.shown)
     system = [entry.system] if entry.known else []
     return "-".join([*system, entry.workload, entry.nemesis, entry.world, *others])

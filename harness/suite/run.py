@@ -53,7 +53,7 @@ class Promise:
         from splitbrain.harness.run.recorder import Unwritable
 
         try:
-            directory, results = self._execute()
+            directory, results = self._execute_run()
         except execution.MissingDependency as missing:
             pytest.fail(f"{self._record.name}: setup failed: {missing}", pytrace=False)
         except (store.StoreError, Unwritable) as error:
@@ -70,7 +70,7 @@ class Promise:
         """Perform the run, and fail the test if a promise was broken. This is an older name of `run`."""
         self.run()
 
-    def _execute(self) -> tuple[Path, Results]:
+    def _execute_run(self) -> tuple[Path, Results]:
         """Execute the run with pytest's capture disabled, so that its progress is visible."""
         from splitbrain.harness.execution import execute
 
@@ -97,7 +97,7 @@ def record_outcome(
     """Add a run's outcome to the test's user properties, from which the terminal summary is printed."""
     from splitbrain.harness.worlds import node_logs
 
-    totals = f"{results.operations:>7,} ops in {results.seconds:5.1f} s  {_report_path(directory)}"
+    totals = f"{results.operations:>7,} ops in {results.seconds:5.1f} s  {_find_report_path(directory)}"
     cuts = node_logs.describe_cuts(directory)
     allowed = [results.summary] if results.outcome == "allowed" else []
     properties.append(
@@ -109,9 +109,9 @@ def record_outcome(
                 [
                     totals,
                     *allowed,
-                    *_warning_lines(results),
-                    *_fault_lines(results),
-                    *_disk_usage_warning(directory),
+                    *_format_warnings(results),
+                    *_format_fault_lines(results),
+                    *_format_disk_usage_warning(directory),
                     *cuts,
                 ],
             ],
@@ -119,7 +119,7 @@ def record_outcome(
     )
 
 
-def _report_path(directory: Path) -> Path:
+def _find_report_path(directory: Path) -> Path:
     """Return the path of the run's report, or of its directory if the report could not be written."""
     page = directory / "report.html"
     return page if page.exists() else directory
@@ -132,7 +132,7 @@ def explain_failure(record: TestRecord, directory: Path, results: Results) -> st
     from splitbrain.harness.simulation.scenario import trust_flag
 
     lines = [f"{record.name}: {results.outcome}: {strip_evidence(results.summary, results.verdicts)}"]
-    again = ["", f"report: {_report_path(directory)}", f"again:  {shlex.join(record.command)}"]
+    again = ["", f"report: {_find_report_path(directory)}", f"again:  {shlex.join(record.command)}"]
     if results.outcome == "setup failed" and not results.operations:  # checkers have nothing to add
         return "\n".join(lines + again)
     if (promise := _read_promise(directory)) is not None:
@@ -160,7 +160,7 @@ def _read_promise(directory: Path) -> str | None:
     return None
 
 
-def _warning_lines(results: Results) -> list[str]:
+def _format_warnings(results: Results) -> list[str]:
     """Return warnings about events that the user should know of, even if they do not change the outcome."""
     lines = [problem.message for problem in results.problems if problem.kind in ("recovery", "crash")]
     for verdict in results.verdicts:
@@ -170,7 +170,7 @@ def _warning_lines(results: Results) -> list[str]:
     return lines
 
 
-def _disk_usage_warning(directory: Path) -> list[str]:
+def _format_disk_usage_warning(directory: Path) -> list[str]:
     """Return a warning if the nodes left more than `_LARGE_BYTES` of data."""
     with suppress(OSError):
         size = sum(file.lstat().st_blocks * 512 for file in directory.glob("nodes/*/data/**/*"))
@@ -179,11 +179,11 @@ def _disk_usage_warning(directory: Path) -> list[str]:
     return []
 
 
-def _fault_lines(results: Results) -> list[str]:
+def _format_fault_lines(results: Results) -> list[str]:
     """Return a one-line summary of each of the run's first `_FAULTS_SHOWN` faults, and a count of the
     rest."""
-    from splitbrain.harness.report.formatting import fault_line, fault_statistics
+    from splitbrain.harness.report.formatting import fault_line, get_fault_statistics
 
-    faults = fault_statistics(results)
+    faults = get_fault_statistics(results)
     more = [f"and {len(faults) - _FAULTS_SHOWN} more faults: see the report"]
     return [fault_line(fault) for fault in faults[:_FAULTS_SHOWN]] + more * (len(faults) > _FAULTS_SHOWN)

@@ -60,7 +60,7 @@ def trust_flag_for(check: Callable[[], object]) -> list[str]:
     Use this function only to print a command for a file that the user has just made.
     """
     try:
-        with modules.as_new_process():
+        with modules.assume_new_process():
             check()
     except (Untrusted, registry.UnknownName):
         return ["--trust"]
@@ -73,7 +73,7 @@ def check_code(file: Path, kind: str, name: str) -> None:
     `kind` is "system", "workload" or "world". If `name` is an allowed `module:Class`, its module is imported.
     Raises Untrusted or `registry.UnknownName`.
     """
-    _check_class(file, kind, name, _PROTOCOLS[kind])
+    _check_class_may_load(file, kind, name, _PROTOCOLS[kind])
 
 
 def check_nemesis(file: Path, names: str) -> None:
@@ -83,7 +83,7 @@ def check_nemesis(file: Path, names: str) -> None:
     """
     for name in map(str.strip, names.split(",")):
         if name.partition(":")[0] not in KINDS:
-            _check_class(file, "nemesis", name, _Nemesis)
+            _check_class_may_load(file, "nemesis", name, _Nemesis)
 
 
 def check_run(file: Path, spec: BaseSpec, workload: str, world: str | None) -> None:
@@ -110,7 +110,7 @@ def check_run(file: Path, spec: BaseSpec, workload: str, world: str | None) -> N
             raise Untrusted(file, "setting", name, "could name a command, a file or an address")
 
 
-def _check_class(file: Path, kind: str, name: str, protocol: type) -> None:
+def _check_class_may_load(file: Path, kind: str, name: str, protocol: type) -> None:
     module, colon, _ = name.partition(":")
     if len(name) > NAME_MAX:
         raise Untrusted(file, kind, name, f"is longer than {NAME_MAX} characters")
@@ -120,11 +120,11 @@ def _check_class(file: Path, kind: str, name: str, protocol: type) -> None:
         raise Untrusted(file, kind, name, "is not the name of a module")
     found = modules.find(module)
     if found is None:
-        error = registry.no_module(kind, name, module.partition(".")[0])
+        error = registry.make_missing_module_error(kind, name, module.partition(".")[0])
         if (directory := search_path.find_module_directory(module, file)) is None:
             raise error
         raise registry.UnknownName(f"{error}, but in {directory}; if you trust this file, add --trust")
-    if (reason := modules.refusal_reason(found, file)) is not None:
+    if (reason := modules.explain_import_refusal(found, file)) is not None:
         raise Untrusted(file, kind, name, reason)
     named = registry.load(kind, name, search_here=found.needs_current_directory)
     if not registry.is_implementation(named, protocol):

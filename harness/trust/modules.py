@@ -63,7 +63,7 @@ def find(name: str) -> ModuleLocation | None:
 
 
 @contextmanager
-def as_new_process() -> Iterator[None]:
+def assume_new_process() -> Iterator[None]:
     """Within the block, make the trust checks decide as they would in a newly started process.
 
     They then ignore which modules are already imported, and which directories were added to `sys.path`.
@@ -76,7 +76,7 @@ def as_new_process() -> Iterator[None]:
         _is_predicting = before
 
 
-def refusal_reason(found: ModuleLocation, file: Path) -> str | None:
+def explain_import_refusal(found: ModuleLocation, file: Path) -> str | None:
     """Return the reason why the untrusted `file` may not import the module, or None if it may."""
     parts = found.name.split(".")
     if parts[0] in sys.stdlib_module_names or "__main__" in parts:
@@ -87,7 +87,7 @@ def refusal_reason(found: ModuleLocation, file: Path) -> str | None:
     if is_loaded or parts[0] == "splitbrain" or (parts[0] in _OWN_PACKAGES and is_alias):
         return None
     for source in found.files:
-        if _may_have_come_with_file(file, source, found):
+        if _may_be_bundled_with_file(file, source, found):
             return f"would import {source}, which may have arrived with the file"
     if not found.is_complete:
         return "names a module that does not exist"
@@ -116,7 +116,7 @@ def _find_specs(name: str) -> Iterator[ModuleSpec]:
 # --- Rule 1 -------------------------------------------------------------------------------------------------
 
 
-def _may_have_come_with_file(file: Path, source: Path, found: ModuleLocation) -> bool:
+def _may_be_bundled_with_file(file: Path, source: Path, found: ModuleLocation) -> bool:
     source = Path(os.path.abspath(source))
     depth = len(found.specs) if found.specs[-1].submodule_search_locations else len(found.specs) - 1
     root = Path(os.path.abspath(found.files[-1])).parents[min(depth, len(found.files[-1].parents) - 1)]
@@ -157,7 +157,7 @@ def _has_splitbrain_import(start: ModuleLocation) -> bool:
     for _ in range(_MODULES_MAX):
         if not waiting:
             break
-        for name in _imported_names(waiting.popleft()):
+        for name in _list_imported_names(waiting.popleft()):
             top = name.partition(".")[0]
             if top in _OWN_PACKAGES:
                 return True
@@ -168,7 +168,7 @@ def _has_splitbrain_import(start: ModuleLocation) -> bool:
     return False
 
 
-def _imported_names(found: ModuleLocation) -> Iterator[str]:
+def _list_imported_names(found: ModuleLocation) -> Iterator[str]:
     """Yield the absolute names that the module's source imports. Some of them are not modules."""
     spec = found.specs[-1]
     try:

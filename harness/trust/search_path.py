@@ -11,7 +11,7 @@ from splitbrain.harness import registry
 from splitbrain.harness.trust.modules import guess_unpack_directories
 
 
-def search_directories(file: Path) -> list[Path]:
+def list_search_directories(file: Path) -> list[Path]:
     """Return the directories to search for the modules that a scenario, report or run names, nearest
     first."""
     path = file.resolve()
@@ -27,23 +27,27 @@ def find_module_directory(module: str, file: Path) -> Path | None:
     top = module.partition(".")[0]
     names = (f"{top}.py", f"{top}/__init__.py") if top.isidentifier() else ()
     return next(
-        (one for one in search_directories(file) for name in names if os.path.isfile(one / name)), None
+        (one for one in list_search_directories(file) for name in names if os.path.isfile(one / name)), None
     )
 
 
 @contextmanager
-def search_beside(file: Path, *, is_trusted: bool) -> Iterator[None]:
+def allow_imports_near(file: Path, *, is_trusted: bool) -> Iterator[None]:
     """Within the block, allow adapters to be imported from the directories near `file`, if it is trusted."""
-    with registry.also_searching(search_directories(file) if is_trusted else []):
+    with registry.extend_module_search_path(list_search_directories(file) if is_trusted else []):
         yield
 
 
-def pythonpath_prefix(file: Path) -> list[str]:
+def build_pythonpath_prefix(file: Path) -> list[str]:
     """Return the words `env PYTHONPATH=...` to put before a printed command that opens `file`.
 
     They list the directories near other files from which this process has imported modules, and which the
     command would not search by itself. The result is `[]` if there are none.
     """
-    missed = [str(one) for one in registry.also_used() if one not in search_directories(file)]
+    missed = [
+        str(one)
+        for one in registry.list_used_search_directories()
+        if one not in list_search_directories(file)
+    ]
     own = filter(None, [os.environ.get("PYTHONPATH")])
     return ["env", f"PYTHONPATH={os.pathsep.join([*own, *missed])}"] if missed else []

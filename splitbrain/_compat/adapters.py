@@ -35,22 +35,22 @@ def restore_members() -> None:
 
     def init_subclass(cls: Any, /, **arguments: Any) -> None:
         super(System, cls).__init_subclass__(**arguments)
-        _bridge_promises(cls)
+        _add_missing_promise_method(cls)
 
     System.__init_subclass__ = classmethod(init_subclass)  # type: ignore[assignment,method-assign]
-    for system in _subclasses(System):
-        _bridge_promises(system)
+    for system in _walk_subclasses(System):
+        _add_missing_promise_method(system)
     for cluster in (BaseCluster, SimCluster):  # the bases of all built-in clusters
-        cluster.directory = _directory  # type: ignore[union-attr]
+        cluster.directory = _get_node_directory  # type: ignore[union-attr]
 
 
-def _subclasses(base: Any) -> Iterator[Any]:
+def _walk_subclasses(base: Any) -> Iterator[Any]:
     for child in base.__subclasses__():
         yield child
-        yield from _subclasses(child)
+        yield from _walk_subclasses(child)
 
 
-def _bridge_promises(cls: Any) -> None:
+def _add_missing_promise_method(cls: Any) -> None:
     """Give an adapter class both the deprecated `promise` method and the current `promises` method.
 
     If the class defines only one of them, the other is added as a wrapper around it.
@@ -108,7 +108,7 @@ class _LegacyPromises(Mapping[str, Promise]):
     def __getitem__(self, workload: str) -> Promise:
         # An adapter that answers for "every workload but gossip" does not mean those that were added later.
         is_newer = workload in workloads.registry() and workload not in _OLD_WORKLOADS
-        if is_newer and workload not in _custom_workload_names():
+        if is_newer and workload not in _list_custom_workload_names():
             raise KeyError(workload)
         sentence = self._owner.promise(self._system, workload, self._options)
         if sentence is None:
@@ -118,18 +118,20 @@ class _LegacyPromises(Mapping[str, Promise]):
         return Promise(sentence, model=_WEAKER_MODELS.get((workload, self._options.reads)))
 
     def __iter__(self) -> Iterator[str]:
-        return (name for name in dict.fromkeys([*_OLD_WORKLOADS, *_custom_workload_names()]) if name in self)
+        return (
+            name for name in dict.fromkeys([*_OLD_WORKLOADS, *_list_custom_workload_names()]) if name in self
+        )
 
     def __len__(self) -> int:
         return sum(1 for _ in self)
 
 
-def _custom_workload_names() -> list[str]:
-    own = (one for one in _subclasses(Workload) if not one.__module__.startswith("splitbrain."))
+def _list_custom_workload_names() -> list[str]:
+    own = (one for one in _walk_subclasses(Workload) if not one.__module__.startswith("splitbrain."))
     return [one.name for one in own if isinstance(getattr(one, "name", None), str)]
 
 
-def _directory(self: Cluster, node: str) -> Path:
+def _get_node_directory(self: Cluster, node: str) -> Path:
     warnings.warn(
         "Cluster.directory is deprecated: use splitbrain.Cluster.home", DeprecationWarning, stacklevel=2
     )

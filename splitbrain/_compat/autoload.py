@@ -72,11 +72,11 @@ def pytest_report_header() -> Generator[None, list[Any], list[Any]]:
     results = yield
     for lines in results:
         if isinstance(lines, list):
-            lines[:] = [kept for line in lines for kept in _without_splitbrain(line)]
+            lines[:] = [kept for line in lines for kept in _remove_splitbrain_from_header(line)]
     return results
 
 
-def _without_splitbrain(line: object) -> list[object]:
+def _remove_splitbrain_from_header(line: object) -> list[object]:
     if not isinstance(line, str) or not line.startswith("plugins: "):
         return [line]
     others = [

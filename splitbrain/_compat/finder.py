@@ -36,19 +36,21 @@ class _Finder:
     ) -> ModuleSpec | None:
         top, _, below = name.partition(".")
         if top in TOP_LEVEL:
-            is_ours = _is_our_submodule(name) if below else path is None and self._is_unclaimed(name)
-            return _alias_spec(name, _PREFIX + name) if is_ours else None
+            is_ours = (
+                _is_our_submodule(name) if below else path is None and self._is_name_unused_by_user(name)
+            )
+            return _build_alias_spec(name, _PREFIX + name) if is_ours else None
         if top != "splitbrain":
             return None
         parent, _, child = name.rpartition(".")
         if (package := getattr(sys.modules.get(parent), "__name__", parent)) != parent:
-            return _alias_spec(name, f"{package}.{child}")  # the whole package has moved
+            return _build_alias_spec(name, f"{package}.{child}")  # the whole package has moved
         if below not in MOVED and name not in _WITH_MOVED_NAMES:
             return None
         spec = self._find_with_other_finders(name, path)
         # A directory that holds only the bytecode of an earlier checkout has no origin.
         if spec is None or spec.origin is None:
-            return _alias_spec(name, _PREFIX + MOVED[below]) if below in MOVED else None
+            return _build_alias_spec(name, _PREFIX + MOVED[below]) if below in MOVED else None
         if name in _WITH_MOVED_NAMES:
             spec.loader = _ForwardingLoader(spec.loader)  # type: ignore[assignment]
         return spec
@@ -57,7 +59,7 @@ class _Finder:
         others = [one for one in sys.meta_path if one is not self and hasattr(one, "find_spec")]
         return next(filter(None, (one.find_spec(name, path) for one in others)), None)
 
-    def _is_unclaimed(self, name: str) -> bool:
+    def _is_name_unused_by_user(self, name: str) -> bool:
         """Return whether the user has no module or package with this top-level name."""
         spec = self._find_with_other_finders(name, None)
         return spec is None or (_is_in_clone(spec.origin) and not _is_pytest_collecting())
@@ -97,7 +99,7 @@ def _is_our_submodule(name: str) -> bool:
     )
 
 
-def _alias_spec(old: str, path: str) -> ModuleSpec | None:
+def _build_alias_spec(old: str, path: str) -> ModuleSpec | None:
     """Return a module spec that makes the name `old` an alias of the module named `path`, or None if there is
     none.
 
@@ -117,7 +119,7 @@ def _alias_spec(old: str, path: str) -> ModuleSpec | None:
 
 
 class _AliasLoader:
-    """An import loader for an old module name. It puts the moved module into `sys.modules` under that name."""
+    """A loader for an old module name. It puts the moved module into `sys.modules` under that name."""
 
     def __init__(self, new: ModuleSpec) -> None:
         self.new = new
@@ -189,7 +191,7 @@ def forward_names(module: str) -> Callable[[str], object]:
     """
     path = module.removeprefix(_PREFIX)
 
-    def find(name: str) -> object:
+    def find_moved_name(name: str) -> object:
         new = MOVED_NAMES.get(f"{path}.{name}") or _find_in_replaced_module(path, name)
         if new is None:
             raise AttributeError(f"module {module!r} has no attribute {name!r}")
@@ -197,7 +199,7 @@ def forward_names(module: str) -> Callable[[str], object]:
         place, _, new_name = new.rpartition(".")
         return getattr(import_module(_PREFIX + place), new_name)
 
-    return find
+    return find_moved_name
 
 
 def _find_in_replaced_module(package: str, name: str) -> str | None:

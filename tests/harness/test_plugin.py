@@ -17,7 +17,7 @@ from splitbrain import workloads
 from splitbrain.harness import cli, store
 from splitbrain.harness.history import History
 from splitbrain.harness.options import NIGHTLY
-from splitbrain.harness.report.formatting import fault_line, fault_statistics
+from splitbrain.harness.report.formatting import fault_line, get_fault_statistics
 from tests.support import sessions
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -74,9 +74,9 @@ def test_a_run_ends_with_a_verdict_a_report_and_everything_in_the_store(
     judged = store.read_results(directory)
     assert (judged.outcome, judged.problems) == ("valid", [])
     assert judged.operations == sum(sum(count.values()) for count in judged.counts.values()) > 0
-    for fault in fault_statistics(judged):  # in the summary, and for `splitbrain check` to say again
+    for fault in get_fault_statistics(judged):  # in the summary, and for `splitbrain check` to say again
         assert re.search(rf"^ +{re.escape(fault_line(fault))}$", done.stdout, re.M)
-    assert {fault["fault"] for fault in fault_statistics(judged)} == {"partition", "kill"}
+    assert {fault["fault"] for fault in get_fault_statistics(judged)} == {"partition", "kill"}
     assert {verdict.checker for verdict in judged.verdicts} >= {"replicas", "faults"}
 
     # The stored run can be judged again, by itself or with its store.

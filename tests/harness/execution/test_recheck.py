@@ -13,7 +13,7 @@ import pytest
 from splitbrain import workloads
 from splitbrain.harness import assembly, cli, options, registry, store
 from splitbrain.harness.execution import execute
-from splitbrain.harness.execution.recheck import stored_test
+from splitbrain.harness.execution.recheck import load_stored_test
 from splitbrain.harness.history import History
 from splitbrain.harness.options import resolve
 from splitbrain.harness.run.checking import judge
@@ -71,7 +71,7 @@ def assert_same_verdict(directory, capsys):
         capsys.readouterr()
         assert cli.main(["check", str(path)]) == store.EXIT_CODES[stored.outcome]
         assert capsys.readouterr().out.startswith(f"{path}: {stored.outcome}: {stored.summary}")
-    test = stored_test(directory)
+    test = load_stored_test(directory)
     history = History.read(directory / "history.jsonl")
     again = judge(history, assembly.checkers_of(test), stored.problems, test.nemesis.safety_only)
     assert [(one.checker, one.valid, one.summary) for one in again.verdicts] == [

@@ -62,7 +62,7 @@ class Scripted(EntryRunner):
     def interrupt(self):
         pass
 
-    def end(self):
+    def wait_for_exit(self):
         self.stdout.close()
         return "stopped by Ctrl-C before its time was over" if self.entry.state == "running" else None
 
@@ -71,7 +71,9 @@ class Scripted(EntryRunner):
 def script(tmp_path, monkeypatch):
     """The outcomes of the next runs. Any further run is valid."""
     outcomes = []
-    machines = SimpleNamespace(count_slots=lambda: 1, begin=lambda job, output: Scripted(job, outcomes))
+    machines = SimpleNamespace(
+        count_slots=lambda: 1, start_worker=lambda job, output: Scripted(job, outcomes)
+    )
     monkeypatch.chdir(tmp_path)
     monkeypatch.setattr("signal.signal", lambda *_: None)
     monkeypatch.setattr("splitbrain.harness.cli.night.choose_machines", lambda options: machines)

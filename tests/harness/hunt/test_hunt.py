@@ -38,7 +38,7 @@ def test_a_hunt_finds_a_planted_bug(tmp_path, capsys):
     printed = capsys.readouterr().out
     assert f"FAILED: {cause.name}\n  In 1 trial" in printed
     assert "It repeated in 1 of 1 rerun." in printed
-    run = Path("store", cause.run)
+    run = Path("store", cause.example_run_directory)
     assert {"report.html", "history.jsonl", "scenario.json"} <= {path.name for path in run.iterdir()}
     stored = read_test(run)
     again = resolve.spec(parsed(shlex.split(cause.command)[2:]), stored.workload, stored.nemesis)
@@ -86,6 +86,6 @@ def test_a_hunt_on_etcd(tmp_path):
         pytest.skip(missing)
     assert main(["hunt", "--system=etcd", "--budget=1h", "--trials=8", "--seed=1"]) in (0, 1, 3, 4)
     summary = summarize(last(tmp_path))
-    assert summary.conclusive_trials > summary.outcomes.total() / 2
+    assert summary.conclusive_trial_count > summary.outcomes.total() / 2
     assert summary.faults.total() >= 20
     assert "a member saved a snapshot" not in summary.gaps["Never happened"]

@@ -7,10 +7,10 @@ from types import ModuleType
 import pytest
 from msgspec.structs import replace
 
-from splitbrain.harness.hunt.experience import Experience
-from splitbrain.harness.hunt.space import explore
-from splitbrain.harness.hunt.trials import draw
-from splitbrain.harness.night.plan import PlanError, entry_of, parse_entry_options
+from splitbrain.harness.hunt.experience import TrialStatistics
+from splitbrain.harness.hunt.space import build_space
+from splitbrain.harness.hunt.trials import draw_trial
+from splitbrain.harness.night.plan import PlanError, build_entry, parse_entry_options
 from splitbrain.harness.options import parsed, resolve, validate, value
 from splitbrain.harness.store.night import RunRecord, TrialRecord
 from splitbrain.harness.systems import Exemption, Promise
@@ -37,12 +37,12 @@ def declare(monkeypatch):
 
 @pytest.fixture(scope="module")
 def trials():
-    space = explore(SIMULATED)
-    return [draw(space, seed) for seed in range(40)]
+    space = build_space(SIMULATED)
+    return [draw_trial(space, seed) for seed in range(40)]
 
 
 def test_a_seed_describes_its_trial(trials):
-    assert draw(explore(SIMULATED), 7) == trials[7]
+    assert draw_trial(build_space(SIMULATED), 7) == trials[7]
 
 
 def test_the_command_of_a_trial_is_an_ordinary_run(trials, tmp_path):
@@ -77,32 +77,32 @@ def test_seeds_vary_every_feature_and_stay_within_the_promises(trials, tmp_path)
 def test_given_options_are_fixed_even_at_their_usual_defaults(tmp_path):
     fixed = {"workload": "set", "nemesis": "none", "nodes": 5, "concurrency": 10, "time-limit": 3.0}
     words = [f"--{name}={given}" for name, given in fixed.items()]
-    space = explore([*SIMULATED, *words, "--setting=raft_trailing_logs=7"])
+    space = build_space([*SIMULATED, *words, "--setting=raft_trailing_logs=7"])
     for seed in range(5):
-        options = parse_entry_options(draw(space, seed, "all"), tmp_path)
+        options = parse_entry_options(draw_trial(space, seed, "all"), tmp_path)
         assert {name: value(options, name) for name in fixed} == fixed
         assert [one for one in value(options, "setting") if "trailing" in one] == ["raft_trailing_logs=7"]
 
 
 def test_an_adapter_without_a_search_space_gets_workloads_and_faults(declare):
     declare()
-    space = explore(OWN)
-    drawn = [draw(space, seed) for seed in range(10)]
+    space = build_space(OWN)
+    drawn = [draw_trial(space, seed) for seed in range(10)]
     assert len({trial.workload for trial in drawn}) > 2
     assert len({trial.nemesis for trial in drawn}) > 2
     assert "membership" in space.left_out
 
 
 def test_consul_does_not_inherit_the_settings_of_proconsul():
-    settings = explore([*SIMULATED, "--system=consul"], is_local=False).settings
+    settings = build_space([*SIMULATED, "--system=consul"], is_local=False).settings
     assert "raft_logstore" in settings and "raft_append_entries_max" not in settings
 
 
 def test_faults_aim_at_the_line_that_an_operation_logs(declare):
     space = SearchSpace(moments={"vacuum": "vacuum begins"})
     declare(search_space=space, operations=("vacuum", "backup"), operate=lambda *_: None)
-    explored = explore(OWN)
-    drawn = [draw(explored, seed) for seed in range(100)]
+    explored = build_space(OWN)
+    drawn = [draw_trial(explored, seed) for seed in range(100)]
     aimed = [trial.nemesis.split(",") for trial in drawn if moment_of(trial).endswith(":vacuum begins")]
     assert aimed
     assert all(len(names) == 2 and "maintenance:vacuum" in names for names in aimed)
@@ -119,8 +119,8 @@ def judged(trial, *symptoms, events=()):
 
 
 def test_a_hundred_trials_have_every_shape_of_fault():
-    space = explore([*SIMULATED, "--workload=set"])
-    drawn = [draw(space, seed) for seed in range(100)]
+    space = build_space([*SIMULATED, "--workload=set"])
+    drawn = [draw_trial(space, seed) for seed in range(100)]
     targets = {name.partition(":")[2] for trial in drawn for name in trial.nemesis.split(",")}
     assert {"rolling", "relapse", "successive", "leader", "all", "replace", "hand-over"} <= targets
     options = [parsed(trial.options) for trial in drawn if trial.nemesis != "none"]
@@ -131,18 +131,18 @@ def test_a_hundred_trials_have_every_shape_of_fault():
 
 def test_a_draw_that_a_single_node_cannot_have_is_drawn_again():
     words = [*SIMULATED, "--nodes=1", "--nemesis=maintenance:reload,membership:replace"]
-    assert entry_of(parsed(words), "set", 1).state == "skipped"
+    assert build_entry(parsed(words), "set", 1).state == "skipped"
 
 
 def test_a_workload_that_keeps_failing_in_a_known_way_is_drawn_less():
-    space = explore([*SIMULATED, "--workload=set,append", "--nemesis=kill"])
-    failing = replace(draw(space, 0), workload="set")
-    wasted = Experience([judged(failing, "Lost")] * 9)
-    fruitful = Experience([judged(failing, "Lost", str(number)) for number in range(9)])
-    assert (wasted.weigh("set"), fruitful.weigh("set")) == (0.25, 1.0)
+    space = build_space([*SIMULATED, "--workload=set,append", "--nemesis=kill"])
+    failing = replace(draw_trial(space, 0), workload="set")
+    wasted = TrialStatistics([judged(failing, "Lost")] * 9)
+    fruitful = TrialStatistics([judged(failing, "Lost", str(number)) for number in range(9)])
+    assert (wasted.compute_weight_factor("set"), fruitful.compute_weight_factor("set")) == (0.25, 1.0)
     entries = []
     for seed in range(60):
-        trial = draw(space, seed, "some", Experience(entries))
+        trial = draw_trial(space, seed, "some", TrialStatistics(entries))
         entries.append(judged(trial, *["Lost"] * (trial.workload == "set")))
     assert 0 < sum(entry.workload == "set" for entry in entries) < 20
 
@@ -156,26 +156,26 @@ def test_power_cuts_are_drawn_only_with_settings_that_promise_to_survive_them(de
     store = type("Store", (Proconsul,), {"promises": promises, "settings": ("sync",), "search_space": space})
     declare()
     monkeypatch.setattr(sys.modules["own_store"], "Store", store)
-    space = explore([*SIMULATED, "--system=own_store:Store"])
-    cuts = [trial for seed in range(60) if "power" in (trial := draw(space, seed)).nemesis]
+    space = build_space([*SIMULATED, "--system=own_store:Store"])
+    cuts = [trial for seed in range(60) if "power" in (trial := draw_trial(space, seed)).nemesis]
     assert cuts and all("--setting=sync=always" in trial.options for trial in cuts)
 
 
 def test_a_short_hunt_leaves_no_workload_out():
     names = ["register", "lock", "append", "gossip"]
-    space = explore([*SIMULATED, f"--workload={','.join(names)}"])
+    space = build_space([*SIMULATED, f"--workload={','.join(names)}"])
     for hunt in range(3):
         entries = []
         for number in range(24):
-            entries.append(draw(space, 100 * hunt + number, experience=Experience(entries)))
+            entries.append(draw_trial(space, 100 * hunt + number, experience=TrialStatistics(entries)))
         assert min(sum(entry.workload == name for entry in entries) for name in names) >= 2
 
 
 def test_faults_aim_at_an_event_with_the_settings_that_made_it_happen(declare):
     declare(settings=None, search_space=SearchSpace([Setting("batch", ["1"])], events={"sync": "synced"}))
-    space = explore([*OWN, "--workload=set"])
-    experience = Experience([judged(draw(space, 0, "all"), events=["sync"])])
-    drawn = [draw(space, seed, "some", experience) for seed in range(60)]
+    space = build_space([*OWN, "--workload=set"])
+    experience = TrialStatistics([judged(draw_trial(space, 0, "all"), events=["sync"])])
+    drawn = [draw_trial(space, seed, "some", experience) for seed in range(60)]
     aimed = [trial for trial in drawn if moment_of(trial).endswith(":synced")]
     assert aimed
     assert all("--setting=batch=1" in trial.options for trial in aimed)
@@ -188,7 +188,7 @@ def test_an_optional_setting_has_the_name_that_this_version_accepts(declare):
         search_space=SearchSpace(settings),
         missing=lambda self, options: "unknown flag" if set(options.extra) - {"old"} else None,
     )
-    space = explore(OWN)
+    space = build_space(OWN)
     assert space.settings == {"old": ["1"]}
     assert space.left_out["later"] == "this version does not have it"
 
@@ -207,9 +207,9 @@ def test_an_optional_setting_has_the_name_that_this_version_accepts(declare):
 def test_a_mistake_in_a_search_space_is_one_error(declare, space, message):
     declare(search_space=space)
     with pytest.raises(PlanError, match=f"^the search space of memory: .*{message}"):
-        explore(OWN)
+        build_space(OWN)
 
 
 def test_a_workload_that_is_not_promised_is_refused():
     with pytest.raises(PlanError, match="makes no promise for kafka"):
-        explore([*SIMULATED, "--workload=set,kafka"])
+        build_space([*SIMULATED, "--workload=set,kafka"])

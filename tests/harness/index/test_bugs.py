@@ -81,7 +81,7 @@ def test_a_flaky_bug_is_not_mended_by_one_quiet_night() -> None:
     flaky = lost(history("x..x.x.."))
     assert flaky.status == "not seen"
     assert (flaky.seen, flaky.tried, flaky.quiet) == (3, 6, 2)
-    assert words.flakiness_label(flaky) == "flaky: 50 % of the runs"
+    assert words.format_flakiness_label(flaky) == "flaky: 50 % of the runs"
     assert "which may be chance" in words.describe_bug_history(flaky)
 
 

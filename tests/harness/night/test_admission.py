@@ -30,7 +30,7 @@ def machine(monkeypatch):
         shared = admission.SharedMachine([], jobs)
         for _ in range(400):
             while state.trials < shared.count_slots():
-                shared.begin(SimpleNamespace(trial=None), None)
+                shared.start_worker(SimpleNamespace(trial=None), None)
             state.seconds += 0.25
             state.busy += 25 * min(1.0, state.trials * state.cost)
         return state.trials
@@ -40,7 +40,7 @@ def machine(monkeypatch):
     )
     monkeypatch.setattr(capacity, "usable_cores", lambda: 2)
     monkeypatch.setattr(capacity, "available_memory_bytes", lambda: state.memory)
-    monkeypatch.setattr(admission.SharedMachine, "_start", start)
+    monkeypatch.setattr(admission.SharedMachine, "_spawn_process", start)
     state.fill = fill
     return state
 
@@ -77,11 +77,11 @@ def test_the_load_is_that_of_the_allowed_cores_or_of_the_quota(tmp_path, monkeyp
 
 @only_linux
 def test_the_death_of_a_worker_or_of_its_server_costs_no_other_trial(tmp_path):
-    entry = plan.entry_of(parsed(["--world=memory", "--system=memory"]), "set", 1)
+    entry = plan.build_entry(parsed(["--world=memory", "--system=memory"]), "set", 1)
     job = Job(entry=entry, store=str(tmp_path), seconds=60)
     with closing(admission.SharedMachine(["set"])) as machine:
         for has_server in (True, False):
-            worker = machine.begin(job, tmp_path / "output")
+            worker = machine.start_worker(job, tmp_path / "output")
             assert worker.receive_update().runs
             process = psutil.Process(worker._process.pid)
             assert (process.ppid() != os.getpid()) == has_server
@@ -91,4 +91,4 @@ def test_the_death_of_a_worker_or_of_its_server_costs_no_other_trial(tmp_path):
                 os.waitid(os.P_PID, server.pid, os.WEXITED | os.WNOWAIT)
             process.send_signal(signal.SIGKILL)
             assert worker.receive_update() is None
-            assert worker.end().startswith("its process was killed by SIGKILL")
+            assert worker.wait_for_exit().startswith("its process was killed by SIGKILL")

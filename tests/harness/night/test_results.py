@@ -32,7 +32,7 @@ def receive(root, members, folder="run"):
         SimpleNamespace(submit=lambda *_, **__: future), Job(entry=entry, store=str(root), seconds=1)
     )
     worker.receive_update()
-    return worker.end()
+    return worker.wait_for_exit()
 
 
 def link(destination):

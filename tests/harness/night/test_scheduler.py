@@ -42,7 +42,7 @@ class Done:
     def interrupt(self) -> None:
         pass
 
-    def end(self) -> str | None:
+    def wait_for_exit(self) -> str | None:
         self.stdout.close()
         self._over()
         return None
@@ -58,7 +58,7 @@ class Machines:
     def count_slots(self) -> int:
         return self._room
 
-    def begin(self, job: Job, output: Path) -> Worker:
+    def start_worker(self, job: Job, output: Path) -> Worker:
         self.begun.append(f"{job.entry.workload} {job.entry.nemesis} {job.entry.world}")
         self.at_work += 1
         self.at_most = max(self.at_most, self.at_work)

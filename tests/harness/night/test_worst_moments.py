@@ -64,7 +64,7 @@ class Slow:
     def acknowledge(self) -> None:
         self._seen()
 
-    def end(self) -> None:
+    def wait_for_exit(self) -> None:
         self.stdout.close()
 
 
@@ -76,7 +76,7 @@ def test_what_is_told_while_a_night_ends_is_in_the_record_before_the_process_goe
         (folder,) = record.nights(tmp_path)
         on_disk.extend(one.state for one in record.read(folder).entries)
 
-    machines: Any = SimpleNamespace(count_slots=lambda: 1, begin=lambda job, output: Slow(job, seen))
+    machines: Any = SimpleNamespace(count_slots=lambda: 1, start_worker=lambda job, output: Slow(job, seen))
     keeper = record.create(tmp_path, planned(entry()))
     night = Scheduler(keeper, tmp_path, machines)
     assert night._start_entries()
@@ -92,7 +92,9 @@ def test_who_goes_on_with_a_night_has_what_was_written_last(tmp_path: Path) -> N
     options = cli._build_parser().parse_args(["night", "--resume", f"--store={tmp_path}"])
     keeper = record.create(tmp_path, planned(entry(state="running"), entry("wr")))
     taken: list[record.RecordWriter] = []
-    thread = threading.Thread(target=lambda: taken.append(command_line._resume(tmp_path, options)))
+    thread = threading.Thread(
+        target=lambda: taken.append(command_line._open_night_to_resume(tmp_path, options))
+    )
     thread.start()
     time.sleep(0.5)  # it has read the record, and waits for the lock
     keeper.record.entries[0].state = "done"
@@ -146,7 +148,7 @@ def test_results_that_have_no_room_are_told_as_that(tmp_path: Path, monkeypatch:
 
     monkeypatch.setattr(shutil, "copyfileobj", full)
     machines: Any = SimpleNamespace(
-        count_slots=lambda: 1, begin=lambda job, output: remote(tmp_path, "set-none/x")
+        count_slots=lambda: 1, start_worker=lambda job, output: remote(tmp_path, "set-none/x")
     )
     night = Scheduler(record.create(tmp_path, planned(entry())), tmp_path, machines)
     with pytest.raises(StoreError):
@@ -161,7 +163,7 @@ def test_runs_that_come_back_keep_names_by_which_they_are_found(tmp_path: Path) 
     for _ in range(2):
         worker = remote(tmp_path, name, f"{name}-2")
         worker.receive_update()
-        worker.end()
+        worker.wait_for_exit()
     assert len(list(index_nights._list_run_directories(tmp_path))) == 4
 
 
@@ -183,10 +185,10 @@ def test_a_damaged_night_does_not_keep_the_next_from_beginning(tmp_path: Path) -
 def test_a_night_that_ended_on_a_full_disk_was_not_killed(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    def begin(job: Job, output: Path) -> Any:
+    def start_worker(job: Job, output: Path) -> Any:
         raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
 
-    machines: Any = SimpleNamespace(count_slots=lambda: 1, begin=begin)
+    machines: Any = SimpleNamespace(count_slots=lambda: 1, start_worker=start_worker)
     night = Scheduler(record.create(tmp_path, planned(entry())), tmp_path, machines)
     with pytest.raises(StoreError):
         list(night.run_entries())

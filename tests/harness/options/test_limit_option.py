@@ -86,7 +86,7 @@ def test_pytest_takes_the_option(tmp_path):
 
 def test_the_command_that_repeats_a_run_keeps_its_limits():
     spec = resolve.spec(parsed(["--world=sim"]), "register", "none")
-    with limits.adjusted(["clients=20000"]):
+    with limits.override_limits(["clients=20000"]):
         assert rerun.command(spec)[-1] == "--limit=clients=20000"
 
 

@@ -80,7 +80,9 @@ def test_each_field_of_a_spec_has_one_option() -> None:
 
 
 def test_each_option_of_a_simulated_night_has_a_sample_and_is_an_option_of_sweep_and_shrink() -> None:
-    assert {option.name for option in options.options_for("plan") if not option.world} == set(SAMPLES)
+    assert {option.name for option in options.list_command_options("plan") if not option.world} == set(
+        SAMPLES
+    )
     assert set(options.names("sweep")) == set(options.names("shrink")) == set(SAMPLES) - {"world"}
 
 

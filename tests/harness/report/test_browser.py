@@ -145,12 +145,14 @@ def test_what_the_browser_says_of_its_own_pages_is_not_the_reports() -> None:
 def test_nothing_is_requested_complained_of_or_wider_than_the_window(
     chromium: Any, small: Path, width: int, dark: bool
 ) -> None:
-    screenshot.requested_urls(chromium)
+    screenshot.read_requested_urls(chromium)
     screenshot.open_page(chromium, small, width=width, dark=dark)
     chromium.execute_script("document.querySelectorAll('details').forEach((one) => { one.open = true; })")
     settled(chromium)
     assert screenshot.read_console(chromium) == []
-    asked = [address for address in screenshot.requested_urls(chromium) if not address.startswith("data:")]
+    asked = [
+        address for address in screenshot.read_requested_urls(chromium) if not address.startswith("data:")
+    ]
     assert asked == [small.resolve().as_uri()]
     assert chromium.execute_script("return document.documentElement.scrollWidth") <= width
     assert chromium.execute_script(CONTRAST) == []

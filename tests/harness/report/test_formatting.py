@@ -34,27 +34,27 @@ def results(outcome: Outcome, *verdicts: Verdict) -> Results:
 
 
 def test_whole_groups_apart_are_named_as_groups() -> None:
-    assert formatting.partition_text(NODES, between("12", "345")) == "n1 n2 | n3 n4 n5"
+    assert formatting.describe_partition(NODES, between("12", "345")) == "n1 n2 | n3 n4 n5"
 
 
 def test_three_groups_apart_are_named_as_groups() -> None:
     cut = between("1", "2345") + between("23", "45")
-    assert formatting.partition_text(NODES, cut) == "n1 | n2 n3 | n4 n5"
+    assert formatting.describe_partition(NODES, cut) == "n1 | n2 n3 | n4 n5"
 
 
 def test_a_cut_in_one_direction_shows_the_direction() -> None:
-    assert formatting.partition_text(NODES, [("n1", "n3"), ("n1", "n4")]) == "n1 ↛ n3 n4"
+    assert formatting.describe_partition(NODES, [("n1", "n3"), ("n1", "n4")]) == "n1 ↛ n3 n4"
 
 
 def test_a_bridge_is_told_by_who_does_not_reach_whom() -> None:
-    assert formatting.partition_text(NODES, between("12", "45")) == "n1 n2 ↛ n4 n5, n4 n5 ↛ n1 n2"
+    assert formatting.describe_partition(NODES, between("12", "45")) == "n1 n2 ↛ n4 n5, n4 n5 ↛ n1 n2"
 
 
 def test_a_ring_of_majorities_is_told_by_the_links_that_are_left() -> None:
     linked = {(a, b) for a, b in permutations(range(5), 2) if (a - b) % 5 in (1, 4)}
     cut = [(f"n{a + 1}", f"n{b + 1}") for a, b in permutations(range(5), 2) if (a, b) not in linked]
     assert (
-        formatting.partition_text(NODES, cut)
+        formatting.describe_partition(NODES, cut)
         == "still linked: n1–n2 n5, n2–n1 n3, n3–n2 n4, n4–n3 n5, n5–n1 n4"
     )
 
@@ -62,7 +62,7 @@ def test_a_ring_of_majorities_is_told_by_the_links_that_are_left() -> None:
 def test_a_large_cluster_is_abbreviated_and_counted() -> None:
     nodes = [f"n{number}" for number in range(1, 61)]
     cut = [(a, b) for a, b in permutations(nodes, 2) if (a == "n1") != (b == "n1")]
-    assert formatting.partition_text(nodes, cut) == "n1 | n2 n3 … n60 (59 nodes)"
+    assert formatting.describe_partition(nodes, cut) == "n1 | n2 n3 … n60 (59 nodes)"
 
 
 def test_a_fault_says_whom_it_hit_and_how() -> None:
@@ -188,11 +188,11 @@ def test_a_fault_is_told_in_a_line_with_its_sides_and_who_led() -> None:
         "leaders": [[0.01, "n3"], [1.3, None], [1.8, "n1"]],
     }
     told = results("valid", Verdict(checker="faults", valid="valid", summary="", details={"faults": [fault]}))
-    assert [formatting.fault_line(one) for one in formatting.fault_statistics(told)] == [
+    assert [formatting.fault_line(one) for one in formatting.get_fault_statistics(told)] == [
         "partition leader, 4.00 s: majority (n1 n2) 165 of 1,192 ok, minority (n3) 0 of 21 ok; "
         "n3 led, no leader after 1.30 s, n1 after 1.80 s"
     ]
-    assert formatting.fault_statistics(None) == formatting.fault_statistics(results("valid")) == []
+    assert formatting.get_fault_statistics(None) == formatting.get_fault_statistics(results("valid")) == []
 
 
 def test_of_many_changes_of_the_leader_the_first_are_told_and_the_others_counted() -> None:

@@ -42,7 +42,7 @@ def test_a_fault_lasts_from_the_completion_of_its_start_to_that_of_its_stop() ->
         (1.0, "start-kill", "one"), (1.5, "start-kill", {"nodes": ["n1"]}),
         (4.0, "stop-kill", None), (4.5, "stop-kill", {"nodes": ["n1"]}),
     )  # fmt: skip
-    assert series.fault_intervals(recorded, MARKS, NODES) == [series.FaultInterval(0, 1.5, 4.5, "n1")]
+    assert series.extract_fault_intervals(recorded, MARKS, NODES) == [series.FaultInterval(0, 1.5, 4.5, "n1")]
 
 
 def test_a_fault_that_takes_a_while_is_drawn_from_when_it_had_found_whom_it_hits() -> None:
@@ -50,7 +50,7 @@ def test_a_fault_that_takes_a_while_is_drawn_from_when_it_had_found_whom_it_hits
         (1.0, "start-kill", "one"), (5.0, "start-kill", {"nodes": ["n1"], "waited": 0.5}),
         (6.0, "stop-kill", None), (6.5, "stop-kill", {"nodes": ["n1"]}),
     )  # fmt: skip
-    assert [(fault.start, fault.end) for fault in series.fault_intervals(recorded, MARKS, NODES)] == [
+    assert [(fault.start, fault.end) for fault in series.extract_fault_intervals(recorded, MARKS, NODES)] == [
         (1.5, 6.5)
     ]
 
@@ -62,7 +62,8 @@ def test_a_second_fault_before_the_stop_begins_a_stretch_of_its_own() -> None:
         (4.0, "stop-kill", None), (4.0, "stop-kill", {"nodes": ["n1", "n2"]}),
     )  # fmt: skip
     assert [
-        (fault.start, fault.end, fault.text) for fault in series.fault_intervals(recorded, MARKS, NODES)
+        (fault.start, fault.end, fault.text)
+        for fault in series.extract_fault_intervals(recorded, MARKS, NODES)
     ] == [
         (1.0, 2.0, "n1"),
         (2.0, 4.0, "n2"),
@@ -73,7 +74,7 @@ def test_a_fault_that_nobody_ended_lasts_to_the_end() -> None:
     recorded = nemesis(
         (1.0, "start-kill", "one"), (1.5, "start-kill", {"nodes": ["n1"]}), (9.0, "other", None)
     )
-    assert [(fault.start, fault.end) for fault in series.fault_intervals(recorded, MARKS, NODES)] == [
+    assert [(fault.start, fault.end) for fault in series.extract_fault_intervals(recorded, MARKS, NODES)] == [
         (1.5, 9.0)
     ]
 
@@ -83,7 +84,7 @@ def test_an_opinion_lasts_until_the_next_sample_that_differs() -> None:
         *sample(1, 1, {"n2": "alive"}), *sample(2, 1, {"n2": "alive"}), *sample(3, 1, {"n2": "failed"}),
         *sample(5, 1, {"n2": "failed"}),
     )  # fmt: skip
-    assert series.membership_intervals(recorded, NODES) == [
+    assert series.extract_membership_intervals(recorded, NODES) == [
         series.StatusInterval("n1", "n2", "alive", 1, 3),
         series.StatusInterval("n1", "n2", "failed", 3, 5),
     ]
@@ -93,7 +94,7 @@ def test_nothing_is_known_after_a_sample_that_failed() -> None:
     recorded = history(
         *sample(1, 1, {"n2": "alive"}), *sample(2, 1, None), *sample(4, 1, {"n2": "alive"}), *sample(5, 2, {})
     )
-    bands = [(band.start, band.end) for band in series.membership_intervals(recorded, NODES)]
+    bands = [(band.start, band.end) for band in series.extract_membership_intervals(recorded, NODES)]
     assert bands == [(1, 2), (4, 5)]
 
 
@@ -105,7 +106,7 @@ def test_a_large_cluster_shows_the_worst_that_another_node_held() -> None:
     )  # fmt: skip
     assert [
         (band.target, band.status, band.start, band.end)
-        for band in series.membership_intervals(recorded, nodes)
+        for band in series.extract_membership_intervals(recorded, nodes)
     ] == [
         ("n2", "alive", 0, 2),
         ("n2", "suspect", 2, 3),
@@ -117,7 +118,9 @@ def test_a_node_is_answered_from_one_datacenter_until_it_is_from_another() -> No
     rows: list[tuple[float, str, int | str, str, Any, str | None]] = []
     for at, datacenter in ((1, "dc1"), (2, "dc1"), (3, "dc2"), (5, "")):
         rows += [(at, "invoke", 0, "nearest", None, "n11"), (at, "ok", 0, "nearest", [datacenter, []], "n11")]
-    bands = [(band.status, band.start, band.end) for band in series.datacenter_intervals(history(*rows))]
+    bands = [
+        (band.status, band.start, band.end) for band in series.extract_datacenter_intervals(history(*rows))
+    ]
     assert bands == [("dc1", 1, 3), ("dc2", 3, 5), (series.NOWHERE, 5, 5)]
 
 
@@ -130,7 +133,7 @@ def test_a_clock_is_drawn_from_when_it_was_first_read_and_has_a_gap_where_it_was
             for row in ((at, "check-offsets", None), (at + 0.5, "check-offsets", {"offsets": offsets}))
         )
     )
-    drawn = series.clock_offsets(recorded)
+    drawn = series.extract_clock_offsets(recorded)
     assert drawn.keys() == {"n1", "n2"}
     np.testing.assert_equal(drawn["n1"], ([1.5, 2.5], [3.0, np.nan]))
     assert drawn["n2"] == ([2.5], [-1.0])
@@ -152,7 +155,7 @@ def test_rows_of_one_node_stand_together() -> None:
     rows: list[tuple[float, str, int | str, str, Any, str | None]] = [
         (0.0, "invoke", process, "read", None, f"n{process % 3 + 1}") for process in range(6)
     ]
-    drawn = series.operation_columns(history(*rows), None, NODES)
+    drawn = series.build_operation_columns(history(*rows), None, NODES)
     assert drawn.rows == ["n1", "n1", "n2", "n2", "n3", "n3"]
     assert drawn.row.tolist() == [0, 2, 4, 1, 3, 5]
     assert drawn.hints[0] == "no completion was recorded"

@@ -43,7 +43,7 @@ def test_a_missed_recovery_bound(tmp_path, monkeypatch, load, settles_late, is_o
     monkeypatch.setitem(sys.modules, "late_store", module)
     monkeypatch.setattr("splitbrain.harness.workers.load.take_sample", take_sample)
     words = ["--world=memory", "--system=late_store:Store", "--time-limit=0.2", "--nodes=1"]
-    entry = plan.entry_of(parsed([*words, f"--op-timeout={1.5 if settles_late else 0.1}"]), "set", 1)
+    entry = plan.build_entry(parsed([*words, f"--op-timeout={1.5 if settles_late else 0.1}"]), "set", 1)
     trial = TrialContext(known_causes=[LATE], events={}, is_overbooked=is_overbooked)
     EntryRunner(Job(entry=entry, store=str(tmp_path), seconds=60, trial=trial), lambda entry: None).run()
     [run] = entry.runs

@@ -52,7 +52,7 @@ def test_no_seed_breaks_proconsul(tmp_path: Path) -> None:
     if not campaigns.IS_NIGHTLY:  # few operations beside many faults find more than many do
         plan = msgspec.structs.replace(plan, time_limit=6.0, rate=20.0)
     tally = sweep(plan, seeds, jobs=None if campaigns.IS_NIGHTLY else 1, failures=tmp_path)
-    assert not tally.failures, "\n".join(tally.summary_lines())
+    assert not tally.failures, "\n".join(tally.format_summary_lines())
     assert tally.seeds == len(seeds) * len(WORKLOADS)
     reached = {
         "partition",
@@ -92,8 +92,8 @@ def test_what_is_allowed_is_no_failure_and_is_told_and_kept_all_the_same(tmp_pat
     )
     tally = sweep(plan, range(1), jobs=1, failures=tmp_path)
     assert (tally.failures, list(tally.allowed), tally.kept) == ({}, ["allowed: linearizable"], 1)
-    assert "0 failed, 1 allowed" in tally.progress_line()
-    assert any(line.startswith("allowed: linearizable: 1 of 1") for line in tally.summary_lines())
+    assert "0 failed, 1 allowed" in tally.format_progress_line()
+    assert any(line.startswith("allowed: linearizable: 1 of 1") for line in tally.format_summary_lines())
     stale = read(tmp_path / "register-0.json")
     smaller = shrink(stale, runs_max=2)
     assert smaller.failure == "allowed: linearizable"
@@ -141,7 +141,7 @@ def test_a_scenario_that_cannot_be_written_does_not_end_the_sweep(tmp_path: Path
     tally = sweep(plan, range(2), jobs=1, failures=tmp_path / "file" / "failures")
     assert [len(seeds) for seeds in tally.failures.values()] == [2]
     assert tally.kept == 0 and len(tally.lost) == 2
-    (told,) = (line for line in tally.summary_lines() if "could not be written" in line)
+    (told,) = (line for line in tally.format_summary_lines() if "could not be written" in line)
     assert "register-0.json: Not a directory" in told
 
 
@@ -353,7 +353,7 @@ def test_unknown_is_counted_apart_from_failures() -> None:
     tally = SweepTotals()
     for outcome in ("unknown", "unknown", "invalid"):
         tally.add(SeedResult("register", 0, outcome, outcome, "", None, 0, {}, 0.0, 0.0))
-    assert tally.progress_line().endswith("1 failed, 2 unknown")
+    assert tally.format_progress_line().endswith("1 failed, 2 unknown")
 
 
 def test_an_unknown_run_without_a_scenario_is_named():
@@ -361,5 +361,5 @@ def test_an_unknown_run_without_a_scenario_is_named():
 
     tally = SweepTotals()
     tally.add(SeedResult("set", 7, "unknown", None, "no final read", None, 0, {}, 0.0, 0.0))
-    assert "0 failed, 1 unknown" in tally.progress_line()
-    assert any(line.startswith("unknown") and "seed 7" in line for line in tally.summary_lines())
+    assert "0 failed, 1 unknown" in tally.format_progress_line()
+    assert any(line.startswith("unknown") and "seed 7" in line for line in tally.format_summary_lines())

@@ -9,7 +9,7 @@ from splitbrain import Verdict, workloads
 from splitbrain.harness import assembly
 from splitbrain.harness.cli import main
 from splitbrain.harness.simulation import formatting
-from splitbrain.harness.simulation.names import file_stem
+from splitbrain.harness.simulation.names import make_file_stem
 from splitbrain.harness.simulation.scenario import Scenario
 from splitbrain.harness.systems.proconsul import Proconsul
 
@@ -81,7 +81,7 @@ def test_file_names_are_distinct_components(monkeypatch):
     stems = set()
     for name in names:
         monkeypatch.setattr(OddWorkload, "name", name)
-        stem = file_stem(f"{__name__}:OddWorkload")
+        stem = make_file_stem(f"{__name__}:OddWorkload")
         assert Path(stem).name == stem and stem[0] not in ".-" and len(stem.encode()) < 200
         stems.add(stem)
     assert len(stems) == len(names)
@@ -89,4 +89,4 @@ def test_file_names_are_distinct_components(monkeypatch):
 
 def test_built_in_workloads_keep_their_file_names():
     for name in workloads.named("all"):
-        assert file_stem(name) == assembly.find_workload(name).name
+        assert make_file_stem(name) == assembly.find_workload(name).name
