@@ -40,13 +40,13 @@ CHANCE = 0.05
 LATELY = 30
 """How many of the latest runs are listed for each bug."""
 
-Status = Literal["new", "back", "goes on", "mended", "not seen", "not looked for"]
+Status = Literal["new", "back", "ongoing", "fixed", "not seen", "not looked for"]
 """The state of a bug at the end of a night:
 
     new             seen for the first time
     back            seen again after a fix
-    goes on         seen in earlier nights too
-    mended          absent for too long to be chance
+    ongoing         seen in earlier nights too
+    fixed           absent for too long to be chance
     not seen        absent, perhaps by chance
     not looked for  no run of this night could have shown it
 """
@@ -80,7 +80,7 @@ class Bug:
     """The probability of that many clean runs if the bug were still there."""
     lately: Sequence[tuple[Digest, bool]]
     """The last runs that could show it, and whether they did."""
-    mended_in: str
+    fixed_in: str
     """The night in which the bug was declared fixed, or ""."""
 
     @property
@@ -94,7 +94,7 @@ class Bug:
 def track_bugs(nights: Sequence[Night]) -> list[Bug]:
     """Return the bugs that are known after the last of these nights.
 
-    They are ordered by status (new, known, absent, fixed), and then by how many runs show them.
+    They are ordered by status (new, ongoing, absent, fixed), and then by how many runs show them.
     """
     runs = [run for night in nights for run in night.runs]
     numbers: dict[tuple[str, ...], int] = {}
@@ -133,11 +133,11 @@ def _is_inconclusive_cause_resolved(doubt: Bug, since: Sequence[Digest]) -> bool
     )
 
 
-_ORDER: Sequence[Status] = ("new", "back", "goes on", "not seen", "not looked for", "mended")
+_ORDER: Sequence[Status] = ("new", "back", "ongoing", "not seen", "not looked for", "fixed")
 
 
 def _bug_sort_key(bug: Bug) -> tuple[object, ...]:
-    newest = -int(bug.mended_in[:8]) if bug.mended_in else 0
+    newest = -int(bug.fixed_in[:8]) if bug.fixed_in else 0
     return (
         bug.is_inconclusive,
         _ORDER.index(bug.status),
@@ -196,9 +196,9 @@ def _track_bug(
     first_run, last_run = runs[tries[begun]], runs[tries[last]]
     status: Status
     if last_run.night == night.name:
-        status = "goes on" if first_run.night != night.name else "back" if again else "new"
+        status = "ongoing" if first_run.night != night.name else "back" if again else "new"
     elif enough is not None:
-        status = "mended"
+        status = "fixed"
     else:
         status = "not seen" if runs[tries[-1]].night == night.name else "not looked for"
     mine = [run for run in night.runs if run.system == system and run.symptoms[:1] == (symptom,)]
@@ -217,5 +217,5 @@ def _track_bug(
         quiet=quiet,
         chance=_probability_of_clean_streak(seen, tried, quiet),
         lately=[(runs[tries[at]], at in shows[-LATELY:]) for at in lately],
-        mended_in="" if enough is None else runs[tries[last + enough]].night,
+        fixed_in="" if enough is None else runs[tries[last + enough]].night,
     )

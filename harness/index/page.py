@@ -41,7 +41,7 @@ def render_night_page(view: NightView, *, within: bool, live: bool = False) -> s
         return f"{up}{run}/{REPORT}" if run is not None and (root / run / REPORT).exists() else None
 
     shown = [bug for bug in view.bugs if bug.status in words.OPEN]
-    mended = [bug for bug in view.bugs if bug.status == "mended"]
+    fixed = [bug for bug in view.bugs if bug.status == "fixed"]
     late = {night.name for night in view.nights[-_LATE:]}
     trends = list(_draw_trends(view.lines))
     return pages.render(
@@ -55,9 +55,9 @@ def render_night_page(view: NightView, *, within: bool, live: bool = False) -> s
         why=why,
         up=up,
         open=[(bug, suggest_command(root, bug)) for bug in shown],
-        silent=[bug for bug in view.bugs if bug.status not in words.OPEN and bug.status != "mended"],
-        mended=[bug for bug in mended if bug.mended_in in late],
-        earlier=[bug for bug in mended if bug.mended_in not in late],
+        silent=[bug for bug in view.bugs if bug.status not in words.OPEN and bug.status != "fixed"],
+        fixed=[bug for bug in fixed if bug.fixed_in in late],
+        earlier=[bug for bug in fixed if bug.fixed_in not in late],
         trends=trends,
         changes=[
             (key, line) for key, mine in view.lines.items() for line in mine if line.is_worse is not None

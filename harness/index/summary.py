@@ -29,7 +29,7 @@ def _format_lines(view: NightView) -> Iterator[str]:
         yield from _format_bug(view, bug)
     night = view.nights[-1].name if view.nights else ""
     for bug in view.bugs:
-        if bug.status == "mended" and bug.mended_in == night:
+        if bug.status == "fixed" and bug.fixed_in == night:
             yield f"\n**{escape_markdown(bug.symptom)}.** {escape_markdown(words.describe_bug_history(bug))}"
     if view.hunt is not None:
         yield ""

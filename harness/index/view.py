@@ -32,7 +32,7 @@ class NightView:
     nights: Sequence[Night]
     """The nights up to and including this one. Empty if the store has no verdict."""
     planned: NightRecord | None
-    goes_on: bool
+    is_running: bool
     """Whether a process is running the night's plan."""
     bugs: Sequence[Bug]
     grids: Sequence[Grid]
@@ -73,7 +73,7 @@ def build_night_view(seen: StoreSnapshot, name: str | None = None) -> NightView:
         store=seen,
         nights=shown,
         planned=planned,
-        goes_on=planned is not None and record.is_running(seen.root / record.FOLDER / begins),
+        is_running=planned is not None and record.is_running(seen.root / record.FOLDER / begins),
         bugs=track_bugs(shown),
         grids=grid.build_grids(comparable, planned),
         lines=figures.collect_metric_series(comparable[-figures.SHOWN :]) if comparable else {},

@@ -31,13 +31,13 @@ TONES: Mapping[Outcome, Tone] = {
 BADGES: Mapping[Status, str] = {
     "new": "new",
     "back": "back again",
-    "goes on": "known",
-    "mended": "fixed",
+    "ongoing": "known",
+    "fixed": "fixed",
     "not seen": "not seen",
     "not looked for": "not looked for",
 }
 
-OPEN: frozenset[Status] = frozenset({"new", "back", "goes on"})
+OPEN: frozenset[Status] = frozenset({"new", "back", "ongoing"})
 """The statuses of a bug that a run of the night shows."""
 
 NOTHING_TESTED = "Nothing was tested"
@@ -57,7 +57,7 @@ def headline(view: NightView) -> tuple[str, Tone, str]:
         [bug for bug in shown if not bug.is_inconclusive],
         [bug for bug in shown if bug.is_inconclusive],
     )
-    fresh = [bug for bug in failures if bug.status != "goes on"]
+    fresh = [bug for bug in failures if bug.status != "ongoing"]
     tone: Tone
     if fresh:
         word, tone = pluralize(len(fresh), "new bug"), "bad"
@@ -66,10 +66,10 @@ def headline(view: NightView) -> tuple[str, Tone, str]:
     elif failures:
         word, tone = f"{pluralize(len(failures), 'known bug')}, no new one", "bad"
     elif doubts and not any(run.operations for run in runs):
-        word, tone = NOTHING_TESTED + " so far" * view.goes_on, "doubt"
+        word, tone = NOTHING_TESTED + " so far" * view.is_running, "doubt"
     elif doubts:
         word, tone = "Nothing failed, but some results are unknown", "doubt"
-    elif view.goes_on or any(one.state == "in progress" for one in view.unjudged):
+    elif view.is_running or any(one.state == "in progress" for one in view.unjudged):
         word, tone = "No failure so far", "good"
     elif (
         view.unjudged
@@ -98,13 +98,13 @@ def _has_unfinished_entries(planned: NightRecord | None) -> bool:
 def describe_plan_progress(view: NightView) -> Iterator[str]:
     """Yield sentences on the progress of the night's plan and hunts, and on the runs in progress."""
     if view.planned is not None and view.hunt is not None:
-        how = "is running" if view.goes_on else "is over" if view.planned.finished else "was stopped"
+        how = "is running" if view.is_running else "is over" if view.planned.finished else "was stopped"
         yield f"The hunt {how}. {view.hunt.headline}"
     elif view.planned is not None and (view.planned.entries or not view.planned_hunts):
         states = Counter(entry.state for entry in view.planned.entries)
         parts = [f"{states[state]} {phrase}" for state, phrase in _STATES.items() if states[state]]
-        how = "The plan is running" if view.goes_on else "The plan is done"
-        if not view.goes_on and _has_unfinished_entries(view.planned):
+        how = "The plan is running" if view.is_running else "The plan is done"
+        if not view.is_running and _has_unfinished_entries(view.planned):
             how = "The plan was not finished"
         yield f"{how}: {', '.join(parts)}."
         reasons = Counter(entry.reason for entry in view.planned.entries if entry.state == "skipped")
@@ -154,12 +154,12 @@ def outcomes_text(runs: Sequence[Digest]) -> str:
 
 
 def _describe_fixed_bugs(bugs: Sequence[Bug], night: str) -> str:
-    mended = [
-        bug for bug in bugs if bug.mended_in == night and bug.status == "mended" and not bug.is_inconclusive
+    fixed = [
+        bug for bug in bugs if bug.fixed_in == night and bug.status == "fixed" and not bug.is_inconclusive
     ]
-    if not mended:
+    if not fixed:
         return ""
-    return f" {'One bug is' if len(mended) == 1 else f'{len(mended)} bugs are'} fixed."
+    return f" {'One bug is' if len(fixed) == 1 else f'{len(fixed)} bugs are'} fixed."
 
 
 def _describe_unseen_bugs(bugs: Sequence[Bug]) -> str:
@@ -179,10 +179,10 @@ def describe_bug_history(bug: Bug) -> str:
             if bug.before is None and bug.tried == 1:
                 return "New: seen in the first run that could show it."
             return f"{came}{_describe_first_sighting(bug)}. Seen in {often}."
-        case "goes on":
+        case "ongoing":
             since = f" with {version_text(bug.first)}" if bug.first.version else ""
             return f"Present since {date_text(bug.first.night)}{since}, in {often}."
-        case "mended":
+        case "fixed":
             assert bug.silent is not None
             changed = bug.silent.version != bug.last.version
             by = f" with {version_text(bug.silent)}" if changed and bug.silent.version else ""

@@ -27,7 +27,7 @@ def nights(tmp_path: Path, real: Runs) -> Nights:
 
 @pytest.fixture
 def six_nights(nights: Nights) -> Nights:
-    """Two bugs come with version 1.3 in the third night, and the fifth mends one of them."""
+    """Two bugs come with version 1.3 in the third night, and the fifth fixes one of them."""
     for version, *wrong in (
         ["1.1"], ["1.2"], ["1.3", "loses writes", "reads stale"], ["1.3", "loses writes", "reads stale"],
         ["1.4", "reads stale"], ["1.4", "reads stale"],

@@ -1,4 +1,4 @@
-"""Bugs followed from night to night: what is new, goes on, is mended, or only silent."""
+"""Bugs followed from night to night: what is new, ongoing, fixed, or only silent."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from tests.support.nights import Nights, entry, plan
 LOST, STALE = "Acknowledged writes were lost", "Stale reads"
 
 
-def test_two_bugs_come_in_the_third_night_and_one_is_mended_in_the_fifth(six_nights: Nights) -> None:
+def test_two_bugs_come_in_the_third_night_and_one_is_fixed_in_the_fifth(six_nights: Nights) -> None:
     seen = nights.read_store(six_nights.root)
     told = []
     for night in seen.nights:
@@ -32,17 +32,17 @@ def test_two_bugs_come_in_the_third_night_and_one_is_mended_in_the_fifth(six_nig
         (
             "2 known bugs, no new one",
             "Of 4 runs 1 was valid and 3 failed.",
-            [(LOST, "goes on"), (STALE, "goes on")],
+            [(LOST, "ongoing"), (STALE, "ongoing")],
         ),
         (
             "1 known bug, no new one",
             "Of 4 runs 3 were valid and 1 failed. One bug is fixed.",
-            [(STALE, "goes on"), (LOST, "mended")],
+            [(STALE, "ongoing"), (LOST, "fixed")],
         ),
         (
             "1 known bug, no new one",
             "Of 4 runs 3 were valid and 1 failed.",
-            [(STALE, "goes on"), (LOST, "mended")],
+            [(STALE, "ongoing"), (LOST, "fixed")],
         ),
     ]
     stale, lost = build_night_view(seen).bugs
@@ -77,7 +77,7 @@ def lost(nights_: Sequence[Night]) -> Bug:
     return found
 
 
-def test_a_flaky_bug_is_not_mended_by_one_quiet_night() -> None:
+def test_a_flaky_bug_is_not_fixed_by_one_quiet_night() -> None:
     flaky = lost(history("x..x.x.."))
     assert flaky.status == "not seen"
     assert (flaky.seen, flaky.tried, flaky.quiet) == (3, 6, 2)
@@ -86,14 +86,14 @@ def test_a_flaky_bug_is_not_mended_by_one_quiet_night() -> None:
 
 
 def test_the_rarer_a_bug_is_the_longer_its_silence_has_to_be() -> None:
-    def quiet_until_mended(before: str) -> int:
-        return next(n for n in range(1, 99) if lost(history(before + "." * n)).status == "mended")
+    def quiet_until_fixed(before: str) -> int:
+        return next(n for n in range(1, 99) if lost(history(before + "." * n)).status == "fixed")
 
-    assert quiet_until_mended("xxxx") == 2
-    assert quiet_until_mended("x.x.x") > 4
+    assert quiet_until_fixed("xxxx") == 2
+    assert quiet_until_fixed("x.x.x") > 4
 
 
-def test_a_mended_bug_that_comes_again_is_back() -> None:
+def test_a_fixed_bug_that_comes_again_is_back() -> None:
     again = lost(history("xxxx....x"))
     assert again.status == "back"
     assert again.first.night.startswith("20260309")

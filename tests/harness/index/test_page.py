@@ -17,7 +17,7 @@ from tests.support.nights import Nights
 from tests.support.pages import text_of
 
 
-def test_the_page_says_what_is_new_what_goes_on_and_what_is_mended(six_nights: Nights) -> None:
+def test_the_page_says_what_is_new_what_is_ongoing_and_what_is_fixed(six_nights: Nights) -> None:
     last = text_of(index.update(six_nights.root))
     assert "1 known bug, no new one" in last
     assert "Stale reads known Present since 2026-03-04 22:00 with memory 1.3" in last
