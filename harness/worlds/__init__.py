@@ -84,7 +84,10 @@ class SetupError(Exception):
 
 
 class InjectionError(Exception):
-    """A failure to inject or heal a fault. The run did not test what it was meant to test."""
+    """An error raised when a fault could not be injected or healed.
+
+    It means that the run did not test what it was meant to test.
+    """
 
 
 class WorldError(BaseException):
@@ -202,11 +205,12 @@ class Cluster(Protocol):
     async def start(
         self, node: str, argv: Sequence[str], env: Mapping[str, str], user: str | None = None
     ) -> None:
-        """Start the node's main process, with `env` added to the harness's environment.
+        """Start the node's main process.
 
-        Anything that an earlier process left running on the node is killed first. Output is appended to the
-        node's log. If `user` is given, the process runs as that user, who also becomes the owner of the home
-        directory. The default is root, in worlds that have users.
+        Its environment is the harness's own, plus `env`. Anything that an earlier process left running on the
+        node is killed first. Output is appended to the node's log. If `user` is given, the process runs as
+        that user, who also becomes the owner of the home directory. The default is root, in worlds that have
+        users.
 
         Raises SetupError if the program does not exist, or if the node's process is already running.
         """
@@ -274,13 +278,15 @@ class Cluster(Protocol):
         """
         ...
 
-    async def clear_traps(self, node: str) -> None: ...
+    async def clear_traps(self, node: str) -> None:
+        """Remove the crash points that `set_trap` has set on the node."""
+        ...
 
     async def shape(self, links: Mapping[Link, Shape]) -> None:
-        """Degrade each directed link as its `Shape` says (loss, delay, ...), and return all other links to
-        normal.
+        """Make the given directed links lose, delay or otherwise impair packets, and restore all other links.
 
-        Raises InjectionError if the cluster lacks a capability that a shape requires (`Shape.needs`).
+        `links` maps each link to its impairments. Raises InjectionError if the cluster does not support one
+        of them (see `Shape.needs`).
         """
         ...
 
@@ -368,13 +374,17 @@ class Cluster(Protocol):
         ...
 
     def on_exit(self, callback: Callable[[Exit], None]) -> None:
-        """Register a callback that runs on the event loop for every `Exit` that is added to `exits`."""
+        """Register a callback to run on the event loop whenever a node's process exits.
+
+        The callback receives the `Exit` record, which is also added to `exits`.
+        """
         ...
 
     def on_violation(self, callback: Callable[[str], None]) -> None:
-        """Register a callback that gets a description when the world itself detects a violated invariant.
+        """Register a callback to run when the world detects that the system has violated an invariant.
 
-        Only the simulator can detect one. After the first violation, it freezes all processes.
+        The callback receives a description of the violation. Only the simulator detects violations. After the
+        first one, it freezes all processes.
         """
         ...
 
@@ -547,23 +557,28 @@ class HostDependent(Protocol):
     """A world whose capabilities depend on the hosts or containers that it is given."""
 
     def besides(self) -> frozenset[str]:
-        """Return the extra capabilities, beyond `World.capabilities`, that every configured host supports.
+        """Return the optional capabilities that all of the configured hosts support.
 
-        The hosts are probed on the first call. Raises SetupError if they are unreachable.
+        They are in addition to `World.capabilities`. The hosts are probed on the first call. Raises
+        SetupError if they are unreachable.
         """
         ...
 
     def forbidden(self) -> Mapping[str, str]:
-        """Return the reason and the remedy for each capability that the configured hosts lack.
+        """Return the capabilities that the configured hosts lack, each with a message on why and how to fix
+        it.
 
-        Raises SetupError if they are unreachable.
+        Raises SetupError if the hosts are unreachable.
         """
         ...
 
 
 @runtime_checkable
 class OnDemand(Protocol):
-    """A world that sets up costly capabilities only for runs that need them."""
+    """A world that sets up an expensive feature, such as disk faults, only if the run will use it.
+
+    The harness sets `needed` before it opens a cluster.
+    """
 
     needed: frozenset[str]
     """The capabilities that the nemesis will use on the next cluster."""
@@ -585,9 +600,10 @@ class Shaping(Protocol):
     """
 
     def shaped_by(self) -> str:
-        """Return "netem", or the name of the fallback mechanism and the reason for using it.
+        """Return the name of the mechanism that this world uses to delay and drop packets.
 
-        The kernels are probed on the first call. Raises SetupError if they are unreachable.
+        The result is "netem", or else names the fallback and says why it is needed. The nodes' kernels are
+        probed on the first call. Raises SetupError if they are unreachable.
         """
         ...
 

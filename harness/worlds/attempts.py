@@ -40,9 +40,10 @@ ATTEMPT: ContextVar[Attempt | None] = ContextVar("attempt", default=None)
 
 
 def open_attempt() -> Attempt | None:
-    """Return the client operation that the calling code is part of, or None if there is none in progress.
+    """Return the unfinished client operation that the calling code belongs to, or None.
 
-    The operation may already have completed, because a task that a client started can outlive it.
+    The result is also None if the operation has already completed. That can happen because a task that a
+    client started may outlive its operation.
     """
     attempt = ATTEMPT.get()
     return attempt if attempt is not None and attempt.completion is None else None

@@ -68,8 +68,7 @@ class MemoryCluster(BaseCluster):
         return (node, other) not in self._cut and (other, node) not in self._cut
 
     def is_in_majority(self, node: str) -> bool:
-        """Return whether the node is responsive and reaches a majority of responsive nodes, itself
-        included."""
+        """Return whether the node is responsive, and can reach enough responsive nodes to form a majority."""
         known = self._in_majority.get(node)
         if known is None:
             peers = sum(self.is_responsive(other) and self.can_reach(node, other) for other in self.nodes)

@@ -46,9 +46,9 @@ def resume_at(log: Path, offset: int) -> int:
 
 
 def describe_cuts(run: Path) -> list[str]:
-    """Return a warning that names the nodes whose logs were shortened, as a list of one line.
+    """Return the warnings about node logs that were shortened because they exceeded the size limit.
 
-    `run` is the run's directory. The list is empty if no log was shortened.
+    `run` is the run's directory. The result is one line that names all affected nodes, or an empty list.
     """
     nodes = ", ".join(sorted(marker.parent.name for marker in run.glob(f"nodes/*/{MARKER}")))
     return [f"the log of {nodes} was cut in the middle; keep more with --limit=log=VALUE"] if nodes else []

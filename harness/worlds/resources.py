@@ -55,7 +55,10 @@ NO_LIMITS = ResourceLimits()
 
 
 class ResourceLimiter:
-    """The enforcer of a `ResourceLimits` on all processes in the init's pid namespace."""
+    """An object that enforces CPU, memory and file descriptor limits on all processes of a node.
+
+    It runs in the node's init process, and affects every process in that pid namespace.
+    """
 
     def __init__(self, signal_all: Callable[[signal.Signals], None]) -> None:
         self._signal_all = signal_all
@@ -126,7 +129,11 @@ class ResourceLimiter:
         self._imposed.clear()
 
     def _original_limit(self, process: int, limit: int) -> tuple[int, int]:
-        """Return the original rlimit of the process or of its nearest ancestor. Orphans get the init's."""
+        """Return the (soft, hard) rlimit that the process had before it was reduced.
+
+        If none was saved for the process, this returns that of its nearest ancestor, or finally the init's
+        own.
+        """
         import resource
 
         while process > _INIT and (process, limit) not in self._original:

@@ -45,7 +45,10 @@ class Clock:
         return round(TICK_SECONDS * 1000) if self.is_skewed else None
 
     def set(self, skew: Skew) -> None:
-        """Apply `skew` to the wall clock of all processes. Raises vdso.ClockUnsupported."""
+        """Apply `skew` to the wall clock of all processes on the node.
+
+        Raises vdso.ClockUnsupported if their clocks cannot be skewed.
+        """
         for process in list(self._traced):
             self._detach(process)
         self._skew, self._since_ns = skew, time.time_ns()
@@ -126,12 +129,18 @@ class Clock:
     # --- Traced processes
 
     def _request_tracing(self) -> None:
-        """In a newly forked child, ask to be traced if the clock is skewed."""
+        """Ask the parent process to trace the calling process, if the clock is skewed.
+
+        This runs in each newly forked child.
+        """
         if self.is_skewed:
             ptrace.trace_me()
 
     def accept(self, child: int) -> None:
-        """Patch and trace a child that was spawned while the clock was skewed."""
+        """Start tracing a new child process, and apply the current clock skew to it.
+
+        Call this for each child that is spawned while the clock is skewed.
+        """
         with suppress(ProcessLookupError):  # the init's reaper reports its exit
             ptrace.seize_child(child, ptrace.FOLLOW)
             self._traced[child] = SIGNALS_MAX

@@ -44,16 +44,18 @@ def _ptrace(request: int, thread: int, address: int = 0, data: object = 0) -> No
 
 
 def trace_me() -> None:
-    """Ask to be traced by the parent, so that this child stops after its exec. The parent must `seize_child`
-    it."""
+    """Ask the parent to trace the calling process (PTRACE_TRACEME).
+
+    The calling process then stops after its next exec, and the parent must call `seize_child` on it.
+    """
     _ptrace(_TRACEME, 0)
 
 
 def seize_child(child: int, options: int) -> None:
-    """Reattach with PTRACE_SEIZE to a child that called `trace_me`.
+    """Switch a child that called `trace_me` over to being traced with PTRACE_SEIZE.
 
-    The child stays stopped before the first instruction of its program. PTRACE_TRACEME alone would not allow
-    interrupting or pausing it. Raises ProcessLookupError if it has exited.
+    That is needed because PTRACE_TRACEME does not allow interrupting or pausing the child. The child stays
+    stopped before the first instruction of its program. Raises ProcessLookupError if it has exited.
     """
     if await_stop(child) is None:
         raise ProcessLookupError(child)
@@ -99,8 +101,10 @@ def resume(thread: int, number: int = 0) -> None:
 
 
 def listen(thread: int) -> None:
-    """Let a traced thread stay paused by SIGSTOP (PTRACE_LISTEN). The tracer is notified when it gets
-    SIGCONT."""
+    """Leave a traced thread paused after a SIGSTOP, while still tracing it (PTRACE_LISTEN).
+
+    The tracer is notified when the thread receives SIGCONT.
+    """
     _ptrace(_LISTEN, thread)
 
 
@@ -145,8 +149,10 @@ def set_registers(thread: int, values: list[int]) -> None:
 
 @contextmanager
 def block_signals(thread: int, *allowed: signal.Signals) -> Iterator[None]:
-    """Block all signals except `allowed` in a stopped thread, for the duration of the block. They arrive
-    afterwards."""
+    """Block all signals of a stopped thread, except those in `allowed`, for the duration of the block.
+
+    Signals that arrive meanwhile are delivered afterwards.
+    """
     mask, unblocked = ctypes.c_uint64(), sum(1 << number - 1 for number in allowed)
     _ptrace(_GETSIGMASK, thread, 8, ctypes.addressof(mask))
     _ptrace(_SETSIGMASK, thread, 8, ctypes.addressof(ctypes.c_uint64(~unblocked)))
@@ -180,9 +186,10 @@ def await_stop(thread: int) -> int | None:
 
 
 def run(thread: int, *, step: bool) -> None:
-    """Resume the thread for one instruction (`step`) or up to a breakpoint, and wait until it stops.
+    """Let a stopped thread run, and wait until it stops again.
 
-    Raises ProcessLookupError if it has exited.
+    It executes one instruction if `step` is true, and otherwise runs to a breakpoint. Raises
+    ProcessLookupError if it has exited.
     """
     _ptrace(_SINGLESTEP if step else _CONT, thread)
     if await_stop(thread) is None:
@@ -190,7 +197,10 @@ def run(thread: int, *, step: bool) -> None:
 
 
 def pending_signal(status: int) -> int:
-    """Return the signal that caused a stop and has yet to be delivered, or 0 if a ptrace event caused it."""
+    """Return the signal to pass on to a traced thread that stopped with the wait status `status`.
+
+    Returns 0 if the thread stopped for a ptrace event instead of a signal.
+    """
     return 0 if status >> 16 else os.WSTOPSIG(status)
 
 

@@ -118,8 +118,10 @@ def _parse_elf_symbols(image: bytes) -> tuple[dict[str, int], int]:
 
 
 def why_unavailable() -> str | None:
-    """Return why clock faults do not work on this machine, with the remedy, or None. Tests on a child
-    process."""
+    """Return why clock faults do not work on this machine and how to fix that, or None if they work.
+
+    To find out, this skews the clock of a temporary child process.
+    """
     child = os.fork()
     if child == 0:
         signal.pause()
@@ -235,7 +237,10 @@ def _is_inside_patch(thread: int, process: int) -> bool:
 
 
 def write_patch(process: int, thread: int, skew: Skew, since_ns: int) -> None:
-    """Write the patch for `skew` into a stopped process, through one of its threads."""
+    """Overwrite the vDSO clock functions of a stopped process with code that applies `skew`.
+
+    `thread` is any thread of the process; ptrace writes to the memory through it.
+    """
     base, layout = _find_vdso(process), _read_layout()
     variables = VARIABLES.pack(
         since_ns,
@@ -257,7 +262,10 @@ def unpatch(process: int) -> None:
 
 
 def write_original(process: int, thread: int) -> None:
-    """Restore the original vDSO functions of a stopped process, through one of its threads."""
+    """Restore the original vDSO clock functions of a stopped process.
+
+    `thread` is any thread of the process; ptrace writes to the memory through it.
+    """
     base, layout = _find_vdso(process), _read_layout()
     for place, jump in _jump_instructions().items():
         ptrace.write(thread, base + place, layout.image[place : place + len(jump)])

@@ -30,7 +30,10 @@ def find_overdue_threads(process: int, now_ns: int) -> list[int]:
 
 
 def time_out(thread: int, now_ns: int) -> None:
-    """Make the thread's wait return ETIMEDOUT, if it is still overdue. The thread must not be traced."""
+    """End the thread's futex wait with ETIMEDOUT, if its deadline is earlier than `now_ns`.
+
+    The thread must not be traced already.
+    """
     with suppress(ProcessLookupError), ptrace.stop_thread(thread):
         registers = ptrace.get_registers(thread)
         if registers[ptrace.RAX] == _INTERRUPTED and _is_wait_overdue(thread, now_ns):

@@ -149,8 +149,10 @@ async def ten_milliseconds_are_ten_and_links_that_are_not_shaped_pay_nothing(pro
 
 
 async def _await_round_trip(probes: Probes, name: str, expected_ms: float, within: float) -> None:
-    """Wait until the round-trip time is within `within` ms of `expected_ms`. Retrying allows for a busy
-    machine."""
+    """Measure the round-trip time of n1's connection `name` repeatedly, until it is about `expected_ms`.
+
+    `within` is the tolerance in milliseconds. A single measurement could be too slow on a busy machine.
+    """
     deadline = asyncio.get_running_loop().time() + suite.PATIENCE_SECONDS
     while abs((took := await _measure_round_trip_ms(probes, name)) - expected_ms) > within:
         assert asyncio.get_running_loop().time() < deadline, f"{took:.3f} ms, not {expected_ms:.3f} ms"
@@ -166,8 +168,9 @@ async def _measure_round_trip_ms(probes: Probes, name: str) -> float:
 async def streams_lose_nothing_to_a_shape(probes: Probes) -> None:
     """Check that every message gets through a TCP connection over a lossy link.
 
-    TCP doubles its retransmission timeout after each loss. Six losses in a row exceed any timeout here, and
-    occur in one run of seventy. So the link is healed for an overdue message, but only a few may need that.
+    TCP doubles its retransmission timeout after each loss. Six losses in a row, which occur in one run of
+    seventy, would exceed this suite's timeouts. The check therefore heals the link temporarily whenever a
+    message is overdue, and fails if more than a quarter of the messages are.
     """
     await probes.start("n1", "n2")
     assert await probes.dials("n1", "s", "n2")
@@ -189,8 +192,11 @@ async def streams_lose_nothing_to_a_shape(probes: Probes) -> None:
 
 @check("delay")
 async def a_long_message_arrives_whole_over_a_shaped_link(probes: Probes) -> None:
-    """Check that a shaped link handles checksum and segmentation offloads, which senders leave to the
-    network."""
+    """Check that a message of many TCP segments arrives intact over a link with added latency.
+
+    The sender leaves checksums and segmentation to the network device (offloading), so the mechanism that
+    delays packets must support both.
+    """
     await probes.start("n1", "n2")
     assert await probes.dials("n1", "s", "n2")
     await probes.cluster.shape({("n1", "n2"): Shape(latency_ms=1.0), ("n2", "n1"): Shape(latency_ms=1.0)})
@@ -227,8 +233,10 @@ async def a_shape_of_links_that_are_not_there_is_an_error_and_changes_nothing(pr
 
 @check("corruption", "commands")
 async def damaged_datagrams_are_thrown_away(probes: Probes) -> None:
-    """Check that the receiver drops corrupted datagrams. A few survive, with a flipped bit in the source
-    MAC."""
+    """Check that the receiver drops corrupted datagrams because of their checksums.
+
+    A few may still arrive, because the flipped bit was in the source MAC address.
+    """
     await probes.start("n1", "n2")
     before, long = await _count_checksum_errors(probes, "n2"), "damaged " * 12
     await probes.cluster.shape({("n1", "n2"): Shape(corrupted=1.0)})

@@ -80,7 +80,9 @@ async def a_program_runs_as_the_user_that_was_named_and_owns_its_home(probes: Pr
 
 @check("commands")
 async def a_program_that_goes_into_the_background_is_told_as_such(probes: Probes) -> None:
-    """Check that the exit status says so if a program exits and leaves a background process running."""
+    """Check that when a program exits and leaves a background process behind, its `Exit` record mentions
+    that.
+    """
     exits: asyncio.Queue[Exit] = asyncio.Queue()
     probes.cluster.on_exit(exits.put_nowait)
     await probes.cluster.start("n1", ["sh", "-c", "sleep 1000 & exit 0"], {})

@@ -227,9 +227,11 @@ CHECKS: list[Check] = []
 
 
 def checks_of(world: World, besides: Set[str] = frozenset()) -> list[Check]:
-    """Return the checks that apply to the world. One of them tests that it refuses unsupported faults.
+    """Return the conformance checks that apply to the world, according to its capabilities.
 
-    `besides` adds capabilities to `world.capabilities`. For a `worlds.HostDependent`, pass `world.besides()`.
+    `besides` lists capabilities to assume in addition to `world.capabilities`. For a `worlds.HostDependent`,
+    pass `world.besides()`. One of the checks verifies that the world refuses the faults that it does not
+    support.
     """
     return [one for one in CHECKS if one.needs <= world.capabilities | besides]
 
@@ -272,8 +274,10 @@ class Probes:
                     await asyncio.sleep(0.01)
 
     async def dials(self, node: str, name: str, other: str) -> bool:
-        """Have `node` open a connection called `name` to `other`, retrying until the timeout. Return whether
-        it could."""
+        """Make the probe on `node` open a TCP connection to the node `other`, and return whether that worked.
+
+        Later requests refer to the connection by `name`. Failed attempts are retried for `PATIENCE_SECONDS`.
+        """
         address = self.cluster.address(other)
         deadline = asyncio.get_running_loop().time() + PATIENCE_SECONDS
         while not await self.ask(node, "dial", name, address):

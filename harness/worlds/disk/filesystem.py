@@ -56,8 +56,10 @@ class _File:
         directory."""
 
     def path(self) -> str:
-        """Return the file's path in the backing directory. Raises OSError if it is deleted and merely still
-        open."""
+        """Return the file's path in the backing directory.
+
+        Raises OSError if the file has been deleted, and exists only because it is still open.
+        """
         if self.number == fuse.ROOT:
             return "."
         if not self.names:
@@ -132,9 +134,9 @@ class FileSystem:
         self._invalidate_node_ids()
 
     def settle(self) -> None:
-        """Make all changes durable and forget all inodes, so that other programs may modify the directory.
+        """Treat all pending changes as durable, and drop the cached inodes.
 
-        No file may be open.
+        Afterwards, other programs may modify the backing directory directly. No file may be open.
         """
         self._names.sync(self._names.number)
         self._invalidate_node_ids()
@@ -319,8 +321,10 @@ class FileSystem:
 
     @contextmanager
     def _backing_file(self, file: _File) -> Iterator[int]:
-        """Yield a descriptor of the backing file. It is closed afterwards, unless the kernel has the file
-        open."""
+        """Open the underlying file in the backing directory, and yield its descriptor.
+
+        The descriptor is closed after the block, unless a process has the file open through the FUSE mount.
+        """
         if file.handle < 0:
             file.handle = os.open(file.path(), os.O_RDWR | os.O_CLOEXEC | os.O_NOFOLLOW)
         try:

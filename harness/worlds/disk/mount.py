@@ -61,7 +61,7 @@ class Disk:
     """
 
     def __init__(self, directory: str) -> None:
-        """Prepare a disk over the directory. Nothing is mounted until `boot`."""
+        """Prepare a FUSE file system that will be mounted over `directory`. `boot` mounts it."""
         self._path = os.path.abspath(directory)
         self._random = Random()
         self._condition = "ordinary"
@@ -97,8 +97,10 @@ class Disk:
         self._unmount()
 
     def lose(self) -> None:
-        """Discard a random part of the unsynced changes. The disk must be unmounted, and no process
-        running."""
+        """Simulate the data loss of a power cut, by discarding a random part of the unsynced changes.
+
+        The disk must be unmounted, and no process may be running on the node.
+        """
         self._call_on_thread(self._discard_unsynced)
 
     def settle(self) -> None:
@@ -121,8 +123,10 @@ class Disk:
         self._call_on_thread(lambda: self._set_crash_point(_CrashPoint(step, cut)))
 
     def clear_trap(self) -> None:
-        """Cancel the power cut that `set_trap` scheduled. If it has already happened, `has_no_power` is
-        true."""
+        """Cancel the power cut that `set_trap` scheduled.
+
+        If the power was already cut, it stays off, and `has_no_power` remains true.
+        """
         self._call_on_thread(lambda: self._set_crash_point(None))
 
     def _unmount(self) -> None:

@@ -57,13 +57,13 @@ class UnsyncedWrites:
         """The changes that a failed fsync has dropped."""
 
     def write(self, file: int, offset: int, length: int) -> None:
-        """Record the undo data for a write. Call this before writing."""
+        """Save the bytes that a write is about to overwrite, so that a power cut can undo the write."""
         size = os.fstat(file).st_size
         before = os.pread(file, length, offset) if offset < size else b""
         self._add(offset, length, before, size)
 
     def resize(self, file: int, length: int) -> None:
-        """Record the undo data for a change of the file's size to `length`. Call this before truncating."""
+        """Save what is needed to undo a change of the file's size to `length`. Call this before resizing."""
         size = os.fstat(file).st_size
         start, before = length, b""
         if length < size:
@@ -89,7 +89,8 @@ class UnsyncedWrites:
     def _commit_oldest(self) -> None:
         """Make the oldest unsynced change durable.
 
-        If it overlaps writes that a failed fsync lost, a power cut will not undo those writes either.
+        Earlier writes to the same bytes may have been marked as lost by a failed fsync. They are unmarked, so
+        that a power cut does not undo this change along with them.
         """
         change = self._changes.popleft()
         end = change.offset + max(change.length, len(change.before))

@@ -61,7 +61,7 @@ class AdoptedCluster(ContainerCluster):
         directory: Path,
         containers: Sequence[str],
     ) -> None:
-        """`containers` are the names or ids that the user gave, in node order."""
+        """Prepare a cluster of existing containers. `containers` has their names or ids, in node order."""
         super().__init__(engine, own, run_name, nodes, directory)
         self._named = containers[: len(nodes)]
         self._found: dict[str, ContainerInfo] = {}
@@ -297,7 +297,10 @@ class AdoptedCluster(ContainerCluster):
     async def run(
         self, node: str, argv: Sequence[str], timeout: float = 10.0, user: str | None = None
     ) -> Completed:
-        """Run a command in the container. If that is stopped or paused, the command fails with status 255."""
+        """Run a command in the node's container.
+
+        If the container is stopped or paused, the command fails with status 255.
+        """
         return await self._hosts[node].run(argv, {}, timeout, user)
 
     async def connect(
@@ -314,7 +317,11 @@ class AdoptedCluster(ContainerCluster):
             )
 
     async def client(self, factory: Callable[..., Any], *arguments: Any, at: str | None = None) -> Any:
-        """Create a client in the cluster's network. A client `at` a node ends when that node is killed."""
+        """Create a client in the cluster's network, and return its proxy.
+
+        If `at` names a node, the client shares that container's network, and stops working when the node is
+        killed.
+        """
         if at is not None:
             self._check_has_address(at)
         try:
@@ -326,9 +333,10 @@ class AdoptedCluster(ContainerCluster):
 
 
 def _disconnect_clients(starting: asyncio.Task[Any], node: str) -> None:
-    """Make all calls fail on the clients that used the network of `node`, whose container has stopped.
+    """Disconnect the clients that shared the network of `node`, because its container has stopped.
 
-    `starting` is the finished task that started the process in which those clients run.
+    All their calls fail from now on. `starting` is the finished task whose result is the clients'
+    `ClientHost`.
     """
     if not starting.cancelled() and starting.exception() is None:
         starting.result().disconnect(f"{node} has ended, and the network of its container with it")

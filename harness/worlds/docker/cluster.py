@@ -231,7 +231,7 @@ class DockerCluster(ContainerCluster):
         *,
         disks: bool,
     ) -> None:
-        """`image` is the nodes' image. `disks` enables disk and power faults."""
+        """Prepare a cluster whose nodes will run `image`. `disks` enables disk and power faults."""
         super().__init__(engine, own, run_name, nodes, directory)
         self.capabilities = (
             CAPABILITIES
@@ -339,8 +339,10 @@ class DockerCluster(ContainerCluster):
             self._engine.close()
 
     def _remove_all(self) -> None:
-        """Detach from all containers, which makes them exit, then wait for their removal and remove the
-        network."""
+        """Remove the run's containers and its network.
+
+        Closing a container's streams makes it exit, and the engine then removes it.
+        """
         if self._addresses:
             dial_guard.release(self._addresses)
         for attached in self._attached.values():

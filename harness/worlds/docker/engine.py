@@ -190,10 +190,10 @@ class Engine:
     def start(
         self, run: str, role: str, image: str, command: Sequence[str], **settings: Any
     ) -> AttachedStreams:
-        """Create a container, attach to it, and start it. It exits when the attachment closes, and is then
-        removed.
+        """Create and start a container, and return its attached standard streams.
 
-        `settings` are passed to the SDK's `create_container`, and `settings["host"]` to `create_host_config`.
+        When the streams are closed, the container exits and is removed. `settings` are passed to the SDK's
+        `create_container`, and `settings["host"]` to `create_host_config`.
         """
         labels = {RUN: run, **settings.pop("labels", {})}
         host = {"auto_remove": True, "log_config": {"type": "none", "config": {}}, **settings.pop("host", {})}
@@ -223,8 +223,10 @@ class Engine:
         return attached
 
     def execute(self, container: str, command: Sequence[str]) -> AttachedStreams:
-        """Start a command in a running container, and attach to it. Closing the attachment closes its
-        stdin."""
+        """Start a command in a running container, and return its attached standard streams.
+
+        Closing the streams closes the command's stdin.
+        """
         with self.translate_errors(f"run {command[0]} in a container"):
             made = self.api.exec_create(container, list(command), stdin=True)["Id"]
             return AttachedStreams(container, self.api.exec_start(made, socket=True))

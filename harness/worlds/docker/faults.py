@@ -22,7 +22,7 @@ one."""
 
 
 def decode_start_time(noted: bytes) -> str:
-    """Return the container start time that is stored in the contents of a `FaultRecordFile` file, or ""."""
+    """Decode the raw contents of a `FaultRecordFile` into the container's start time, or "" if it has none."""
     return noted.decode().rstrip()
 
 

@@ -117,7 +117,7 @@ def serve(control: socket.socket, switch: Switch | None = None) -> None:
 
 
 def _receive(control: socket.socket) -> bytes:
-    """Return the next request, or b"" once the harness has disconnected, even with responses unread."""
+    """Return the next request from the harness, or b"" if it has disconnected or reset the connection."""
     try:
         return control.recv(framing.MESSAGE_BYTES_MAX)
     except OSError:

@@ -51,7 +51,10 @@ class Image:
     """The directories of the bundled shared libraries."""
 
     def module_command(self, module: str, *arguments: str, package: str = __package__) -> list[str]:
-        """Return the command that runs `main` of one of `package`'s modules with the bundled Python."""
+        """Return the command line that calls `main()` of a splitbrain module in a container of this image.
+
+        `module` is a module of `package`. It runs on the Python that splitbrain added to the image.
+        """
         code = (
             f"import sys; sys.path.insert(0, {self.prefix + str(ROOT)!r}); "
             f"from {package} import {module}; {module}.main()"
@@ -59,8 +62,10 @@ class Image:
         return [*self.code_command(code), *arguments]
 
     def code_command(self, code: str) -> list[str]:
-        """Return the command that runs `code` with the bundled Python, isolated from the image's own
-        packages."""
+        """Return the command line that runs the Python source `code` in a container of this image.
+
+        It uses the Python that splitbrain added to the image, and ignores the image's own packages.
+        """
         directories = ":".join(self.prefix + directory for directory in self.libraries)
         loading = [
             self.prefix + self.loader,

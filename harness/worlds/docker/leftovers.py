@@ -28,8 +28,10 @@ _STARTING_SECONDS = 10.0
 
 
 def clean(engine: Engine) -> Iterator[str]:
-    """Remove the leftovers, and yield a description of each. Also removes the images that no run or container
-    uses."""
+    """Remove the containers, networks and firewall rules of killed runs, and yield a description of each.
+
+    If no run is in progress, this also removes splitbrain's images that no container uses.
+    """
     with engine.translate_errors("remove what is left of killed runs"):
         # List the live runs last, so that a run which has just started is not taken for dead.
         containers, networks = _list_containers(engine), engine.api.networks(filters={"label": RUN})
@@ -93,7 +95,11 @@ def _undo_faults(engine: Engine, hub: str) -> Iterator[str]:
 
 
 def _find_live_runs(engine: Engine) -> set[str]:
-    """Return the names of the runs whose hubs are running, after waiting for hubs that are about to start."""
+    """Return the names of the runs that are in progress.
+
+    A run is in progress if its helper container (the hub) is running. If a hub was just created, this first
+    waits for it to start.
+    """
     while True:
         now = datetime.fromisoformat(engine.api.info()["SystemTime"]).timestamp()
         hubs = [one for one in _list_containers(engine) if one["Names"][0].endswith(f"-{HUB}")]

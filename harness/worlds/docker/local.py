@@ -55,10 +55,9 @@ class LocalEngine:
         self._request("POST", f"/containers/{container}/unpause")
 
     def watch(self, container: str) -> Callable[[], int]:
-        """Start watching for the container's next exit. Return a function that waits for it and returns the
-        status.
+        """Start watching for the container's next exit, and return a function that waits for it.
 
-        The exit is seen even if the container restarts right after it.
+        That function returns the exit status. It sees the exit even if the container restarts right away.
         """
         began = time.time()
         response = self._open_response("POST", f"/containers/{container}/wait", timeout=None)
@@ -145,8 +144,10 @@ class LocalEngine:
 
 @contextmanager
 def _convert_http_errors() -> Iterator[None]:
-    """Convert a truncated HTTP response into an OSError, the same kind of error as for an unreachable
-    engine."""
+    """Convert an HTTP protocol error in the block, such as a truncated response, into an OSError.
+
+    Callers can then handle it like an unreachable engine.
+    """
     try:
         yield
     except http.client.HTTPException as error:

@@ -37,8 +37,10 @@ class ContainerCluster(DiskFaultCluster):
     def __init__(
         self, engine: Engine, own: images.Image, run_name: str, nodes: Sequence[str], directory: Path
     ) -> None:
-        """Set up the cluster's state. `own` is the image for the helper container (the hub) and the
-        clients."""
+        """Set up the cluster's state.
+
+        `own` is splitbrain's own image, in which the helper container (the hub) and the clients run.
+        """
         super().__init__(nodes, directory)
         self.run_name = run_name
         self._engine = engine
@@ -153,8 +155,10 @@ class ContainerCluster(DiskFaultCluster):
         )
 
     def _reset_from_container(self, node: str, order: str) -> Sequence[Connection]:
-        """Reset connections from a temporary container in the node's network, since the node lacks
-        NET_ADMIN."""
+        """Reset the node's TCP connections, using a temporary container that shares the node's network.
+
+        The node's own container cannot do it, because it lacks the NET_ADMIN capability.
+        """
         command = self._own.module_command("reset", order, package="splitbrain.harness.worlds.links")
         host = {"network_mode": f"container:{self.container(node)}", "cap_add": ["NET_ADMIN"]}
         role = f"reset-{node}"
@@ -195,7 +199,10 @@ class ContainerCluster(DiskFaultCluster):
             raise
 
     def _open_relay(self, address: str, port: int) -> socket.socket:
-        """Open a connection through a relay process in the hub, which can reach the bridge."""
+        """Open a TCP connection to a node, relayed by a process in the helper container (the hub).
+
+        The hub can reach the nodes' network even where the harness cannot.
+        """
         stream = self._engine.execute(self._attached[HUB].container, self._own.module_command("relay"))
         stream.write(f"{address} {port}\n".encode())
         answer = stream.read_line()

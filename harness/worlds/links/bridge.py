@@ -54,9 +54,11 @@ class Bridge:
     """The injector of network faults between the nodes on a Linux bridge. Nodes are identified by number."""
 
     def __init__(self, table: str, ports: Sequence[Sequence[Port]], switch: Switch | None = None) -> None:
-        """`ports` lists the ports of each node. Without `switch`, one is created on demand.
+        """Install the nftables rules for network faults, in a new table named `table`.
 
-        Raises OSError if libnftables is missing, and NftablesError if the kernel refuses bridge rules.
+        `ports` lists the bridge ports of each node. `switch` delays and drops packets if netem cannot; by
+        default, one is created when it is first needed. Raises OSError if libnftables is missing, and
+        NftablesError if the kernel refuses bridge rules.
         """
         self._table = f"bridge {table}"
         self._handle = netem.handle_for(table)
@@ -144,7 +146,10 @@ class Bridge:
     # --- Shaping, by netem or by the switch
 
     def _install_queues(self, shapes: Shapes) -> Mapping[tuple[str, str, str], str] | None:
-        """Install netem queues for the shapes and return them, or return None if netem cannot be used."""
+        """Install a netem queue for each link in `shapes`.
+
+        Returns the queues' class ids by (input port, output port, protocol), or None if netem cannot be used.
+        """
         if not shapes:
             if self._queues:
                 netem.remove_queues(self._handle)

@@ -79,9 +79,11 @@ class Queues:
         """The queues of each interface, as (shape, link). The link is "" for a shared queue."""
 
     def add(self, interface: str, fields: Mapping[str, Any], link: str) -> str:
-        """Return the class id of the interface's queue for a shape, adding the queue if it is new.
+        """Plan a queue on `interface` that impairs packets as `fields` specifies, and return its `tc` class
+        id.
 
-        `fields` are those of `worlds.Shape`. `link` distinguishes the links that use the same interface.
+        `fields` are the fields of a `worlds.Shape`. Links with equal fields share a queue, unless they have a
+        rate limit or jitter. In that case, each distinct `link` gets its own.
         """
         shape = Shape(**fields)
         wanted = shape, link if shape.rate_kbit or shape.jitter_ms else ""

@@ -70,7 +70,10 @@ def reset(peers: Collection[str], spared: Collection[int] = ()) -> list[Connecti
 
 
 def why_unavailable() -> str | None:
-    """Return why connections cannot be reset here, or None if they can. The test resets nothing."""
+    """Return why TCP connections cannot be reset in this network namespace, or None if they can.
+
+    Calling this does not affect any connection.
+    """
     try:
         with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, _NETLINK_SOCK_DIAG) as kernel:
             _destroy_socket(kernel, socket.AF_INET, bytes(48))

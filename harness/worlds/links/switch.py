@@ -134,7 +134,10 @@ class _PacketForwarder:
         self._numbers = itertools.count()
 
     def replace(self, carried: Configuration) -> None:
-        """Replace all routes and their shapes with those in `carried`, and open or close sockets to match."""
+        """Replace the set of links to forward, and their impairments, with those in `carried`.
+
+        Opens the packet sockets that the new links need, and closes those that are no longer used.
+        """
         before, self._models = self._models, {}
         for shape, routes in carried:
             for sender, address, receiver in routes:
@@ -205,8 +208,11 @@ def _ip_protocol(frame: bytes) -> int | None:
 
 
 def _corrupt_frame(frame: bytes) -> bytes | None:
-    """Return the frame with its checksum filled in and then one bit flipped, or None if it must be
-    dropped."""
+    """Return a copy of the Ethernet frame with one bit flipped, or None if it must be dropped instead.
+
+    If the sender left the checksum to the network device, it is computed first, so that the flipped bit
+    invalidates it.
+    """
     flags, pieces, _, _, begin, place = struct.unpack("=BBHHHH", frame[:_HEADER_BYTES])
     packet = bytearray(frame[_HEADER_BYTES:])
     if pieces:
@@ -241,7 +247,11 @@ def _close_sockets(socks: Sequence[socket.socket]) -> None:
 
 
 def _open_packet_socket(port: str, protocol: int) -> socket.socket:
-    """Open a packet socket on the port that receives `protocol`, or nothing if that is 0."""
+    """Open a raw packet socket on a bridge port.
+
+    It receives frames of the Ethernet protocol `protocol`. With 0, it receives nothing and is only for
+    sending.
+    """
     sock = socket.socket(socket.AF_PACKET, socket.SOCK_RAW, 0)
     sock.setblocking(False)
     sock.setsockopt(_SOL_PACKET, _PACKET_VNET_HDR, 1)
@@ -262,7 +272,8 @@ def _open_capture_socket(port: str, addresses: Iterable[bytes]) -> socket.socket
 def _attach_filter(sock: socket.socket, addresses: Iterable[bytes]) -> None:
     """Attach a BPF filter (socket(7)) that passes only non-ARP packets for the given MAC addresses.
 
-    It compares the last four bytes only, so it may pass others too. The bridge delivers those itself.
+    The filter compares only the last four bytes of an address, so it may pass a few other packets too. That
+    is harmless, because the bridge delivers those packets itself.
     """
     load_half, load_word, equals, give = 0x28, 0x20, 0x15, 0x06
     program = [(load_half, 0, 0, 12), (equals, 0, 1, _ETH_P_ARP), (give, 0, 0, 0), (load_word, 0, 0, 2)]

@@ -73,8 +73,10 @@ class Netns:
         self.needed: frozenset[str] = frozenset()
 
     def missing(self) -> str | None:
-        """Return why this machine cannot run the world, with the remedy, or None. Tries it in a
-        subprocess."""
+        """Return why this machine cannot run the `netns` world and how to fix that, or None if it can.
+
+        To find out, a subprocess creates a small cluster.
+        """
         return _detect_features().missing
 
     def shaped_by(self) -> str:

@@ -134,9 +134,10 @@ class _ClientRegistry:
         return [name for name in dir(kind) if name[0] != "_" and callable(getattr(kind, name))]
 
     async def _release_constructor_slot(self, thread: _WorkerThread, made: asyncio.Future[Any]) -> None:
-        """Let the next client be constructed, once this one's constructor has finished or is blocked on I/O.
+        """Wait until a client's constructor has finished or has stopped using the CPU, then release its slot.
 
-        A semaphore limits how many constructors use the CPU at a time.
+        The slots are a semaphore that limits how many constructors use the CPU at a time. `thread` runs the
+        constructor, and `made` is the future of its result.
         """
         ran, before = thread.cpu_seconds(), -1.0
         while not made.done() and ran > before:
@@ -154,7 +155,10 @@ class _ClientRegistry:
         return await result if inspect.isawaitable(result) else result
 
     async def _close(self, number: int) -> None:
-        """Close a client on its own thread or loop. If a call is blocking it, queue the close and return."""
+        """Close the client with this number, on the thread or event loop on which it runs.
+
+        If its thread is busy with a call, the `close` is queued behind that call, and is not awaited.
+        """
         client, thread = self._clients.pop(number, None), self._threads.pop(number, None)
         close = getattr(client, "close", None)
         try:
@@ -187,7 +191,10 @@ def _close_on_thread(thread: _WorkerThread, client: Any) -> None:
 
 
 def _has_coroutines(factory: Callable[..., Any]) -> bool:
-    """Return whether the factory creates an async client, which belongs on the event loop."""
+    """Return whether `factory` is a coroutine function, or a class with async methods.
+
+    Such a client runs on the event loop instead of on its own thread.
+    """
     if not inspect.isclass(factory):
         return inspect.iscoroutinefunction(factory)
     return any(inspect.iscoroutinefunction(method) for _, method in inspect.getmembers(factory))

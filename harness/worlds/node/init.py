@@ -86,8 +86,8 @@ class FaultHandler(Protocol):
     def has_no_power(self) -> bool:
         """Whether a crash point has cut the node's power.
 
-        If so, process exits are not reported as crashes, until the "lose" request has completed the power
-        cut.
+        While this is true, process exits are expected, and are not reported as crashes. The init then
+        finishes the power cut by sending this handler a "lose" request.
         """
         ...
 
@@ -368,7 +368,10 @@ def spawn_forked(argv: list[str], env: dict[str, str], fds: list[int], **child: 
 
 
 def _do_nothing() -> None:
-    """Do nothing. Any `preexec_fn` makes Popen use fork, whereas vfork would block the init until exec."""
+    """Serve as an empty `preexec_fn`, which makes Popen use fork instead of vfork.
+
+    vfork would block the init process until the child calls exec.
+    """
 
 
 def _spawn_as(user: str, argv: list[str], env: dict[str, str], fds: list[int]) -> int:

@@ -82,8 +82,11 @@ class PowerAndDisk:
         return None
 
     def _cut_power_now(self) -> None:
-        """Cut the power for a crash point. This runs inside a disk request, so it cannot pause the node
-        first."""
+        """Cut the node's power because a crash point has triggered: disconnect it and kill its processes.
+
+        The processes cannot be paused first, because this runs while the disk is handling one of their
+        requests.
+        """
         self._silence(True)  # first, so that peers do not see the connections close
         self._disk.has_no_power = True
         with suppress(ProcessLookupError):  # the processes have just exited

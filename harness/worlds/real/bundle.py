@@ -51,7 +51,7 @@ class MissingFileError(Exception):
 
 
 def python_path() -> str:
-    """Return the path of the real interpreter, behind any virtual environment's symlink."""
+    """Return the path of the Python interpreter, with symlinks such as a virtual environment's resolved."""
     return os.path.realpath(sys.executable)
 
 

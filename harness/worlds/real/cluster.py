@@ -38,7 +38,7 @@ class RealCluster(ABC):
     capabilities: frozenset[str]
 
     def __init__(self, nodes: Sequence[str], directory: Path) -> None:
-        """`directory` holds the nodes' logs."""
+        """Set up the cluster's state. The nodes' logs are stored under `directory`."""
         self.nodes = tuple(nodes)
         self.exits: list[Exit] = []
         self._directory = directory.resolve()
@@ -169,7 +169,11 @@ class RealCluster(ABC):
     # --- Connections
 
     async def reset(self, links: Iterable[Link]) -> int:
-        """Reset the connections at both ends, because a cut link may keep the RST from reaching the peer."""
+        """Reset the TCP connections between the given pairs of nodes, and return their number.
+
+        Each connection is reset on both nodes, because a cut link may keep the RST packet from reaching the
+        peer.
+        """
         links = set(links)
         number_links(links, self._index)  # raises for an unknown link
         peers: dict[str, set[str]] = {}

@@ -46,7 +46,11 @@ class Channel:
         on_notice: Callable[[dict[str, Any]], None],
         on_lost: Callable[[], None],
     ) -> None:
-        """`on_lost` is called once, when the peer disconnects or the channel is closed."""
+        """Start receiving messages on `sock`. `peer` names the other end in error messages.
+
+        `on_notice` is called with each unsolicited message. `on_lost` is called once, when the peer
+        disconnects or the channel is closed.
+        """
         sock.setblocking(False)
         self._sock = sock
         self._peer = peer
@@ -67,7 +71,10 @@ class Channel:
         return received
 
     async def ask(self, message: Mapping[str, Any]) -> Any:
-        """Send a request, and return the result in its response. Raises InjectionError like `request`."""
+        """Send a request, and return the result that the peer responds with.
+
+        Raises InjectionError if the peer refuses the request or has disconnected.
+        """
         _, result = await self._exchange(message, ())
         return result
 

@@ -34,7 +34,7 @@ def guard(prefix: str) -> None:
 
 
 def release(prefix: str) -> None:
-    """Undo one call of `guard`."""
+    """Allow connections to addresses that start with `prefix` again. This undoes one call of `guard`."""
     _guarded[prefix] -= 1
 
 

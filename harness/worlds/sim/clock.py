@@ -28,7 +28,7 @@ class Clock:
     """The simulated monotonic and wall clocks of one node, which its processes use for time and timers."""
 
     def __init__(self, loop: SimulatedLoop, started_ns: int) -> None:
-        """`started_ns` is the initial reading of the monotonic clock."""
+        """Create the clocks of a node. The monotonic clock initially reads `started_ns`."""
         self.wall_offset_ns = 0
         """The constant part of the wall clock's offset, without drift and strobe."""
         self._skew: Skew | None = None

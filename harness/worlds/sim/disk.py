@@ -85,8 +85,10 @@ class _File:
             self.content = _apply_change(self.content, change)
 
     def make_durable(self, upto: int) -> None:
-        """Make the first `upto` changes in the file's history durable. The count includes those already
-        synced."""
+        """Apply unsynced changes to the durable contents, until `upto` changes have been synced in total.
+
+        `upto` counts from the file's first change, so it includes those that were synced earlier.
+        """
         count = max(0, upto - self.synced)
         for change in self.changes[:count]:
             self.durable = _apply_change(self.durable, change)
@@ -304,9 +306,10 @@ class Disk:
         return bytes(left)
 
     def _random_below(self, limit: int) -> int:
-        """Return a random integer below `limit`.
+        """Return a random integer from 0 to `limit` - 1.
 
-        It depends on the current virtual time, and not on how many numbers were drawn at earlier times.
+        The result depends on the current virtual time, but not on how many numbers were drawn at earlier
+        times.
         """
         moment, draws = self._moment
         draws = draws + 1 if moment == self._loop.now_ns else 0

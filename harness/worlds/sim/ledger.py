@@ -32,19 +32,18 @@ INVARIANT = "Failed Operations Have No Effect"
 
 @runtime_checkable
 class Audited(Protocol):
-    """An invariant checker (`Watch`) that also reports to a `Ledger` which writes are requested and
-    applied."""
+    """An invariant checker (`Watch`) that can also report requested and applied writes to a `Ledger`."""
 
     def report_to(self, ledger: Ledger) -> None:
-        """Start reporting requested and applied writes to `ledger`. This covers processes that start from now
-        on."""
+        """Report to `ledger` the writes that are requested of, or applied by, processes that start from now
+        on.
+        """
         ...
 
 
 @dataclass(slots=True)
 class _ChangeRecord:
-    """The record of how often one particular write was requested, by which operations, and how often
-    applied."""
+    """The ledger's entry for one write: its requests, the client operations that made them, and its effects."""
 
     requests: int = 0
     attempts: list[Attempt] = field(default_factory=list)
@@ -63,7 +62,11 @@ class Ledger:
         self._accounts: defaultdict[Hashable, _ChangeRecord] = defaultdict(_ChangeRecord)
 
     def note_request(self, change: Hashable) -> None:
-        """Record a request. Call this in the context of the connection that the request came from."""
+        """Record that a node received a request for the write `change`.
+
+        Call this in the context of the connection on which the request arrived, because that context
+        identifies the client operation.
+        """
         account = self._accounts[change]
         account.requests += 1
         if (attempt := ATTEMPT.get()) is not None:
@@ -75,10 +78,10 @@ class Ledger:
         self._accounts[change].requests += 1
 
     def note_effect(self, change: Hashable, effect: Hashable, description: str) -> None:
-        """Record that a node applied `change`.
+        """Record that a node applied the write `change`.
 
-        `effect` identifies this application, so that it counts only once. All nodes that apply the same
-        request must pass equal values.
+        Every replica applies the same request, but it must count only once. The replicas therefore pass equal
+        values of `effect` for the same request. `description` is shown if a violation is reported.
         """
         account = self._accounts.get(change)
         if account is not None and effect not in account.effects:

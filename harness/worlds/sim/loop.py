@@ -125,8 +125,10 @@ class Task(asyncio.Task[_Result]):
 
 
 class Future(asyncio.Future[_Result]):
-    """A future with a deterministic hash. It is assigned on first use, because few futures are ever
-    hashed."""
+    """A future with a deterministic hash.
+
+    The hash is assigned on first use, because few futures are ever hashed.
+    """
 
     _number = 0
 
@@ -201,8 +203,10 @@ class SimulatedLoop(Endpoints):
             self._stopping = True
 
     def refuse(self, call: str, use: str) -> NotSimulated:
-        """Return the error for a call that is not simulated. If a process made the call, also fail the
-        simulation."""
+        """Return a NotSimulated error saying that `call` is unavailable, and that `use` is the alternative.
+
+        If a simulated process made the call, this also makes the simulation fail with that error.
+        """
         where = find_caller(sys._getframe(1))
         if self.running is None:
             return NotSimulated(f"{call} at {where}: in a simulation, use {use}")
@@ -212,7 +216,10 @@ class SimulatedLoop(Endpoints):
 
     @contextmanager
     def as_harness(self) -> Iterator[None]:
-        """Attribute the code in the block to the harness, even though a process's callback is running."""
+        """Treat the code in the block as the harness's, even if a simulated process called it.
+
+        The sandbox's restrictions then do not apply to it.
+        """
         process, self.running = self.running, None
         try:
             yield
@@ -437,7 +444,6 @@ class SimulatedLoop(Endpoints):
         return [callback for _, _, callback in sorted(self._queue) if not callback.cancelled()]
 
     def _drop_cancelled_timers(self) -> None:
-        """Drop cancelled timers."""
         self._queue = [entry for entry in self._queue if not entry[2].cancelled()]
         heapq.heapify(self._queue)
         self._compact_at = 2 * len(self._queue) + _TIMERS_KEPT
@@ -507,7 +513,7 @@ class SimulatedLoop(Endpoints):
         return "\n".join(lines) or "  no task is left"
 
     def _asyncgen_firstiter_hook(self, generator: AsyncGenerator[Any, Any]) -> None:
-        """Do not track async generators, so that those left at shutdown are not closed."""
+        """Do nothing. asyncio would record the async generator here, in order to close it at shutdown."""
 
     def _asyncgen_finalizer_hook(self, generator: AsyncGenerator[Any, Any]) -> None:
         """Close an abandoned async generator in the context of the process that dropped it, unless that is

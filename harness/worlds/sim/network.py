@@ -125,10 +125,10 @@ class Network:
                 wire.set_shape(self._shapes.get((source.name, target.name), ORDINARY))
 
     def probe(self, link: Link, count: int) -> int:
-        """Return how many of `count` datagrams would cross the link, on average.
+        """Return how many of `count` datagrams would cross the link on average, without sending any.
 
-        Nothing is sent. A replayed scenario identifies lost and delayed datagrams by their sequence numbers,
-        which extra datagrams would shift.
+        Sending them would break replays: a scenario identifies lost and delayed datagrams by their sequence
+        numbers, and extra datagrams would shift those.
         """
         wire = self.hosts[link[0]].wires.get(self.hosts[link[1]])
         passes = link not in self._cut if wire is None else wire.is_open()
@@ -171,8 +171,10 @@ class Network:
     # --- Connecting
 
     def host_at(self, address: str, local: Host) -> Host:
-        """Return the host that a packet from the host `local` to `address` reaches. Raises OSError if there
-        is none."""
+        """Return the host that has `address`. A loopback or wildcard address means the sending host, `local`.
+
+        Raises OSError if no host has the address.
+        """
         host = self._by_address.get(address)
         if host is None:
             if address in (LOCAL_ADDRESS, ANY_ADDRESS):

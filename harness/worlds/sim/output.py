@@ -41,7 +41,7 @@ def route_output(loop: SimulatedLoop) -> Iterator[None]:
 
 
 class LogFile:
-    """A node's log during the life of one process, kept within `limits.LOG`."""
+    """A node's log file, opened for one process. It is shortened whenever it exceeds `limits.LOG`."""
 
     def __init__(self, path: Path, loop: SimulatedLoop) -> None:
         self._path = path

@@ -145,8 +145,11 @@ class Script:
         return code if isinstance(code, int) else 0
 
     def _execute(self, process: Process) -> Coroutine[Any, Any, object] | None:
-        """Execute the file as `__main__` up to its `asyncio.run`, and return the coroutine that it passed, if
-        any."""
+        """Execute the script as `__main__` until it calls `asyncio.run`.
+
+        Returns the coroutine that it passed to that call, or None if the script ended without making the
+        call.
+        """
         module = ModuleType("__main__")
         module.__file__, module.__package__ = self._code.co_filename, self._package
         outer, sys.modules["__main__"] = sys.modules["__main__"], module

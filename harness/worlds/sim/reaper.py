@@ -47,7 +47,7 @@ def _close_at_recursion_limit(coroutine: Any) -> None:
 
 @contextmanager
 def _lower_recursion_limit() -> Iterator[None]:
-    """Lower the recursion limit to little more than the present depth."""
+    """Set Python's recursion limit just above the current stack depth, for the duration of the block."""
     limit = sys.getrecursionlimit()
     depth = 0
     frame = sys._getframe()

@@ -170,9 +170,10 @@ def _set_time_zone(zone: str | None) -> str | None:
 
 
 def _running_process() -> Process | None:
-    """Return the simulated process whose code is running, or None.
+    """Return the simulated process whose code is running, or None if the harness's code is.
 
-    The result is also None outside a simulation, since a module may keep a reference to a sandboxed function.
+    Also returns None outside a simulation. This can be called there, because a module may have kept a
+    reference to one of the sandbox's replacement functions.
     """
     return None if _sandboxed_loop is None else _sandboxed_loop.calling_process()
 
@@ -277,7 +278,10 @@ def _make_seeded_wrapper(holder: Any, name: str, draw: Callable[..., Any]) -> Ca
 
 
 def _make_clock(name: str, unit: float) -> Callable[[], float]:
-    """Return a replacement for the clock function `name`, which divides nanoseconds by `unit`."""
+    """Return a replacement for the function `time.<name>` that reads the calling process's simulated clock.
+
+    `unit` is the number of nanoseconds in one unit of the result. The harness still gets the real time.
+    """
     real: Callable[[], float] = getattr(time, name)
     wall = name.startswith("time")
 

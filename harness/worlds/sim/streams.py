@@ -59,7 +59,7 @@ DATA, FIN = range(2)
 
 
 def connection_error(number: int) -> OSError:
-    """Return the OSError, of the matching subclass, for an errno that breaks a connection."""
+    """Return the OSError for the errno `number`, such as a ConnectionResetError for ECONNRESET."""
     return OSError(number, os.strerror(number))
 
 
@@ -238,8 +238,10 @@ class ConnectionEnd(asyncio.Transport):
         return RETRANSMIT_NS_MIN
 
     def _handle_segment_arrival(self, number: int) -> None:
-        """Pass the segments up to `number` to the peer's host, or start retransmitting if the wire is
-        blocked."""
+        """Deliver the segments in flight, up to the sequence number `number`, to the other end.
+
+        If the link is cut or the other host is off, start the retransmission timer instead.
+        """
         while self._arrived < number and self._flight and not self._stuck:
             if self.wire.is_open():
                 self._transfer_next_segment()
@@ -394,7 +396,7 @@ class ConnectionEnd(asyncio.Transport):
             self._send(FIN, b"")
 
     def _close_in_kernel(self) -> None:
-        """Close the connection in the kernel: send a reset if there is unread data, and otherwise a FIN."""
+        """Close the socket as a kernel does: send a reset if there is unread data, and otherwise a FIN."""
         if any(kind == DATA for kind, _ in self._unread):
             self._reset()
         else:

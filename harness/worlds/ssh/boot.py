@@ -87,8 +87,10 @@ def receive_missing_directories(control: io.FileIO, directories: "list[str]") ->
 
 
 def unpack(name: str, data: bytes) -> None:
-    """Unpack a tar into the cache directory `name`, atomically. Another process may be unpacking the same
-    one."""
+    """Unpack the tar archive `data` into the cache directory `name`.
+
+    The directory appears atomically, because another process may be unpacking the same archive.
+    """
     new = tempfile.mkdtemp(prefix=".new-", dir=CACHE)
     os.chmod(new, 0o755)  # processes of any user import from it
     try:

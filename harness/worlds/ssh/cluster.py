@@ -207,7 +207,7 @@ def _extra_capabilities(lacking: Iterable[Limitations], own_clocks: bool) -> fro
 
 @dataclass(frozen=True)
 class _HostInfo:
-    """What the harness has learned about one host."""
+    """The information that the harness has collected about one host."""
 
     kind: Mapping[str, Any]
     """The host's Python version and platform, as `boot` reports them."""
@@ -248,9 +248,11 @@ class SshCluster(DiskFaultCluster):
         own_clocks: bool,
         wanted: Sequence[packages.Package],
     ) -> None:
-        """`own_clocks` makes clock faults set the hosts' own clocks instead of skewing processes.
+        """Prepare a cluster with one node for each SSH connection in `remotes`.
 
-        `wanted` lists the packages that `python` must be able to import on the hosts.
+        If `own_clocks` is true, clock faults set the hosts' system clocks instead of skewing single
+        processes. `wanted` lists the packages that the command from `python` must be able to import on the
+        hosts.
         """
         super().__init__(tuple(remotes), directory)
         self.run_name = uuid.uuid4().hex[:8]
@@ -509,9 +511,10 @@ class SshCluster(DiskFaultCluster):
         return found
 
     async def _ensure_agent(self, node: str, argv: Sequence[str]) -> None:
-        """Upload the reference system and the required packages, if the command `argv` needs them.
+        """Upload the reference system and the required packages, if the command `argv` runs the node's
+        Python.
 
-        It needs them if it runs the node's Python. They are uploaded only once.
+        They are uploaded only once per node.
         """
         if list(argv[:2]) != list(self.python(node)[:2]):
             return

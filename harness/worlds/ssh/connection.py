@@ -43,7 +43,7 @@ class _HostKeyCheck:
         self._known = known_hosts.find(host)
 
     def make_transport(self, sock: Any, **options: Any) -> Any:
-        """Return a transport that asks the server for a type of key that known_hosts can confirm."""
+        """Return a paramiko transport that prefers the host key types which known_hosts has for this host."""
         import paramiko
 
         types = {kind for kind, _ in self._known.plain}
@@ -61,7 +61,7 @@ class _HostKeyCheck:
         return Transport(sock, **options)
 
     def missing_host_key(self, client: Any, name: str, key: Any) -> None:
-        """Raise _UntrustedKey unless the key may be used."""
+        """Verify the server's host key against known_hosts, and raise _UntrustedKey if it is not acceptable."""
         host, known, blob = self._host, self._known, key.asbytes()
         if known.is_revoked(blob):
             raise _UntrustedKey(f"the host key of {host.endpoint} is revoked in known_hosts")

@@ -32,12 +32,18 @@ class Firewall(Protocol):
         ...
 
     def silence(self, silent: bool) -> None:
-        """Drop all traffic in both directions, except SSH and loopback, or stop doing so. Raises OSError."""
+        """Disconnect the host from the network if `silent` is true, and reconnect it otherwise.
+
+        SSH and loopback traffic always pass. Raises OSError if the rules cannot be changed.
+        """
         ...
 
 
 def install(run: str, ports: Sequence[int]) -> Firewall:
-    """Install the run's rules, which drop nothing yet and exempt the SSH `ports`. Raises OSError."""
+    """Install the run's firewall rules on this host, and return the `Firewall` that controls them.
+
+    At first they drop nothing, and they never drop traffic on the SSH `ports`. Raises OSError on failure.
+    """
     try:
         return _NftablesFirewall(run, ports)
     except OSError as missing:  # no library

@@ -9,7 +9,10 @@ from dataclasses import dataclass, field
 
 @dataclass(frozen=True)
 class Host:
-    """A machine and the route to its SSH server. `leftovers` stores these fields as JSON."""
+    """A remote machine, with the settings for connecting to it over SSH.
+
+    The module `leftovers` stores these fields as JSON.
+    """
 
     name: str
     """The name in the inventory, the SSH configuration or the command line."""
@@ -34,7 +37,7 @@ class Host:
 
     @property
     def endpoint(self) -> str:
-        """`hostname:port`, with an IPv6 address in brackets."""
+        """The SSH server's address as `hostname:port`, with an IPv6 address in brackets."""
         return f"[{self.hostname}]:{self.port}" if ":" in self.hostname else f"{self.hostname}:{self.port}"
 
     def describe(self) -> str:

@@ -39,7 +39,7 @@ def read_text(path: Path) -> str:
 
 
 def check_count(count: int, where: str) -> None:
-    """Raise SetupError if `count` hosts are too many."""
+    """Check that `count` does not exceed the limit on the number of nodes. Raises SetupError if it does."""
     if count > limits.NODES.value:
         raise SetupError(
             f"{where}: more hosts than the limit of {limits.NODES.value:,}: list only those of the test, or "
@@ -48,13 +48,13 @@ def check_count(count: int, where: str) -> None:
 
 
 def check_length(line: str, where: str) -> None:
-    """Raise SetupError if the line is too long."""
+    """Check that a line of a hosts file does not exceed the maximum length. Raises SetupError if it does."""
     if len(line) > LINE_LENGTH_MAX:
         raise SetupError(f"{where}: the line is longer than the limit of {LINE_LENGTH_MAX:,} characters")
 
 
 def quote(value: object) -> str:
-    """Format a value from a file for a message: on one line, escaped, and short."""
+    """Format a value from a hosts file for an error message, as a quoted string of limited length."""
     if not isinstance(value, str):
         return f"a value of type {type(value).__name__}"
     return repr(value) if len(value) <= 80 else f"{value[:80]!r}..."

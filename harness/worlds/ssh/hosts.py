@@ -182,9 +182,9 @@ class _HostsOptionParser:
         return [name for name in groups if name in chosen]
 
     def _find_bastions(self, unselected: Iterable[str], find: Callable[[str], Candidate | None]) -> None:
-        """Discover the jump hosts of the hosts that the user did not select.
+        """Record the jump hosts (bastions) through which the `unselected` hosts are reached.
 
-        Such a jump host may itself be selected, and must then be recognized as a bastion.
+        The user's selection may include one of these jump hosts, and it must still be recognized as one.
         """
         for name in sorted(unselected):
             with suppress(SetupError):  # a selection is the remedy for hosts that cannot be resolved
@@ -274,5 +274,5 @@ def _is_in_other_network(host: Host, bastion: Host) -> bool:
 
 
 def _machine_key(host: Host) -> object:
-    """Return a key that is equal for two names of one machine."""
+    """Return a value that identifies the machine behind `host`, for detecting two names of the same machine."""
     return host.hostname, host.port, host.command, host.jump and _machine_key(host.jump)

@@ -61,11 +61,15 @@ class Inventory:
         self.notes = notes
 
     def add_group(self, name: str) -> Group:
-        """Return the group, which is created if it is new."""
+        """Create the group if it does not exist yet, and return it."""
         return self.groups.setdefault(name, Group())
 
     def add_hosts(self, pattern: str, group: str, where: str) -> Iterator[Entry]:
-        """Add the hosts of `[user@]name[:port]`, whose name may contain ranges. Raises SetupError."""
+        """Add the hosts that `pattern` names to `group`, and yield their entries.
+
+        The pattern has the form `[user@]name[:port]`, and the name may contain ranges such as `db[1:3]`.
+        Raises SetupError if it is invalid.
+        """
         for word in expand_ranges(pattern, where):
             user, name, port = split_destination(word, where)
             if name not in self.hosts:
@@ -102,7 +106,7 @@ class Inventory:
         return int(priority.value)
 
     def groups_of(self, host: str) -> set[str]:
-        """Return the groups that contain the host, directly or through children."""
+        """Return the groups that contain the host, either directly or through their child groups."""
         left = [*(self.hosts[host].groups - {"all", "ungrouped"} or ["ungrouped"]), "all"]
         found = set()
         while left:
@@ -131,7 +135,10 @@ class Inventory:
 
 
 def expand_ranges(pattern: str, where: str) -> list[str]:
-    """Expand `db[01:03]`, `db-[a:c]` and `db[0:10:2]`. Raises SetupError."""
+    """Expand the ranges in a host pattern, such as `db[01:03]`, `db-[a:c]` or `db[0:10:2]`, to host names.
+
+    Raises SetupError if a range is invalid or yields too many names.
+    """
     if len(pattern) > _PATTERN_LENGTH_MAX:
         raise SetupError(f"{where}: {quote(pattern)} is too long for a host name")
     names, position = [""], 0

@@ -159,9 +159,10 @@ def _parse_ini(inventory: Inventory, path: Path, text: str) -> None:
 
 
 def _parse_host_line(inventory: Inventory, line: str, group: str, where: str, *, is_plain: bool) -> int:
-    """Add the hosts of a line, and return their number.
+    """Parse one host line of an INI inventory, add its hosts to `group`, and return their number.
 
-    In a plain list, which shows no sign of Ansible, an unknown option or a repeated host is a mistake.
+    `is_plain` means that the file is a simple list of hosts, without Ansible syntax. In such a file, an
+    unknown option or a repeated host raises SetupError.
     """
     before_comment = _BEFORE_SEMICOLON.match(line)
     lexer = shlex.shlex(before_comment[0] if before_comment else line, posix=True)

@@ -50,7 +50,10 @@ class InventoryHosts:
     """The hosts of an inventory file or directory."""
 
     def __init__(self, path: Path, text: str | None, notes: list[str]) -> None:
-        """Parse `text`, or the files in `path` if it is None. Raises SetupError."""
+        """Parse the inventory at `path`. Raises SetupError if it is invalid.
+
+        `text` is the content of the inventory file, or None if `path` is a directory of such files.
+        """
         self._inventory = Inventory(notes)
         self._notes = notes
         self._directory = path if text is None else path.parent
@@ -65,7 +68,10 @@ class InventoryHosts:
         return {name: self._inventory.groups_of(name) for name in self._inventory.hosts}
 
     def candidate(self, name: str) -> Candidate | None:
-        """Return the host's ssh arguments, or None if Ansible does not use SSH for it. Raises SetupError."""
+        """Return the named host as a `Candidate`, with the ssh arguments that the inventory gives it.
+
+        Returns None if Ansible would not connect to it over SSH. Raises SetupError for an invalid setting.
+        """
         entry = self._inventory.hosts[name]
         variables = self._inventory.variables_of(name, self._ranked, self._load)
         connection = dict(_read_settings(variables, entry, "connection")).get("connection", "ssh")
@@ -96,7 +102,10 @@ class InventoryHosts:
 
 
 def _read_settings(variables: Variables, entry: Entry, *keys: str) -> Iterator[tuple[str, str]]:
-    """Yield (key, value) for each of the settings `keys` that has a value. Raises SetupError."""
+    """Look up a host's connection settings, such as "user" or "port", and yield (key, value) pairs.
+
+    `keys` names the settings. Those without a value are skipped. Raises SetupError for an invalid value.
+    """
     uses_ansible = any(name in variables for key in ("host", "user") for name in _VARIABLES[key]) or (
         entry.port is None and any(name in variables for name in _VARIABLES["port"])
     )
@@ -133,8 +142,11 @@ def _read_settings(variables: Variables, entry: Entry, *keys: str) -> Iterator[t
 
 
 def _to_target(name: str, entry: Entry, settings: Mapping[str, str]) -> openssh.Target:
-    """Build the host's ssh arguments in Ansible's order, which matters because ssh uses the first value of
-    each."""
+    """Convert a host's inventory settings to the arguments of an ssh command.
+
+    The options are in the order in which Ansible passes them, because ssh uses the first value that it gets
+    for each option.
+    """
     where, configs = entry.where, []
 
     def parse(key: str) -> list[str]:

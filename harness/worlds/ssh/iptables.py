@@ -12,12 +12,16 @@ _PORTS_MAX = 15
 
 
 class Chain:
-    """An iptables chain, for IPv4 and IPv6, that every packet at one hook traverses. SSH traffic is
-    exempt."""
+    """An iptables chain, for both IPv4 and IPv6, whose rules apply to all packets except SSH's.
+
+    A built-in chain, such as OUTPUT, jumps to it.
+    """
 
     def __init__(self, name: str, table: str, hook: str, ports: Sequence[int]) -> None:
-        """Create an empty chain, and jump to it from the built-in chain `hook`. `ports` are SSH's. Raises
-        OSError."""
+        """Create an empty chain, and make the built-in chain `hook` jump to it.
+
+        Traffic on the SSH `ports` bypasses the chain's rules. Raises OSError if iptables fails.
+        """
         self._name, self._table, self._ports = name, table, sorted(ports)
         self._rules: Sequence[tuple[str, str]] = []
         self._programs = ["iptables"]
@@ -28,8 +32,11 @@ class Chain:
             _call([program, "-w", "-t", table, "-I", hook, "-j", name])
 
     def write(self, rules: Sequence[tuple[str, str]]) -> None:
-        """Replace all rules. Each comes with an address, which selects IPv4 or IPv6. On OSError, nothing
-        changed."""
+        """Replace the chain's rules with `rules`, a list of (address, rule) pairs.
+
+        The address only determines whether the rule is for IPv4 or IPv6. If this raises OSError, the old
+        rules remain.
+        """
         try:
             for program in self._programs:
                 self._replace(program, rules)

@@ -19,14 +19,17 @@ from splitbrain.harness.worlds.ssh.ssh_config import has_match
 
 @dataclass
 class KnownKeys:
-    """The entries for one host. Each key is its type and its blob in SSH's wire format."""
+    """The keys that the known_hosts files list for one host.
+
+    Each key is a pair of its type and its bytes in SSH's wire format.
+    """
 
     plain: list[tuple[str, bytes]] = field(default_factory=list)
     authorities: list[tuple[str, bytes]] = field(default_factory=list)
     revoked: list[tuple[str, bytes]] = field(default_factory=list)
 
     def is_certified(self, certificate: bytes, host: Host) -> bool:
-        """Whether one of the authorities has signed this certificate for the host, and it is in force."""
+        """Return whether `certificate` is currently valid for the host, and signed by a trusted authority."""
         from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
         from cryptography.hazmat.primitives import serialization
 
@@ -60,7 +63,10 @@ def lookup_name(host: Host) -> str:
 
 
 def find(host: Host) -> KnownKeys:
-    """Return the host's entries. Like ssh, skip unreadable files and malformed lines."""
+    """Read the known_hosts files, and return the keys that they list for the host.
+
+    As in ssh, unreadable files and malformed lines are skipped.
+    """
     keys = KnownKeys()
     lists = {"": keys.plain, "@cert-authority": keys.authorities, "@revoked": keys.revoked}
     name = lookup_name(host)

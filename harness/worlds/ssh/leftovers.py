@@ -34,7 +34,11 @@ def _record_path(host: Host) -> Path:
 
 
 def record_host(host: Host) -> None:
-    """Record a host. Call this after it has responded, and before changing anything on it. Raises OSError."""
+    """Record that a run uses this host, so that `clean` can find it later.
+
+    Call this after the host has responded, and before changing anything on it. Raises OSError if the record
+    cannot be written.
+    """
     record = _record_path(host)
     record.parent.mkdir(parents=True, exist_ok=True)
     new = record.with_name(f".{record.name}.{os.getpid()}")
@@ -43,10 +47,10 @@ def record_host(host: Host) -> None:
 
 
 def clean(chosen: Sequence[Host] | None, tell: Callable[[str], None]) -> Iterator[str]:
-    """Remove the leftovers from the `chosen` hosts, or from all recorded ones, and yield a description of
-    each.
+    """Remove what killed runs have left on hosts, and yield a description of each item.
 
-    Raises SetupError at the end if any host was unreachable.
+    This cleans the `chosen` hosts, or by default all that `record_host` has recorded. Raises SetupError at
+    the end if any host was unreachable.
     """
     failures = []
     records = sorted(_records_directory().glob("*.json")) if chosen is None else map(_record_path, chosen)

@@ -128,10 +128,10 @@ class WatchdogStream:
                 close(self._channel)  # a partial frame may have been sent; the reader reconnects
 
     def _reconnect(self) -> None:
-        """Try to reconnect, for as long as the host's watchdog waits before it ends the run (`GONE_SECONDS`).
+        """Reconnect to the host's watchdog, retrying for up to `GONE_SECONDS`.
 
-        SetupError is retried too, because a connection that breaks during the handshake can look like a
-        refusal.
+        After that time, the watchdog has ended the run. Even a SetupError is retried, because a connection
+        that breaks during the handshake can look like a refusal.
         """
         close(self._channel)
         began = time.monotonic()

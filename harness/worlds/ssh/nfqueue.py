@@ -46,7 +46,7 @@ _DROP, _ACCEPT = 0, 1
 
 
 class _HeldPacket(NamedTuple):
-    """The scheduled release of a held packet, or the sending of its duplicate."""
+    """A delayed packet, with the time at which to release it or to send its duplicate."""
 
     due: float
     number: int
@@ -64,8 +64,11 @@ class Queues:
     """A shaper that holds outgoing packets in netfilter queues, for as long as this process lives."""
 
     def __init__(self, ports: Sequence[int]) -> None:
-        """`ports` are SSH's, and are exempt. Raises OSError if iptables or netfilter queues are
-        unavailable."""
+        """Bind the netfilter queues, and start the thread that serves them.
+
+        Traffic on the SSH `ports` is never queued. Raises OSError if iptables or netfilter queues are
+        unavailable.
+        """
         self._shapes: dict[int, Shape] = {}
         """The shape of each queue, by queue number."""
         self._models: dict[tuple[int, bytes], LinkModel] = {}
@@ -78,7 +81,10 @@ class Queues:
         self._thread.start()
 
     def shape(self, shapes: Sequence[tuple[Mapping[str, Any], Sequence[Sequence[str]]]]) -> None:
-        """Apply `shapes` (see `shaping.Shapes`), and unshape all other destinations. Raises OSError."""
+        """Delay, drop or otherwise impair outgoing packets as `shapes` specifies (see `shaping.Shapes`).
+
+        Traffic to all other destinations returns to normal. Raises OSError on failure.
+        """
         if len(shapes) > len(_QUEUES):
             raise OSError(f"there can be {len(_QUEUES)} shapes at a time, and not {len(shapes)}")
         rules = []

@@ -37,9 +37,9 @@ _LOOPBACK, _LINK_LOCAL = ("127.", "::1"), "fe80"
 
 
 def run_init(run: str, home: str, ports: list[int], disk: bool) -> NoReturn:
-    """Run the init until the harness disconnects, then heal the host and exit.
+    """Run the node's init process until the harness disconnects, then undo all faults and exit.
 
-    `ports` are SSH's, and are exempt from faults. `disk` enables disk and power faults.
+    Faults do not affect traffic on the SSH `ports`. `disk` enables disk and power faults.
     """
     linux.unshare(linux.CLONE_NEWNS)
     linux.mount("none", "/", None, linux.MS_REC | linux.MS_PRIVATE)
@@ -51,7 +51,7 @@ def run_init(run: str, home: str, ports: list[int], disk: bool) -> NoReturn:
 
 
 def heal(run: str) -> None:
-    """Remove the run's cuts and shapes from the host, and restore its clock. Safe to repeat."""
+    """Undo the run's network faults on this host, and restore the host's clock. Idempotent."""
     firewall.remove(run)
     shaping.remove_all()
     own_clock.restore()

@@ -62,7 +62,7 @@ class Target:
 
 
 def split_destination(word: str, where: str) -> tuple[str | None, str, str | None]:
-    """Split `[user@]name[:port]`. Raises SetupError."""
+    """Split `[user@]name[:port]` into (user, name, port). Raises SetupError if `word` has another form."""
     parts = _DESTINATION.fullmatch(word)
     if parts is None:
         raise SetupError(f"{where}: {quote(word)} is no host: [user@]name[:port]")
@@ -70,36 +70,43 @@ def split_destination(word: str, where: str) -> tuple[str | None, str, str | Non
 
 
 def parse_destination(word: str, where: str) -> Target:
-    """Convert `[user@]name[:port]` to a target. Raises SetupError."""
+    """Parse `[user@]name[:port]` into the arguments of an ssh command. Raises SetupError if it is invalid."""
     user, name, port = split_destination(word, where)
     return Target(name, (*user_option(user, where), *port_option(port, where)))
 
 
 def user_option(user: str | None, where: str) -> list[str]:
-    """Return the option that sets the user, if there is one. Raises SetupError."""
+    """Return a list with ssh's `User` option, or an empty list if `user` is None.
+
+    Raises SetupError if the user name is invalid.
+    """
     if user is not None and (not user or not user.isprintable() or set(user) & set("\"'#")):
         raise SetupError(f"{where}: {quote(user)} is not a user name")
     return [] if user is None else [path_option("User", user)]
 
 
 def port_option(port: str | None, where: str) -> list[str]:
-    """Return the option that sets the port, if there is one. Raises SetupError."""
+    """Return a list with ssh's `Port` option, or an empty list if `port` is None.
+
+    Raises SetupError if the port is invalid.
+    """
     if port is not None and not (re.fullmatch("[0-9]{1,5}", port) and 0 < int(port) < 1 << 16):
         raise SetupError(f"{where}: port={quote(port)[1:-1]} is no number from 1 to 65535")
     return [] if port is None else [f"Port={int(port)}"]
 
 
 def path_option(keyword: str, value: str) -> str:
-    """Return an option whose value may contain spaces."""
+    """Format an ssh option as `keyword="value"`, quoted so that the value may contain spaces."""
     escaped = value.replace("\\", "\\\\").replace('"', '\\"')
     return f'{keyword}="{escaped}"'
 
 
 def parse_arguments(words: Sequence[str]) -> tuple[list[str], Path | None, list[str]]:
-    """Split ssh's arguments into options, the `-F` file, and the words from the destination on.
+    """Parse an ssh command's arguments into (options, configuration file, remaining words).
 
-    Flags that do not affect the route are dropped: some, like `-E`, would act even with `-G`. Raises
-    ValueError.
+    The file is the value of `-F`, and the remaining words start with the destination. Flags that do not
+    affect how ssh connects are dropped, because some of them, such as `-E`, have side effects even in `ssh
+    -G`. Raises ValueError for invalid arguments.
     """
     try:
         flags, rest = getopt.gnu_getopt(list(words), "+" + _FLAGS)
@@ -141,7 +148,10 @@ class Resolver(ExitStack):
         self._proxies: set[tuple[str, Host, Path | None]] = set()
 
     def add_config(self, path: Path, text: str) -> None:
-        """Use `text` as the content of `path`, which may be a pipe that cannot be read twice."""
+        """Register `text` as the content of the configuration file `path`, so that it is not read again.
+
+        The file may be a pipe, which can be read only once.
+        """
         self._texts[path] = text
 
     def resolve(self, name: str, target: Target, where: str, depth: int = 0) -> Host:
@@ -180,7 +190,7 @@ class Resolver(ExitStack):
         return host
 
     def _record_proxy(self, command: str, host: Host, config: Path | None, where: str, depth: int) -> None:
-        """Record the machines that a ProxyCommand leads through."""
+        """Find the machines through which a ProxyCommand connects, and record them as jump hosts (bastions)."""
         if (key := (command, host, config)) in self._proxies:
             return
         self._proxies.add(key)

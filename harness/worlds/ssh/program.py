@@ -183,7 +183,10 @@ def retry(remote: Remote, attempt: Callable[[], _Result]) -> _Result:
 
 
 def _boot_command(host: Host) -> str:
-    """Return the shell command that reads `boot`'s source from one line of stdin, and runs it as root."""
+    """Return the shell command that starts the bootstrap program (the module `boot`) on a host, as root.
+
+    The command reads the program's source from the first line of its stdin.
+    """
     python = f"{shlex.quote(host.python)} -I -S -c '{_READ_BOOT}' splitbrain $SSH_CONNECTION"
     return f"sh -c {shlex.quote(f'test $(id -u) = 0 && exec {python}; exec sudo -n {python}')}"
 

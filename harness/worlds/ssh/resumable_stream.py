@@ -44,7 +44,7 @@ class ResumableStream:
 
     @property
     def unacknowledged_bytes(self) -> int:
-        """The number of unacknowledged bytes."""
+        """The number of bytes that were sent, and that the peer has not acknowledged yet."""
         return len(self._unacknowledged)
 
     def connect(self) -> None:
@@ -96,8 +96,10 @@ class ResumableStream:
             self._queue_end()
 
     def _next_frame(self) -> bytes | None:
-        """Consume the next frame and return its data, b"" for a control frame, or None if it is
-        incomplete."""
+        """Remove the next frame from the receive buffer, process it, and return its data.
+
+        Returns b"" for a control frame, and None if no complete frame has arrived yet.
+        """
         if len(self._unread) < LENGTH_BYTES:
             return None
         length = int.from_bytes(self._unread[:LENGTH_BYTES], "big")

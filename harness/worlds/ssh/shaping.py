@@ -54,17 +54,22 @@ def why_unavailable() -> Sequence[str]:
 
 
 class Shaper:
-    """A shaper of this host's outgoing packets, which uses netem if possible and otherwise netfilter
-    queues."""
+    """An injector of delay, loss and other impairments into this host's outgoing packets.
+
+    It uses netem if possible, and otherwise netfilter queues.
+    """
 
     def __init__(self, ports: Sequence[int]) -> None:
-        """`ports` are SSH's, and are exempt from shaping."""
+        """Create a shaper that never affects traffic on the SSH `ports`."""
         self._ports = ports
         self._has_netem = not why_unavailable()
         self._queues: nfqueue.Queues | None = None
 
     def shape(self, shapes: Shapes) -> None:
-        """Apply `shapes`, and unshape all other destinations. Raises OSError."""
+        """Delay, drop or otherwise impair outgoing packets as `shapes` specifies.
+
+        Traffic to all other destinations returns to normal. Raises OSError on failure.
+        """
         by_netem = self._has_netem and self._try_netem(shapes)
         if self._queues is None and not by_netem:
             self._queues = nfqueue.Queues(self._ports)
@@ -72,8 +77,10 @@ class Shaper:
             self._queues.shape([] if by_netem else shapes)
 
     def _try_netem(self, shapes: Shapes) -> bool:
-        """Try to apply the shapes with netem, and return whether it worked. It may refuse some
-        combinations."""
+        """Try to apply the shapes with netem, and return whether that worked.
+
+        netem does not support every combination of impairments.
+        """
         queues, chosen = netem.Queues(_HANDLE), []
         for shape, addresses in ((shape, one) for shape, receivers in shapes for one in receivers):
             reached = {address: interface for address in addresses if (interface := _find_interface(address))}

@@ -28,7 +28,7 @@ _QUOTED = re.compile(r"""\\([\\"' ])|"((?:\\.|[^"\\])*+)"|'((?:\\.|[^'\\])*+)'""
 
 @dataclass(frozen=True)
 class Directive:
-    """One line of a configuration."""
+    """One line of an OpenSSH configuration file: a keyword and its arguments."""
 
     where: str
     keyword: str
@@ -40,7 +40,7 @@ class Directive:
 
     @property
     def words(self) -> list[str]:
-        """The arguments, without quotes. A word that starts with `#` starts a comment."""
+        """The directive's arguments, with quotes and any trailing `#` comment removed."""
         words = []
         for word in _WORD.findall(self.text):
             if word.startswith("#"):
@@ -49,12 +49,16 @@ class Directive:
         return words
 
     def is_active_for(self, name: str) -> bool:
-        """Whether the enclosing `Host` lines match `name`. Only ssh can evaluate a `Match` line."""
+        """Return whether this line applies to the host `name`, according to the `Host` blocks that contain
+        it.
+
+        `Match` blocks are assumed to apply, because only ssh can evaluate them.
+        """
         return all(has_match(name, one.words) for one in self.enclosing if one.keyword == "host")
 
 
 def has_match(name: str, patterns: Sequence[str]) -> bool:
-    """Whether one of OpenSSH's patterns matches `name`, and no negated one does."""
+    """Return whether `name` matches at least one of the OpenSSH `patterns`, and none that starts with `!`."""
     matching = [one for one in patterns if fnmatchcase(name, one.removeprefix("!").replace("[", "[[]"))]
     return bool(matching) and not any(one.startswith("!") for one in matching)
 

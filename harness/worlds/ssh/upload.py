@@ -57,12 +57,12 @@ class Directory:
 
 
 def harness_directory() -> Directory:
-    """Return the directory with the harness's own modules."""
+    """Return a `Directory` for uploading the harness's own modules to a host."""
     return _package_directory("harness")
 
 
 def agent_directory() -> Directory:
-    """Return the directory with splitbrain's reference system (`impl`), without its dependencies."""
+    """Return a `Directory` for uploading the reference system (`impl`) to a host, without its dependencies."""
     return _package_directory("impl")
 
 
@@ -73,7 +73,7 @@ def _package_directory(package: str) -> Directory:
 
 
 def _from_files(kind: str, files: Sequence[tuple[str, str]]) -> Directory:
-    """Return a directory of the given (local path, path in the directory) pairs."""
+    """Return a `Directory` for uploading `files`, which are pairs of local path and path in the directory."""
     return Directory(f"{kind}-{bundle.fingerprint([path for path, _ in files])}", lambda: _make_tar(files))
 
 

@@ -90,8 +90,10 @@ def exit_with_watchdog() -> None:
 
 
 def main(control: io.FileIO, order: dict[str, Any]) -> None:
-    """Relay between the harness and the watchdog for the life of this connection. Starts the watchdog if
-    needed."""
+    """Relay data between the harness's SSH connection and the host's watchdog, until either side closes.
+
+    On a run's first connection, this starts the watchdog first.
+    """
     try:
         if order["again"] and not os.path.exists(_LOCK):
             raise Refused("the host has rebooted")
@@ -206,8 +208,11 @@ def _request_host_release(run: str) -> None:
 
 
 def _make_greeting(own_clock: bool) -> dict[str, Any]:
-    """Describe this host, and open the port with which the harness and other nodes test direct
-    reachability."""
+    """Return the description of this host that is sent to the harness when a run starts.
+
+    This also opens a TCP port, to which the harness and other nodes connect to test whether they can reach
+    the host directly.
+    """
     lacking = abilities.find_limitations(own_clock)
     server = socket.create_server(("", 0))
     token = os.urandom(8).hex()
@@ -280,9 +285,10 @@ def _run_watchdog(order: dict[str, Any], listener: socket.socket, lock: int, out
 
 
 def claim_homes() -> None:
-    """Lock `HOMES` for the life of this process. Raises OSError if another host holds the lock.
+    """Lock the directory of the nodes' homes (`HOMES`) until this process exits.
 
-    Hosts may share a disk, as containers do, and would then delete each other's files.
+    Raises OSError if another host holds the lock. That happens if hosts share a disk, as containers may, and
+    they would then delete each other's files.
     """
     os.makedirs(HOMES, exist_ok=True)
     try:
@@ -302,7 +308,10 @@ def empty_directory(directory: str) -> None:
 
 
 def _clean_up(init: int, run: str) -> None:
-    """Wait for the init to exit, heal the host, and remove the homes. The init's stream must be closed."""
+    """Wait for the node's init process to exit, then undo all faults and delete the home directories.
+
+    The caller must already have closed the init's stream, which makes it exit.
+    """
     _await_exit(init)
     node.heal(run)  # in case the init was killed first
     shutil.rmtree(HOMES, ignore_errors=True)
