@@ -478,45 +478,45 @@ class BaseCluster:
         """Ignore the callback: this world does not check invariants."""
 
     async def power_off(self, node: str) -> None:
-        raise unsupported_error(self, "power")
+        raise make_unsupported_error(self, "power")
 
     async def set_trap(
         self, node: str, step: CrashStep, record: str, sprung: Callable[[], None] | None = None
     ) -> None:
-        raise unsupported_error(self, "flush trap" if record == "any" else "crash point")
+        raise make_unsupported_error(self, "flush trap" if record == "any" else "crash point")
 
     async def clear_traps(self, node: str) -> None:
         """Do nothing: this world has no crash points."""
 
     async def shape(self, links: Mapping[Link, Shape]) -> None:
-        raise unsupported_error(self, "loss", "duplication", "delay")
+        raise make_unsupported_error(self, "loss", "duplication", "delay")
 
     async def reset(self, links: Iterable[Link]) -> int:
-        raise unsupported_error(self, "resets")
+        raise make_unsupported_error(self, "resets")
 
     async def starve(self, node: str, scarcity: ResourceLimits) -> None:
-        raise unsupported_error(self, "little processor", "little memory", "few descriptors")
+        raise make_unsupported_error(self, "little processor", "little memory", "few descriptors")
 
     async def set_clock(self, node: str, skew: Skew) -> None:
-        raise unsupported_error(self, "clock offset", "clock rate")
+        raise make_unsupported_error(self, "clock offset", "clock rate")
 
     async def read_clock(self, node: str) -> float | None:
-        raise unsupported_error(self, "clock reading")
+        raise make_unsupported_error(self, "clock reading")
 
     async def set_disk(self, node: str, condition: DiskCondition) -> None:
-        raise unsupported_error(self, "slow disk", "full disk", "failing disk", "read-only disk")
+        raise make_unsupported_error(self, "slow disk", "full disk", "failing disk", "read-only disk")
 
     async def has_written(self, node: str) -> bool:
         return True
 
     async def rot(self, node: str, record: str, files: Sequence[str] = ("**",)) -> str | None:
-        raise unsupported_error(self, "rotten disk")
+        raise make_unsupported_error(self, "rotten disk")
 
     async def misdirect(self, node: str, record: str, files: Sequence[str] = ("**",)) -> str | None:
-        raise unsupported_error(self, "misdirected disk")
+        raise make_unsupported_error(self, "misdirected disk")
 
 
-def unsupported_error(cluster: object, *capabilities: str) -> InjectionError:
+def make_unsupported_error(cluster: object, *capabilities: str) -> InjectionError:
     """Return the error that a cluster raises when it lacks the given capabilities."""
     return InjectionError(
         f"{type(cluster).__name__} cannot {', '.join(CAPABILITIES[one] for one in capabilities)}"
@@ -654,4 +654,4 @@ Delivering = PackageInstaller
 Scarcity = ResourceLimits
 PLENTY = NO_LIMITS
 RIGHT = NO_SKEW
-cannot = unsupported_error
+cannot = make_unsupported_error

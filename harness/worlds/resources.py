@@ -120,7 +120,7 @@ class ResourceLimiter:
             seen |= new
             for process, (limit, maximum) in itertools.product(new, self._imposed):
                 with suppress(ProcessLookupError, FileNotFoundError):
-                    original = self._original_limit(process, limit)
+                    original = self._find_original_limit(process, limit)
                     # it has not changed the limit itself
                     if resource.prlimit(process, limit) == (maximum, original[1]):
                         found = True
@@ -128,7 +128,7 @@ class ResourceLimiter:
         self._original.clear()
         self._imposed.clear()
 
-    def _original_limit(self, process: int, limit: int) -> tuple[int, int]:
+    def _find_original_limit(self, process: int, limit: int) -> tuple[int, int]:
         """Return the (soft, hard) rlimit that the process had before it was reduced.
 
         If none was saved for the process, this returns that of its nearest ancestor, or finally the init's

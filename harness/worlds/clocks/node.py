@@ -50,13 +50,13 @@ class Clock:
         Raises vdso.ClockUnsupported if their clocks cannot be skewed.
         """
         for process in list(self._traced):
-            self._detach(process)
+            self._stop_tracing(process)
         self._skew, self._since_ns = skew, time.time_ns()
         self._known = _list_processes()
         if self.is_skewed:
             for process in self._known:
                 with suppress(ProcessLookupError):
-                    self._patch(process)
+                    self._patch_process(process)
         else:
             self._unpatch_all()
 
@@ -73,11 +73,11 @@ class Clock:
                     OSError, vdso.ClockUnsupported
                 ):  # it has exited, or `read_time` will report the error
                     if process not in self._known or not vdso.is_patched(process):
-                        self._patch(process)
+                        self._patch_process(process)
             self._known = there
-            self._time_out_waits()
+            self._wake_overdue_threads()
 
-    def _time_out_waits(self) -> None:
+    def _wake_overdue_threads(self) -> None:
         true_ns = time.time_ns()
         now_ns = true_ns + self._skew.offset_ns_at(true_ns - self._since_ns)
         if now_ns <= true_ns:  # the kernel has already timed them out
@@ -100,15 +100,15 @@ class Clock:
         """Stop tracing the process during the block, so that `ptrace.stop_thread` can attach to it."""
         signals = self._traced.get(process)
         if signals is not None:
-            self._detach(process)
+            self._stop_tracing(process)
         yield
         if signals is not None:
-            self._trace(process, signals)
+            self._start_tracing(process, signals)
 
-    def _patch(self, process: int) -> None:
+    def _patch_process(self, process: int) -> None:
         vdso.patch(process, self._skew, self._since_ns)
         if len(ptrace.list_threads(process)) == 1:
-            self._trace(process)
+            self._start_tracing(process)
 
     def _unpatch_all(self) -> None:
         """Restore the original clock functions of all processes.
@@ -136,7 +136,7 @@ class Clock:
         if self.is_skewed:
             ptrace.trace_me()
 
-    def accept(self, child: int) -> None:
+    def trace_new_child(self, child: int) -> None:
         """Start tracing a new child process, and apply the current clock skew to it.
 
         Call this for each child that is spawned while the clock is skewed.
@@ -144,9 +144,9 @@ class Clock:
         with suppress(ProcessLookupError):  # the init's reaper reports its exit
             ptrace.seize_child(child, ptrace.FOLLOW)
             self._traced[child] = SIGNALS_MAX
-            self._update_and_resume(child)
+            self._apply_skew_and_resume(child)
 
-    def _trace(self, process: int, signals: int = SIGNALS_MAX) -> None:
+    def _start_tracing(self, process: int, signals: int = SIGNALS_MAX) -> None:
         ptrace.seize(process, ptrace.FOLLOW)
         self._traced[process] = signals
 
@@ -157,7 +157,7 @@ class Clock:
         left = self._traced.setdefault(thread, SIGNALS_MAX)
         with suppress(ProcessLookupError):  # killed meanwhile
             if event == ptrace.EXEC:
-                self._update_and_resume(thread)
+                self._apply_skew_and_resume(thread)
             elif event == 0 and left:
                 self._traced[thread] -= number != signal.SIGCHLD
                 ptrace.resume(thread, number)
@@ -166,16 +166,16 @@ class Clock:
             elif event in (0, ptrace.CLONE) or not _is_main_thread(thread):
                 # It gets too many signals, has become multithreaded, or is a secondary thread.
                 del self._traced[thread]
-                ptrace.detach(thread, ptrace.pending_signal(status))
+                ptrace.detach(thread, ptrace.get_pending_signal(status))
             elif is_new:
-                self._update_and_resume(thread)
+                self._apply_skew_and_resume(thread)
             else:
                 ptrace.resume(thread)
 
     def handle_exit(self, thread: int) -> None:
         self._traced.pop(thread, None)
 
-    def _update_and_resume(self, process: int) -> None:
+    def _apply_skew_and_resume(self, process: int) -> None:
         """Apply the current clock skew to a process that is stopped after an exec or fork, and resume it."""
         with suppress(OSError, vdso.ClockUnsupported):
             if self.is_skewed:
@@ -184,12 +184,12 @@ class Clock:
                 vdso.write_original(process, process)
         ptrace.resume(process)
 
-    def _detach(self, process: int) -> None:
+    def _stop_tracing(self, process: int) -> None:
         del self._traced[process]
         with suppress(ProcessLookupError):
             ptrace.interrupt(process)
             if (status := ptrace.await_stop(process)) is not None:
-                ptrace.detach(process, ptrace.pending_signal(status))
+                ptrace.detach(process, ptrace.get_pending_signal(status))
 
 
 def _list_processes() -> set[int]:

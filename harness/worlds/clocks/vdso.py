@@ -145,7 +145,7 @@ def _read_ptrace_scope() -> int:
         return 0
 
 
-def _permission_error(error: OSError) -> ClockUnsupported:
+def _make_ptrace_denied_error(error: OSError) -> ClockUnsupported:
     if (scope := _read_ptrace_scope()) > 1:
         remedy = f"kernel.yama.ptrace_scope is {scope}: sudo sysctl kernel.yama.ptrace_scope=1" + (
             ", after a reboot without that setting" if scope == 3 else ""
@@ -178,7 +178,7 @@ def _find_vdso(process: int) -> int:
     return base
 
 
-def _jump_instructions() -> dict[int, bytes]:
+def _build_jump_instructions() -> dict[int, bytes]:
     """Return the jump instructions that overwrite the start of the vDSO's functions, by offset."""
     layout = _read_layout()
     code = layout.room + VARIABLES.size
@@ -193,13 +193,13 @@ def read_entry_points(process: int) -> bytes:
     exited."""
     base = _find_vdso(process)
     return b"".join(
-        ptrace.read(process, base + place, len(jump)) for place, jump in _jump_instructions().items()
+        ptrace.read(process, base + place, len(jump)) for place, jump in _build_jump_instructions().items()
     )
 
 
 def is_patched(process: int) -> bool:
     """Return whether the process's vDSO is patched. Raises ProcessLookupError if it has exited."""
-    return read_entry_points(process) == b"".join(_jump_instructions().values())
+    return read_entry_points(process) == b"".join(_build_jump_instructions().values())
 
 
 def patch(process: int, skew: Skew, since_ns: int) -> None:
@@ -217,7 +217,7 @@ def patch(process: int, skew: Skew, since_ns: int) -> None:
                             ptrace.run(thread, step=True)
             write_patch(process, threads[0], skew, since_ns)
     except PermissionError as error:
-        raise _permission_error(error) from error
+        raise _make_ptrace_denied_error(error) from error
 
 
 def _is_inside_patch(thread: int, process: int) -> bool:
@@ -230,7 +230,7 @@ def _is_inside_patch(thread: int, process: int) -> bool:
     return any(
         first < place < first + length
         for first, length in (
-            *((first, len(jump)) for first, jump in _jump_instructions().items()),
+            *((first, len(jump)) for first, jump in _build_jump_instructions().items()),
             (code + _READING.start, len(_READING)),
         )
     )
@@ -250,7 +250,7 @@ def write_patch(process: int, thread: int, skew: Skew, since_ns: int) -> None:
         round(skew.period * 1e9),
     )
     ptrace.write(thread, base + layout.room, variables + CODE)
-    for place, jump in _jump_instructions().items():
+    for place, jump in _build_jump_instructions().items():
         ptrace.write(thread, base + place, jump)
 
 
@@ -267,7 +267,7 @@ def write_original(process: int, thread: int) -> None:
     `thread` is any thread of the process; ptrace writes to the memory through it.
     """
     base, layout = _find_vdso(process), _read_layout()
-    for place, jump in _jump_instructions().items():
+    for place, jump in _build_jump_instructions().items():
         ptrace.write(thread, base + place, layout.image[place : place + len(jump)])
 
 

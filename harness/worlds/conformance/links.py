@@ -142,13 +142,13 @@ async def ten_milliseconds_are_ten_and_links_that_are_not_shaped_pay_nothing(pro
         assert await probes.dials("n1", name, name)
     before = {name: await _measure_round_trip_ms(probes, name) for name in ("n2", "n3")}
     await probes.cluster.shape({("n1", "n2"): Shape(latency_ms=10.0)})
-    await _await_round_trip(probes, "n2", before["n2"] + 10.0, within=suite.EXACT_MS)
-    await _await_round_trip(probes, "n3", before["n3"], within=suite.NOTHING_MS)
+    await _await_round_trip_time(probes, "n2", before["n2"] + 10.0, within=suite.EXACT_MS)
+    await _await_round_trip_time(probes, "n3", before["n3"], within=suite.NOTHING_MS)
     await probes.cluster.shape({})
-    await _await_round_trip(probes, "n2", before["n2"], within=suite.NOTHING_MS)
+    await _await_round_trip_time(probes, "n2", before["n2"], within=suite.NOTHING_MS)
 
 
-async def _await_round_trip(probes: Probes, name: str, expected_ms: float, within: float) -> None:
+async def _await_round_trip_time(probes: Probes, name: str, expected_ms: float, within: float) -> None:
     """Measure the round-trip time of n1's connection `name` repeatedly, until it is about `expected_ms`.
 
     `within` is the tolerance in milliseconds. A single measurement could be too slow on a busy machine.

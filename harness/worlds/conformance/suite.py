@@ -239,11 +239,11 @@ def checks_of(world: World, besides: Set[str] = frozenset()) -> list[Check]:
 def check(*needs: str) -> Callable[[Callable[[Probes], Awaitable[None]]], None]:
     """Return a decorator that registers a check for worlds that have all the capabilities in `needs`."""
 
-    def add(body: Callable[[Probes], Awaitable[None]]) -> None:
+    def register_check(body: Callable[[Probes], Awaitable[None]]) -> None:
         name = getattr(body, "__name__")  # noqa: B009 (Callable has no __name__)
         CHECKS.append(Check(name, frozenset(needs), body))
 
-    return add
+    return register_check
 
 
 class Probes:

@@ -67,11 +67,11 @@ class _File:
         directory, name = self.names[0]
         return f"{directory.path()}/{name}"
 
-    def status(self) -> os.stat_result:
+    def read_status(self) -> os.stat_result:
         return os.fstat(self.handle) if self.handle >= 0 else os.lstat(self.path())
 
-    def attributes(self) -> bytes:
-        return fuse.encode_attributes(self.status(), self.hidden_links)
+    def encode_attributes(self) -> bytes:
+        return fuse.encode_attributes(self.read_status(), self.hidden_links)
 
 
 class FileSystem:
@@ -89,7 +89,7 @@ class FileSystem:
         self._invalidate_node_ids()
         self.handlers: fuse.Handlers = {
             fuse.LOOKUP: self._look_up,
-            fuse.GETATTR: lambda request: self._get_file(request.node).attributes(),
+            fuse.GETATTR: lambda request: self._get_file(request.node).encode_attributes(),
             fuse.SETATTR: self._set_attributes,
             fuse.READLINK: lambda request: os.fsencode(os.readlink(self._get_file(request.node).path())),
             fuse.SYMLINK: self._make_symlink,
@@ -99,7 +99,7 @@ class FileSystem:
             fuse.RMDIR: self._remove_directory,
             fuse.RENAME: self._rename,
             fuse.RENAME2: self._rename_with_flags,
-            fuse.LINK: self._link,
+            fuse.LINK: self._make_hard_link,
             fuse.OPEN: self._open,
             fuse.READ: self._read,
             fuse.WRITE: self.write,
@@ -110,7 +110,7 @@ class FileSystem:
             fuse.RELEASEDIR: self._release_directory,
             fuse.FSYNCDIR: self._sync,
             fuse.CREATE: self._create,
-            fuse.FALLOCATE: self._allocate,
+            fuse.FALLOCATE: self._fallocate,
         }
 
     # --- Durability
@@ -123,17 +123,17 @@ class FileSystem:
             file.handle, file.opened = -1, 0
         self._listings.clear()
 
-    def lose(self, random: Random) -> None:
+    def lose_unsynced_changes(self, random: Random) -> None:
         """Roll the directory back to a state that a power cut could leave. No file may be open."""
         some = random.random() < 0.5
         for file in self._files.values():
             if file.content and file.names:
-                with self._backing_file(file) as handle:
-                    file.content.lose(handle, random, some)
-        self._names.lose(random, some)
+                with self._open_backing_file(file) as handle:
+                    file.content.lose_unsynced_changes(handle, random, some)
+        self._names.lose_unsynced_changes(random, some)
         self._invalidate_node_ids()
 
-    def settle(self) -> None:
+    def make_all_durable(self) -> None:
         """Treat all pending changes as durable, and drop the cached inodes.
 
         Afterwards, other programs may modify the backing directory directly. No file may be open.
@@ -150,9 +150,9 @@ class FileSystem:
         file.content.sync(until)
         self._names.sync(file.last)
 
-    def drop(self, node: int) -> None:
+    def mark_unsynced_as_lost(self, node: int) -> None:
         """Mark the file's unsynced writes as lost, after a failed fsync."""
-        self._get_file(node).content.drop()
+        self._get_file(node).content.mark_unsynced_as_lost()
 
     def _get_file(self, node: int) -> _File:
         try:
@@ -167,7 +167,7 @@ class FileSystem:
 
     # --- Names
 
-    def _parse_entry(self, request: Request, start: int = 0) -> tuple[_File, str, str]:
+    def _parse_directory_entry(self, request: Request, start: int = 0) -> tuple[_File, str, str]:
         """Return the directory, name and path of the entry that the request refers to."""
         directory = self._get_file(request.node)
         name = _decode_name(request.body, start)
@@ -187,7 +187,7 @@ class FileSystem:
         return file, fuse.encode_entry(file.number, status, file.hidden_links)
 
     def _look_up(self, request: Request) -> bytes:
-        directory, name, _ = self._parse_entry(request)
+        directory, name, _ = self._parse_directory_entry(request)
         return self._find_entry(directory, name)[1]
 
     def _record_creation(
@@ -199,10 +199,10 @@ class FileSystem:
             os.lchown(path, request.uid, request.gid)
         remove = os.rmdir if stat.S_ISDIR(os.lstat(path).st_mode) else os.unlink
         file, entry = self._find_entry(directory, name)
-        self._record_operation(lambda: remove(path), directory, file)
+        self._record_directory_operation(lambda: remove(path), directory, file)
         return file, entry
 
-    def _record_operation(
+    def _record_directory_operation(
         self, undo: Callable[[], object], *files: _File, commit: Callable[[], object] | None = None
     ) -> None:
         number = self._names.add(undo, commit)
@@ -210,32 +210,32 @@ class FileSystem:
             file.last = number
 
     def _make_symlink(self, request: Request) -> bytes:
-        directory, name, path = self._parse_entry(request)
+        directory, name, path = self._parse_directory_entry(request)
         os.symlink(_decode_name(request.body, len(os.fsencode(name)) + 1), path)
         return self._record_creation(request, directory, name, path)[1]
 
     def _make_node(self, request: Request) -> bytes:
-        directory, name, path = self._parse_entry(request, 16)
+        directory, name, path = self._parse_directory_entry(request, 16)
         os.mknod(path, *_MAKE.unpack_from(request.body))
         return self._record_creation(request, directory, name, path)[1]
 
     def _make_directory(self, request: Request) -> bytes:
-        directory, name, path = self._parse_entry(request, 8)
+        directory, name, path = self._parse_directory_entry(request, 8)
         os.mkdir(path, *_MAKE.unpack_from(request.body))
         return self._record_creation(request, directory, name, path)[1]
 
-    def _link(self, request: Request) -> bytes:
-        directory, name, path = self._parse_entry(request, _LINK.size)
+    def _make_hard_link(self, request: Request) -> bytes:
+        directory, name, path = self._parse_directory_entry(request, _LINK.size)
         (number,) = _LINK.unpack_from(request.body)
         os.link(self._get_file(number).path(), path, follow_symlinks=False)
         file, entry = self._find_entry(directory, name)
-        self._record_operation(lambda: os.unlink(path), directory, file)
+        self._record_directory_operation(lambda: os.unlink(path), directory, file)
         return entry
 
     def _remove(self, request: Request) -> bytes:
-        directory, name, path = self._parse_entry(request)
+        directory, name, path = self._parse_directory_entry(request)
         undo, commit = self._unlink_undoably(directory, name, path)
-        self._record_operation(undo, directory, commit=commit)
+        self._record_directory_operation(undo, directory, commit=commit)
         return b""
 
     def _unlink_undoably(
@@ -267,8 +267,8 @@ class FileSystem:
         return lambda: os.rename(hidden_path, path), commit
 
     def _remove_directory(self, request: Request) -> bytes:
-        directory, _, path = self._parse_entry(request)
-        self._record_operation(self._rmdir_undoably(path), directory)
+        directory, _, path = self._parse_directory_entry(request)
+        self._record_directory_operation(self._rmdir_undoably(path), directory)
         return b""
 
     def _rmdir_undoably(self, path: str) -> Callable[[], object]:
@@ -279,16 +279,16 @@ class FileSystem:
             directory.names.clear()
             self._forget_if_unused(directory)
 
-        def recreate() -> None:
+        def recreate_directory() -> None:
             os.mkdir(path)
             if (status.st_uid, status.st_gid) != (os.geteuid(), os.getegid()):
                 os.chown(path, status.st_uid, status.st_gid)
             os.chmod(path, stat.S_IMODE(status.st_mode))
 
-        return recreate
+        return recreate_directory
 
     def _rename(self, request: Request, start: int = _RENAME.size) -> bytes:
-        directory, name, path = self._parse_entry(request, start)
+        directory, name, path = self._parse_directory_entry(request, start)
         target = self._get_file(_RENAME.unpack_from(request.body)[0])
         new = _decode_name(request.body, start + len(os.fsencode(name)) + 1)
         there = f"{target.path()}/{new}"
@@ -309,7 +309,7 @@ class FileSystem:
             if back is not None:
                 back()
 
-        self._record_operation(undo, directory, target, moved, commit=commit)
+        self._record_directory_operation(undo, directory, target, moved, commit=commit)
         return b""
 
     def _rename_with_flags(self, request: Request) -> bytes:
@@ -320,7 +320,7 @@ class FileSystem:
     # --- Files
 
     @contextmanager
-    def _backing_file(self, file: _File) -> Iterator[int]:
+    def _open_backing_file(self, file: _File) -> Iterator[int]:
         """Open the underlying file in the backing directory, and yield its descriptor.
 
         The descriptor is closed after the block, unless a process has the file open through the FUSE mount.
@@ -336,12 +336,12 @@ class FileSystem:
 
     def _open(self, request: Request) -> bytes:
         file = self._get_file(request.node)
-        with self._backing_file(file):
+        with self._open_backing_file(file):
             file.opened += 1
         return _OPENED.pack(file.number, 0, 0)
 
     def _create(self, request: Request) -> bytes:
-        directory, name, path = self._parse_entry(request, 16)
+        directory, name, path = self._parse_directory_entry(request, 16)
         (mode,) = _CREATE.unpack_from(request.body)
         os.close(os.open(path, os.O_RDWR | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, mode))
         file, entry = self._record_creation(request, directory, name, path)
@@ -375,7 +375,7 @@ class FileSystem:
         written = os.pwrite(file.handle, request.body[_WRITE.size : _WRITE.size + size], offset)
         return _WRITTEN.pack(written, 0)
 
-    def _allocate(self, request: Request) -> bytes:
+    def _fallocate(self, request: Request) -> bytes:
         """Handle a FALLOCATE request by extending the file. No space is reserved."""
         offset, length, mode = _ALLOCATE.unpack_from(request.body)
         file = self._get_file(request.node)
@@ -394,7 +394,7 @@ class FileSystem:
         wanted, size, accessed, changed, a_rest, m_rest, mode, uid, gid = _SETATTR.unpack_from(request.body)
         file = self._get_file(request.node)
         if wanted & fuse.SET_SIZE:
-            with self._backing_file(file) as handle:
+            with self._open_backing_file(file) as handle:
                 file.content.resize(handle, size)
                 os.ftruncate(handle, size)
         if wanted & (fuse.SET_UID | fuse.SET_GID):
@@ -403,7 +403,7 @@ class FileSystem:
         if wanted & fuse.SET_MODE:
             os.chmod(file.path(), stat.S_IMODE(mode))
         if wanted & (fuse.SET_ATIME | fuse.SET_MTIME):
-            status, now = file.status(), time.time_ns()
+            status, now = file.read_status(), time.time_ns()
             accessed_ns = now if wanted & fuse.SET_ATIME_NOW else accessed * 10**9 + a_rest
             changed_ns = now if wanted & fuse.SET_MTIME_NOW else changed * 10**9 + m_rest
             times = (
@@ -411,7 +411,7 @@ class FileSystem:
                 changed_ns if wanted & fuse.SET_MTIME else status.st_mtime_ns,
             )
             os.utime(file.path(), ns=times, follow_symlinks=False)
-        return file.attributes()
+        return file.encode_attributes()
 
     # --- Directories
 

@@ -190,7 +190,7 @@ def _encode_init(body: memoryview) -> bytes:
 # --- Bodies
 
 
-def is_write_open(request: Request) -> bool:
+def is_open_for_writing(request: Request) -> bool:
     """Return whether an OPEN request asks for write access."""
     return bool(_OPEN.unpack_from(request.body)[0] & os.O_ACCMODE != os.O_RDONLY)
 

@@ -67,14 +67,14 @@ class Disk:
         self._condition = "ordinary"
         self._trap: _CrashPoint | None = None
         self.has_no_power = False
-        """True from when a crash point's callback sets it until `lose` has discarded the unsynced changes."""
+        """Whether a crash point has cut the power. `lose_unsynced_changes` resets it."""
         self.was_written = False
         """Whether any process on the node has ever created or written a file on the disk."""
         self._room = 0
         self._mounted = False
         self._filesystem = FileSystem()
         self._handlers = {
-            **{kind: self._make_faulty_handler(kind) for kind in self._filesystem.handlers},
+            **{kind: self._make_fault_injecting_handler(kind) for kind in self._filesystem.handlers},
             fuse.STATFS: lambda request: fuse.encode_statfs(os.statvfs("."), free=self._condition != "full"),
         }
         self._session: fuse.Session | None = None
@@ -96,14 +96,14 @@ class Disk:
         self._call_on_thread(self._abort_session)
         self._unmount()
 
-    def lose(self) -> None:
+    def lose_unsynced_changes(self) -> None:
         """Simulate the data loss of a power cut, by discarding a random part of the unsynced changes.
 
         The disk must be unmounted, and no process may be running on the node.
         """
         self._call_on_thread(self._discard_unsynced)
 
-    def settle(self) -> None:
+    def make_all_durable(self) -> None:
         """Unmount the disk and make all changes durable, leaving a plain directory until the next `boot`.
 
         No process may be running on the node.
@@ -191,12 +191,12 @@ class Disk:
             self._filesystem.close()
 
     def _discard_unsynced(self) -> None:
-        self._filesystem.lose(self._random)
+        self._filesystem.lose_unsynced_changes(self._random)
         self.has_no_power = False
 
     def _make_all_durable(self) -> None:
         self._abort_session()
-        self._filesystem.settle()
+        self._filesystem.make_all_durable()
 
     def _set_crash_point(self, trap: _CrashPoint | None) -> None:
         self._trap = trap
@@ -207,7 +207,7 @@ class Disk:
             self._trap = None
             trap.cut()
 
-    def _make_faulty_handler(self, kind: int) -> Callable[[Request], bytes | DelayedResponse]:
+    def _make_fault_injecting_handler(self, kind: int) -> Callable[[Request], bytes | DelayedResponse]:
         """Return the handler for an opcode, wrapped so that it applies the disk's current fault."""
         handler = self._filesystem.handlers[kind]
         special = {
@@ -221,7 +221,7 @@ class Disk:
         if kind not in _CHANGES:
             return handler
 
-        def change(request: Request) -> bytes | DelayedResponse:
+        def handle_modification(request: Request) -> bytes | DelayedResponse:
             self.was_written |= kind in _MAKES
             if self._condition == "read-only":
                 raise OSError(errno.EROFS, "the disk is read-only")
@@ -229,10 +229,10 @@ class Disk:
                 raise OSError(errno.ENOSPC, "the disk is full")
             return handler(request)
 
-        return change
+        return handle_modification
 
     def _open(self, request: Request) -> bytes | DelayedResponse:
-        if self._condition == "read-only" and fuse.is_write_open(request):
+        if self._condition == "read-only" and fuse.is_open_for_writing(request):
             raise OSError(errno.EROFS, "the disk is read-only")
         return self._filesystem.handlers[fuse.OPEN](request)
 
@@ -249,7 +249,7 @@ class Disk:
 
     def _fsync(self, request: Request) -> bytes | DelayedResponse:
         if self._condition == "failing":
-            self._filesystem.drop(request.node)
+            self._filesystem.mark_unsynced_as_lost(request.node)
             raise OSError(errno.EIO, "the disk has failed to write")
         began, trap, seconds = time.monotonic(), self._trap, 0.0
         if self._condition == "slow" and self._random.random() < 0.5:
@@ -257,7 +257,7 @@ class Disk:
         if trap is not None and trap.step == "written":
             seconds += UNDER_WAY_SECONDS
 
-        def finish() -> bytes:
+        def finish_fsync() -> bytes:
             if trap is not None and trap.step == "written":
                 self._trigger_crash_point(trap)
             if self.has_no_power:
@@ -269,4 +269,4 @@ class Disk:
                 self._session.call_later(SENT_SECONDS, lambda: self._trigger_crash_point(trap))
             return b""
 
-        return DelayedResponse(seconds, finish) if seconds else finish()
+        return DelayedResponse(seconds, finish_fsync) if seconds else finish_fsync()

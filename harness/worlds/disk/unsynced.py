@@ -60,7 +60,7 @@ class UnsyncedWrites:
         """Save the bytes that a write is about to overwrite, so that a power cut can undo the write."""
         size = os.fstat(file).st_size
         before = os.pread(file, length, offset) if offset < size else b""
-        self._add(offset, length, before, size)
+        self._add_undo_record(offset, length, before, size)
 
     def resize(self, file: int, length: int) -> None:
         """Save what is needed to undo a change of the file's size to `length`. Call this before resizing."""
@@ -70,23 +70,23 @@ class UnsyncedWrites:
             with suppress(OSError):  # only a hole is cut off
                 start = os.lseek(file, length, os.SEEK_DATA)
                 before = os.pread(file, size - start, start)
-        self._add(start, 0, before, size)
+        self._add_undo_record(start, 0, before, size)
 
-    def _add(self, offset: int, length: int, before: bytes, size: int) -> None:
+    def _add_undo_record(self, offset: int, length: int, before: bytes, size: int) -> None:
         now = time.monotonic()
-        self._commit_expired(now)
+        self._commit_expired_changes(now)
         self._changes.append(_WriteUndoRecord(now, offset, length, before, size))
 
-    def _commit_expired(self, now: float) -> None:
+    def _commit_expired_changes(self, now: float) -> None:
         while self._changes and now - self._changes[0].at > WRITTEN_BACK_SECONDS:
-            self._commit_oldest()
+            self._commit_oldest_change()
 
     def sync(self, until: float) -> None:
         """Make all changes up to the time `until` durable."""
         while self._changes and self._changes[0].at <= until:
-            self._commit_oldest()
+            self._commit_oldest_change()
 
-    def _commit_oldest(self) -> None:
+    def _commit_oldest_change(self) -> None:
         """Make the oldest unsynced change durable.
 
         Earlier writes to the same bytes may have been marked as lost by a failed fsync. They are unmarked, so
@@ -98,34 +98,34 @@ class UnsyncedWrites:
             one for one in self._dropped if one.offset >= end or one.offset + one.length <= change.offset
         ]
 
-    def drop(self) -> None:
+    def mark_unsynced_as_lost(self) -> None:
         """Record that an fsync failed: the unsynced changes stay readable, but a power cut will undo them."""
-        self._commit_expired(time.monotonic())
+        self._commit_expired_changes(time.monotonic())
         self._dropped += self._changes
         self._changes.clear()
 
     def __bool__(self) -> bool:
         return bool(self._changes or self._dropped)
 
-    def lose(self, file: int, random: Random, some: bool = True) -> None:
+    def lose_unsynced_changes(self, file: int, random: Random, some: bool = True) -> None:
         """Roll the file back to a state that a power cut could leave.
 
         If `some` is true, a random part of the unsynced changes survives. Otherwise all of them are lost.
         """
-        self._commit_expired(time.monotonic())
+        self._commit_expired_changes(time.monotonic())
         survivors = random.randrange(len(self._changes) + 1) if some else 0
         while len(self._changes) > survivors:
             change = self._changes.pop()
             written = os.pread(file, change.length, change.offset)
             os.ftruncate(file, change.size)
-            _write(file, change.before, change.offset)
+            _write_all_at(file, change.before, change.offset)
             if some and len(self._changes) == survivors and random.random() < 0.5:
                 _apply_torn_write(file, change, written, random)
         self.sync(float("inf"))  # the survivors are durable
         for change in reversed(self._dropped):
             # Later writes stay, and so does the length that they gave the file.
             room = max(0, min(change.length, os.fstat(file).st_size - change.offset))
-            _write(file, change.before.ljust(room, b"\0")[:room], change.offset)
+            _write_all_at(file, change.before.ljust(room, b"\0")[:room], change.offset)
         self._dropped.clear()
 
 
@@ -135,17 +135,17 @@ def _apply_torn_write(file: int, change: _WriteUndoRecord, written: bytes, rando
     An append keeps a prefix of its bytes. An overwrite keeps a random subset of its sectors.
     """
     if change.offset + len(written) > change.size:
-        _write(file, written[: random.randrange(len(written) + 1)], change.offset)
+        _write_all_at(file, written[: random.randrange(len(written) + 1)], change.offset)
         return
     begin = 0
     while begin < len(written):
         end = begin + SECTOR_BYTES - (change.offset + begin) % SECTOR_BYTES
         if random.random() < 0.5:
-            _write(file, written[begin:end], change.offset + begin)
+            _write_all_at(file, written[begin:end], change.offset + begin)
         begin = end
 
 
-def _write(file: int, data: bytes, offset: int) -> None:
+def _write_all_at(file: int, data: bytes, offset: int) -> None:
     while data:
         written = os.pwrite(file, data, offset)
         data, offset = data[written:], offset + written
@@ -172,32 +172,32 @@ class DirectoryJournal:
     def add(self, undo: Callable[[], object], commit: Callable[[], object] | None = None) -> int:
         """Record a directory operation, and return its sequence number for `sync`."""
         now = time.monotonic()
-        self._commit_expired(now)
+        self._commit_expired_changes(now)
         self.number += 1
         self._steps.append(_DirectoryUndoRecord(now, self.number, undo, commit))
         return self.number
 
-    def _commit_expired(self, now: float) -> None:
+    def _commit_expired_changes(self, now: float) -> None:
         while self._steps and now - self._steps[0].at > WRITTEN_BACK_SECONDS:
-            self._commit_oldest()
+            self._commit_oldest_change()
 
     def sync(self, until: int) -> None:
         """Make all operations up to the sequence number `until` durable."""
         while self._steps and self._steps[0].number <= until:
-            self._commit_oldest()
+            self._commit_oldest_change()
 
-    def lose(self, random: Random, some: bool = True) -> None:
+    def lose_unsynced_changes(self, random: Random, some: bool = True) -> None:
         """Undo unsynced directory operations, newest first, as a power cut does.
 
         If `some` is true, a random number of them is undone. Otherwise all of them are.
         """
-        self._commit_expired(time.monotonic())
+        self._commit_expired_changes(time.monotonic())
         survivors = random.randrange(len(self._steps) + 1) if some else 0
         while len(self._steps) > survivors:
             self._steps.pop().undo()
         self.sync(self.number)
 
-    def _commit_oldest(self) -> None:
+    def _commit_oldest_change(self) -> None:
         commit = self._steps.popleft().commit
         if commit is not None:
             commit()

@@ -83,27 +83,28 @@ class AdoptedCluster(ContainerCluster):
         self._found = dict(zip(self.nodes, found, strict=True))
         try:
             await self._open_hub(
-                self._name(HUB),
+                self._make_resource_name(HUB),
                 labels={ADOPTED: ",".join(one.id for one in found)},
                 # The hub reads the containers' interfaces, and must stay until it has undone all faults.
                 pid_mode="host",
                 cap_add=["NET_ADMIN", "NET_RAW", "SYS_PTRACE"],
                 security_opt=["label=disable"],
                 auto_remove=False,
-                mounts=[{"Type": "bind", "Source": self._socket_path(), "Target": SOCKET}],
+                mounts=[{"Type": "bind", "Source": self._get_engine_socket_path(), "Target": SOCKET}],
             )
         except SetupError as error:
             if "invalid mount config" not in str(error):
                 raise
             raise SetupError(
-                f"the Docker engine at {self._engine.url} has no socket at {self._socket_path()} on its "
-                "machine. Adopting containers needs that socket, to restart them if the harness is killed"
+                f"the Docker engine at {self._engine.url} has no socket at {self._get_engine_socket_path()} "
+                "on its machine. Adopting containers needs that socket, to restart them if the harness is "
+                "killed"
             ) from error
         await run_on_thread(self._check_not_used_by_other_run)
         await self._create_firewall_rules([[] for _ in self.nodes])
-        await asyncio.gather(*map(self._adopt, self.nodes))
+        await asyncio.gather(*map(self._adopt_container, self.nodes))
 
-    def _socket_path(self) -> str:
+    def _get_engine_socket_path(self) -> str:
         kind, _, path = self._engine.url.partition("://")
         return path if kind == "unix" else _USUAL_SOCKET
 
@@ -126,16 +127,16 @@ class AdoptedCluster(ContainerCluster):
                         "removes what is left of one that was killed)"
                     )
 
-    async def _adopt(self, node: str) -> None:
+    async def _adopt_container(self, node: str) -> None:
         end = await run_on_thread(self._start_supervisor, node)
         self._hosts[node] = NodeHandle(node, end.socket, self._handle_exit)
         await self._start_process(node, [self._found[node].name], {})
         await self._refresh_address(node)
 
     def _start_supervisor(self, node: str) -> HarnessEnd:
-        command = self._own.module_command("supervisor", self._found[node].id)
+        command = self._own.build_module_command("supervisor", self._found[node].id)
         attached = self._engine.execute(self._attached[HUB].container, command)
-        end, _ = self._await_greeting(attached, f"{self._name(HUB)}, for {node},")
+        end, _ = self._await_greeting(attached, f"{self._make_resource_name(HUB)}, for {node},")
         return end
 
     async def close(self) -> None:
@@ -150,11 +151,11 @@ class AdoptedCluster(ContainerCluster):
         if self._hub is not None:
             self._hub.close()
         try:
-            await run_on_thread(self._await_restoration)
+            await run_on_thread(self._await_containers_restored)
         finally:
             self._engine.close()
 
-    def _await_restoration(self) -> None:
+    def _await_containers_restored(self) -> None:
         """Wait until the helper container (the hub) has undone all faults.
 
         Then verify that the nodes' containers are running, and remove the hub.
@@ -170,7 +171,10 @@ class AdoptedCluster(ContainerCluster):
             if HUB not in self._attached:
                 return
             self._engine.await_exit(self._attached[HUB].container)
-            if self._hub is not None and self._container_status(self._attached[HUB].container) == "exited":
+            if (
+                self._hub is not None
+                and self._read_container_status(self._attached[HUB].container) == "exited"
+            ):
                 raise SetupError(
                     "the hub of the docker world was killed: links between the containers may still be cut, "
                     "and splitbrain clean --machines undoes all that was done to them"
@@ -179,7 +183,7 @@ class AdoptedCluster(ContainerCluster):
                 found.name
                 for found in self._found.values()
                 # a removal is the owner's doing
-                if self._container_status(found.id) not in ("running", "restarting", "removed")
+                if self._read_container_status(found.id) not in ("running", "restarting", "removed")
             ]
             if changed:
                 raise SetupError(
@@ -188,7 +192,7 @@ class AdoptedCluster(ContainerCluster):
                 )
             self._engine.remove(self._attached[HUB].container)
 
-    def _container_status(self, container: str) -> str:
+    def _read_container_status(self, container: str) -> str:
         """Return the container's status, such as "running" or "exited", or "removed" if it does not exist."""
         try:
             state: str = self._engine.api.inspect_container(container)["State"]["Status"]
@@ -246,7 +250,7 @@ class AdoptedCluster(ContainerCluster):
 
         The active network faults are then applied to the new ports.
         """
-        container = await run_on_thread(self._inspect, node)
+        container = await run_on_thread(self._inspect_container_of_node, node)
         if address := container["NetworkSettings"]["Networks"][self._found[node].networks[self._network]][
             "IPAddress"
         ]:
@@ -258,7 +262,7 @@ class AdoptedCluster(ContainerCluster):
         pid = container["State"]["Pid"]
         await self._request_hub({"op": "found", "node": self._index[node], "pid": pid})
 
-    def _inspect(self, node: str) -> Any:
+    def _inspect_container_of_node(self, node: str) -> Any:
         with self._engine.translate_errors(f"inspect the container {self._found[node].name}"):
             return self._engine.api.inspect_container(self._found[node].id)
 
@@ -280,7 +284,7 @@ class AdoptedCluster(ContainerCluster):
         try:
             # The engine pauses before it restarts a container, so the cuts are in place first.
             await self._request_hub({"op": "expect", "node": self._index[node]})
-            while (state := (await run_on_thread(self._inspect, node))["State"])["Running"]:
+            while (state := (await run_on_thread(self._inspect_container_of_node, node))["State"])["Running"]:
                 if not state["Restarting"]:
                     await self.start_again(node)
                     return

@@ -142,7 +142,7 @@ class Docker:
         with closing(Engine()) as engine:
             if engine.url not in _disks_missing:
                 try:
-                    _disks_missing[engine.url] = self._run_probe(engine, "disks", _WITH_DISKS)
+                    _disks_missing[engine.url] = self._probe_engine_host(engine, "disks", _WITH_DISKS)
                 except SetupError as error:  # the engine's host may not have /dev/fuse
                     _disks_missing[engine.url] = str(error)
             return _disks_missing[engine.url]
@@ -151,17 +151,17 @@ class Docker:
         with closing(Engine()) as engine:
             if engine.url not in _probed:
                 _probed[engine.url] = _SupportedFeatures(
-                    *self._run_probe(engine, "probe", {"cap_add": ["NET_ADMIN"]})
+                    *self._probe_engine_host(engine, "probe", {"cap_add": ["NET_ADMIN"]})
                 )
             return _probed[engine.url]
 
-    def _run_probe(self, engine: Engine, what: str, rights: Mapping[str, Sequence[str]]) -> Any:
+    def _probe_engine_host(self, engine: Engine, what: str, rights: Mapping[str, Sequence[str]]) -> Any:
         """Test which faults the engine's host supports, in a temporary container, and return the result.
 
         `what` selects the test: "probe" or "disks". `rights` are the container's privileges.
         """
         own = images.build_default_image(engine, self.tell)
-        command, host = own.module_command("hub", what), {"network_mode": "none", **rights}
+        command, host = own.build_module_command("hub", what), {"network_mode": "none", **rights}
         hub = engine.start(uuid.uuid4().hex[:8], HUB, own.name, command, host=host)
         try:
             return json.loads(hub.read_line())
@@ -244,7 +244,7 @@ class DockerCluster(ContainerCluster):
         self._image = image
         self.has_default_image = image is own
         """Whether the image is this project's own, with or without a system's packages."""
-        self._network = self._name("network")
+        self._network = self._make_resource_name("network")
         self._addresses = ""
         """The common prefix of all addresses, such as "198.18.7."."""
         self._closed = False
@@ -306,23 +306,23 @@ class DockerCluster(ContainerCluster):
 
         place = EndpointConfig(self._engine.api._version, ipv4_address=self.address(node))
         rights: Mapping[str, Sequence[str]] = _WITH_DISKS if self._has_disks else {}
-        return self._start(
+        return self._start_container(
             node,
             self._image.name,
-            self._image.module_command("node", self.home(node), *(["disk"] if self._has_disks else [])),
+            self._image.build_module_command("node", self.home(node), *(["disk"] if self._has_disks else [])),
             hostname=node,
             environment={"PATH": self._image.environment.get("PATH", os.defpath)},
             networking_config={"EndpointsConfig": {self._network: place}},
             # SYS_PTRACE lets the init skew the clocks of other users' processes too.
             host={
                 "network_mode": self._network,
-                "extra_hosts": self._extra_hosts(),
+                "extra_hosts": self._get_extra_hosts_entries(),
                 **rights,
                 "cap_add": ["SYS_PTRACE", *rights.get("cap_add", ())],
             },
         )
 
-    def _extra_hosts(self) -> dict[str, str]:
+    def _get_extra_hosts_entries(self) -> dict[str, str]:
         return {node: self.address(node) for node in self.nodes}
 
     async def close(self) -> None:
@@ -334,11 +334,11 @@ class DockerCluster(ContainerCluster):
         if self._hub is not None:
             self._hub.close()
         try:
-            await run_on_thread(self._remove_all)
+            await run_on_thread(self._remove_containers_and_network)
         finally:
             self._engine.close()
 
-    def _remove_all(self) -> None:
+    def _remove_containers_and_network(self) -> None:
         """Remove the run's containers and its network.
 
         Closing a container's streams makes it exit, and the engine then removes it.
@@ -360,7 +360,7 @@ class DockerCluster(ContainerCluster):
 
     def container(self, node: str) -> str:
         self._index[node]
-        return self._name(node)
+        return self._make_resource_name(node)
 
     def home(self, node: str) -> str:
         self._index[node]
@@ -376,9 +376,9 @@ class DockerCluster(ContainerCluster):
             info = tarfile.TarInfo(name)
             info.size = len(data)
             tar.addfile(info, io.BytesIO(data))
-        await run_on_thread(self._put_archive, node, content.getvalue())
+        await run_on_thread(self._upload_archive_to_home, node, content.getvalue())
 
-    def _put_archive(self, node: str, archive: bytes) -> None:
+    def _upload_archive_to_home(self, node: str, archive: bytes) -> None:
         with self._engine.translate_errors(f"write to {node}"):
             self._engine.api.put_archive(self.container(node), self.home(node), archive)
 
@@ -399,8 +399,8 @@ class DockerCluster(ContainerCluster):
                 "Dockerfile, with --image"
             ) from error
 
-    def _python_command(self, node: str, code: str) -> Sequence[str]:
-        return self._image.code_command(code)
+    def _build_python_command(self, node: str, code: str) -> Sequence[str]:
+        return self._image.build_code_command(code)
 
     async def run(
         self, node: str, argv: Sequence[str], timeout: float = 10.0, user: str | None = None

@@ -65,7 +65,7 @@ class Engine:
                 tls = context.TLSConfig or False
                 self.api = docker.APIClient(self.url, "auto", timeout=_TIMEOUT_SECONDS, tls=tls)
         except (docker.errors.DockerException, OSError) as error:
-            raise SetupError(_describe_unreachable(self.url, str(error))) from error
+            raise SetupError(_describe_unreachable_engine(self.url, str(error))) from error
         try:
             self._check_platform()
         except SetupError:
@@ -197,7 +197,7 @@ class Engine:
         """
         labels = {RUN: run, **settings.pop("labels", {})}
         host = {"auto_remove": True, "log_config": {"type": "none", "config": {}}, **settings.pop("host", {})}
-        name = resource_name(run, role)
+        name = format_resource_name(run, role)
         with self.translate_errors(f"start the container {name}"):
             made = self.api.create_container(
                 image,
@@ -302,7 +302,7 @@ class AttachedStreams:
 
     def close(self) -> None:
         """Send EOF to the program, and unblock a `read` on another thread. Idempotent."""
-        _shut_down(self._socket)
+        _shut_down_socket(self._socket)
 
     def end(self) -> None:
         """Close the stream, and wait until the program has closed it too."""
@@ -318,11 +318,11 @@ class AttachedStreams:
         """Return a socket that two threads relay to the program's stdin and from its stdout."""
         ours, theirs = socket.socketpair()
         theirs_too = theirs.dup()
-        threading.Thread(target=self._relay_in, args=(theirs,), daemon=True).start()
-        threading.Thread(target=self._relay_out, args=(theirs_too,), daemon=True).start()
+        threading.Thread(target=self._copy_socket_to_stdin, args=(theirs,), daemon=True).start()
+        threading.Thread(target=self._copy_stdout_to_socket, args=(theirs_too,), daemon=True).start()
         return ours
 
-    def _relay_in(self, sock: socket.socket) -> None:
+    def _copy_socket_to_stdin(self, sock: socket.socket) -> None:
         with sock:
             try:
                 while data := sock.recv(_CHUNK_BYTES):
@@ -331,7 +331,7 @@ class AttachedStreams:
                 pass  # reset, or the program has exited; the other thread reports it
             self.close()
 
-    def _relay_out(self, sock: socket.socket) -> None:
+    def _copy_stdout_to_socket(self, sock: socket.socket) -> None:
         with sock:
             try:
                 while True:
@@ -340,7 +340,7 @@ class AttachedStreams:
             except (EOFError, OSError):
                 pass
             # Unblock the other thread's `recv` on the same socket.
-            _shut_down(sock)
+            _shut_down_socket(sock)
         self.end()
 
     def _recv_exactly(self, count: int) -> bytes:
@@ -359,19 +359,19 @@ class AttachedStreams:
                 file.write(data)
 
 
-def resource_name(run: str, role: str) -> str:
+def format_resource_name(run: str, role: str) -> str:
     """Return the name of one of a run's containers, or of its network."""
     return f"splitbrain-{run}-{role}"
 
 
-def _shut_down(sock: socket.socket) -> None:
+def _shut_down_socket(sock: socket.socket) -> None:
     try:
         sock.shutdown(socket.SHUT_RDWR)
     except OSError:
         pass  # the peer has already closed it
 
 
-def _describe_unreachable(url: str, why: str) -> str:
+def _describe_unreachable_engine(url: str, why: str) -> str:
     if "Permission denied" in why:
         return (
             f"{getpass.getuser()} may not use the Docker engine at {url}: join its group (sudo usermod -aG "

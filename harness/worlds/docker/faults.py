@@ -22,7 +22,7 @@ one."""
 
 
 def decode_start_time(noted: bytes) -> str:
-    """Decode the raw contents of a `FaultRecordFile` into the container's start time, or "" if it has none."""
+    """Return the container start time in the raw contents of a `FaultRecordFile`, or "" if it is empty."""
     return noted.decode().rstrip()
 
 

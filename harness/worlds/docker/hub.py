@@ -67,13 +67,16 @@ def main() -> None:
             os.makedirs(faults.DIRECTORY)
             LocalEngine().inspect_container(name)  # fail now if faults could not be undone later
             switch = Switch()
-            framing.serve(network_id(), lambda control: _serve_adopted(control, name, switch))
+            framing.serve(
+                read_network_namespace_id(),
+                lambda control: _serve_and_restore_containers(control, name, switch),
+            )
         case _:
             switch = Switch()
-            framing.serve(network_id(), lambda control: serve(control, switch))
+            framing.serve(read_network_namespace_id(), lambda control: serve(control, switch))
 
 
-def network_id() -> str:
+def read_network_namespace_id() -> str:
     """Return an identifier of the calling thread's network namespace that is unique across machines."""
     return Path("/proc/sys/kernel/random/boot_id").read_text() + os.readlink("/proc/thread-self/ns/net")
 
@@ -81,7 +84,7 @@ def network_id() -> str:
 def serve(control: socket.socket, switch: Switch | None = None) -> None:
     """Handle requests until the harness disconnects, then heal all links."""
     bridge: Bridge | None = None
-    while message := _receive(control):
+    while message := _receive_request(control):
         request = json.loads(message)
         try:
             match request["op"]:
@@ -116,7 +119,7 @@ def serve(control: socket.socket, switch: Switch | None = None) -> None:
             sys.stderr.write(f"{error}\n")
 
 
-def _receive(control: socket.socket) -> bytes:
+def _receive_request(control: socket.socket) -> bytes:
     """Return the next request from the harness, or b"" if it has disconnected or reset the connection."""
     try:
         return control.recv(framing.MESSAGE_BYTES_MAX)
@@ -139,7 +142,7 @@ def _is_bridge_port(interface: str) -> bool:
     return os.path.exists(f"/sys/class/net/{interface}/brport")
 
 
-def _serve_adopted(control: socket.socket, name: str, switch: Switch | None = None) -> None:
+def _serve_and_restore_containers(control: socket.socket, name: str, switch: Switch | None = None) -> None:
     """Handle the harness's requests for a run on existing containers, and clean up when it disconnects.
 
     The cleanup restarts or unpauses those containers, and then removes this process's own container, `name`.
@@ -188,7 +191,7 @@ def sweep() -> None:
             nft.run(f"delete table bridge {_TABLE}{run}")
         except NftablesError:
             pass  # that run's hub has removed the table meanwhile
-        netem.remove_queues(netem.handle_for(_TABLE + run))
+        netem.remove_queues(netem.make_qdisc_handle(_TABLE + run))
 
 
 if __name__ == "__main__":

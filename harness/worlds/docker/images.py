@@ -50,7 +50,7 @@ class Image:
     libraries: tuple[str, ...]
     """The directories of the bundled shared libraries."""
 
-    def module_command(self, module: str, *arguments: str, package: str = __package__) -> list[str]:
+    def build_module_command(self, module: str, *arguments: str, package: str = __package__) -> list[str]:
         """Return the command line that calls `main()` of a splitbrain module in a container of this image.
 
         `module` is a module of `package`. It runs on the Python that splitbrain added to the image.
@@ -59,9 +59,9 @@ class Image:
             f"import sys; sys.path.insert(0, {self.prefix + str(ROOT)!r}); "
             f"from {package} import {module}; {module}.main()"
         )
-        return [*self.code_command(code), *arguments]
+        return [*self.build_code_command(code), *arguments]
 
-    def code_command(self, code: str) -> list[str]:
+    def build_code_command(self, code: str) -> list[str]:
         """Return the command line that runs the Python source `code` in a container of this image.
 
         It uses the Python that splitbrain added to the image, and ignores the image's own packages.
@@ -71,7 +71,7 @@ class Image:
             self.prefix + self.loader,
             "--library-path",
             directories,
-            self.prefix + bundle.python_path(),
+            self.prefix + bundle.find_python_executable(),
         ]
         return [*loading, "-I", "-S", "-c", code]
 
@@ -89,7 +89,7 @@ def build_default_image(engine: Engine, report: Callable[[str], None]) -> Image:
             loading = [loader, *sorted({os.path.dirname(path) for path in libraries})]
             with tempfile.TemporaryFile() as context:
                 with tarfile.open(fileobj=context, mode="w") as tar:
-                    _add_text(tar, "Dockerfile", _OWN_DOCKERFILE)
+                    _add_text_file(tar, "Dockerfile", _OWN_DOCKERFILE)
                     bundle.pack(tar, "programs", [*programs, *sorted(libraries)])
                     bundle.pack(tar, "sources", sources)
                     for directory, mode in (("tmp", 0o1777), ("root", 0o700), ("home", 0o755)):
@@ -103,7 +103,7 @@ def build_default_image(engine: Engine, report: Callable[[str], None]) -> Image:
 
 def add_packages(engine: Engine, base: Image, names: Sequence[str], report: Callable[[str], None]) -> Image:
     """Return the default image `base`, with these Python packages and their dependencies installed in it."""
-    if not (files := packages.files_with_dependencies(packages.require(names))):
+    if not (files := packages.list_files_with_dependencies(packages.require(names))):
         return base
     paths = [path for path, _ in files]
     name = f"{base.name}-{bundle.fingerprint(paths)}"
@@ -111,9 +111,13 @@ def add_packages(engine: Engine, base: Image, names: Sequence[str], report: Call
         site = sysconfig.get_path("purelib")
         with tempfile.TemporaryFile() as context:
             with tarfile.open(fileobj=context, mode="w") as tar:
-                _add_text(tar, "Dockerfile", f"FROM {base.name}\nCOPY libraries/ /\nCOPY site/ {site}/\n")
+                _add_text_file(
+                    tar, "Dockerfile", f"FROM {base.name}\nCOPY libraries/ /\nCOPY site/ {site}/\n"
+                )
                 bundle.pack(
-                    tar, "libraries", sorted(bundle.find_libraries([bundle.python_path(), *paths])[1])
+                    tar,
+                    "libraries",
+                    sorted(bundle.find_libraries([bundle.find_python_executable(), *paths])[1]),
                 )
                 for path, relative in files:
                     tar.add(os.path.realpath(path), f"site/{relative}", recursive=False)
@@ -136,14 +140,14 @@ def extend_user_image(engine: Engine, base: Image, wanted: str, report: Callable
         raise SetupError(f"--image={wanted}: there is no such file")
     elif not engine.has_image(wanted):
         report(f"getting the image {wanted}")
-        engine.pull(wanted, _throttle(_PROGRESS_SECONDS, report))
+        engine.pull(wanted, _make_throttled_reporter(_PROGRESS_SECONDS, report))
     attributes = engine.inspect_image(wanted)
     name = f"{_FOREIGN}:{attributes['Id'].removeprefix('sha256:')[:12]}-{base.name.partition(':')[2]}"
     if not engine.has_image(name):
         dockerfile = f"FROM {base.name} AS machine\nFROM {wanted}\nCOPY --from=machine / {bundle.PREFIX}/\n"
         with tempfile.TemporaryFile() as context:
             with tarfile.open(fileobj=context, mode="w") as tar:
-                _add_text(tar, "Dockerfile", dockerfile)
+                _add_text_file(tar, "Dockerfile", dockerfile)
             _build(engine, name, context, report)
     environment = dict(pair.split("=", 1) for pair in attributes["Config"].get("Env") or ())
     return replace(base, name=name, prefix=bundle.PREFIX, environment=environment)
@@ -154,7 +158,7 @@ def _build_dockerfile(engine: Engine, dockerfile: Path, report: Callable[[str], 
     name = f"{_FOREIGN}:{hashlib.sha256(str(dockerfile.resolve()).encode()).hexdigest()[:12]}"
     try:
         report(f"building {dockerfile}")
-        buildkit.build(engine, name, dockerfile, _throttle(_PROGRESS_SECONDS, report))
+        buildkit.build(engine, name, dockerfile, _make_throttled_reporter(_PROGRESS_SECONDS, report))
     except buildkit.BuildKitUnavailable as reason:
         _build_without_buildkit(engine, name, dockerfile, report, str(reason))
     return name
@@ -194,7 +198,7 @@ def _build(
     report(f"building the image {name}: {megabytes:.1f} MB go to the engine")
     began = time.monotonic()
     lines: list[str] = []
-    report_throttled = _throttle(_PROGRESS_SECONDS, report)
+    report_throttled = _make_throttled_reporter(_PROGRESS_SECONDS, report)
     error = None
     for event in engine.build(name, context, dockerfile, {IMAGE: "", **(labels or {})}):
         error = event.get("error", error)
@@ -209,7 +213,7 @@ def _build(
     report(f"built it in {time.monotonic() - began:.1f} s")
 
 
-def _throttle(seconds: float, report: Callable[[str], None]) -> Callable[[str], None]:
+def _make_throttled_reporter(seconds: float, report: Callable[[str], None]) -> Callable[[str], None]:
     """Return a function that forwards at most one line every `seconds` to `report`, and drops the others."""
     last = time.monotonic()
 
@@ -222,7 +226,7 @@ def _throttle(seconds: float, report: Callable[[str], None]) -> Callable[[str], 
     return report_throttled
 
 
-def _add_text(tar: tarfile.TarFile, name: str, text: str) -> None:
+def _add_text_file(tar: tarfile.TarFile, name: str, text: str) -> None:
     info = tarfile.TarInfo(name)
     info.size = len(text.encode())
     tar.addfile(info, io.BytesIO(text.encode()))

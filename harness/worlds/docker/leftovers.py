@@ -48,7 +48,7 @@ def clean(engine: Engine) -> Iterator[str]:
         if engine.api.images(
             filters={"label": images.LOADER_LABEL}
         ):  # otherwise no run has ever used this engine
-            yield from _remove_cuts(engine)
+            yield from _remove_leftover_firewall_rules(engine)
         if not _find_live_runs(engine):
             for image in engine.api.images(filters={"label": IMAGE}):
                 named = [name for name in image["RepoTags"] or () if name != _NAMELESS]
@@ -57,10 +57,12 @@ def clean(engine: Engine) -> Iterator[str]:
                         yield f"image {name}"
 
 
-def _remove_cuts(engine: Engine) -> Iterator[str]:
+def _remove_leftover_firewall_rules(engine: Engine) -> Iterator[str]:
     own = images.build_default_image(engine, lambda line: None)
     host = {"network_mode": "host", "cap_add": ["NET_ADMIN"]}
-    sweeper = engine.start(uuid.uuid4().hex[:8], HUB, own.name, own.module_command("hub", "sweep"), host=host)
+    sweeper = engine.start(
+        uuid.uuid4().hex[:8], HUB, own.name, own.build_module_command("hub", "sweep"), host=host
+    )
     found = json.loads(sweeper.read_line())
     # List the live runs last, so that a run which has just added cuts is not taken for dead.
     dead = sorted(set(found) - _find_live_runs(engine))

@@ -62,18 +62,18 @@ class LocalEngine:
         began = time.time()
         response = self._open_response("POST", f"/containers/{container}/wait", timeout=None)
 
-        def wait() -> int:
+        def wait_for_exit() -> int:
             with _convert_http_errors():
                 content = response.read()
             if not content:
                 raise ConnectionResetError("the engine has ended")
             status: int = json.loads(content)["StatusCode"]
             # The engine reports 0 for a container that has already restarted.
-            return status or self._last_exit_status(container, began)
+            return status or self._find_last_exit_status(container, began)
 
-        return wait
+        return wait_for_exit
 
-    def _last_exit_status(self, container: str, since: float) -> int:
+    def _find_last_exit_status(self, container: str, since: float) -> int:
         """Return the status of the container's last exit after `since`, according to the engine's events."""
         filters = json.dumps({"container": [container], "event": ["die"]})
         query = urlencode({"since": f"{since:.9f}", "until": f"{time.time():.9f}", "filters": filters})
@@ -127,7 +127,7 @@ class LocalEngine:
     def _open_response(
         self, method: str, path: str, body: Any = None, timeout: float | None = _TIMEOUT_SECONDS
     ) -> http.client.HTTPResponse:
-        connection = _Connection("docker", timeout=timeout)
+        connection = _UnixSocketConnection("docker", timeout=timeout)
         headers = {"Content-Type": "application/json", "Connection": "close"}
         with _convert_http_errors():
             connection.request(method, path, None if body is None else json.dumps(body), headers)
@@ -154,7 +154,7 @@ def _convert_http_errors() -> Iterator[None]:
         raise ConnectionResetError(f"the engine closed the connection: {error!r}") from error
 
 
-class _Connection(http.client.HTTPConnection):
+class _UnixSocketConnection(http.client.HTTPConnection):
     def connect(self) -> None:
         self.sock = socket.socket(socket.AF_UNIX)
         self.sock.settimeout(self.timeout)

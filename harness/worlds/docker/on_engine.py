@@ -15,12 +15,12 @@ from typing import Any
 from splitbrain import ROOT
 from splitbrain.harness.worlds import InjectionError, Link, SetupError, Shape, shapes
 from splitbrain.harness.worlds.docker import hub, images
-from splitbrain.harness.worlds.docker.engine import HUB, AttachedStreams, Engine, resource_name
+from splitbrain.harness.worlds.docker.engine import HUB, AttachedStreams, Engine, format_resource_name
 from splitbrain.harness.worlds.links.reset import Connection
 from splitbrain.harness.worlds.node.framing import HarnessEnd, read_frame
 from splitbrain.harness.worlds.real import bundle, dial_guard
 from splitbrain.harness.worlds.real.client_proxy import ClientHost
-from splitbrain.harness.worlds.real.control import Channel, encode_shapes, number_links
+from splitbrain.harness.worlds.real.control import Channel, encode_shapes, to_numbered_links
 from splitbrain.harness.worlds.real.disk_faults import DiskFaultCluster
 from splitbrain.harness.worlds.real.threads import run_on_thread
 
@@ -73,9 +73,9 @@ class ContainerCluster(DiskFaultCluster):
         It must be the run's first container, because `clean` assumes that a run without a hub is dead.
         """
         host = {"network_mode": "host", "cap_add": ["NET_ADMIN", "NET_RAW"], **host}
-        command = self._own.module_command("hub", *arguments)
+        command = self._own.build_module_command("hub", *arguments)
         end, self._hub_network = await run_on_thread(
-            lambda: self._start(HUB, self._own.name, command, labels=labels or {}, host=host)
+            lambda: self._start_container(HUB, self._own.name, command, labels=labels or {}, host=host)
         )
         self._hub = Channel(end.socket, "the hub of the docker world", lambda notice: None, lambda: None)
 
@@ -90,13 +90,13 @@ class ContainerCluster(DiskFaultCluster):
                 "nftables on bridges: sudo modprobe -a nf_tables nft_meta_bridge"
             ) from error
 
-    def _start(
+    def _start_container(
         self, role: str, image: str, command: Sequence[str], **settings: Any
     ) -> tuple[HarnessEnd, Any]:
         """Start one of the run's containers. Return the connection to it, and the first message that it
         sent."""
         return self._await_greeting(
-            self._start_and_attach(role, image, command, **settings), self._name(role)
+            self._start_and_attach(role, image, command, **settings), self._make_resource_name(role)
         )
 
     def _await_greeting(self, attached: AttachedStreams, name: str) -> tuple[HarnessEnd, Any]:
@@ -116,8 +116,8 @@ class ContainerCluster(DiskFaultCluster):
         self._attached[role] = attached
         return attached
 
-    def _name(self, role: str) -> str:
-        return resource_name(self.run_name, role)
+    def _make_resource_name(self, role: str) -> str:
+        return format_resource_name(self.run_name, role)
 
     # --- Nodes
 
@@ -142,7 +142,7 @@ class ContainerCluster(DiskFaultCluster):
     # --- Links and clients
 
     async def cut(self, links: Iterable[Link]) -> None:
-        await self._request_hub({"op": "cut", "links": number_links(links, self._index)})
+        await self._request_hub({"op": "cut", "links": to_numbered_links(links, self._index)})
 
     async def shape(self, links: Mapping[Link, Shape]) -> None:
         await self._request_hub({"op": "shape", "shapes": encode_shapes(links, self._index)})
@@ -159,7 +159,7 @@ class ContainerCluster(DiskFaultCluster):
 
         The node's own container cannot do it, because it lacks the NET_ADMIN capability.
         """
-        command = self._own.module_command("reset", order, package="splitbrain.harness.worlds.links")
+        command = self._own.build_module_command("reset", order, package="splitbrain.harness.worlds.links")
         host = {"network_mode": f"container:{self.container(node)}", "cap_add": ["NET_ADMIN"]}
         role = f"reset-{node}"
         attached = self._start_and_attach(role, self._own.name, command, host=host)
@@ -185,7 +185,7 @@ class ContainerCluster(DiskFaultCluster):
         loop = asyncio.get_running_loop()
         # A process in the hub's network namespace reaches the bridge directly. Its packets are not forwarded,
         # so cuts do not affect them. A rootless or remote engine needs the relay.
-        if self._hub_network != hub.network_id():
+        if self._hub_network != hub.read_network_namespace_id():
             sock = await run_on_thread(self._open_relay, self.address(node), port)
         else:
             sock = dial_guard.ClusterNetworkSocket(socket.AF_INET, socket.SOCK_STREAM)
@@ -203,7 +203,7 @@ class ContainerCluster(DiskFaultCluster):
 
         The hub can reach the nodes' network even where the harness cannot.
         """
-        stream = self._engine.execute(self._attached[HUB].container, self._own.module_command("relay"))
+        stream = self._engine.execute(self._attached[HUB].container, self._own.build_module_command("relay"))
         stream.write(f"{address} {port}\n".encode())
         answer = stream.read_line()
         if answer.strip():
@@ -215,7 +215,7 @@ class ContainerCluster(DiskFaultCluster):
         attached = await run_on_thread(self._start_clients, at)
         return await ClientHost.from_socket(attached.as_socket(), self._directory / "clients.log")
 
-    def _extra_hosts(self) -> dict[str, str]:
+    def _get_extra_hosts_entries(self) -> dict[str, str]:
         """Return the extra /etc/hosts entries for clients, beyond what Docker's DNS resolves."""
         return {}
 
@@ -228,7 +228,10 @@ class ContainerCluster(DiskFaultCluster):
         if role in self._attached:  # an earlier one has exited; its name is free once it is removed
             self._engine.await_removal(self._attached[role].container)
         if at is None:
-            host: dict[str, Any] = {"network_mode": self._network, "extra_hosts": self._extra_hosts()}
+            host: dict[str, Any] = {
+                "network_mode": self._network,
+                "extra_hosts": self._get_extra_hosts_entries(),
+            }
         else:
             host = {"network_mode": f"container:{self.container(at)}"}
         # Mounting the run's directory fails on a remote engine, whose /usr would be the wrong one.

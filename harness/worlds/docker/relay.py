@@ -19,12 +19,12 @@ _CHUNK_BYTES = 1 << 16
 
 def main() -> None:
     if sys.argv[1:] == ["clients"]:
-        _host_clients()
+        _run_client_host()
     else:
-        _relay()
+        _relay_tcp_connection()
 
 
-def _relay() -> None:
+def _relay_tcp_connection() -> None:
     line = b""
     while not line.endswith(b"\n"):
         line += os.read(0, 1)  # do not read ahead: the rest is for the node
@@ -36,24 +36,24 @@ def _relay() -> None:
         return
     os.write(1, b"\n")
     sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-    threading.Thread(target=_relay_in, args=(sock,), daemon=True).start()
-    _relay_out(sock, 1)
+    threading.Thread(target=_copy_stdin_to_socket, args=(sock,), daemon=True).start()
+    _copy_socket_to_output(sock, 1)
 
 
-def _host_clients() -> None:
+def _run_client_host() -> None:
     from splitbrain.harness.worlds.node import client_host
 
     ours, theirs = socket.socketpair()
     # Redirect stdout, so that a client's prints cannot corrupt the responses.
     outlet = os.dup(1)
     os.dup2(2, 1)
-    threading.Thread(target=_relay_in, args=(ours,), daemon=True).start()
-    threading.Thread(target=_relay_out, args=(ours, outlet), daemon=True).start()
+    threading.Thread(target=_copy_stdin_to_socket, args=(ours,), daemon=True).start()
+    threading.Thread(target=_copy_socket_to_output, args=(ours, outlet), daemon=True).start()
     sys.argv[1:] = [str(theirs.detach())]
     client_host.main()
 
 
-def _relay_in(sock: socket.socket) -> None:
+def _copy_stdin_to_socket(sock: socket.socket) -> None:
     try:
         while data := os.read(0, _CHUNK_BYTES):
             sock.sendall(data)
@@ -62,7 +62,7 @@ def _relay_in(sock: socket.socket) -> None:
     sock.shutdown(socket.SHUT_WR)
 
 
-def _relay_out(sock: socket.socket, outlet: int) -> None:
+def _copy_socket_to_output(sock: socket.socket, outlet: int) -> None:
     try:
         while data := sock.recv(_CHUNK_BYTES):
             while data:

@@ -57,7 +57,7 @@ def serve(control: socket.socket, container: _ContainerSupervisor) -> NoReturn:
         if not message:
             os._exit(0)
         try:
-            container.handle(json.loads(message), fds)
+            container.handle_request(json.loads(message), fds)
         except (Refused, EngineError, OSError) as error:
             container.send({"error": str(error)})
         else:
@@ -87,12 +87,12 @@ class _ContainerSupervisor:
         except OSError:
             os._exit(0)  # the harness is gone
 
-    def handle(self, request: dict[str, Any], fds: list[int]) -> None:
+    def handle_request(self, request: dict[str, Any], fds: list[int]) -> None:
         match request["op"]:
             case "spawn" if request["alone"]:
-                self._start(request["id"], fds[0])
+                self._start_container(request["id"], fds[0])
             case "spawn":
-                self._run(request, fds)
+                self._start_command(request, fds)
             case "terminate":
                 self._send_signal(
                     self._engine.inspect_container(self._name)["Config"].get("StopSignal") or "SIGTERM"
@@ -120,7 +120,7 @@ class _ContainerSupervisor:
 
     # --- The container's main process
 
-    def _start(self, number: int, log: int) -> None:
+    def _start_container(self, number: int, log: int) -> None:
         state = self._inspect_state()
         if self._asked and state["Running"]:
             raise Refused(
@@ -153,17 +153,17 @@ class _ContainerSupervisor:
         try:
             terminal = container["Config"]["Tty"]
             for data in self._engine.logs(self._name, terminal=terminal, since=self._ended_at):
-                _write(log, data)
+                _write_all(log, data)
         except (EngineError, OSError) as error:
-            _write(log, f"(the container's output cannot be read: {error})\n".encode())
+            _write_all(log, f"(the container's output cannot be read: {error})\n".encode())
         self._ended_at = f"{time.time():.9f}"
-        status = self._await_status(end)
+        status = self._await_exit_status(end)
         os.close(log)
         # Record crashes too: the container was running when it was adopted, so it must be restarted.
         self._note.write(container["State"]["StartedAt"])
         self._report_exit(number, status, self._asked)
 
-    def _await_status(self, end: Callable[[], int]) -> int:
+    def _await_exit_status(self, end: Callable[[], int]) -> int:
         """Wait for the container's exit status, retrying if the engine restarts meanwhile."""
         while True:
             try:
@@ -179,7 +179,7 @@ class _ContainerSupervisor:
 
     # --- Commands
 
-    def _run(self, request: dict[str, Any], fds: list[int]) -> None:
+    def _start_command(self, request: dict[str, Any], fds: list[int]) -> None:
         try:
             exec_id = self._engine.exec_create(self._name, request["argv"], request["user"] or "0")
             output = self._engine.exec_start(exec_id)
@@ -187,7 +187,7 @@ class _ContainerSupervisor:
             if error.status_code != _CONFLICT:
                 raise
             # A paused or stopped container runs nothing. Report that as `ssh` would, not as a caller's error.
-            _write(fds[1], f"{error}\n".encode())
+            _write_all(fds[1], f"{error}\n".encode())
             self._report_exit(request["id"], _UNREACHABLE, asked=False)
             return
         while not (state := self._engine.exec_inspect(exec_id))["Pid"] and state["ExitCode"] is None:
@@ -211,7 +211,7 @@ class _ContainerSupervisor:
         self, number: int, exec_id: str, output: Iterator[tuple[int, bytes]], outlets: dict[int, int]
     ) -> None:
         for stream, data in output:
-            _write(outlets[stream], data)
+            _write_all(outlets[stream], data)
         while (status := self._engine.exec_inspect(exec_id)["ExitCode"]) is None:
             time.sleep(_POLL_SECONDS)
         for outlet in outlets.values():
@@ -228,7 +228,7 @@ def _to_wait_status(status: int) -> int:
     return status - 128 if status - 128 in signal.valid_signals() else status << 8
 
 
-def _write(fd: int, data: bytes) -> None:
+def _write_all(fd: int, data: bytes) -> None:
     while data:
         data = data[os.write(fd, data) :]
 

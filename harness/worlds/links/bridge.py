@@ -61,7 +61,7 @@ class Bridge:
         NftablesError if the kernel refuses bridge rules.
         """
         self._table = f"bridge {table}"
-        self._handle = netem.handle_for(table)
+        self._handle = netem.make_qdisc_handle(table)
         self._ports = list(ports)
         self._cut: Sequence[Link] = ()
         self._shapes: Shapes = ()
@@ -159,7 +159,7 @@ class Bridge:
         chosen = {
             (port, end, shape["protocol"]): queues.add(end, shape, port)
             for shape, links in shapes
-            for port, _, end in self._routes(links)
+            for port, _, end in self._list_routes(links)
             if end in there
         }
         if self._has_netem is None and chosen:
@@ -179,12 +179,12 @@ class Bridge:
         cut = set(self._cut)
         self._switch.configure(
             [
-                (shape, self._routes([link for link in links if tuple(link) not in cut]))
+                (shape, self._list_routes([link for link in links if tuple(link) not in cut]))
                 for shape, links in self._shapes
             ]
         )
 
-    def _routes(self, links: Sequence[Link]) -> list[Route]:
+    def _list_routes(self, links: Sequence[Link]) -> list[Route]:
         return [
             (port.name, end.address, end.name)
             for sender, receiver in links
@@ -197,15 +197,15 @@ class Bridge:
     def _apply_rules(self) -> None:
         commands = "".join(f"flush chain {self._table} {name}\n" for name in ("carried", "queued", "new"))
         commands += f"flush set {self._table} cut\n"
-        if pairs := _format_port_pairs(self._routes(self._cut)):
+        if pairs := _format_port_pairs(self._list_routes(self._cut)):
             commands += f"add element {self._table} cut {{ {pairs} }}\n"
         if self._queues is None:
             for protocol in sorted({shape["protocol"] for shape, _ in self._shapes}):
                 links = [
                     link for shape, some in self._shapes if shape["protocol"] == protocol for link in some
                 ]
-                if pairs := _format_port_pairs(self._routes(links)):
-                    rule = f"{_protocol_match(protocol)} iifname . oifname {{ {pairs} }} drop"
+                if pairs := _format_port_pairs(self._list_routes(links)):
+                    rule = f"{_format_protocol_match(protocol)} iifname . oifname {{ {pairs} }} drop"
                     commands += f"add rule {self._table} carried {rule}\n"
         for protocol in sorted({protocol for _, _, protocol in self._queues or ()}):
             queues = [
@@ -214,7 +214,7 @@ class Bridge:
                 if spoken == protocol
             ]
             choose = f"meta priority set iifname . oifname map {{ {', '.join(queues)} }}"
-            commands += f"add rule {self._table} queued {_protocol_match(protocol)} {choose}\n"
+            commands += f"add rule {self._table} queued {_format_protocol_match(protocol)} {choose}\n"
         if self._expected and (self._cut or self._shapes):
             known = ", ".join(f'"{port}"' for port in sorted(self._known))
             for way in ("iifname", "oifname"):
@@ -227,6 +227,6 @@ def _format_port_pairs(routes: Sequence[Route]) -> str:
     return ", ".join(f'"{port}" . "{end}"' for port, _, end in routes)
 
 
-def _protocol_match(protocol: str) -> str:
+def _format_protocol_match(protocol: str) -> str:
     """Return the nftables match expression for a protocol, or "" to match all packets."""
     return f"meta l4proto {protocol}" if protocol else ""

@@ -46,7 +46,7 @@ def why_unavailable() -> str | None:
 
 def is_supported_on(interface: str) -> bool:
     """Return whether a netem queue can be installed on the interface."""
-    queues = Queues(handle_for("try"))
+    queues = Queues(make_qdisc_handle("try"))
     queues.add(interface, {"latency_ms": 1.0}, "")
     try:
         queues.install()
@@ -56,7 +56,7 @@ def is_supported_on(interface: str) -> bool:
     return True
 
 
-def handle_for(name: str) -> str:
+def make_qdisc_handle(name: str) -> str:
     """Hash `name` to a qdisc handle for `tc`.
 
     The same name always gives the same handle, so that the queues can be found and removed later.
@@ -64,7 +64,7 @@ def handle_for(name: str) -> str:
     return f"{zlib.crc32(name.encode()) % 0x7FFF + 1:x}"
 
 
-def default_class(handle: str) -> str:
+def get_default_class_id(handle: str) -> str:
     """Return the `tc` class id of the default queue, which passes packets without loss or delay."""
     return f"{handle}:1"
 
@@ -99,21 +99,21 @@ class Queues:
         """
         remove_queues(self.handle)
         try:
-            _run_tc([*self._tc_commands(), *filters])
+            _run_tc([*self._generate_tc_commands(), *filters])
         except OSError:
             remove_queues(self.handle)
             raise
 
-    def _tc_commands(self) -> Iterator[str]:
+    def _generate_tc_commands(self) -> Iterator[str]:
         for interface, shapes in self.interfaces.items():
             if len(shapes) > SHAPES_MAX:
                 raise OSError(f"{interface} can have {SHAPES_MAX} shapes at a time, and not {len(shapes)}")
             add = f"qdisc add dev {interface}"
             bands = f"bands {len(shapes) + 1} priomap {' '.join(['0'] * 16)}"
             yield f"{add} root handle {self.handle}: prio {bands}"
-            yield f"{add} parent {default_class(self.handle)} pfifo limit {_PACKETS_MAX}"
+            yield f"{add} parent {get_default_class_id(self.handle)} pfifo limit {_PACKETS_MAX}"
             for number, (shape, _) in enumerate(shapes, 2):
-                yield f"{add} parent {self.handle}:{number:x} netem {_netem_arguments(shape)}"
+                yield f"{add} parent {self.handle}:{number:x} netem {_format_netem_arguments(shape)}"
 
 
 def remove_queues(handle: str) -> None:
@@ -134,7 +134,7 @@ def _find_interfaces(handle: str) -> set[str]:
     return {one["dev"] for one in json.loads(output or b"[]") if one["handle"] == f"{handle}:"}
 
 
-def _netem_arguments(shape: Shape) -> str:
+def _format_netem_arguments(shape: Shape) -> str:
     """Return the netem arguments for a shape. Raises OSError for a combination that netem cannot do.
 
     netem draws each impairment independently, so a packet may be both late and duplicated.
@@ -149,7 +149,7 @@ def _netem_arguments(shape: Shape) -> str:
         # netem accepts a distribution table only with a nonzero delay.
         deviation = shape.delay_ms_max / _DEVIATIONS
         arguments += f" delay {max(shape.latency_ms, 0.001):.3f}ms {deviation:.3f}ms"
-        arguments += f" distribution {_delay_table_name(late)}"
+        arguments += f" distribution {_format_delay_table_name(late)}"
     elif shape.jitter_ms:
         half = shape.jitter_ms / 2  # without a table, the delay is uniform within +/- half
         arguments += f" delay {shape.latency_ms + half:.3f}ms {half:.3f}ms"
@@ -164,7 +164,7 @@ def _netem_arguments(shape: Shape) -> str:
     return f"limit {limit} {arguments}"
 
 
-def _delay_table_name(late: float) -> str:
+def _format_delay_table_name(late: float) -> str:
     """Return the file name of the netem distribution table that delays the fraction `late` of all packets."""
     return f"late{round(late * _TABLE_ENTRIES)}"
 

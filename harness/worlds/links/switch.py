@@ -103,7 +103,7 @@ def _run_switch(control: socket.socket) -> NoReturn:
             if not message:
                 os._exit(0)
             try:
-                forwarder.replace(json.loads(message))
+                forwarder.replace_configuration(json.loads(message))
             except OSError as error:
                 messages.write(f"{error}\n")
             else:
@@ -111,8 +111,8 @@ def _run_switch(control: socket.socket) -> NoReturn:
             messages.flush()
             continue
         for sender in ready:
-            forwarder.receive(sender)
-        forwarder.deliver()
+            forwarder.receive_packets(sender)
+        forwarder.deliver_due_packets()
 
 
 class _Link(NamedTuple):
@@ -133,7 +133,7 @@ class _PacketForwarder:
         """A heap of the packets in flight, ordered by due time."""
         self._numbers = itertools.count()
 
-    def replace(self, carried: Configuration) -> None:
+    def replace_configuration(self, carried: Configuration) -> None:
         """Replace the set of links to forward, and their impairments, with those in `carried`.
 
         Opens the packet sockets that the new links need, and closes those that are no longer used.
@@ -169,7 +169,7 @@ class _PacketForwarder:
         # Closing a packet socket takes 20 ms, which must not delay packets or a heal.
         threading.Thread(target=_close_sockets, args=(unwanted,), daemon=True).start()
 
-    def receive(self, sock: socket.socket) -> None:
+    def receive_packets(self, sock: socket.socket) -> None:
         port, now = self.senders[sock], time.monotonic()
         for _ in range(BATCH_PACKETS):
             try:
@@ -180,7 +180,7 @@ class _PacketForwarder:
             if link not in self._models:
                 continue
             model, _ = self._models[link]
-            if model.shape.protocol and _ip_protocol(frame) != PROTOCOLS[model.shape.protocol]:
+            if model.shape.protocol and _parse_ip_protocol(frame) != PROTOCOLS[model.shape.protocol]:
                 continue
             for due, is_damaged in model.draw_arrivals(len(frame) - _HEADER_BYTES, now):
                 carried = _corrupt_frame(frame) if is_damaged else frame
@@ -190,7 +190,7 @@ class _PacketForwarder:
     def seconds_until_next_packet(self) -> float | None:
         return max(0.0, self._waiting[0][0] - time.monotonic()) if self._waiting else None
 
-    def deliver(self) -> None:
+    def deliver_due_packets(self) -> None:
         now = time.monotonic()
         while self._waiting and self._waiting[0][0] <= now:
             _, _, link, frame = heapq.heappop(self._waiting)
@@ -200,7 +200,7 @@ class _PacketForwarder:
                     self._receivers[port].send(frame)
 
 
-def _ip_protocol(frame: bytes) -> int | None:
+def _parse_ip_protocol(frame: bytes) -> int | None:
     """Return the IP protocol number of the frame, or None if it is not an IP packet."""
     packet = frame[_HEADER_BYTES + _ETHERNET_BYTES :]
     kind = frame[_HEADER_BYTES + _ETHERNET_BYTES - 2 : _HEADER_BYTES + _ETHERNET_BYTES]

@@ -34,7 +34,7 @@ from splitbrain.harness.worlds.links.reset import RESET_CAPABILITIES
 from splitbrain.harness.worlds.real import client_proxy, dial_guard
 from splitbrain.harness.worlds.real.client_proxy import ClientHost
 from splitbrain.harness.worlds.real.cluster import CLOCK_CAPABILITIES
-from splitbrain.harness.worlds.real.control import Channel, NodeHandle, encode_shapes, number_links
+from splitbrain.harness.worlds.real.control import Channel, NodeHandle, encode_shapes, to_numbered_links
 from splitbrain.harness.worlds.real.disk_faults import (
     CORRUPTION_CAPABILITIES,
     DISK_CAPABILITIES,
@@ -80,7 +80,7 @@ class Netns:
         return _detect_features().missing
 
     def shaped_by(self) -> str:
-        return _require_support().shaped_by
+        return _require_netns_support().shaped_by
 
     def besides(self) -> frozenset[str]:
         forbidden = self.forbidden()
@@ -91,7 +91,7 @@ class Netns:
         )
 
     def forbidden(self) -> Mapping[str, str]:
-        probed = _require_support()
+        probed = _require_netns_support()
         return {
             ability: why
             for abilities, why in (
@@ -138,7 +138,7 @@ class _SupportedFeatures(NamedTuple):
     """Why connection resets are unavailable, or None."""
 
 
-def _require_support() -> _SupportedFeatures:
+def _require_netns_support() -> _SupportedFeatures:
     """Return this machine's supported features. Raises SetupError if it cannot run the world at all."""
     found = _detect_features()
     if found.missing is not None:
@@ -150,11 +150,11 @@ def _require_support() -> _SupportedFeatures:
 def _detect_features() -> _SupportedFeatures:
     if sys.platform != "linux":
         return _SupportedFeatures(
-            _unsupported_message(f"it is made of Linux's namespaces, and this is {sys.platform}")
+            _format_unsupported_message(f"it is made of Linux's namespaces, and this is {sys.platform}")
         )
     probe = subprocess.run(
-        _helper_command("probe"),
-        env=_helper_environment(),
+        _build_hub_command("probe"),
+        env=_build_hub_environment(),
         capture_output=True,
         text=True,
         timeout=60,
@@ -162,10 +162,10 @@ def _detect_features() -> _SupportedFeatures:
     )
     if probe.returncode == 0:
         return _SupportedFeatures(None, *json.loads(probe.stdout))
-    return _SupportedFeatures(_unsupported_message(probe.stdout or probe.stderr))
+    return _SupportedFeatures(_format_unsupported_message(probe.stdout or probe.stderr))
 
 
-def _unsupported_message(why: str) -> str:
+def _format_unsupported_message(why: str) -> str:
     others = [name for name in WORLDS if name != Netns.name]
     return (
         f"the netns world cannot be made on this machine: {why.strip()}\n"
@@ -173,11 +173,11 @@ def _unsupported_message(why: str) -> str:
     )
 
 
-def _helper_command(argument: str) -> list[str]:
+def _build_hub_command(argument: str) -> list[str]:
     return [sys.executable, "-P", "-m", "splitbrain.harness.worlds.netns.hub", argument]
 
 
-def _helper_environment() -> dict[str, str]:
+def _build_hub_environment() -> dict[str, str]:
     # The helper must import this same copy of splitbrain, however the harness found it.
     path = filter(None, [str(ROOT), os.environ.get("PYTHONPATH")])
     return {**os.environ, "PYTHONPATH": os.pathsep.join(path)}
@@ -210,10 +210,10 @@ class NetnsCluster(DiskFaultCluster):
         names = self._directory / "hosts"
         try:
             for node in self.nodes:
-                (self._home(node) / "data").mkdir(parents=True, exist_ok=True)
+                (self._get_home_path(node) / "data").mkdir(parents=True, exist_ok=True)
             known = "".join(f"{self.address(node)} {node}\n" for node in self.nodes)
             names.write_text(f"127.0.0.1 localhost\n{known}")
-            self._helper = self._start_helper(fds)
+            self._helper = self._start_hub_process(fds)
             dial_guard.guard(NETWORK)
         except OSError as error:
             raise SetupError(f"the netns world cannot be made in {self._directory}: {error}") from error
@@ -236,13 +236,13 @@ class NetnsCluster(DiskFaultCluster):
             )
         except InjectionError as error:
             log = (self._directory / _LOG).read_text(errors="replace")
-            raise SetupError(_unsupported_message(f"{error}\n{log}")) from error
+            raise SetupError(_format_unsupported_message(f"{error}\n{log}")) from error
 
-    def _start_helper(self, fds: Sequence[int]) -> subprocess.Popen[bytes]:
+    def _start_hub_process(self, fds: Sequence[int]) -> subprocess.Popen[bytes]:
         with open(self._directory / _LOG, "ab") as log:
             return subprocess.Popen(
-                _helper_command(str(fds[0])),
-                env=_helper_environment(),
+                _build_hub_command(str(fds[0])),
+                env=_build_hub_environment(),
                 pass_fds=fds,
                 stdin=subprocess.DEVNULL,
                 stdout=log,
@@ -254,19 +254,19 @@ class NetnsCluster(DiskFaultCluster):
         return f"{NETWORK}{self._index[node] + 1}"
 
     def home(self, node: str) -> str:
-        return str(self._home(node))
+        return str(self._get_home_path(node))
 
-    def _home(self, node: str) -> Path:
+    def _get_home_path(self, node: str) -> Path:
         self._index[node]
         return self._directory / node
 
     async def write(self, node: str, name: str, data: bytes) -> None:
-        path = self._home(node) / name
+        path = self._get_home_path(node) / name
         path.parent.mkdir(parents=True, exist_ok=True)
         path.write_bytes(data)
 
     async def read(self, node: str, name: str) -> bytes:
-        return (self._home(node) / name).read_bytes()
+        return (self._get_home_path(node) / name).read_bytes()
 
     def enter(self, node: str) -> str:
         assert self._helper is not None
@@ -288,7 +288,7 @@ class NetnsCluster(DiskFaultCluster):
         return await self._hosts[node].run(argv, dict(os.environ), timeout, user)
 
     async def cut(self, links: Iterable[Link]) -> None:
-        await self._request_hub({"op": "cut", "links": number_links(links, self._index)})
+        await self._request_hub({"op": "cut", "links": to_numbered_links(links, self._index)})
 
     async def shape(self, links: Mapping[Link, Shape]) -> None:
         await self._request_hub({"op": "shape", "shapes": encode_shapes(links, self._index)})
@@ -314,7 +314,7 @@ class NetnsCluster(DiskFaultCluster):
             "op": "clients",
             "at": None if at is None else self._index[at],
             "argv": [sys.executable, "-P", "-m", client_proxy.MODULE],
-            "env": _helper_environment(),
+            "env": _build_hub_environment(),
         }
         ours, theirs = socket.socketpair()
         log = self._directory / "clients.log"

@@ -140,7 +140,7 @@ def boot(parent: int, nodes: Sequence[NodeSpec], hosts: str | None = None) -> Hu
     linux.die_with_parent()  # writing the id maps cleared the death signal
     child = os.fork()
     if child:
-        _close_all_but()  # so that EOF on a control socket means that pid 1 is gone
+        _close_fds_except()  # so that EOF on a control socket means that pid 1 is gone
         _, status = os.waitpid(child, 0)
         os._exit(os.waitstatus_to_exitcode(status) & 0xFF)
     linux.die_with_parent()
@@ -162,7 +162,7 @@ def _enter_user_namespace() -> None:
     privilege in the parent namespace, so a child process stays there to write the maps.
     """
     alone = IdMaps(f"0 {os.geteuid()} 1", f"0 {os.getegid()} 1", "deny")
-    choices = [_map_all_ids(), alone] if os.geteuid() == 0 else [alone]
+    choices = [_make_identity_id_maps(), alone] if os.geteuid() == 0 else [alone]
     gate_read, gate_write = os.pipe()
     mapper = os.fork()
     if mapper == 0:
@@ -195,12 +195,12 @@ class IdMaps(NamedTuple):
     """Set to "deny" for an unprivileged map, so that no process can drop a group that restricts it."""
 
 
-def _map_all_ids() -> IdMaps:
-    def identity_map(path: str) -> str:
+def _make_identity_id_maps() -> IdMaps:
+    def make_identity_map(path: str) -> str:
         extents = [line.split() for line in Path(path).read_text().splitlines()]
         return "".join(f"{first} {first} {count}\n" for first, _, count in extents)
 
-    return IdMaps(identity_map("/proc/self/uid_map"), identity_map("/proc/self/gid_map"), None)
+    return IdMaps(make_identity_map("/proc/self/uid_map"), make_identity_map("/proc/self/gid_map"), None)
 
 
 def _write_id_maps(process: Path, choices: Sequence[IdMaps]) -> None:
@@ -228,7 +228,7 @@ def _fork_node(node: NodeSpec) -> tuple[int, int]:
         linux.unshare(linux.CLONE_NEWPID)
     pid = os.fork()
     if pid == 0:
-        _close_all_but(node["fd"], ready_write)
+        _close_fds_except(node["fd"], ready_write)
         try:
             init.enter(node["name"], node["directory"])
         except OSError as error:
@@ -250,7 +250,7 @@ def _fork_node(node: NodeSpec) -> tuple[int, int]:
     return pid, ready_read
 
 
-def _close_all_but(*keep: int) -> None:
+def _close_fds_except(*keep: int) -> None:
     first = 3
     for fd in (*sorted(keep), os.sysconf("SC_OPEN_MAX")):
         os.closerange(first, fd)
@@ -269,18 +269,20 @@ def _connect_nodes(pids: Sequence[int], addresses: Sequence[str]) -> None:
 
     try:
         with IPRoute() as hub:
-            hub.link("add", ifname="br0", kind="bridge", address=_mac_address(0xFFFE), state="up")
+            hub.link("add", ifname="br0", kind="bridge", address=_make_mac_address(0xFFFE), state="up")
             bridge = socket.if_nametoindex("br0")
             hub.addr("add", index=bridge, address=HUB_ADDRESS, prefixlen=PREFIX_LENGTH)
             for i, (pid, address) in enumerate(zip(pids, addresses, strict=True)):
                 there = os.open(f"/proc/{pid}/ns/net", os.O_RDONLY)
                 peer = {"ifname": "eth0", "net_ns_fd": there}
-                hub.link("add", ifname=_port_name(i), kind="veth", master=bridge, state="up", peer=peer)
+                hub.link(
+                    "add", ifname=_format_port_name(i), kind="veth", master=bridge, state="up", peer=peer
+                )
                 os.close(there)
                 with _enter_network_namespace(f"/proc/{pid}/ns/net"), IPRoute() as node:
                     eth0 = socket.if_nametoindex("eth0")
                     node.addr("add", index=eth0, address=address, prefixlen=PREFIX_LENGTH)
-                    node.link("set", index=eth0, address=_mac_address(i), state="up")
+                    node.link("set", index=eth0, address=_make_mac_address(i), state="up")
                     node.link("set", index=socket.if_nametoindex("lo"), state="up")
     except NetlinkError as error:
         raise UnsupportedError(
@@ -308,7 +310,9 @@ def _open_bridge(nodes: int) -> Bridge:
     from splitbrain.harness.worlds.links.nft import NftablesError
 
     try:
-        return Bridge("splitbrain", [[Port(_port_name(i), _mac_address(i))] for i in range(nodes)])
+        return Bridge(
+            "splitbrain", [[Port(_format_port_name(i), _make_mac_address(i))] for i in range(nodes)]
+        )
     except OSError as error:
         raise UnsupportedError(
             f"libnftables is not installed ({error}). Install it: sudo apt-get install libnftables1"
@@ -404,12 +408,12 @@ def _suspend_auto_reaping() -> Iterator[None]:
                 pass  # reap children that exited during the block
 
 
-def _port_name(node: int) -> str:
+def _format_port_name(node: int) -> str:
     """Return the name of the node's bridge port."""
     return f"v{node}"
 
 
-def _mac_address(node: int) -> str:
+def _make_mac_address(node: int) -> str:
     """Return the MAC address of the node's interface."""
     return f"02:00:00:00:{node + 1 >> 8:02x}:{node + 1 & 0xFF:02x}"
 

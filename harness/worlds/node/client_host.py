@@ -55,16 +55,16 @@ def main() -> None:
 
 async def _serve(fd: int) -> None:
     reader, writer = await asyncio.open_connection(sock=socket.socket(fileno=fd))
-    sys.path[:] = await _receive(reader) or sys.path
+    sys.path[:] = await _receive_message(reader) or sys.path
     clients = _ClientRegistry(writer)
     try:
         while True:
-            clients.dispatch(await _receive(reader))
+            clients.dispatch(await _receive_message(reader))
     except (asyncio.IncompleteReadError, ConnectionResetError):
         return
 
 
-async def _receive(reader: asyncio.StreamReader) -> Any:
+async def _receive_message(reader: asyncio.StreamReader) -> Any:
     length = int.from_bytes(await reader.readexactly(LENGTH_BYTES))
     return pickle.loads(await reader.readexactly(length))
 
@@ -86,17 +86,17 @@ class _ClientRegistry:
             case ("make", call, client, pickled):
                 self._start_call(call, self._create_client(client, pickled))
             case ("call", call, client, method, arguments, keywords):
-                self._start_call(call, self._invoke(client, method, arguments, keywords))
+                self._start_call(call, self._call_client_method(client, method, arguments, keywords))
             case ("close", call, client):
-                self._start_call(call, self._close(client))
+                self._start_call(call, self._close_client(client))
             case ("cancel", call) if call in self._calls:
                 self._calls[call].cancel()
 
     def _start_call(self, call: int, work: Coroutine[Any, Any, Any]) -> None:
-        task = self._calls[call] = asyncio.create_task(self._respond(call, work))
+        task = self._calls[call] = asyncio.create_task(self._await_and_send_result(call, work))
         task.add_done_callback(lambda _: self._calls.pop(call))
 
-    async def _respond(self, call: int, work: Coroutine[Any, Any, Any]) -> None:
+    async def _await_and_send_result(self, call: int, work: Coroutine[Any, Any, Any]) -> None:
         try:
             answer = pickle.dumps(("ok", await work))
         except Refused as error:
@@ -112,7 +112,7 @@ class _ClientRegistry:
     async def _create_client(self, number: int, pickled: bytes) -> list[str]:
         """Create a client, and return the names of its public methods."""
         factory, arguments = pickle.loads(pickled)
-        if _has_coroutines(factory):
+        if _is_async_factory(factory):
             client = factory(*arguments)
             if inspect.isawaitable(client):
                 client = await client
@@ -145,7 +145,7 @@ class _ClientRegistry:
             ran, before = thread.cpu_seconds(), ran
         self._slots.release()
 
-    async def _invoke(self, number: int, method: str, arguments: Any, keywords: Any) -> Any:
+    async def _call_client_method(self, number: int, method: str, arguments: Any, keywords: Any) -> Any:
         function = partial(getattr(self._clients[number], method), *arguments, **keywords)
         thread = self._threads.get(number)
         if thread is None or inspect.iscoroutinefunction(function.func):
@@ -154,7 +154,7 @@ class _ClientRegistry:
             result = await thread.submit(function)
         return await result if inspect.isawaitable(result) else result
 
-    async def _close(self, number: int) -> None:
+    async def _close_client(self, number: int) -> None:
         """Close the client with this number, on the thread or event loop on which it runs.
 
         If its thread is busy with a call, the `close` is queued behind that call, and is not awaited.
@@ -190,7 +190,7 @@ def _close_on_thread(thread: _WorkerThread, client: Any) -> None:
         thread.submit(close).add_done_callback(lambda ended: ended.cancelled() or ended.exception())
 
 
-def _has_coroutines(factory: Callable[..., Any]) -> bool:
+def _is_async_factory(factory: Callable[..., Any]) -> bool:
     """Return whether `factory` is a coroutine function, or a class with async methods.
 
     Such a client runs on the event loop instead of on its own thread.
@@ -208,7 +208,7 @@ class _WorkerThread:
         self._waiting = 0
         self._work: queue.SimpleQueue[tuple[Callable[[], Any], asyncio.Future[Any]] | None]
         self._work = queue.SimpleQueue()
-        self._thread = threading.Thread(target=self._run, daemon=True)
+        self._thread = threading.Thread(target=self._run_queued_functions, daemon=True)
         self._thread.start()
 
     @property
@@ -231,7 +231,7 @@ class _WorkerThread:
         """Stop the thread after the queued functions have run."""
         self._work.put(None)
 
-    def _run(self) -> None:
+    def _run_queued_functions(self) -> None:
         while (item := self._work.get()) is not None:
             function, done = item
             result: Any = None

@@ -137,13 +137,13 @@ def serve(greeting: object, serve_control: Callable[[socket.socket], None]) -> N
     # Redirect stdout, so that stray output cannot corrupt the frames.
     outlet = os.dup(1)
     os.dup2(2, 1)
-    end = _ContainerEnd(inner, outlet)
+    end = _NodeEnd(inner, outlet)
     end.send_frame(0, json.dumps(greeting).encode())
     threading.Thread(target=end.relay, daemon=True).start()
     serve_control(control)
 
 
-class _ContainerEnd:
+class _NodeEnd:
     def __init__(self, inner: socket.socket, outlet: int) -> None:
         self._inner = inner
         self._outlet = outlet

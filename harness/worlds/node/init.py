@@ -133,13 +133,13 @@ def serve(
         node.tick()
         if wake_read in ready:
             os.read(wake_read, 4096)
-            node.reap()
+            node.reap_children()
         if control.fileno() in ready:
             message, fds, _, _ = socket.recv_fds(control, MESSAGE_BYTES_MAX, 2, socket.MSG_CMSG_CLOEXEC)
             if not message:
                 node.exit()
             try:
-                result = node.handle(json.loads(message), fds)
+                result = node.handle_request(json.loads(message), fds)
             except (Refused, OSError) as error:
                 node.send({"error": str(error)})
             else:
@@ -181,10 +181,10 @@ class _Node:
             self._faults.heal()
         os._exit(0)
 
-    def handle(self, request: dict[str, Any], fds: list[int]) -> object:
+    def handle_request(self, request: dict[str, Any], fds: list[int]) -> object:
         """Execute a request, and return its result, if it has one."""
         # Reap first, so that earlier exits are not attributed to this request.
-        self.reap()
+        self.reap_children()
         match request["op"]:
             case "spawn":
                 if request["alone"]:
@@ -197,7 +197,7 @@ class _Node:
                 made = spawn(request["argv"], request["env"], fds)
                 self._ids[made] = request["id"]
                 if self._clock is not None and followed:
-                    self._clock.accept(made)
+                    self._clock.trace_new_child(made)
             case "terminate":
                 pid = self._find_pid(request["id"])
                 if pid is not None:
@@ -233,21 +233,21 @@ class _Node:
             case "is paused":
                 return self._is_paused(self._find_pid(request["id"]))
             case "probe port":
-                return self._probe.port
+                return self._link_probe.port
             case "send probes":
-                self._probe.send(request["token"], request["sender"], request["to"], request["count"])
+                self._link_probe.send(request["token"], request["sender"], request["to"], request["count"])
             case "receive probes":
-                return self._probe.receive(request["token"])
+                return self._link_probe.receive(request["token"])
             case _ if self._faults is not None:
                 result = self._faults.handle_request(request)
-                self.reap()  # rule 3: a crash point may have triggered before it was cleared
+                self.reap_children()  # rule 3: a crash point may have triggered before it was cleared
                 return result
             case op:
                 raise Refused(f"unknown request {op!r}")
         return None
 
     @cached_property
-    def _probe(self) -> LinkProbe:
+    def _link_probe(self) -> LinkProbe:
         return LinkProbe()
 
     def _is_paused(self, pid: int | None) -> bool | None:
@@ -267,16 +267,16 @@ class _Node:
         except vdso.ClockUnsupported as error:
             raise Refused(str(error)) from error
 
-    def reap(self) -> None:
+    def reap_children(self) -> None:
         """Reap all exited children. If a crash point killed them, finish the power cut."""
-        while self._reap_one(os.WNOHANG):
+        while self._reap_one_child(os.WNOHANG):
             pass
         if self._faults is not None and self._faults.has_no_power:
             self._kill_all()
             for step in ("abort", "lose"):
                 self._faults.handle_request({"op": step})
 
-    def _reap_one(self, options: int) -> bool:
+    def _reap_one_child(self, options: int) -> bool:
         try:
             pid, status = os.waitpid(-1, options)
         except ChildProcessError:
@@ -322,7 +322,7 @@ class _Node:
         self._expected_exits.update(self._ids)
         self._signal_all(signal.SIGKILL)
         # Orphans are reparented to the init, so when it has no children, the node has no processes.
-        while self._reap_one(0):
+        while self._reap_one_child(0):
             pass
         self._limiter = resources.ResourceLimiter(
             self._signal_all
@@ -363,7 +363,7 @@ def spawn_forked(argv: list[str], env: dict[str, str], fds: list[int], **child: 
         start_new_session=True,
         **{"preexec_fn": _do_nothing, **child},
     )
-    process.returncode = 0  # `_reap_one` reaps it, so Popen must not
+    process.returncode = 0  # `_reap_one_child` reaps it, so Popen must not
     return process.pid
 
 
@@ -396,7 +396,7 @@ def _spawn_as(user: str, argv: list[str], env: dict[str, str], fds: list[int]) -
         ):
             Path("/proc/self", name).write_text(content)
 
-    return spawn_forked(argv, {**env, **_user_environment(ids)}, fds, preexec_fn=switch_user)
+    return spawn_forked(argv, {**env, **_make_user_environment(ids)}, fds, preexec_fn=switch_user)
 
 
 def spawn_as_user_using_root(user: str, argv: list[str], env: dict[str, str], fds: list[int]) -> int:
@@ -417,11 +417,16 @@ def spawn_as_user_using_root(user: str, argv: list[str], env: dict[str, str], fd
     os.waitpid(child, 0)
     groups = os.getgrouplist(user, ids.pw_gid)
     return spawn_forked(
-        argv, {**env, **_user_environment(ids)}, fds, user=ids.pw_uid, group=ids.pw_gid, extra_groups=groups
+        argv,
+        {**env, **_make_user_environment(ids)},
+        fds,
+        user=ids.pw_uid,
+        group=ids.pw_gid,
+        extra_groups=groups,
     )
 
 
-def _user_environment(ids: struct_passwd) -> dict[str, str]:
+def _make_user_environment(ids: struct_passwd) -> dict[str, str]:
     """Return the environment variables that describe a user: HOME, USER and LOGNAME."""
     return {"HOME": ids.pw_dir, "USER": ids.pw_name, "LOGNAME": ids.pw_name}
 

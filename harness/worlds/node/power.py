@@ -66,9 +66,9 @@ class PowerAndDisk:
             case "abort":
                 self._disk.cut_power()
             case "lose":
-                self._disk.lose()
+                self._disk.lose_unsynced_changes()
             case "settle":
-                self._disk.settle()
+                self._disk.make_all_durable()
             case "disk":
                 self._disk.set_condition(request["condition"])
             case "written":

@@ -50,7 +50,7 @@ class MissingFileError(Exception):
     """An error for a file that the bundle needs and this machine lacks. The message includes the remedy."""
 
 
-def python_path() -> str:
+def find_python_executable() -> str:
     """Return the path of the Python interpreter, with symlinks such as a virtual environment's resolved."""
     return os.path.realpath(sys.executable)
 
@@ -74,7 +74,7 @@ def list_programs() -> tuple[str, ...]:
         raise MissingFileError("there is no sh on this machine")
     files = {
         sys.executable,
-        python_path(),
+        find_python_executable(),
         *found,
         *(path for path in _ETC if os.path.exists(path)),
         _find_libnftables(),
@@ -99,7 +99,7 @@ def find_libraries(files: Iterable[str]) -> tuple[str, set[str]]:
     found = set(re.findall(r"^\t(?:\S+ => )?(/\S+) \(0x", listed, re.MULTILINE))
     loader = next((path for path in found if re.match(r"ld[-.]", os.path.basename(path))), None)
     if loader is None:
-        raise MissingFileError(f"ldd does not report the dynamic loader of {python_path()}")
+        raise MissingFileError(f"ldd does not report the dynamic loader of {find_python_executable()}")
     return loader, found
 
 
@@ -118,7 +118,7 @@ def pack(tar: tarfile.TarFile, directory: str, files: Iterable[str]) -> None:
     """Add the files to the archive under `directory`, with all directories and symlinks that lead to them."""
     added: set[str] = set()
     for file in files:
-        for path in _walk_path(file):
+        for path in _list_path_components(file):
             if path not in added:
                 added.add(path)
                 tar.add(path, directory + path, recursive=False, filter=partial(_make_link_relative, path))
@@ -131,7 +131,7 @@ def _make_link_relative(path: str, member: tarfile.TarInfo) -> tarfile.TarInfo:
     return member
 
 
-def _walk_path(path: str) -> Iterator[str]:
+def _list_path_components(path: str) -> Iterator[str]:
     """Yield the directories and symlinks that are needed to resolve `path`, and finally the file itself."""
     parts, at = Path(path).parts[1:], "/"
     for i, part in enumerate(parts):
@@ -139,7 +139,7 @@ def _walk_path(path: str) -> Iterator[str]:
         yield at
         if os.path.islink(at):
             target = os.path.join(os.path.dirname(at), os.readlink(at))
-            yield from _walk_path(os.path.join(os.path.normpath(target), *parts[i + 1 :]))
+            yield from _list_path_components(os.path.join(os.path.normpath(target), *parts[i + 1 :]))
             return
 
 

@@ -81,7 +81,7 @@ class ClientHost:
         """Close the socket, which makes the process exit. Idempotent."""
         self._reading.cancel()
         self._writer.transport.abort()
-        self._fail_pending(ClientError("the cluster is closed"))
+        self._fail_pending_calls(ClientError("the cluster is closed"))
 
     def disconnect(self, why: str) -> None:
         """Fail all calls because the clients' network is gone.
@@ -91,7 +91,7 @@ class ClientHost:
         self._lost = why
         self._reading.cancel()
         self._writer.transport.abort()
-        self._fail_pending(Indeterminate(why))
+        self._fail_pending_calls(Indeterminate(why))
 
     async def call(self, client: int, method: str, arguments: Any, keywords: Any) -> Any:
         return await self._request("call", client, method, arguments, keywords)
@@ -144,10 +144,10 @@ class ClientHost:
                 else:
                     response.set_exception(_OUTCOMES[outcome](value))
         except (asyncio.IncompleteReadError, ConnectionResetError):
-            self._fail_pending(ClientError(f"the client process has exited (log: {self._log})"))
+            self._fail_pending_calls(ClientError(f"the client process has exited (log: {self._log})"))
             self._writer.transport.abort()
 
-    def _fail_pending(self, why: Exception) -> None:
+    def _fail_pending_calls(self, why: Exception) -> None:
         for response in self._calls.values():
             if not response.done():
                 response.set_exception(why)

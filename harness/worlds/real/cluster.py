@@ -11,10 +11,10 @@ from dataclasses import asdict
 from pathlib import Path
 from typing import Any
 
-from splitbrain.harness.worlds import Exit, InjectionError, Link, Skew, node_logs, unsupported_error
+from splitbrain.harness.worlds import Exit, InjectionError, Link, Skew, make_unsupported_error, node_logs
 from splitbrain.harness.worlds.links.reset import Connection
 from splitbrain.harness.worlds.real.client_proxy import ClientHost
-from splitbrain.harness.worlds.real.control import NodeHandle, number_links
+from splitbrain.harness.worlds.real.control import NodeHandle, to_numbered_links
 from splitbrain.harness.worlds.resources import ResourceLimits
 
 CLOCK_CAPABILITIES = frozenset({"clock offset", "clock drift", "clock strobe", "clock reading"})
@@ -100,17 +100,17 @@ class RealCluster(ABC):
 
     async def starve(self, node: str, scarcity: ResourceLimits) -> None:
         if missing := scarcity.needs - self.capabilities:
-            raise unsupported_error(self, *sorted(missing))
+            raise make_unsupported_error(self, *sorted(missing))
         await self._hosts[node].request({"op": "starve", "scarcity": asdict(scarcity)})
 
     async def set_clock(self, node: str, skew: Skew) -> None:
         if missing := skew.needs - self.capabilities:
-            raise unsupported_error(self, *sorted(missing))
+            raise make_unsupported_error(self, *sorted(missing))
         await self._hosts[node].request({"op": "clock", "skew": asdict(skew)})
 
     async def read_clock(self, node: str) -> float | None:
         if "clock reading" not in self.capabilities:
-            raise unsupported_error(self, "clock reading")
+            raise make_unsupported_error(self, "clock reading")
         return await self._hosts[node].read_clock_offset()
 
     async def _kill_nodes(self) -> None:
@@ -175,7 +175,7 @@ class RealCluster(ABC):
         peer.
         """
         links = set(links)
-        number_links(links, self._index)  # raises for an unknown link
+        to_numbered_links(links, self._index)  # raises for an unknown link
         peers: dict[str, set[str]] = {}
         for one, other in links:
             if self.running(one) and self.running(other):
@@ -186,9 +186,9 @@ class RealCluster(ABC):
 
     async def _reset_on_node(self, node: str, others: Iterable[str]) -> Sequence[Connection]:
         """Reset the node's connections to `others`, and return them."""
-        addresses = sorted({address for other in others for address in self._all_addresses(other)})
+        addresses = sorted({address for other in others for address in self._list_all_addresses(other)})
         try:
-            return await self._reset_connections(node, addresses, self._spared_ports())
+            return await self._reset_connections(node, addresses, self._list_ports_exempt_from_reset())
         except InjectionError as error:
             raise InjectionError(f"the connections of {node} cannot be reset: {error}") from error
 
@@ -202,11 +202,11 @@ class RealCluster(ABC):
         """
         return await self._hosts[node].reset(peers, spared)
 
-    def _all_addresses(self, node: str) -> set[str]:
+    def _list_all_addresses(self, node: str) -> set[str]:
         """Return every address at which other nodes may reach the node."""
         return {self.address(node)}
 
-    def _spared_ports(self) -> Sequence[int]:
+    def _list_ports_exempt_from_reset(self) -> Sequence[int]:
         """Return the ports whose connections must not be reset, because they do not belong to the system."""
         return ()
 

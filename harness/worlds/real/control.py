@@ -60,14 +60,14 @@ class Channel:
         self._waiting: deque[asyncio.Future[tuple[list[int], Any]]] = deque()
         self._writable: asyncio.Future[None] | None = None
         self._open = True
-        self._loop.add_reader(sock.fileno(), self._receive)
+        self._loop.add_reader(sock.fileno(), self._receive_messages)
 
     async def request(self, message: Mapping[str, Any], fds: Sequence[int] = ()) -> list[int]:
         """Send a request, and return the file descriptors of its response. The caller must close them.
 
         Raises InjectionError if the peer refuses the request or has disconnected.
         """
-        received, _ = await self._exchange(message, fds)
+        received, _ = await self._send_and_await_response(message, fds)
         return received
 
     async def ask(self, message: Mapping[str, Any]) -> Any:
@@ -75,10 +75,12 @@ class Channel:
 
         Raises InjectionError if the peer refuses the request or has disconnected.
         """
-        _, result = await self._exchange(message, ())
+        _, result = await self._send_and_await_response(message, ())
         return result
 
-    async def _exchange(self, message: Mapping[str, Any], fds: Sequence[int]) -> tuple[list[int], Any]:
+    async def _send_and_await_response(
+        self, message: Mapping[str, Any], fds: Sequence[int]
+    ) -> tuple[list[int], Any]:
         data = json.dumps(message).encode()
         while True:
             if not self._open:
@@ -102,7 +104,7 @@ class Channel:
             ) from None
         except asyncio.CancelledError:
             if response.done() and not response.cancelled() and response.exception() is None:
-                _close_all(response.result()[0])  # cancelled in the same loop iteration as the response
+                _close_fds(response.result()[0])  # cancelled in the same loop iteration as the response
             raise
 
     def close(self) -> None:
@@ -120,7 +122,7 @@ class Channel:
                 response.set_exception(InjectionError(f"{self._peer} is gone"))
         self._on_lost()
 
-    def _receive(self) -> None:
+    def _receive_messages(self) -> None:
         while self._open:
             try:
                 data, fds, _, _ = socket.recv_fds(self._sock, _MESSAGE_BYTES_MAX, 1, socket.MSG_CMSG_CLOEXEC)
@@ -137,7 +139,7 @@ class Channel:
                 continue
             response = self._waiting.popleft()
             if response.done():  # the caller was cancelled
-                _close_all(fds)
+                _close_fds(fds)
             elif "error" in message:
                 response.set_exception(InjectionError(message["error"]))
             else:
@@ -343,7 +345,7 @@ class NodeHandle:
             self._on_exit(Exit(self._node, description, expected, lost))
 
 
-def number_links(links: Iterable[Link], numbers: Mapping[str, int]) -> list[tuple[int, int]]:
+def to_numbered_links(links: Iterable[Link], numbers: Mapping[str, int]) -> list[tuple[int, int]]:
     """Return the links as sorted pairs of node numbers. Raises InjectionError for an unknown link."""
     wanted = set(links)
     for sender, receiver in wanted:
@@ -359,7 +361,7 @@ def encode_shapes(
 
     An entry has the shape's fields, and the links that have this shape as pairs of node numbers.
     """
-    number_links(links, numbers)
+    to_numbered_links(links, numbers)
     found: dict[Shape, list[tuple[int, int]]] = {}
     for (sender, receiver), shape in links.items():
         found.setdefault(shape, []).append((numbers[sender], numbers[receiver]))
@@ -377,7 +379,7 @@ def format_wait_status(status: int) -> str:
         return f"killed by signal {-code}"
 
 
-def _close_all(fds: Sequence[int]) -> None:
+def _close_fds(fds: Sequence[int]) -> None:
     for fd in fds:
         os.close(fd)
 

@@ -91,20 +91,20 @@ class DiskFaultCluster(RealCluster, BaseCluster):
     async def rot(self, node: str, record: str, files: Sequence[str] = ("**",)) -> str | None:
         if "rotten disk" not in self.capabilities:
             return await super().rot(node, record, files)
-        return await self._corrupt(node, "rot", files)
+        return await self._corrupt_files(node, "rot", files)
 
     async def misdirect(self, node: str, record: str, files: Sequence[str] = ("**",)) -> str | None:
         if "misdirected disk" not in self.capabilities:
             return await super().misdirect(node, record, files)
-        return await self._corrupt(node, "misdirect", files)
+        return await self._corrupt_files(node, "misdirect", files)
 
-    async def _corrupt(self, node: str, kind: str, files: Sequence[str]) -> str | None:
+    async def _corrupt_files(self, node: str, kind: str, files: Sequence[str]) -> str | None:
         cluster = cast(Cluster, self)
-        program = self._python_command(node, inspect.getsource(corruption))
+        program = self._build_python_command(node, inspect.getsource(corruption))
         done = await cluster.run(node, [*program, kind, f"{cluster.home(node)}/data", *files])
         return done.check().stdout.decode() or None
 
-    def _python_command(self, node: str, code: str) -> Sequence[str]:
+    def _build_python_command(self, node: str, code: str) -> Sequence[str]:
         """Return the command that runs `code` on the node. The code may import only the standard library."""
         return [*self.python(node), "-S", "-c", code]
 

@@ -36,9 +36,9 @@ def find(name: str) -> Package | None:
         return None
     # A namespace package may be in several directories.
     places = [Path(place) for place in spec.submodule_search_locations or [spec.origin or name]]
-    for provider in _distributions_by_import_name().get(name, ()):
+    for provider in _map_import_names_to_distributions().get(name, ()):
         distribution = importlib.metadata.distribution(provider)
-        files = list(installed_files(distribution))
+        files = list(list_installed_files(distribution))
         # An editable install lists only a pointer to its sources.
         if any(Path(path).is_relative_to(place) for place in places for path, _ in files):
             return Package(name, distribution, files)
@@ -65,21 +65,21 @@ def require(names: Iterable[str]) -> list[Package]:
     return found
 
 
-def files_with_dependencies(packages: Sequence[Package]) -> list[File]:
+def list_files_with_dependencies(packages: Sequence[Package]) -> list[File]:
     """Return the files of the packages, and of the installed distributions that they require."""
     files = {file for package in packages for file in package.files}
     pending = [package.distribution for package in packages if package.distribution is not None]
     seen = {distribution.name for distribution in pending}
     while pending:
-        for needed in _dependencies(pending.pop()):
+        for needed in _list_dependencies(pending.pop()):
             if needed.name not in seen:
                 seen.add(needed.name)
                 pending.append(needed)
-                files.update(installed_files(needed))
+                files.update(list_installed_files(needed))
     return sorted(files)
 
 
-def _dependencies(distribution: Distribution) -> Iterator[Distribution]:
+def _list_dependencies(distribution: Distribution) -> Iterator[Distribution]:
     for requirement in distribution.requires or ():
         if not re.search(r"\bextra *==", requirement):
             try:
@@ -88,7 +88,7 @@ def _dependencies(distribution: Distribution) -> Iterator[Distribution]:
                 continue  # it is for another platform
 
 
-def installed_files(distribution: Distribution) -> Iterator[File]:
+def list_installed_files(distribution: Distribution) -> Iterator[File]:
     """Yield the distribution's files, without its scripts."""
     for file in distribution.files or ():
         path = str(distribution.locate_file(file))
@@ -97,6 +97,6 @@ def installed_files(distribution: Distribution) -> Iterator[File]:
 
 
 @functools.cache
-def _distributions_by_import_name() -> Mapping[str, list[str]]:
+def _map_import_names_to_distributions() -> Mapping[str, list[str]]:
     """Return the names of the distributions that provide each import name."""
     return importlib.metadata.packages_distributions()

@@ -34,7 +34,7 @@ async def create_on_thread(
     """
     call = threads.submit(make, *arguments)
 
-    def undo_result(made: Future[_Result]) -> None:
+    def release_abandoned_result(made: Future[_Result]) -> None:
         if made.exception() is None:
             undo(made.result())
 
@@ -42,5 +42,5 @@ async def create_on_thread(
         return await asyncio.shield(asyncio.wrap_future(call))
     except asyncio.CancelledError:
         if not call.cancel():
-            call.add_done_callback(undo_result)
+            call.add_done_callback(release_abandoned_result)
         raise

@@ -50,7 +50,7 @@ class Clock:
         if rate_ppb <= 0:
             raise ValueError(f"a clock's rate must be positive, not {rate}")
         self._base_ns, self._since_ns, self._rate_ppb = self.monotonic_ns(), self._loop.now_ns, rate_ppb
-        timers = [t for t in self._loop.timers() if isinstance(t, Timer) and t.clock is self]
+        timers = [t for t in self._loop.list_pending_timers() if isinstance(t, Timer) and t.clock is self]
         for timer in timers:
             timer.when_ns = max(self._loop.now_ns, self.to_virtual_time(timer.due_ns))
         self._loop.reschedule(timers)
@@ -83,11 +83,11 @@ class Clock:
     async def sleep(self, duration_ns: int) -> None:
         over: asyncio.Future[None] = self._loop.create_future()
 
-        def wake() -> None:
+        def wake_sleeper() -> None:
             if not over.done():  # cancelled in the same instant as the timer fired
                 over.set_result(None)
 
-        timer = self.call_at(self.monotonic_ns() + duration_ns, wake)
+        timer = self.call_at(self.monotonic_ns() + duration_ns, wake_sleeper)
         try:
             await over
         finally:

@@ -37,14 +37,14 @@ from splitbrain.harness.worlds import (
     SetupError,
     Shape,
     Skew,
-    unsupported_error,
+    make_unsupported_error,
 )
 from splitbrain.harness.worlds.resources import RESOURCE_CAPABILITIES, ResourceLimits
 from splitbrain.harness.worlds.sim.clock import Clock
 from splitbrain.harness.worlds.sim.departures import Departures
 from splitbrain.harness.worlds.sim.disk import Disk
 from splitbrain.harness.worlds.sim.hosts import Host
-from splitbrain.harness.worlds.sim.ledger import Audited, Ledger
+from splitbrain.harness.worlds.sim.ledger import Ledger, LedgerReporter
 from splitbrain.harness.worlds.sim.loop import SimulatedLoop
 from splitbrain.harness.worlds.sim.network import Network, ProcessNetwork
 from splitbrain.harness.worlds.sim.output import LogFile, LogWriter
@@ -133,24 +133,24 @@ class SimCluster:
         return [sys.executable]
 
     def home(self, node: str) -> str:
-        return str(self._home(node))
+        return str(self._ensure_home_directory(node))
 
-    def _home(self, node: str) -> Path:
+    def _ensure_home_directory(self, node: str) -> Path:
         directory = self._nodes[node].directory
         directory.mkdir(parents=True, exist_ok=True)
         return directory
 
     async def write(self, node: str, name: str, data: bytes) -> None:
         """Write a real file in the node's home, such as a configuration. The simulated disk is separate."""
-        path = self._home(node) / name
+        path = self._ensure_home_directory(node) / name
         path.parent.mkdir(parents=True, exist_ok=True)
         path.write_bytes(data)
 
     async def read(self, node: str, name: str) -> bytes:
-        return (self._home(node) / name).read_bytes()
+        return (self._ensure_home_directory(node) / name).read_bytes()
 
     def log(self, node: str) -> Path:
-        return self._home(node) / "log"
+        return self._ensure_home_directory(node) / "log"
 
     def running(self, node: str) -> bool:
         return self._nodes[node].process is not None
@@ -163,7 +163,7 @@ class SimCluster:
 
     def traffic(self) -> tuple[int, int]:
         """Return the total numbers of datagrams and of TCP segments sent so far, including the clients'."""
-        wires = self._network.wires()
+        wires = self._network.list_wires()
         return sum(wire.datagrams for wire in wires), sum(wire.segments for wire in wires)
 
     async def send_probes(self, token: str, links: Iterable[Link], count: int) -> None:
@@ -188,7 +188,7 @@ class SimCluster:
         if self._closed:
             raise SetupError(f"{node}: the cluster is closed")
         make = load_program(argv)
-        process = at.process = self._new_process(at, argv, env)
+        process = at.process = self._create_process(at, argv, env)
         try:
             program = _create_program(process, make)
         except SystemExit as error:  # as argparse does
@@ -196,19 +196,19 @@ class SimCluster:
             return
         except Exception as error:
             self._log_crash(process, error)
-            process.exit(_exit_code(error))
+            process.exit(_get_exit_code(error))
             return
         at.watch = self._get_invariant_checker(program)
         if at.watch is not None:
             at.watch.started(node, program)
             process.observer = self._make_invariant_callback(node, at.watch)
         assert process.network is not None
-        ports = Ports(at.clock, at.disk.view_for_process(process), process.network, process.random)
+        ports = Ports(at.clock, at.disk.make_process_view(process), process.network, process.random)
         self._loop.start(process, self._run_program(process, program, ports))
         if self.violation is not None:
             self._loop.pause(process)
 
-    def _new_process(self, at: _Node, argv: Sequence[str], env: Mapping[str, str]) -> Process:
+    def _create_process(self, at: _Node, argv: Sequence[str], env: Mapping[str, str]) -> Process:
         self._processes += 1
         at.lives += 1
         at.host.up, at.ended, at.watch = True, asyncio.Event(), None
@@ -231,7 +231,7 @@ class SimCluster:
             code: object = await program(ports)
         except Exception as error:
             self._log_crash(process, error)
-            code = _exit_code(error)
+            code = _get_exit_code(error)
         process.exit(code)
 
     async def stop(self, node: str, timeout: float = 10.0) -> None:
@@ -298,7 +298,7 @@ class SimCluster:
 
     def _clean_up_process(self, at: _Node, process: Process, record: Exit) -> None:
         if at.host.up:
-            self._network.close_sockets_of(at.host, process)
+            self._network.close_process_sockets(at.host, process)
             at.disk.handle_process_death()
         self._clear_crash_points(at)
         if at.watch is not None:
@@ -323,7 +323,7 @@ class SimCluster:
         self._network.shape(links)
 
     async def starve(self, node: str, scarcity: ResourceLimits) -> None:
-        raise unsupported_error(self, *RESOURCE_CAPABILITIES)
+        raise make_unsupported_error(self, *RESOURCE_CAPABILITIES)
 
     async def reset(self, links: Iterable[Link]) -> int:
         return self._network.reset(self._check_links(set(links)))
@@ -352,19 +352,19 @@ class SimCluster:
 
     async def rot(self, node: str, record: str, files: Sequence[str] = ("**",)) -> str | None:
         disk = self._nodes[node].disk
-        for name in self._files_with_record(node, record):
+        for name in self._list_files_with_record_type(node, record):
             if (where := disk.rot(name)) is not None:
                 return f"byte {where} of {name}"
         return None
 
     async def misdirect(self, node: str, record: str, files: Sequence[str] = ("**",)) -> str | None:
         disk = self._nodes[node].disk
-        for name in self._files_with_record(node, record):
+        for name in self._list_files_with_record_type(node, record):
             if (moved := disk.misdirect(name)) is not None:
                 return f"the sector of byte {moved[0]} of {name} is at byte {moved[1]}"
         return None
 
-    def _files_with_record(self, node: str, record: str) -> list[str]:
+    def _list_files_with_record_type(self, node: str, record: str) -> list[str]:
         """Return the names of the node's files that hold data of the type `record`. "any" selects all
         files."""
         at = self._nodes[node]
@@ -395,9 +395,11 @@ class SimCluster:
         if step == "synced" and any(trap[0] == "sent" for trap in reached):
             # The process reacts to the sync within this callback, so the next one runs after its sends.
             with self._loop.as_harness():
-                harness_context().run(self._loop.call_soon, self._trigger_after_send, at, reached)
+                harness_context().run(
+                    self._loop.call_soon, self._trigger_crash_points_after_send, at, reached
+                )
 
-    def _trigger_after_send(self, at: _Node, reached: Sequence[_CrashPoint]) -> None:
+    def _trigger_crash_points_after_send(self, at: _Node, reached: Sequence[_CrashPoint]) -> None:
         self._trigger_crash_points(at, [trap for trap in reached if trap[0] == "sent" and trap in at.traps])
 
     def _trigger_crash_points(self, at: _Node, traps: Sequence[_CrashPoint]) -> None:
@@ -454,7 +456,7 @@ class SimCluster:
             watch = self.watches[kind] = make()
             if self._tells and isinstance(watch, StepRecorder):
                 watch.start_trace(self._loop.time)
-            if isinstance(watch, Audited):
+            if isinstance(watch, LedgerReporter):
                 watch.report_to(Ledger(self._report_violation_soon))
         return self.watches[kind]
 
@@ -528,6 +530,6 @@ def _strip_simulator_frames(trace: TracebackType | None) -> TracebackType | None
     return own or trace
 
 
-def _exit_code(error: Exception) -> int:
+def _get_exit_code(error: Exception) -> int:
     code = getattr(error, "code", None)
     return code if isinstance(code, int) else CRASH_EXIT_CODE

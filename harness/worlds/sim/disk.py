@@ -98,7 +98,7 @@ class _File:
 
 class Disk:
     """One node's simulated disk, which outlives the node's processes. A process accesses it through
-    `view_for_process`."""
+    `make_process_view`."""
 
     def __init__(self, node: str, loop: SimulatedLoop, seed: int, departures: Departures) -> None:
         self.condition: DiskCondition = "ordinary"
@@ -115,7 +115,7 @@ class Disk:
         self._replacing: dict[str, _Change] = {}
         """The replacements in progress, by file name. Each may or may not have taken effect."""
 
-    def view_for_process(self, process: Process) -> ProcessDisk:
+    def make_process_view(self, process: Process) -> ProcessDisk:
         return ProcessDisk(self, process)
 
     # --- What processes do
@@ -130,10 +130,10 @@ class Disk:
 
     def append(self, name: str, data: bytes) -> None:
         self._check_writable(name)
-        file = self._files.setdefault(_check_name(name), _File())
+        file = self._files.setdefault(_check_file_name(name), _File())
         if self.condition == "full" and data:
             file.apply(_Change("append", bytes(data[: self._random_below(len(data))])))
-            raise _os_error(errno.ENOSPC, name)
+            raise _make_os_error(errno.ENOSPC, name)
         file.apply(_Change("append", bytes(data)))
 
     def truncate(self, name: str, size: int) -> None:
@@ -152,26 +152,26 @@ class Disk:
         upto = file.synced + len(file.changes)
         written = list(file.changes)
         self._report_write_step("written", name, written)
-        await self._await_latency()
+        await self._await_sync_latency()
         if self.condition == "failing":
-            self._drop_writes(file, upto - file.synced)
-            raise _os_error(errno.EIO, name)
+            self._lose_writes_of_failed_sync(file, upto - file.synced)
+            raise _make_os_error(errno.EIO, name)
         file.make_durable(upto)
         self._report_write_step("synced", name, written)
 
     async def replace(self, name: str, data: bytes) -> None:
         self._check_writable(name)
         if self.condition == "full":
-            raise _os_error(errno.ENOSPC, _check_name(name))
+            raise _make_os_error(errno.ENOSPC, _check_file_name(name))
         change = _Change("replace", bytes(data))
-        self._replacing[_check_name(name)] = change
+        self._replacing[_check_file_name(name)] = change
         self._report_write_step("written", name, [change])
-        await self._await_latency()
+        await self._await_sync_latency()
         del self._replacing[name]
         if self.condition == "failing":
             if self._random_below(2):  # it was the directory's flush that failed
                 self._files.setdefault(name, _File()).apply(change)
-            raise _os_error(errno.EIO, name)
+            raise _make_os_error(errno.EIO, name)
         file = self._files.setdefault(name, _File())
         file.apply(change)
         file.make_durable(file.synced + len(file.changes))
@@ -179,19 +179,19 @@ class Disk:
 
     def _check_writable(self, name: str) -> None:
         if self.condition == "read-only":
-            raise _os_error(errno.EROFS, _check_name(name))
+            raise _make_os_error(errno.EROFS, _check_file_name(name))
 
     def _get_content(self, name: str) -> bytearray:
-        file = self._files.get(_check_name(name))
+        file = self._files.get(_check_file_name(name))
         if file is None or file.content is None:
-            raise _os_error(errno.ENOENT, name)
+            raise _make_os_error(errno.ENOENT, name)
         return file.content
 
     def _report_write_step(self, step: CrashStep, name: str, changes: list[_Change]) -> None:
         if self.on_step is not None:
             self.on_step(step, name, b"".join(change.data for change in changes))
 
-    async def _await_latency(self) -> None:
+    async def _await_sync_latency(self) -> None:
         self._syncs += 1
         duration_ns = SYNC_NS
         shape = SLOW if self.condition == "slow" else ORDINARY
@@ -200,7 +200,7 @@ class Disk:
             duration_ns += departure.delay_ns
         await asyncio.sleep(duration_ns / 1e9)
 
-    def _drop_writes(self, file: _File, count: int) -> None:
+    def _lose_writes_of_failed_sync(self, file: _File, count: int) -> None:
         """Simulate the data loss of a failed sync.
 
         Random sectors of the appends among the first `count` unsynced changes are overwritten with zeros.
@@ -332,7 +332,7 @@ def _apply_change(content: bytearray | None, change: _Change) -> bytearray | Non
     return content
 
 
-def _check_name(name: str) -> str:
+def _check_file_name(name: str) -> str:
     parts = name.split("/")
     if len(parts) > 2 or not all(part and not part.startswith(".") for part in parts):
         raise ValueError(
@@ -342,7 +342,7 @@ def _check_name(name: str) -> str:
     return name
 
 
-def _os_error(number: int, name: str) -> OSError:
+def _make_os_error(number: int, name: str) -> OSError:
     return OSError(number, os.strerror(number), name)
 
 

@@ -28,7 +28,7 @@ class Endpoints(asyncio.BaseEventLoop):
     """The part of the simulated event loop that creates connections, servers and datagram endpoints."""
 
     def refuse(self, call: str, use: str) -> NotSimulated:
-        """Return a NotSimulated error saying that `call` is unavailable, and that `use` is the alternative."""
+        """Return a NotSimulated error saying that `call` is unavailable, and to use `use` instead."""
         raise NotImplementedError
 
     async def create_connection(  # type: ignore[override]
@@ -178,11 +178,11 @@ class BoundSocket:
         return self._address
 
 
-def unknown_host_error(name: str) -> OSError:
+def make_unknown_host_error(name: str) -> OSError:
     """Return the error for resolving an unknown host name."""
     return socket.gaierror(socket.EAI_NONAME, f"{name}: Name or service not known")
 
 
-def no_route_error(address: str) -> OSError:
+def make_no_route_error(address: str) -> OSError:
     """Return the error for sending to an address that no host has."""
     return OSError(errno.EHOSTUNREACH, f"{address}: No route to host")

@@ -31,7 +31,7 @@ INVARIANT = "Failed Operations Have No Effect"
 
 
 @runtime_checkable
-class Audited(Protocol):
+class LedgerReporter(Protocol):
     """An invariant checker (`Watch`) that can also report requested and applied writes to a `Ledger`."""
 
     def report_to(self, ledger: Ledger) -> None:
@@ -43,7 +43,7 @@ class Audited(Protocol):
 
 @dataclass(slots=True)
 class _ChangeRecord:
-    """The ledger's entry for one write: its requests, the client operations that made them, and its effects."""
+    """The ledger's entry for one write: its requests, their client operations, and its effects."""
 
     requests: int = 0
     attempts: list[Attempt] = field(default_factory=list)
@@ -71,7 +71,7 @@ class Ledger:
         account.requests += 1
         if (attempt := ATTEMPT.get()) is not None:
             account.attempts.append(attempt)
-            attempt.on_fail.append(partial(self._check_failed_not_applied, account))
+            attempt.on_fail.append(partial(self._check_failed_writes_had_no_effect, account))
 
     def note_own_request(self, change: Hashable) -> None:
         """Record a request that the system makes by itself, on behalf of no client operation."""
@@ -86,9 +86,9 @@ class Ledger:
         account = self._accounts.get(change)
         if account is not None and effect not in account.effects:
             account.effects[effect] = description
-            self._check_failed_not_applied(account)
+            self._check_failed_writes_had_no_effect(account)
 
-    def _check_failed_not_applied(self, account: _ChangeRecord) -> None:
+    def _check_failed_writes_had_no_effect(self, account: _ChangeRecord) -> None:
         if not account.effects:
             return
         failed = [one.completion for one in account.attempts if one.has_failed and one.completion]
@@ -96,10 +96,10 @@ class Ledger:
             *others, last = failed
             alike = f" (or one of {len(others)} other failed operations with an equal request)" * bool(others)
             *_, effect = account.effects.values()
-            self._on_violation(f"{INVARIANT}: {_describe(last)}{alike}, but {effect}")
+            self._on_violation(f"{INVARIANT}: {_describe_failed_operation(last)}{alike}, but {effect}")
 
 
-def _describe(op: Op) -> str:
+def _describe_failed_operation(op: Op) -> str:
     words = [op.f, *([] if op.key is None else [str(op.key)])]
     if op.value is not None:
         words.append(msgspec.json.encode(op.value).decode())

@@ -189,7 +189,7 @@ class SimulatedLoop(Endpoints):
                     asyncio.set_event_loop(None)
                     self.close()
 
-    def calling_process(self) -> Process | None:
+    def get_calling_process(self) -> Process | None:
         """Return the simulated process that the calling code belongs to, or None for the harness.
 
         Other threads, such as a progress bar or an abandoned checker, always belong to the harness.
@@ -439,7 +439,7 @@ class SimulatedLoop(Endpoints):
         for callback in anew.values():
             self.schedule(callback)
 
-    def timers(self) -> list[Callback]:
+    def list_pending_timers(self) -> list[Callback]:
         """Return the pending timers, in the order in which they will fire."""
         return [callback for _, _, callback in sorted(self._queue) if not callback.cancelled()]
 

@@ -24,7 +24,7 @@ from typing import Any
 
 from splitbrain.harness.worlds import ORDINARY, Link, Shape
 from splitbrain.harness.worlds.sim.departures import Departures
-from splitbrain.harness.worlds.sim.endpoints import no_route_error, unknown_host_error
+from splitbrain.harness.worlds.sim.endpoints import make_no_route_error, make_unknown_host_error
 from splitbrain.harness.worlds.sim.hosts import ANY_ADDRESS, LOCAL_ADDRESS, Host, Wire
 from splitbrain.harness.worlds.sim.loop import Callback, SimulatedLoop
 from splitbrain.harness.worlds.sim.process import Process, current_process, harness_context
@@ -73,28 +73,28 @@ class Network:
         self.hosts[host.name] = host
         self._by_address[host.address] = host
 
-    def wire(self, source: Host, target: Host) -> Wire:
+    def get_wire(self, source: Host, target: Host) -> Wire:
         """Return the wire from `source` to `target`, which may be the same host. Creates it on first use."""
         wire = source.wires.get(target)
         if wire is None:
-            wire = self._new_wire(source, target)
+            wire = self._create_wire(source, target)
             if target is not source:
-                wire.back = self._new_wire(target, source)
+                wire.back = self._create_wire(target, source)
                 wire.back.back = wire
         return wire
 
-    def wires(self) -> list[Wire]:
+    def list_wires(self) -> list[Wire]:
         """Return all wires that have been used so far."""
         return [wire for host in (*self.hosts.values(), self.outside) for wire in host.wires.values()]
 
-    def _new_wire(self, source: Host, target: Host) -> Wire:
-        wire = source.wires[target] = Wire(source, target, self._latency_ns(source, target))
+    def _create_wire(self, source: Host, target: Host) -> Wire:
+        wire = source.wires[target] = Wire(source, target, self._choose_latency_ns(source, target))
         link = (source.name, target.name)
         wire.cut, wire.cut_since_ns = link in self._cut, self.loop.now_ns
         wire.set_shape(self._shapes.get(link, ORDINARY))
         return wire
 
-    def _latency_ns(self, source: Host, target: Host) -> int:
+    def _choose_latency_ns(self, source: Host, target: Host) -> int:
         if source is target:
             return LOCAL_LATENCY_NS
         if self.outside in (source, target):
@@ -156,7 +156,7 @@ class Network:
         for end in list(host.ends):
             end.lose_power()
 
-    def close_sockets_of(self, host: Host, process: Process) -> None:
+    def close_process_sockets(self, host: Host, process: Process) -> None:
         """Close the sockets of a process that has exited, as its kernel would."""
         for port, listener in list(host.listeners.items()):
             if listener.process is process:
@@ -170,7 +170,7 @@ class Network:
 
     # --- Connecting
 
-    def host_at(self, address: str, local: Host) -> Host:
+    def find_host_by_address(self, address: str, local: Host) -> Host:
         """Return the host that has `address`. A loopback or wildcard address means the sending host, `local`.
 
         Raises OSError if no host has the address.
@@ -179,14 +179,14 @@ class Network:
         if host is None:
             if address in (LOCAL_ADDRESS, ANY_ADDRESS):
                 return local
-            raise no_route_error(address)
+            raise make_no_route_error(address)
         return host
 
     async def connect(
         self, source: Host, factory: Callable[[], asyncio.BaseProtocol], address: Address
     ) -> tuple[ConnectionEnd, asyncio.BaseProtocol]:
         """Open a connection from `source`, owned by the calling process or the harness."""
-        wire = self.wire(source, self.host_at(address[0], source))
+        wire = self.get_wire(source, self.find_host_by_address(address[0], source))
         began_ns = self.loop.now_ns
         for try_ns in CONNECT_TRIES_NS:
             await self._sleep_until(began_ns + try_ns)
@@ -250,13 +250,13 @@ class ProcessNetwork:
             return host.address
         if all(part.isdigit() for part in name.split(".")):
             return name
-        raise unknown_host_error(name)
+        raise make_unknown_host_error(name)
 
     async def listen(self, factory: Callable[[], asyncio.Protocol], address: Address) -> Listener:
         """Listen for connections. Port 0 picks a free port. Raises OSError if the address is in use or not
         local."""
         await self._process.halt_if_dead()
-        bound = self._bind(address, self._host.listeners)
+        bound = self._choose_bind_address(address, self._host.listeners)
         listener = Listener(self._network, self._host, self._process, factory, bound)
         self._host.listeners[bound[1]] = listener
         return listener
@@ -276,7 +276,7 @@ class ProcessNetwork:
         """Bind a datagram socket to `address`. With `remote`, it exchanges datagrams only with that
         address."""
         await self._process.halt_if_dead()
-        bound = self._bind(address, self._host.sockets)
+        bound = self._choose_bind_address(address, self._host.sockets)
         protocol = factory()
         socket = DatagramSocket(self._network, self._host, self._process, bound, remote, protocol)
         self._host.sockets[bound[1]] = socket
@@ -285,7 +285,7 @@ class ProcessNetwork:
 
     datagrams = open_datagram_endpoint  # users' programs may call it by the name of earlier releases
 
-    def _bind(self, address: Address, taken: Mapping[int, Any]) -> Address:
+    def _choose_bind_address(self, address: Address, taken: Mapping[int, Any]) -> Address:
         host, port = address
         if host not in (ANY_ADDRESS, LOCAL_ADDRESS, self._host.address):
             raise OSError(
@@ -355,14 +355,14 @@ class DatagramSocket(asyncio.DatagramTransport):
         network, source = self._network, self._host
         host, port = self._remote or addr
         try:
-            target = network.host_at(host, source)
+            target = network.find_host_by_address(host, source)
         except OSError:  # no such host
             return
         loop, data = network.loop, bytes(data)
         if len(data) > DATAGRAM_BYTES_MAX:
             self._protocol.error_received(OSError(errno.EMSGSIZE, os.strerror(errno.EMSGSIZE)))
             return
-        wire = source.wires.get(target) or network.wire(source, target)
+        wire = source.wires.get(target) or network.get_wire(source, target)
         arrival_ns = loop.now_ns + wire.latency_ns
         wire.datagrams += 1
         departure = network.departures.at(wire.datagram_place, wire.datagrams, wire.shape)
@@ -388,9 +388,9 @@ class DatagramSocket(asyncio.DatagramTransport):
         if self._remote not in (None, source) or self._waiting_bytes + len(data) > RECEIVE_BUFFER_BYTES:
             return
         self._waiting_bytes += len(data)
-        self._network.loop.call_soon(self._deliver, data, source, context=self._context)
+        self._network.loop.call_soon(self._deliver_to_protocol, data, source, context=self._context)
 
-    def _deliver(self, data: bytes, source: Address) -> None:
+    def _deliver_to_protocol(self, data: bytes, source: Address) -> None:
         self._waiting_bytes -= len(data)
         if not self._closed:
             self._protocol.datagram_received(data, source)

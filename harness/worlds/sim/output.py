@@ -58,13 +58,13 @@ class LogFile:
         self._unchecked += len(text)
         if self._unchecked > self._check_every:
             self._file.flush()
-            self._shorten()
+            self._shorten_if_too_large()
 
     def close(self) -> None:
         self._file.close()
-        self._shorten()
+        self._shorten_if_too_large()
 
-    def _shorten(self) -> None:
+    def _shorten_if_too_large(self) -> None:
         self._unchecked = 0
         with self._loop.as_harness():  # the sandbox would refuse these files to the writing process
             harness_context().run(node_logs.cut, self._path)
@@ -89,7 +89,7 @@ class _RoutedStream:
         self._real = real
 
     def write(self, text: str) -> int:
-        process = self._loop.calling_process()
+        process = self._loop.get_calling_process()
         if process is None:
             return self._real.write(text)
         process.log(text)
@@ -112,7 +112,7 @@ class _NodeLogHandler(logging.Handler):
         self.setFormatter(logging.Formatter("%(asctime)s [%(levelname)s] %(name)s: %(message)s"))
 
     def emit(self, record: logging.LogRecord) -> None:
-        process = self._loop.calling_process()
+        process = self._loop.get_calling_process()
         if process is not None and process.alive:
             process.log(self._format_line(process, record))
 
@@ -133,4 +133,4 @@ class _HarnessFilter(logging.Filter):
         self._loop = loop
 
     def filter(self, record: logging.LogRecord) -> bool:
-        return self._loop.calling_process() is None
+        return self._loop.get_calling_process() is None

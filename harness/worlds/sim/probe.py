@@ -44,18 +44,18 @@ class Probe(asyncio.DatagramProtocol):
         self._operations: dict[str, Callable[..., Any]] = {
             "pid": os.getpid,
             "environment": environment.get,
-            "append": self._append,
-            "sync": self._sync,
-            "read": self._read,
+            "append": self._append_to_file,
+            "sync": self._sync_file,
+            "read": self._read_file,
             "clocks": lambda: [self._ports.clock.monotonic_ns() / 1e9, self._ports.clock.wall_ns() / 1e9],
             "say": lambda text: print(text, flush=True),  # noqa: T201
             "exit": lambda code: os._exit(code),
             "abort": lambda: os.abort(),
-            "send": self._send,
+            "send": self._send_datagrams,
             "received": lambda: self._received,
-            "dial": self._dial,
-            "exchange": self._exchange,
-            "time_exchanges": self._time_exchanges,
+            "dial": self._open_connection,
+            "exchange": self._send_and_await_echo,
+            "time_exchanges": self._measure_round_trips,
         }
 
     async def __call__(self, ports: Ports) -> int:
@@ -63,7 +63,7 @@ class Probe(asyncio.DatagramProtocol):
         asked = asyncio.Event()
         asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, asked.set)
         await ports.network.open_datagram_endpoint(lambda: self, ("0.0.0.0", DATAGRAMS))
-        await asyncio.start_server(self._echo, "", STREAMS)
+        await asyncio.start_server(self._serve_echo, "", STREAMS)
         await asyncio.start_server(self._serve_client, "", CLIENTS)
         print("probe serves", flush=True)  # noqa: T201
         await asked.wait()
@@ -83,30 +83,30 @@ class Probe(asyncio.DatagramProtocol):
             writer.write(json.dumps(answer).encode() + b"\n")
         writer.close()
 
-    def _append(self, text: str) -> str | None:
+    def _append_to_file(self, text: str) -> str | None:
         try:
             self._ports.disk.append(FILE, text.encode())
         except OSError as error:
             return errno.errorcode[error.errno or 0]
         return None
 
-    async def _sync(self) -> str | None:
+    async def _sync_file(self) -> str | None:
         try:
             await self._ports.disk.sync(FILE)
         except OSError as error:
             return errno.errorcode[error.errno or 0]
         return None
 
-    def _read(self) -> str | None:
+    def _read_file(self) -> str | None:
         if FILE not in self._ports.disk.names():
             return None
         return self._ports.disk.read(FILE).decode("latin-1")
 
-    def _send(self, to: str, tag: str, count: int) -> None:
+    def _send_datagrams(self, to: str, tag: str, count: int) -> None:
         for _ in range(count):
             self._datagrams.sendto(tag.encode(), (to, DATAGRAMS))
 
-    async def _dial(self, name: str, to: str) -> bool:
+    async def _open_connection(self, name: str, to: str) -> bool:
         try:
             async with asyncio.timeout(0.4):
                 self._streams[name] = await asyncio.open_connection(to, STREAMS)
@@ -114,7 +114,7 @@ class Probe(asyncio.DatagramProtocol):
             return False
         return True
 
-    async def _exchange(self, name: str, text: str, timeout: float) -> bool:
+    async def _send_and_await_echo(self, name: str, text: str, timeout: float) -> bool:
         reader, writer = self._streams[name]
         try:
             async with asyncio.timeout(timeout):
@@ -124,11 +124,11 @@ class Probe(asyncio.DatagramProtocol):
             return False
         return True
 
-    async def _time_exchanges(self, name: str, count: int) -> list[float] | None:
+    async def _measure_round_trips(self, name: str, count: int) -> list[float] | None:
         times = []
         for _ in range(count):
             began = self._ports.clock.monotonic_ns()
-            if not await self._exchange(name, "ping", 5.0):
+            if not await self._send_and_await_echo(name, "ping", 5.0):
                 return None
             times.append((self._ports.clock.monotonic_ns() - began) / 1e6)
         return times
@@ -141,7 +141,7 @@ class Probe(asyncio.DatagramProtocol):
     def datagram_received(self, data: bytes, addr: tuple[str, int]) -> None:
         self._received[data.decode()] += 1
 
-    async def _echo(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    async def _serve_echo(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         while data := await reader.read(100):
             writer.write(data)
         writer.close()

@@ -26,7 +26,7 @@ have a method
     def watch() -> Watch: ...
 
 which is called once for all programs of that type in a cluster. The `Watch` checks invariants after every
-step of their processes. If it is `ledger.Audited`, failed operations are also checked for effects.
+step of their processes. If it is a `ledger.LedgerReporter`, failed operations are also checked for effects.
 
 `ports` has the attributes of `Ports`. The program uses asyncio for everything else.
 
@@ -130,7 +130,7 @@ class Script:
     async def __call__(self, ports: Ports) -> int:
         process = current_process()
         assert process is not None
-        main = self._execute(process)
+        main = self._execute_until_asyncio_run(process)
         if main is None:
             process.log(
                 f"{self._code.co_filename} came to its end without asyncio.run(...), by which the sim world "
@@ -144,7 +144,7 @@ class Script:
                 await _cancel_other_tasks()
         return code if isinstance(code, int) else 0
 
-    def _execute(self, process: Process) -> Coroutine[Any, Any, object] | None:
+    def _execute_until_asyncio_run(self, process: Process) -> Coroutine[Any, Any, object] | None:
         """Execute the script as `__main__` until it calls `asyncio.run`.
 
         Returns the coroutine that it passed to that call, or None if the script ended without making the
@@ -157,7 +157,7 @@ class Script:
         try:
             # `python -m` does not add the module's directory, whose files could shadow the standard library.
             with (
-                _script_directory_on_path(Path(self._code.co_filename))
+                _add_script_directory_to_path(Path(self._code.co_filename))
                 if self._package is None
                 else nullcontext()
             ):
@@ -224,7 +224,7 @@ def _find_module(name: str) -> tuple[str, Path]:
 
 def _compile_file(path: Path) -> CodeType:
     try:
-        return _compile(path, path.stat().st_mtime_ns)
+        return _compile_cached(path, path.stat().st_mtime_ns)
     except OSError as error:
         raise SetupError(f"{path}: {error.strerror}") from error
     except SyntaxError as error:
@@ -232,7 +232,7 @@ def _compile_file(path: Path) -> CodeType:
 
 
 @lru_cache(maxsize=64)
-def _compile(path: Path, mtime_ns: int) -> CodeType:
+def _compile_cached(path: Path, mtime_ns: int) -> CodeType:
     return compile(path.read_bytes(), path, "exec", dont_inherit=True)
 
 
@@ -245,7 +245,7 @@ def _import_file(path: Path) -> ModuleType:
     assert spec.loader is not None
     module = sys.modules[name] = importlib.util.module_from_spec(spec)
     try:
-        with _script_directory_on_path(path):
+        with _add_script_directory_to_path(path):
             spec.loader.exec_module(module)
     except Exception:
         del sys.modules[name]
@@ -254,7 +254,7 @@ def _import_file(path: Path) -> ModuleType:
 
 
 @contextmanager
-def _script_directory_on_path(path: Path) -> Iterator[None]:
+def _add_script_directory_to_path(path: Path) -> Iterator[None]:
     """Put the file's directory on `sys.path` during the block, as Python does for a script."""
     directory = str(path.parent)
     sys.path.insert(0, directory)

@@ -73,12 +73,12 @@ def _ignore_unraisable() -> Iterator[None]:
     limit.
     """
     hook, stderr = sys.unraisablehook, sys.stderr
-    sys.unraisablehook, sys.stderr = _ignore, None
+    sys.unraisablehook, sys.stderr = _discard_unraisable, None
     try:
         yield
     finally:
         sys.unraisablehook, sys.stderr = hook, stderr
 
 
-def _ignore(unraisable: object) -> None:
+def _discard_unraisable(unraisable: object) -> None:
     """Ignore an unraisable exception."""

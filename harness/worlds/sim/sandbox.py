@@ -144,7 +144,8 @@ def isolate(loop: SimulatedLoop) -> Iterator[None]:
         _hooked = True
     zone = _set_time_zone("UTC")
     replaced = [
-        (holder, name, getattr(holder, name), replacement) for holder, name, replacement in _replacements()
+        (holder, name, getattr(holder, name), replacement)
+        for holder, name, replacement in _list_replacements()
     ]
     for holder, name, _, replacement in replaced:
         setattr(holder, name, replacement)
@@ -169,21 +170,21 @@ def _set_time_zone(zone: str | None) -> str | None:
     return before
 
 
-def _running_process() -> Process | None:
+def _get_running_process() -> Process | None:
     """Return the simulated process whose code is running, or None if the harness's code is.
 
     Also returns None outside a simulation. This can be called there, because a module may have kept a
     reference to one of the sandbox's replacement functions.
     """
-    return None if _sandboxed_loop is None else _sandboxed_loop.calling_process()
+    return None if _sandboxed_loop is None else _sandboxed_loop.get_calling_process()
 
 
-def _calling_process() -> Process | None:
+def _get_calling_process() -> Process | None:
     """Return the simulated process that made the current call.
 
     Returns None if the call comes from the harness, or from Python's own machinery, such as an import.
     """
-    process = _running_process()
+    process = _get_running_process()
     return None if process is None or _is_internal_call() else process
 
 
@@ -193,10 +194,10 @@ def _find_random_generator() -> random.Random | None:
     A simulated process has its own generator. While it imports a module, it uses one that is seeded with the
     module's name instead. The harness, and imports of the standard library, get None.
     """
-    process = _running_process()
+    process = _get_running_process()
     if process is None:
         return None
-    module = _importing_module()
+    module = _find_module_being_imported()
     if module is None:
         return process.random
     if module.partition(".")[0] in sys.stdlib_module_names:
@@ -206,12 +207,12 @@ def _find_random_generator() -> random.Random | None:
     return _imported[module]
 
 
-def _not_simulated_error(call: str, use: str) -> BaseException:
+def _make_not_simulated_error(call: str, use: str) -> BaseException:
     assert _sandboxed_loop is not None
     return _sandboxed_loop.refuse(call, use)
 
 
-def _replacements() -> Iterator[tuple[Any, str, Any]]:
+def _list_replacements() -> Iterator[tuple[Any, str, Any]]:
     """Yield (module or class, name, replacement) for everything that the sandbox replaces."""
     for use, (holder, names) in REFUSED.items():
         for name in names:
@@ -228,7 +229,7 @@ def _replacements() -> Iterator[tuple[Any, str, Any]]:
     yield random.Random, "seed", _make_seed_method(random.Random.seed)
     for holder, name in ((os, "urandom"), (os, "getrandom"), (random, "_urandom")):
         if hasattr(holder, name):
-            yield holder, name, _make_seeded_wrapper(holder, name, _random_bytes)
+            yield holder, name, _make_seeded_wrapper(holder, name, _draw_random_bytes)
     yield os, "getpid", _make_simulating_wrapper(os, "getpid", lambda process: process.number)
     yield os, "getppid", _make_simulating_wrapper(os, "getppid", lambda process: 1)
     yield socket, "gethostname", _make_simulating_wrapper(socket, "gethostname", lambda process: process.name)
@@ -237,8 +238,8 @@ def _replacements() -> Iterator[tuple[Any, str, Any]]:
         "all_tasks",
         _make_simulating_wrapper(asyncio, "all_tasks", partial(_list_process_tasks, asyncio.all_tasks)),
     )
-    yield os, "_exit", _make_simulating_wrapper(os, "_exit", _exit)
-    yield os, "abort", _make_simulating_wrapper(os, "abort", _abort)
+    yield os, "_exit", _make_simulating_wrapper(os, "_exit", _simulate_exit)
+    yield os, "abort", _make_simulating_wrapper(os, "abort", _simulate_abort)
     yield asyncio, "run", _make_simulating_wrapper(asyncio, "run", _intercept_asyncio_run)
     yield os, "environ", _PerProcessEnviron(os.environ)
     yield sys, "argv", _PerProcessArgv(sys.argv)
@@ -248,33 +249,33 @@ def _make_refusing_wrapper(holder: Any, name: str, use: str) -> Callable[..., An
     real = getattr(holder, name)
     shown = f"{getattr(holder, '__qualname__', holder.__name__)}.{name}"
 
-    def refused_or_real(*args: Any, **kwargs: Any) -> Any:
-        process = _calling_process()
+    def refuse_or_call_real(*args: Any, **kwargs: Any) -> Any:
+        process = _get_calling_process()
         if process is None or (process.starting and use == _FILES):
             return real(*args, **kwargs)
-        raise _not_simulated_error(f"{shown}()", use)
+        raise _make_not_simulated_error(f"{shown}()", use)
 
-    return refused_or_real
+    return refuse_or_call_real
 
 
 def _make_simulating_wrapper(holder: Any, name: str, simulate: Callable[..., Any]) -> Callable[..., Any]:
     real = getattr(holder, name)
 
-    def simulated_or_real(*args: Any, **kwargs: Any) -> Any:
-        process = _calling_process()
+    def simulate_or_call_real(*args: Any, **kwargs: Any) -> Any:
+        process = _get_calling_process()
         return real(*args, **kwargs) if process is None else simulate(process, *args, **kwargs)
 
-    return simulated_or_real
+    return simulate_or_call_real
 
 
 def _make_seeded_wrapper(holder: Any, name: str, draw: Callable[..., Any]) -> Callable[..., Any]:
     real = getattr(holder, name)
 
-    def seeded_or_real(*args: Any, **kwargs: Any) -> Any:
+    def call_seeded_or_real(*args: Any, **kwargs: Any) -> Any:
         generator = _find_random_generator()
         return real(*args, **kwargs) if generator is None else draw(generator, *args, **kwargs)
 
-    return seeded_or_real
+    return call_seeded_or_real
 
 
 def _make_clock(name: str, unit: float) -> Callable[[], float]:
@@ -285,14 +286,14 @@ def _make_clock(name: str, unit: float) -> Callable[[], float]:
     real: Callable[[], float] = getattr(time, name)
     wall = name.startswith("time")
 
-    def now() -> float:
-        process = _calling_process()
+    def read_clock() -> float:
+        process = _get_calling_process()
         if process is None:
             return real()
         now_ns = process.wall_ns() if wall else process.monotonic_ns()
         return now_ns if unit == 1 else now_ns / unit
 
-    return now
+    return read_clock
 
 
 def _make_time_conversion_wrapper(name: str, arguments_max: int) -> Callable[..., Any]:
@@ -301,7 +302,7 @@ def _make_time_conversion_wrapper(name: str, arguments_max: int) -> Callable[...
     of_tuple = name in ("asctime", "strftime")
 
     def convert_time(*args: Any) -> Any:
-        process = _calling_process()
+        process = _get_calling_process()
         # Functions that take seconds also treat None as the current time.
         given = len(args) > arguments_max and (of_tuple or args[arguments_max] is not None)
         if process is None or given:
@@ -316,7 +317,7 @@ def _call_random_method(name: str, generator: random.Random, *args: Any, **kwarg
     return getattr(generator, name)(*args, **kwargs)
 
 
-def _random_bytes(generator: random.Random, size: int, flags: int = 0) -> bytes:
+def _draw_random_bytes(generator: random.Random, size: int, flags: int = 0) -> bytes:
     return generator.randbytes(size)
 
 
@@ -336,12 +337,12 @@ def _list_process_tasks(real: Callable[..., set[Any]], process: Process, loop: A
     return {task for task in real(loop) if isinstance(task, Task) and task.process is process}
 
 
-def _exit(process: Process, code: int) -> None:
+def _simulate_exit(process: Process, code: int) -> None:
     process.exit(code)
     raise Exited
 
 
-def _abort(process: Process) -> None:
+def _simulate_abort(process: Process) -> None:
     process.ended("killed by SIGABRT")
     raise Exited
 
@@ -359,18 +360,18 @@ class _PerProcessArgv(Sequence[str]):
     def __init__(self, real: list[str]) -> None:
         self._real = real
 
-    def _current(self) -> list[str]:
-        process = _running_process()
+    def _get_current_value(self) -> list[str]:
+        process = _get_running_process()
         return self._real if process is None else process.argv
 
     def __getitem__(self, at: Any) -> Any:
-        return self._current()[at]
+        return self._get_current_value()[at]
 
     def __len__(self) -> int:
-        return len(self._current())
+        return len(self._get_current_value())
 
     def __repr__(self) -> str:
-        return repr(self._current())
+        return repr(self._get_current_value())
 
 
 class _PerProcessEnviron(MutableMapping[str, str]):
@@ -379,34 +380,34 @@ class _PerProcessEnviron(MutableMapping[str, str]):
     def __init__(self, real: MutableMapping[str, str]) -> None:
         self._real = real
 
-    def _current(self) -> MutableMapping[str, str]:
-        process = _running_process()
+    def _get_current_value(self) -> MutableMapping[str, str]:
+        process = _get_running_process()
         return self._real if process is None else process.environ
 
     def __getitem__(self, name: str) -> str:
-        return self._current()[name]
+        return self._get_current_value()[name]
 
     def __setitem__(self, name: str, value: str) -> None:
-        self._current()[name] = value
+        self._get_current_value()[name] = value
 
     def __delitem__(self, name: str) -> None:
-        del self._current()[name]
+        del self._get_current_value()[name]
 
     def __iter__(self) -> Iterator[str]:
-        return iter(self._current())
+        return iter(self._get_current_value())
 
     def __len__(self) -> int:
-        return len(self._current())
+        return len(self._get_current_value())
 
     def copy(self) -> dict[str, str]:
-        return dict(self._current())
+        return dict(self._get_current_value())
 
     # As with `os.environ`, `|` returns a dict.
     def __or__(self, other: Any) -> Any:
-        return dict(self._current()) | dict(other) if isinstance(other, Mapping) else NotImplemented
+        return dict(self._get_current_value()) | dict(other) if isinstance(other, Mapping) else NotImplemented
 
     def __ror__(self, other: Any) -> Any:
-        return dict(other) | dict(self._current()) if isinstance(other, Mapping) else NotImplemented
+        return dict(other) | dict(self._get_current_value()) if isinstance(other, Mapping) else NotImplemented
 
     def __ior__(self, other: Any) -> _PerProcessEnviron:
         self.update(other)
@@ -416,17 +417,17 @@ class _PerProcessEnviron(MutableMapping[str, str]):
 def _audit_hook(event: str, args: tuple[Any, ...]) -> None:
     if event not in _AUDITED:
         return
-    process = _calling_process()
+    process = _get_calling_process()
     if process is None:
         return
     opens = event == "open" and not args[2] & _WRITING
     if process.starting and (opens or event in _READING):
         return
     if not (opens and process.home and str(args[0]).startswith(f"{process.home}/")):
-        raise _not_simulated_error(f"{event}{args[:1]!r}", _AUDITED[event])
+        raise _make_not_simulated_error(f"{event}{args[:1]!r}", _AUDITED[event])
 
 
-def _importing_module() -> str | None:
+def _find_module_being_imported() -> str | None:
     """Return the name of the innermost module that is being imported, or None."""
     module: str | None = None
     frame: FrameType | None = sys._getframe(1)

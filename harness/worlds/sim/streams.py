@@ -58,7 +58,7 @@ DATA, FIN = range(2)
 """Kinds of segments."""
 
 
-def connection_error(number: int) -> OSError:
+def make_connection_error(number: int) -> OSError:
     """Return the OSError for the errno `number`, such as a ConnectionResetError for ECONNRESET."""
     return OSError(number, os.strerror(number))
 
@@ -128,7 +128,7 @@ class ConnectionEnd(asyncio.Transport):
         self.set_protocol(protocol)
         protocol.connection_made(self)
         if self._unread:
-            self._loop.call_soon(self._deliver, context=self.context)
+            self._loop.call_soon(self._deliver_to_protocol, context=self.context)
 
     def get_protocol(self) -> asyncio.BaseProtocol:
         assert self._protocol is not None
@@ -154,7 +154,7 @@ class ConnectionEnd(asyncio.Transport):
             if process is None and self.peer.process is not None:
                 # Attribute the server's handling of this request to the client's operation (`ledger`).
                 self.peer.context.run(ATTEMPT.set, open_attempt())
-            self._send(DATA, bytes(data))
+            self._send_segment(DATA, bytes(data))
 
     def writelines(self, list_of_data: Iterable[Any]) -> None:
         self.write(b"".join(list_of_data))
@@ -164,20 +164,20 @@ class ConnectionEnd(asyncio.Transport):
 
     def write_eof(self) -> None:
         """Send a FIN. The peer can still write."""
-        if not self._closing and self._is_alive():
+        if not self._closing and self._is_process_alive():
             self._send_fin()
 
     def close(self) -> None:
-        if not self._closing and self._is_alive():
+        if not self._closing and self._is_process_alive():
             self._closing = True
-            self._notify_lost(None)
+            self._notify_connection_lost(None)
             self._close_in_kernel()
 
     def abort(self) -> None:
         """Close the connection, discarding the data that the kernel has not yet accepted."""
-        if not self._closed and self._is_alive():
+        if not self._closed and self._is_process_alive():
             self._closing = True
-            self._notify_lost(None)
+            self._notify_connection_lost(None)
             self._drop_unsent()
             self._close_in_kernel()
 
@@ -202,14 +202,14 @@ class ConnectionEnd(asyncio.Transport):
     def resume_reading(self) -> None:
         self._reading_paused = False
         if self._unread:
-            self._loop.call_soon(self._deliver, context=self.context)
+            self._loop.call_soon(self._deliver_to_protocol, context=self.context)
 
-    def _is_alive(self) -> bool:
+    def _is_process_alive(self) -> bool:
         return self.process is None or self.process.alive
 
     # --- Sending
 
-    def _send(self, kind: int, data: bytes) -> None:
+    def _send_segment(self, kind: int, data: bytes) -> None:
         if self._gone:
             return
         self._flight.append((kind, data))
@@ -261,7 +261,7 @@ class ConnectionEnd(asyncio.Transport):
         loop, peer = self._loop, self.peer
         if not self.wire.back.cut:
             if peer._gone:
-                self._fail_connection(connection_error(errno.ECONNRESET))
+                self._fail_connection(make_connection_error(errno.ECONNRESET))
                 return
             self._heard_ns = loop.now_ns
         elif self._unacknowledged_since_ns is None:
@@ -270,7 +270,7 @@ class ConnectionEnd(asyncio.Transport):
         if peer._gone:
             return
         peer._heard_ns = loop.now_ns
-        peer._receive(kind, data)
+        peer._receive_segment(kind, data)
         if kind == FIN:
             self._end_arrived = True
             if peer._end_arrived:  # closed in both directions
@@ -286,7 +286,7 @@ class ConnectionEnd(asyncio.Transport):
             while self._flight:
                 self._transfer_next_segment()
         elif loop.now_ns - self._stuck_since_ns >= UNACKNOWLEDGED_NS_MAX:
-            self._fail_connection(connection_error(errno.ETIMEDOUT))
+            self._fail_connection(make_connection_error(errno.ETIMEDOUT))
         else:
             # Only the first segment is retransmitted. It may arrive even though its acknowledgement cannot.
             if self._flight and self._unacknowledged_since_ns is None and self.wire.is_open():
@@ -307,9 +307,9 @@ class ConnectionEnd(asyncio.Transport):
             return
         if not back.cut:
             if self.peer._gone:
-                self._fail_connection(connection_error(errno.ECONNRESET))
+                self._fail_connection(make_connection_error(errno.ECONNRESET))
         elif back.cut_since_ns <= since_ns:
-            self._fail_connection(connection_error(errno.ETIMEDOUT))
+            self._fail_connection(make_connection_error(errno.ETIMEDOUT))
         else:  # healed and cut again, so the timeout restarts from the new cut
             self._unacknowledged_since_ns = back.cut_since_ns
             again_ns = back.cut_since_ns + UNACKNOWLEDGED_NS_MAX
@@ -344,35 +344,37 @@ class ConnectionEnd(asyncio.Transport):
         if loop.now_ns < self._heard_ns + IDLE_NS_MAX:
             loop.at(self._heard_ns + IDLE_NS_MAX, self._send_keep_alive, context=_KERNEL)
         elif not self.wire.is_open_both_ways():
-            loop.at(loop.now_ns + IDLE_NS_MAX, self._expire_keep_alive, self._heard_ns, context=_KERNEL)
+            loop.at(
+                loop.now_ns + IDLE_NS_MAX, self._handle_keep_alive_timeout, self._heard_ns, context=_KERNEL
+            )
         elif self.peer._gone:
-            self._fail_connection(connection_error(errno.ECONNRESET))
+            self._fail_connection(make_connection_error(errno.ECONNRESET))
         else:
             self._keep_alive_pending = False
 
-    def _expire_keep_alive(self, heard_ns: int) -> None:
+    def _handle_keep_alive_timeout(self, heard_ns: int) -> None:
         """Break the connection after an unanswered keep-alive probe, unless the peer was heard from
         meanwhile."""
         if not self._gone:
             self._keep_alive_pending = False
             if self._heard_ns == heard_ns:
-                self._fail_connection(connection_error(errno.ETIMEDOUT))
+                self._fail_connection(make_connection_error(errno.ETIMEDOUT))
             else:
                 self.start_keep_alive()
 
     # --- Receiving
 
-    def _receive(self, kind: int, data: bytes) -> None:
+    def _receive_segment(self, kind: int, data: bytes) -> None:
         """Buffer a segment from the peer, or reset the connection if data arrives after it was closed."""
         if self._closed:
             if kind == DATA:
-                self._reset()
+                self._send_reset()
             return
         self._unread.append((kind, data))
         if not self._reading_paused:
-            self._loop.call_soon(self._deliver, context=self.context)
+            self._loop.call_soon(self._deliver_to_protocol, context=self.context)
 
-    def _deliver(self) -> None:
+    def _deliver_to_protocol(self) -> None:
         """Pass the buffered segments to the protocol."""
         unread = self._unread
         while unread and not self._reading_paused and self._protocol is not None and not self._closed:
@@ -393,12 +395,12 @@ class ConnectionEnd(asyncio.Transport):
     def _send_fin(self) -> None:
         if not self._ended:
             self._ended = True
-            self._send(FIN, b"")
+            self._send_segment(FIN, b"")
 
     def _close_in_kernel(self) -> None:
         """Close the socket as a kernel does: send a reset if there is unread data, and otherwise a FIN."""
         if any(kind == DATA for kind, _ in self._unread):
-            self._reset()
+            self._send_reset()
         else:
             self._send_fin()
 
@@ -436,7 +438,7 @@ class ConnectionEnd(asyncio.Transport):
             self._flight = deque(islice(flight, before_lost))
         self.peer.start_keep_alive()
 
-    def _reset(self) -> None:
+    def _send_reset(self) -> None:
         """Forget the connection, and send a reset to the peer."""
         if not self._gone:
             self._remove_from_host()
@@ -445,14 +447,14 @@ class ConnectionEnd(asyncio.Transport):
 
     def _deliver_reset(self) -> None:
         if self.wire.is_open():
-            self.peer._fail_connection(connection_error(errno.ECONNRESET))
+            self.peer._fail_connection(make_connection_error(errno.ECONNRESET))
         else:
             self.peer.start_keep_alive()
 
     def reset(self) -> None:
         """Break the connection at both ends with ECONNRESET, as the reset fault does."""
         for end in (self, self.peer):
-            end._fail_connection(connection_error(errno.ECONNRESET))
+            end._fail_connection(make_connection_error(errno.ECONNRESET))
 
     def _fail_connection(self, why: OSError) -> None:
         """Forget the connection, and report `why` to the protocol's `connection_lost`."""
@@ -460,7 +462,7 @@ class ConnectionEnd(asyncio.Transport):
             self._remove_from_host()
             self.peer.start_keep_alive()
             self._closing = True
-            self._notify_lost(why)
+            self._notify_connection_lost(why)
 
     def _remove_from_host(self) -> None:
         self._gone = True
@@ -468,7 +470,7 @@ class ConnectionEnd(asyncio.Transport):
         self._flight_bytes = 0
         self.host.ends.pop(self, None)
 
-    def _notify_lost(self, why: OSError | None) -> None:
+    def _notify_connection_lost(self, why: OSError | None) -> None:
         if not self._closed:
             self._closed = True
             if self._protocol is not None:

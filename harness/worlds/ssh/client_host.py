@@ -45,7 +45,7 @@ def main(control: io.FileIO, arguments: None) -> None:
             while data:
                 data = data[os.write(outlet, data) :]
 
-    def relay_in() -> None:
+    def relay_from_harness() -> None:
         stream = io.BufferedReader(control)
         try:
             while True:
@@ -57,7 +57,7 @@ def main(control: io.FileIO, arguments: None) -> None:
         except EOFError:
             os._exit(0)
 
-    def relay_out() -> None:
+    def relay_to_harness() -> None:
         while data := ours.recv(_CHUNK_BYTES):
             send_frame(CLIENTS, data)
 
@@ -69,7 +69,7 @@ def main(control: io.FileIO, arguments: None) -> None:
         return data
 
     watchdog.exit_with_watchdog()
-    for work in (relay_in, relay_out):
+    for work in (relay_from_harness, relay_to_harness):
         threading.Thread(target=work, daemon=True).start()
     sys.meta_path.append(_RemoteFinder(call_harness))
     client_host = importlib.import_module("splitbrain.harness.worlds.node.client_host")

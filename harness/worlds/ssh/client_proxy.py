@@ -34,13 +34,13 @@ def as_socket(program: RemoteProgram, kind: Mapping[str, Any], log: Path) -> soc
         with write_lock:
             program.write(encode_frame(channel, data))
 
-    def relay_in() -> None:
+    def relay_to_host() -> None:
         with suppress(Exception):  # the other direction reports the failure
             while data := theirs.recv(_CHUNK_BYTES):
                 send_frame(client_host.CLIENTS, data)
         close(program.channel)
 
-    def relay_out() -> None:
+    def relay_from_host() -> None:
         offered: dict[str, upload.Directory] = {}
         with suppress(EOFError, OSError):
             while True:
@@ -64,9 +64,9 @@ def as_socket(program: RemoteProgram, kind: Mapping[str, Any], log: Path) -> soc
                 file.write(data)
                 file.flush()
 
-    inward = threading.Thread(target=relay_in, daemon=True)
+    inward = threading.Thread(target=relay_to_host, daemon=True)
     inward.start()
-    for work in (relay_out, copy_stderr):
+    for work in (relay_from_host, copy_stderr):
         threading.Thread(target=work, daemon=True).start()
     return ours
 
@@ -76,7 +76,7 @@ def _serve_import(
 ) -> bytes:
     if "folder" in request:
         return offered[request["folder"]].archive()
-    directory = upload.client_directory(request["module"], kind)
+    directory = upload.make_client_directory(request["module"], kind)
     if directory is None:
         return b"null"
     offered[directory.name] = directory

@@ -28,15 +28,15 @@ from splitbrain.harness.worlds import (
     SetupError,
     Shape,
     Skew,
+    make_unsupported_error,
     shapes,
-    unsupported_error,
 )
 from splitbrain.harness.worlds.links.reset import RESET_CAPABILITIES
 from splitbrain.harness.worlds.node.framing import HarnessEnd, read_frame
 from splitbrain.harness.worlds.real import client_proxy, packages
 from splitbrain.harness.worlds.real.client_proxy import ClientHost
 from splitbrain.harness.worlds.real.cluster import CLOCK_CAPABILITIES
-from splitbrain.harness.worlds.real.control import NodeHandle, number_links
+from splitbrain.harness.worlds.real.control import NodeHandle, to_numbered_links
 from splitbrain.harness.worlds.real.disk_faults import (
     CORRUPTION_CAPABILITIES,
     DISK_CAPABILITIES,
@@ -99,9 +99,9 @@ class Ssh:
         return [host.name for host in self._hosts()]
 
     def besides(self) -> frozenset[str]:
-        return _extra_capabilities(self._limitations(), self._sets_host_clocks)
+        return _find_extra_capabilities(self._get_limitations(), self._sets_host_clocks)
 
-    def _limitations(self) -> Sequence[Limitations]:
+    def _get_limitations(self) -> Sequence[Limitations]:
         return _probe_hosts(tuple(self._hosts()), self._sets_host_clocks)
 
     @property
@@ -116,7 +116,7 @@ class Ssh:
         there = self._hosts()
         return {
             capability: f"{host.name}: {why}"
-            for host, lacking in zip(there, self._limitations(), strict=True)
+            for host, lacking in zip(there, self._get_limitations(), strict=True)
             for capabilities, why in (
                 (CLOCK_CAPABILITIES, lacking.clocks),
                 (DISK_CAPABILITIES, lacking.disks),
@@ -127,14 +127,14 @@ class Ssh:
         }
 
     def shaped_by(self) -> str:
-        lacking = self._limitations()
+        lacking = self._get_limitations()
         ways = {f"netfilter's queues, since {one.links[0]}" if one.links else "netem" for one in lacking}
         return " and ".join(sorted(ways))
 
     def _hosts(self) -> Sequence[hosts.Host]:
-        return self._host_list().hosts
+        return self._load_host_list().hosts
 
-    def _host_list(self) -> hosts.HostList:
+    def _load_host_list(self) -> hosts.HostList:
         reported = self.options["hosts"]
         if reported is None:
             raise SetupError(
@@ -152,7 +152,7 @@ class Ssh:
 
     async def open(self, nodes: Sequence[str], directory: Path, seed: int = 0) -> SshCluster:
         """Create a cluster on the first `len(nodes)` hosts."""
-        listed = self._host_list()
+        listed = self._load_host_list()
         there = listed.hosts
         if len(nodes) > len(there):
             raise SetupError(f"there are {len(nodes)} nodes and only {len(there)} hosts")
@@ -176,10 +176,10 @@ class Ssh:
 def _probe_hosts(there: tuple[hosts.Host, ...], own_clocks: bool) -> Sequence[Limitations]:
     """Test which faults each host supports. Raises SetupError if a host is unreachable."""
 
-    def probe(host: hosts.Host) -> Limitations:
+    def probe_host(host: hosts.Host) -> Limitations:
         remote = Remote(host.name, host)
         try:
-            order = LaunchPlan([upload.harness_directory()], abilities.__name__, own_clocks)
+            order = LaunchPlan([upload.make_harness_directory()], abilities.__name__, own_clocks)
             return Limitations(*program.start(remote, lambda reported: order, lambda line: None).read_json())
         except ConnectionLost as error:
             remote.fail(str(error))
@@ -187,10 +187,10 @@ def _probe_hosts(there: tuple[hosts.Host, ...], own_clocks: bool) -> Sequence[Li
             remote.close()
 
     with ThreadPoolExecutor() as threads:
-        return list(threads.map(probe, there))
+        return list(threads.map(probe_host, there))
 
 
-def _extra_capabilities(lacking: Iterable[Limitations], own_clocks: bool) -> frozenset[str]:
+def _find_extra_capabilities(lacking: Iterable[Limitations], own_clocks: bool) -> frozenset[str]:
     """Return the optional capabilities that all hosts have, given their test results."""
     items = list(lacking)
     shapes = SHAPE_CAPABILITIES if all(len(one.links) < shaping.MECHANISMS for one in items) else frozenset()
@@ -225,12 +225,12 @@ class _HostInfo:
     """The Python packages that the system needs on the host."""
 
     @cached_property
-    def agent(self) -> Sequence[upload.Directory]:
+    def agent_directories(self) -> Sequence[upload.Directory]:
         """The directories to upload before Python programs can run on this host.
 
         They hold splitbrain's reference system, and the packages that the system under test needs.
         """
-        return upload.agent_directory(), upload.libraries_directory(self.wanted, self.kind)
+        return upload.make_agent_directory(), upload.make_libraries_directory(self.wanted, self.kind)
 
 
 class SshCluster(DiskFaultCluster):
@@ -289,11 +289,13 @@ class SshCluster(DiskFaultCluster):
         for node in self.nodes:
             self._hosts[node] = NodeHandle(node, self._ends[node].socket, self._handle_exit)
         self._addresses = {node: self._find_address(node) for node in self.nodes}
-        known = {address for node in self.nodes for address in self._reported_addresses(node)}
+        known = {address for node in self.nodes for address in self._get_reported_addresses(node)}
         for node, host in self._machines.items():
             if host.source_address in known:  # the harness runs on a node's host, so cuts would affect it
                 self._machines[node] = replace(host, direct=None)
-        able = CAPABILITIES | _extra_capabilities(map(self._limitations, self.nodes), self._sets_host_clocks)
+        able = CAPABILITIES | _find_extra_capabilities(
+            map(self._get_limitations, self.nodes), self._sets_host_clocks
+        )
         self.capabilities = able if self._disks else able - DISK_CAPABILITIES
         await asyncio.gather(*map(self._check_reachability, self.nodes))
 
@@ -320,7 +322,7 @@ class SshCluster(DiskFaultCluster):
         reported: Mapping[str, Any] = {}
 
         def start_relay(again: bool) -> RemoteProgram:
-            def plan(host: Mapping[str, Any]) -> LaunchPlan:
+            def make_launch_plan(host: Mapping[str, Any]) -> LaunchPlan:
                 nonlocal reported
                 reported = host
                 self._record_host(remote)
@@ -332,11 +334,11 @@ class SshCluster(DiskFaultCluster):
                     "own clock": self._sets_host_clocks,
                 }
                 return LaunchPlan(
-                    [upload.harness_directory()], "splitbrain.harness.worlds.ssh.watchdog", order
+                    [upload.make_harness_directory()], "splitbrain.harness.worlds.ssh.watchdog", order
                 )
 
             options = {"timeout": watchdog.SILENT_SECONDS} if again else {}
-            return program.start(remote, plan, self._tell, **options)
+            return program.start(remote, make_launch_plan, self._tell, **options)
 
         def open_relay(again: bool = True) -> tuple[RemoteProgram, Mapping[str, Any]]:
             relay = start_relay(again)
@@ -428,15 +430,15 @@ class SshCluster(DiskFaultCluster):
 
     # --- Addresses and files
 
-    def _unique_addresses(self, node: str) -> set[str]:
+    def _list_unique_addresses(self, node: str) -> set[str]:
         """Return the node's IP addresses that no other node has.
 
         An address that several hosts have belongs to a network within each host, such as Docker's bridge.
         """
-        others = {one for other in self.nodes if other != node for one in self._reported_addresses(other)}
-        return set(self._reported_addresses(node)) - others
+        others = {one for other in self.nodes if other != node for one in self._get_reported_addresses(other)}
+        return set(self._get_reported_addresses(node)) - others
 
-    def _reported_addresses(self, node: str) -> Sequence[str]:
+    def _get_reported_addresses(self, node: str) -> Sequence[str]:
         found: Sequence[str] = self._machines[node].greeting["addresses"]
         return found
 
@@ -446,7 +448,7 @@ class SshCluster(DiskFaultCluster):
         remote, dialled = self._remotes[node], self._machines[node].dialled
         if remote.host.address is not None:
             return remote.host.address
-        own = sorted(one for one in self._unique_addresses(node) if ":" not in one)
+        own = sorted(one for one in self._list_unique_addresses(node) if ":" not in one)
         if dialled in own:
             return dialled
         if len(own) != 1:
@@ -456,12 +458,12 @@ class SshCluster(DiskFaultCluster):
             )
         return own[0]
 
-    def _all_addresses(self, node: str) -> set[str]:
+    def _list_all_addresses(self, node: str) -> set[str]:
         """Return every address at which other nodes may reach the node.
 
         This includes the configured address, which in a cloud may not be on any of the host's interfaces.
         """
-        return self._unique_addresses(node) | {self.address(node)}
+        return self._list_unique_addresses(node) | {self.address(node)}
 
     def address(self, node: str) -> str:
         return self._addresses[node]
@@ -490,27 +492,27 @@ class SshCluster(DiskFaultCluster):
         return f"{shlex.join(self._remotes[node].host.ssh('-t'))} sh"
 
     def python(self, node: str) -> Sequence[str]:
-        path = "PYTHONPATH=" + ":".join(folder.path for folder in self._machines[node].agent)
+        path = "PYTHONPATH=" + ":".join(folder.path for folder in self._machines[node].agent_directories)
         return ["env", path, self._remotes[node].host.python]
 
     async def start(
         self, node: str, argv: Sequence[str], env: Mapping[str, str], user: str | None = None
     ) -> None:
-        await self._ensure_agent(node, argv)
+        await self._upload_agent_if_needed(node, argv)
         await self._boot_node(node)
-        await self._start_process(node, argv, {**self._environment(node), **env}, user)
+        await self._start_process(node, argv, {**self._get_host_environment(node), **env}, user)
 
     async def run(
         self, node: str, argv: Sequence[str], timeout: float = 10.0, user: str | None = None
     ) -> Completed:
-        await self._ensure_agent(node, argv)
-        return await self._hosts[node].run(argv, self._environment(node), timeout, user)
+        await self._upload_agent_if_needed(node, argv)
+        return await self._hosts[node].run(argv, self._get_host_environment(node), timeout, user)
 
-    def _environment(self, node: str) -> Mapping[str, str]:
+    def _get_host_environment(self, node: str) -> Mapping[str, str]:
         found: Mapping[str, str] = self._machines[node].greeting["environment"]
         return found
 
-    async def _ensure_agent(self, node: str, argv: Sequence[str]) -> None:
+    async def _upload_agent_if_needed(self, node: str, argv: Sequence[str]) -> None:
         """Upload the reference system and the required packages, if the command `argv` runs the node's
         Python.
 
@@ -526,7 +528,10 @@ class SshCluster(DiskFaultCluster):
 
     def _upload_agent(self, node: str) -> None:
         # Use a separate connection, so that a slow upload does not delay the heartbeats.
-        remote, order = Remote(node, self._remotes[node].host), LaunchPlan(self._machines[node].agent)
+        remote, order = (
+            Remote(node, self._remotes[node].host),
+            LaunchPlan(self._machines[node].agent_directories),
+        )
         try:
             program.retry(remote, lambda: program.start(remote, lambda host: order, self._tell).end())
         finally:
@@ -536,7 +541,7 @@ class SshCluster(DiskFaultCluster):
 
     async def cut(self, links: Iterable[Link]) -> None:
         wanted = set(links)
-        number_links(wanted, self._index)  # raises for an unknown link
+        to_numbered_links(wanted, self._index)  # raises for an unknown link
         done = await asyncio.gather(
             *(self._drop_incoming(node, wanted) for node in self.nodes), return_exceptions=True
         )
@@ -546,7 +551,9 @@ class SshCluster(DiskFaultCluster):
 
     async def _drop_incoming(self, node: str, cut: Set[Link]) -> None:
         """Have the node's firewall drop packets from every sender for which `(sender, node)` is in `cut`."""
-        senders = sorted({one for sender, to in cut if to == node for one in self._all_addresses(sender)})
+        senders = sorted(
+            {one for sender, to in cut if to == node for one in self._list_all_addresses(sender)}
+        )
         try:
             await self._hosts[node].request({"op": "cut", "from": senders})
         except InjectionError as error:
@@ -555,32 +562,34 @@ class SshCluster(DiskFaultCluster):
     async def shape(self, links: Mapping[Link, Shape]) -> None:
         if lacking := self._describe_hosts_without_shaping():
             raise InjectionError(f"these hosts cannot shape links: {'; '.join(lacking)}")
-        number_links(links, self._index)  # raises for an unknown link
+        to_numbered_links(links, self._index)  # raises for an unknown link
 
-        async def apply(node: str) -> None:
+        async def shape_outgoing_links(node: str) -> None:
             shapes: dict[Shape, list[Sequence[str]]] = {}
             for (sender, receiver), shape in links.items():
                 if sender == node:
-                    shapes.setdefault(shape, []).append(sorted(self._all_addresses(receiver)))
+                    shapes.setdefault(shape, []).append(sorted(self._list_all_addresses(receiver)))
             items = [(asdict(shape), receivers) for shape, receivers in shapes.items()]
             try:
                 await self._hosts[node].request({"op": "shape", "shapes": items})
             except InjectionError as error:
                 raise InjectionError(f"{self._remotes[node]}: {error}") from error
 
-        done = await asyncio.gather(*(apply(node) for node in self.nodes), return_exceptions=True)
+        done = await asyncio.gather(
+            *(shape_outgoing_links(node) for node in self.nodes), return_exceptions=True
+        )
         for one in done:
             if isinstance(one, BaseException):
                 raise one
 
-    def _spared_ports(self) -> Sequence[int]:
+    def _list_ports_exempt_from_reset(self) -> Sequence[int]:
         """Return the SSH ports of all hosts."""
         own = {machine.port for machine in self._machines.values()}
         return sorted(own | {one.host.port for one in self._remotes.values()})
 
     def _describe_hosts_without_shaping(self) -> list[str]:
         """Describe each host that cannot shape links, with the reasons."""
-        lacking = {node: self._limitations(node).links for node in self.nodes}
+        lacking = {node: self._get_limitations(node).links for node in self.nodes}
         return [
             f"{self._remotes[node]}: {', and '.join(why)}"
             for node, why in lacking.items()
@@ -591,11 +600,11 @@ class SshCluster(DiskFaultCluster):
         if not self._sets_host_clocks:
             await super().set_clock(node, skew)
         elif lacking := skew.needs - self.capabilities:
-            raise unsupported_error(self, *sorted(lacking))
+            raise make_unsupported_error(self, *sorted(lacking))
         else:
             await self._hosts[node].request({"op": "date", "offset": skew.offset})
 
-    def _limitations(self, node: str) -> Limitations:
+    def _get_limitations(self, node: str) -> Limitations:
         return Limitations(*self._machines[node].greeting["lacking"])
 
     async def connect(
@@ -644,6 +653,6 @@ class SshCluster(DiskFaultCluster):
     def _spawn_client_host(self, node: str) -> socket.socket:
         """Start a client host process on the node's host, and return a socket to it."""
         remote, kind = self._remotes[node], self._machines[node].kind
-        order = LaunchPlan([upload.harness_directory()], "splitbrain.harness.worlds.ssh.client_host")
+        order = LaunchPlan([upload.make_harness_directory()], "splitbrain.harness.worlds.ssh.client_host")
         visit = program.retry(remote, lambda: program.start(remote, lambda host: order, self._tell))
         return ssh_client_proxy.as_socket(visit, kind, self._directory / "clients.log")

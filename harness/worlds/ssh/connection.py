@@ -43,12 +43,12 @@ class _HostKeyCheck:
         self._known = known_hosts.find(host)
 
     def make_transport(self, sock: Any, **options: Any) -> Any:
-        """Return a paramiko transport that prefers the host key types which known_hosts has for this host."""
+        """Return a paramiko transport that prefers the host key types in known_hosts."""
         import paramiko
 
         types = {kind for kind, _ in self._known.plain}
 
-        def rank(algorithm: str) -> int:
+        def rank_key_algorithm(algorithm: str) -> int:
             if "-cert-" in algorithm:
                 return 1 if self._known.authorities else 3
             return 0 if ("ssh-rsa" if algorithm.startswith("rsa-") else algorithm) in types else 2
@@ -56,12 +56,12 @@ class _HostKeyCheck:
         class Transport(paramiko.Transport):  # type: ignore[misc]
             @property
             def preferred_keys(self) -> tuple[str, ...]:
-                return tuple(sorted(super().preferred_keys, key=rank))
+                return tuple(sorted(super().preferred_keys, key=rank_key_algorithm))
 
         return Transport(sock, **options)
 
     def missing_host_key(self, client: Any, name: str, key: Any) -> None:
-        """Verify the server's host key against known_hosts, and raise _UntrustedKey if it is not acceptable."""
+        """Verify the server's host key against known_hosts. Raises _UntrustedKey if it is not trusted."""
         host, known, blob = self._host, self._known, key.asbytes()
         if known.is_revoked(blob):
             raise _UntrustedKey(f"the host key of {host.endpoint} is revoked in known_hosts")
@@ -72,7 +72,7 @@ class _HostKeyCheck:
         if known.plain:
             raise _UntrustedKey(
                 f"{host.endpoint} has another host key than known_hosts says: if it was reinstalled, remove "
-                f"the old key (ssh-keygen -R '{known_hosts.lookup_name(host)}')"
+                f"the old key (ssh-keygen -R '{known_hosts.format_host_name(host)}')"
             )
         if host.strict:
             raise _UntrustedKey(
@@ -115,7 +115,7 @@ class Remote:
             if self._closed:
                 raise ConnectionLost("the cluster is closed")
             if self._client is not None and not self._client.get_transport().is_active():
-                self._hang_up()
+                self._close_client()
             if self._client is None:
                 self._client = self._connect(self.host)
                 self._answered = True
@@ -124,20 +124,20 @@ class Remote:
     def drop(self) -> None:
         """Close an unresponsive connection, so that the next call reconnects."""
         with self._lock:
-            self._hang_up()
+            self._close_client()
 
     def close(self) -> None:
         self._closed = True
         self.drop()
         self.threads.shutdown(wait=False)
 
-    def _hang_up(self) -> None:
+    def _close_client(self) -> None:
         if self._client is not None:
             self._client.close()
             self._client = None
 
     @property
-    def _timeout(self) -> float:
+    def _connect_timeout(self) -> float:
         return _RECONNECT_SECONDS if self._answered else CONNECT_SECONDS
 
     def _connect(self, host: Host) -> Any:
@@ -156,9 +156,9 @@ class Remote:
                 key_filename=keys or None,
                 look_for_keys=not host.keys,  # as `ssh -i` does
                 sock=self._open_socket(host),
-                timeout=self._timeout,
-                banner_timeout=self._timeout,
-                auth_timeout=self._timeout,
+                timeout=self._connect_timeout,
+                banner_timeout=self._connect_timeout,
+                auth_timeout=self._connect_timeout,
                 transport_factory=check.make_transport,
             )
         except _UntrustedKey as error:
@@ -197,13 +197,13 @@ class Remote:
         if host.jump is not None:
             before = self._connect(host.jump)
             channel = before.get_transport().open_channel(
-                "direct-tcpip", (host.hostname, host.port), ("", 0), timeout=self._timeout
+                "direct-tcpip", (host.hostname, host.port), ("", 0), timeout=self._connect_timeout
             )
             channel.before = before  # keep the jump host's client alive as long as the channel
             return channel
         # A name may resolve to several machines, so reconnect to the same address.
         there = self.peer if host is self.host and self.peer is not None else host.hostname
-        sock = socket.create_connection((there, host.port), timeout=self._timeout)
+        sock = socket.create_connection((there, host.port), timeout=self._connect_timeout)
         sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         if host is self.host:
             self.peer = sock.getpeername()[0]
@@ -247,13 +247,13 @@ def as_socket(channel: Any) -> socket.socket:
     ours, theirs = socket.socketpair()
     channel.settimeout(None)
 
-    def relay_in() -> None:
+    def copy_socket_to_channel() -> None:
         with suppress(OSError):  # the other direction reports the failure
             while data := theirs.recv(_CHUNK_BYTES):
                 send(channel, data)
         close(channel)
 
-    def relay_out() -> None:
+    def copy_channel_to_socket() -> None:
         with suppress(OSError):
             while data := channel.recv(_CHUNK_BYTES):
                 theirs.sendall(data)
@@ -262,7 +262,7 @@ def as_socket(channel: Any) -> socket.socket:
         inward.join()
         theirs.close()
 
-    inward = threading.Thread(target=relay_in, daemon=True)
+    inward = threading.Thread(target=copy_socket_to_channel, daemon=True)
     inward.start()
-    threading.Thread(target=relay_out, daemon=True).start()
+    threading.Thread(target=copy_channel_to_socket, daemon=True).start()
     return ours

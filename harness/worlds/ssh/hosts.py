@@ -22,7 +22,7 @@ from typing import Any
 from splitbrain.harness.worlds import SetupError
 from splitbrain.harness.worlds.ssh import inventory_files, openssh, ssh_config
 from splitbrain.harness.worlds.ssh.host import Host
-from splitbrain.harness.worlds.ssh.host_files import check_count, quote, read_text
+from splitbrain.harness.worlds.ssh.host_files import check_host_count, quote, read_text
 from splitbrain.harness.worlds.ssh.inventory_hosts import Candidate, InventoryHosts
 
 __all__ = ["Host", "HostList", "import_paramiko", "load", "read"]
@@ -95,22 +95,24 @@ class _HostsOptionParser:
         elif "/" in value.replace("ssh://", "") or file.endswith(_FILE_SUFFIXES):
             raise SetupError(f"{self._where}: there is no such file")
         else:
-            hosts = self._read_names(_split_at_commas(value))
+            hosts = self._resolve_host_names(_split_at_commas(value))
         if not hosts:
             raise SetupError(": ".join([self._where, "there are no hosts in it", *self._notes[-1:]]))
         first: dict[object, Host] = {}
         for host in hosts:
-            if (other := first.setdefault(_machine_key(host), host)) is not host:
+            if (other := first.setdefault(_make_machine_key(host), host)) is not host:
                 self._notes.append(f"{host.name} has the address of {other.name}: a run needs two machines")
         return HostList(tuple(hosts), tuple(dict.fromkeys(self._notes)))
 
-    def _read_names(self, words: Sequence[str]) -> list[Host]:
-        check_count(len(words), "--hosts")
+    def _resolve_host_names(self, words: Sequence[str]) -> list[Host]:
+        check_host_count(len(words), "--hosts")
         targets = [openssh.parse_destination(word, self._where) for word in words]
         names = [target.destination for target in targets]
         if twice := sorted({name for name in names if names.count(name) > 1}):
             raise SetupError(f"{self._where}: {', '.join(twice)} is there twice")
-        return self._resolve([Candidate(one.destination, one, self._where) for one in targets], names)
+        return self._resolve_candidates(
+            [Candidate(one.destination, one, self._where) for one in targets], names
+        )
 
     def _read_file(self, path: Path, selection: Sequence[str]) -> list[Host]:
         text = None if path.is_dir() else read_text(path)
@@ -118,36 +120,40 @@ class _HostsOptionParser:
         if text is not None and found and not found[0].endswith("[") and not text.startswith("#!"):
             return self._read_ssh_config(path, text, selection)
         inventory = InventoryHosts(path, text, self._notes)
-        groups = inventory.groups_by_host()
-        names = self._select(groups, selection)
+        groups = inventory.list_groups_by_host()
+        names = self._select_hosts(groups, selection)
         for name in groups:
             if any(map(_BASTION_GROUP.fullmatch, groups[name])):
                 self._resolver.bastions.add((name, None))
-        self._find_bastions(groups.keys() - set(names), inventory.candidate)
-        return self._resolve([one for one in map(inventory.candidate, names) if one is not None], selection)
+        self._find_bastions(groups.keys() - set(names), inventory.make_candidate)
+        return self._resolve_candidates(
+            [one for one in map(inventory.make_candidate, names) if one is not None], selection
+        )
 
     def _read_ssh_config(self, path: Path, text: str, selection: Sequence[str]) -> list[Host]:
         self._resolver.add_config(path, text)
         directives = ssh_config.parse(path, text)
-        declared = ssh_config.names_in_host_lines(directives, self._notes)
+        declared = ssh_config.find_names_in_host_lines(directives, self._notes)
         patterns = [line.words for line in directives if line.keyword == "host" and line.words != ["*"]]
         patterns += [["*"] for line in directives if line.keyword == "match"]
         for name in selection:  # a name that the file has only as a pattern
-            if not set(name) & set("*?!&") and any(ssh_config.has_match(name, one) for one in patterns):
+            if not set(name) & set("*?!&") and any(
+                ssh_config.matches_patterns(name, one) for one in patterns
+            ):
                 declared.setdefault(name, [])
-        check_count(len(declared), str(path))
-        for name, where in ssh_config.names_in_match_lines(directives):
+        check_host_count(len(declared), str(path))
+        for name, where in ssh_config.find_names_in_match_lines(directives):
             if name not in declared:
                 self._notes.append(f"{where}: {quote(name)} is not a node: add a Host line for it")
-        names = self._select(dict.fromkeys(declared, ()), selection)
+        names = self._select_hosts(dict.fromkeys(declared, ()), selection)
         if not names:
             self._notes.append(f"if its Host lines are patterns, add the names: {path}:db1,db2")
         candidates = {name: Candidate(name, openssh.Target(name, (), path), str(path)) for name in declared}
         self._find_bastions(declared.keys() - set(names), candidates.get)
         hosts: list[Host] = []
         first: dict[object, Host] = {}
-        for host in self._resolve([candidates[name] for name in names], selection):
-            keys = [(line.where, _machine_key(host)) for line in declared[host.name]]
+        for host in self._resolve_candidates([candidates[name] for name in names], selection):
+            keys = [(line.where, _make_machine_key(host)) for line in declared[host.name]]
             other = next((first[key] for key in keys if key in first), None)
             if host.user == "git" and host.name not in selection:
                 self._notes.append(f"{host.name} is not a node: its user is git, so it serves repositories")
@@ -160,7 +166,7 @@ class _HostsOptionParser:
                 first.setdefault(key, other or host)
         return hosts
 
-    def _select(self, groups: Mapping[str, Collection[str]], selection: Sequence[str]) -> list[str]:
+    def _select_hosts(self, groups: Mapping[str, Collection[str]], selection: Sequence[str]) -> list[str]:
         """Return the hosts that an Ansible-style `selection` picks, such as `["db", "&prod", "!db3"]`.
 
         A pattern matches a host by its name or by one of its `groups`. A host must match at least one plain
@@ -171,7 +177,9 @@ class _HostsOptionParser:
             matching = {
                 name
                 for name in groups
-                if any(ssh_config.has_match(one, [pattern.lstrip("!&")]) for one in (name, *groups[name]))
+                if any(
+                    ssh_config.matches_patterns(one, [pattern.lstrip("!&")]) for one in (name, *groups[name])
+                )
             }
             if not matching:
                 raise SetupError(f"{self._where}: the file has no host in or named {quote(pattern)}")
@@ -191,7 +199,7 @@ class _HostsOptionParser:
                 if candidate := find(name):
                     self._resolver.resolve(name, candidate.target, candidate.where)
 
-    def _resolve(self, candidates: Sequence[Candidate], named: Collection[str]) -> list[Host]:
+    def _resolve_candidates(self, candidates: Sequence[Candidate], named: Collection[str]) -> list[Host]:
         """Return the connection settings of each candidate, leaving out the bastions (jump hosts).
 
         A bastion is kept if it is in `named`, the hosts that the command line names explicitly.
@@ -246,11 +254,13 @@ def _split_selection(selection: str) -> list[str]:
     """Split at commas and, as Ansible does, at the colons outside of IPv6 addresses."""
     patterns = []
     for word in _split_at_commas(selection):
-        patterns += [word] if _to_address(word.lstrip("!&")) else _split_at_commas(word.replace(":", ","))
+        patterns += (
+            [word] if _parse_ip_address(word.lstrip("!&")) else _split_at_commas(word.replace(":", ","))
+        )
     return patterns
 
 
-def _to_address(name: str) -> IPv4Address | IPv6Address | None:
+def _parse_ip_address(name: str) -> IPv4Address | IPv6Address | None:
     try:
         return ip_address(name)
     except ValueError:
@@ -262,7 +272,7 @@ def _is_in_other_network(host: Host, bastion: Host) -> bool:
 
     That is the case if the address is private, and `host` is reached through unrelated jump hosts.
     """
-    address = _to_address(host.hostname)
+    address = _parse_ip_address(host.hostname)
     if address is None or host.jump is None or bastion.command is not None:
         return False
     route, hop = set(), host
@@ -273,6 +283,6 @@ def _is_in_other_network(host: Host, bastion: Host) -> bool:
     return not shares_route and any(address in network for network in _PRIVATE_NETWORKS)
 
 
-def _machine_key(host: Host) -> object:
-    """Return a value that identifies the machine behind `host`, for detecting two names of the same machine."""
-    return host.hostname, host.port, host.command, host.jump and _machine_key(host.jump)
+def _make_machine_key(host: Host) -> object:
+    """Return a value that identifies the host's machine, to detect two names for the same machine."""
+    return host.hostname, host.port, host.command, host.jump and _make_machine_key(host.jump)

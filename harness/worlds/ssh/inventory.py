@@ -13,7 +13,7 @@ from graphlib import CycleError, TopologicalSorter
 
 from splitbrain.harness import limits
 from splitbrain.harness.worlds import SetupError
-from splitbrain.harness.worlds.ssh.host_files import check_count, quote
+from splitbrain.harness.worlds.ssh.host_files import check_host_count, quote
 from splitbrain.harness.worlds.ssh.openssh import split_destination
 
 _RANGE = re.compile(r"\[(?:([0-9]{0,9}):([0-9]{1,9})|([a-zA-Z]):([a-zA-Z]))(?::([0-9]{1,9}))?\]")
@@ -74,7 +74,7 @@ class Inventory:
             user, name, port = split_destination(word, where)
             if name not in self.hosts:
                 self.hosts[name] = Entry(where, user, port)
-                check_count(len(self.hosts), where)
+                check_host_count(len(self.hosts), where)
                 if port is not None:
                     self.hosts[name].variables["ansible_port"] = Variable(port, where)
             entry = self.hosts[name]
@@ -97,15 +97,15 @@ class Inventory:
                 depths[name] = max((depths[parent] + 1 for parent in parents[name]), default=0)
         except CycleError as error:
             raise SetupError(f"{where}: the group {quote(error.args[1][0])} contains itself") from error
-        return sorted(self.groups, key=lambda name: (depths[name], self._priority(name), name))
+        return sorted(self.groups, key=lambda name: (depths[name], self._get_group_priority(name), name))
 
-    def _priority(self, group: str) -> int:
+    def _get_group_priority(self, group: str) -> int:
         priority = self.groups[group].variables.get("ansible_group_priority", Variable(1, ""))
         if not isinstance(priority.value, int | str) or not re.fullmatch(r"-?\d{1,9}", str(priority.value)):
             raise SetupError(f"{priority.where}: ansible_group_priority must be an integer")
         return int(priority.value)
 
-    def groups_of(self, host: str) -> set[str]:
+    def find_host_groups(self, host: str) -> set[str]:
         """Return the groups that contain the host, either directly or through their child groups."""
         left = [*(self.hosts[host].groups - {"all", "ungrouped"} or ["ungrouped"]), "all"]
         found = set()
@@ -115,7 +115,7 @@ class Inventory:
                 left += self.groups[name].parents
         return found
 
-    def variables_of(
+    def merge_host_variables(
         self, host: str, ranked: list[str], load: Callable[[str, str], Mapping[str, Variable]]
     ) -> Variables:
         """Return the host's variables, merged from its groups and its own entry with Ansible's precedence.
@@ -123,7 +123,7 @@ class Inventory:
         `ranked` lists all groups, lowest precedence first. `load` reads variable files: `load("group_vars",
         "db")` returns the variables in group_vars/db.
         """
-        own = self.groups_of(host)
+        own = self.find_host_groups(host)
         groups = [name for name in ranked if name in own]
         layers = [
             *(self.groups[name].variables for name in groups),
@@ -152,7 +152,7 @@ def expand_ranges(pattern: str, where: str) -> list[str]:
         if start > stop or int(step or 1) == 0 or (width > 1 and width != len(last)):
             raise SetupError(f"{where}: {found[0]} is not a range: write [1:5], [01:10], [a:c] or [1:9:2]")
         numbers = range(start, stop + 1, int(step or 1))[: limits.NODES.value + 1]
-        check_count(len(names) * len(numbers), where)
+        check_host_count(len(names) * len(numbers), where)
         values = [string.ascii_letters[n] if first_letter else str(n).zfill(width) for n in numbers]
         names = [name + pattern[position : found.start()] + value for name in names for value in values]
         position = found.end()

@@ -15,7 +15,7 @@ from typing import Any
 import yaml
 
 from splitbrain.harness.worlds import SetupError
-from splitbrain.harness.worlds.ssh.host_files import NESTING_MAX, check_length, quote, read_text
+from splitbrain.harness.worlds.ssh.host_files import NESTING_MAX, check_line_length, quote, read_text
 from splitbrain.harness.worlds.ssh.inventory import Inventory, Variable, Variables
 
 OPTIONS = ("address", "python", "host", "port", "user", "key", "known_hosts", "jump")
@@ -58,7 +58,7 @@ def parse(inventory: Inventory, path: Path, text: str) -> None:
         raise SetupError(f"{path}: a dynamic inventory is not run. Export it: {EXPORT}")
     if path.suffix == ".toml":
         raise SetupError(f"{path}: an inventory in TOML is not read. Export it: {EXPORT}")
-    _refuse_vault(path, text)
+    _reject_vault_encrypted_file(path, text)
     if is_yaml(text):
         _parse_yaml(inventory, path, text)
     else:
@@ -73,7 +73,7 @@ def is_yaml(text: str) -> bool:
 
 def list_directory(directory: Path) -> Iterator[Path]:
     """Yield the files of an inventory directory, in the order in which Ansible reads them."""
-    for path in _walk(directory):
+    for path in _list_files_recursively(directory):
         if not any(part.endswith(_IGNORED_SUFFIXES) for part in path.relative_to(directory).parts):
             yield path
 
@@ -85,16 +85,16 @@ def load_variables(directory: Path, name: str, notes: list[str]) -> Variables:
     if path is None or path.parent != directory or name == "..":
         return {}
     variables: Variables = {}
-    for file in _walk(path) if path.is_dir() else [path]:
+    for file in _list_files_recursively(path) if path.is_dir() else [path]:
         is_set_aside = any(parent.suffix for parent in file.relative_to(path).parents)  # old.bak/main.yml
         if file == path or (file.suffix in _YAML_SUFFIXES and not is_set_aside):
             text = read_text(file)
-            _refuse_vault(file, text)
+            _reject_vault_encrypted_file(file, text)
             variables |= _to_variables(_load_yaml(file, text, notes), str(file))
     return variables
 
 
-def _walk(directory: Path, depth: int = 0) -> Iterator[Path]:
+def _list_files_recursively(directory: Path, depth: int = 0) -> Iterator[Path]:
     if depth > NESTING_MAX:
         raise SetupError(f"{directory}: directories are nested over {NESTING_MAX} deep")
     for path in sorted(directory.iterdir()):
@@ -103,10 +103,10 @@ def _walk(directory: Path, depth: int = 0) -> Iterator[Path]:
         if path.is_file():
             yield path
         elif path.is_dir() and path.name not in ("group_vars", "host_vars", "vars_plugins"):
-            yield from _walk(path, depth + 1)
+            yield from _list_files_recursively(path, depth + 1)
 
 
-def _refuse_vault(path: Path, text: str) -> None:
+def _reject_vault_encrypted_file(path: Path, text: str) -> None:
     if text.startswith("$ANSIBLE_VAULT"):
         raise SetupError(
             f"{path}: it is encrypted, and may set a host's address. Export the inventory to another "
@@ -128,7 +128,7 @@ def _parse_ini(inventory: Inventory, path: Path, text: str) -> None:
         where = f"{path}:{number}"
         if not line or line[0] in "#;":
             continue
-        check_length(line, where)
+        check_line_length(line, where)
         if section := _SECTION.fullmatch(line):
             group, kind = section[1], section[2] or "hosts"
             if kind not in ("hosts", "children", "vars"):

@@ -63,17 +63,17 @@ class InventoryHosts:
         self._load = functools.cache(self._load_variables)
         self._note_ignored_settings(path)
 
-    def groups_by_host(self) -> dict[str, set[str]]:
+    def list_groups_by_host(self) -> dict[str, set[str]]:
         """Return each host's name, with the groups that contain it."""
-        return {name: self._inventory.groups_of(name) for name in self._inventory.hosts}
+        return {name: self._inventory.find_host_groups(name) for name in self._inventory.hosts}
 
-    def candidate(self, name: str) -> Candidate | None:
+    def make_candidate(self, name: str) -> Candidate | None:
         """Return the named host as a `Candidate`, with the ssh arguments that the inventory gives it.
 
         Returns None if Ansible would not connect to it over SSH. Raises SetupError for an invalid setting.
         """
         entry = self._inventory.hosts[name]
-        variables = self._inventory.variables_of(name, self._ranked, self._load)
+        variables = self._inventory.merge_host_variables(name, self._ranked, self._load)
         connection = dict(_read_settings(variables, entry, "connection")).get("connection", "ssh")
         if connection.rpartition(".")[2] not in _SSH_CONNECTIONS:
             self._notes.append(f"{quote(name)} is not a node: its ansible_connection is {quote(connection)}")
@@ -84,7 +84,7 @@ class InventoryHosts:
             del overrides["python"]
         elif "python" in overrides:
             overrides["python"] = overrides["python"].removeprefix("/usr/bin/env ")
-        return Candidate(name, _to_target(name, entry, settings), entry.where, overrides)
+        return Candidate(name, _make_ssh_target(name, entry, settings), entry.where, overrides)
 
     def _load_variables(self, kind: str, name: str) -> Variables:
         return inventory_files.load_variables(self._directory / kind, name, self._notes)
@@ -134,14 +134,14 @@ def _read_settings(variables: Variables, entry: Entry, *keys: str) -> Iterator[t
                 f"{variable.where}: {name} is a template, which is not evaluated: write its value"
             )
         if key == "port":
-            openssh.port_option(str(value), variable.where)
+            openssh.make_port_option(str(value), variable.where)
         elif key in ("host", "user") and re.search(r"\s[#;]", str(value)):
             raise SetupError(f"{variable.where}: Ansible reads the comment as part of {name}: remove it")
         if value != "":
             yield key, str(value).strip()
 
 
-def _to_target(name: str, entry: Entry, settings: Mapping[str, str]) -> openssh.Target:
+def _make_ssh_target(name: str, entry: Entry, settings: Mapping[str, str]) -> openssh.Target:
     """Convert a host's inventory settings to the arguments of an ssh command.
 
     The options are in the order in which Ansible passes them, because ssh uses the first value that it gets
@@ -149,7 +149,7 @@ def _to_target(name: str, entry: Entry, settings: Mapping[str, str]) -> openssh.
     """
     where, configs = entry.where, []
 
-    def parse(key: str) -> list[str]:
+    def parse_ssh_arguments(key: str) -> list[str]:
         try:
             options, config, rest = openssh.parse_arguments(shlex.split(settings.get(key, "")))
         except ValueError as error:
@@ -165,16 +165,16 @@ def _to_target(name: str, entry: Entry, settings: Mapping[str, str]) -> openssh.
         user = prefix or user
         if destination.count(":") == 1:
             raise SetupError(f"{where}: the address {quote(destination)} has a port: move it to ansible_port")
-    options = parse("first_arguments")
+    options = parse_ssh_arguments("first_arguments")
     if settings.get("checking", "").lower() in ("false", "no", "off", "0"):
         options.append("StrictHostKeyChecking=no")
-    options += openssh.port_option(settings.get("port"), where)
-    options += openssh.user_option(settings.get("user", user), where)
+    options += openssh.make_port_option(settings.get("port"), where)
+    options += openssh.make_user_option(settings.get("user", user), where)
     if "key" in settings:
-        options.append(openssh.path_option("IdentityFile", settings["key"]))
+        options.append(openssh.make_quoted_option("IdentityFile", settings["key"]))
     if "known_hosts" in settings:
         options.append(f"UserKnownHostsFile={os.path.expanduser(settings['known_hosts'])}")
     if "jump" in settings:
         options.append(f"ProxyJump={settings['jump']}")
-    options += parse("common_arguments") + parse("extra_arguments")
+    options += parse_ssh_arguments("common_arguments") + parse_ssh_arguments("extra_arguments")
     return openssh.Target(destination, tuple(options), configs[-1] if configs else None)

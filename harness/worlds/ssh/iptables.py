@@ -39,15 +39,15 @@ class Chain:
         """
         try:
             for program in self._programs:
-                self._replace(program, rules)
+                self._replace_rules(program, rules)
         except OSError:
             for program in self._programs:
                 with suppress(OSError):
-                    self._replace(program, self._rules)
+                    self._replace_rules(program, self._rules)
             raise
         self._rules = rules
 
-    def _replace(self, program: str, rules: Sequence[tuple[str, str]]) -> None:
+    def _replace_rules(self, program: str, rules: Sequence[tuple[str, str]]) -> None:
         ssh = [self._ports[start : start + _PORTS_MAX] for start in range(0, len(self._ports), _PORTS_MAX)]
         wanted = [f"-p tcp -m multiport --ports {','.join(map(str, some))} -j RETURN" for some in ssh]
         wanted += [rule for address, rule in rules if (":" in address) == (program == "ip6tables")]

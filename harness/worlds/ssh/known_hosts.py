@@ -14,7 +14,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from splitbrain.harness.worlds.ssh.host import Host
-from splitbrain.harness.worlds.ssh.ssh_config import has_match
+from splitbrain.harness.worlds.ssh.ssh_config import matches_patterns
 
 
 @dataclass
@@ -57,7 +57,7 @@ class KnownKeys:
         return any(key == blob for _, blob in self.revoked)
 
 
-def lookup_name(host: Host) -> str:
+def format_host_name(host: Host) -> str:
     """Return the name under which known_hosts files list the host."""
     return host.key_alias or (host.hostname if host.port == 22 else f"[{host.hostname}]:{host.port}")
 
@@ -69,7 +69,7 @@ def find(host: Host) -> KnownKeys:
     """
     keys = KnownKeys()
     lists = {"": keys.plain, "@cert-authority": keys.authorities, "@revoked": keys.revoked}
-    name = lookup_name(host)
+    name = format_host_name(host)
     for file in host.known:
         try:
             lines = Path(os.path.expanduser(file)).read_text("utf-8-sig", "replace").splitlines()
@@ -81,13 +81,15 @@ def find(host: Host) -> KnownKeys:
                 continue
             with suppress(ValueError):
                 # For a marked line, ssh also tries the name without its port.
-                if _is_listed(name, words[0]) or (marker and _is_listed(host.hostname, words[0])):
+                if _matches_host_patterns(name, words[0]) or (
+                    marker and _matches_host_patterns(host.hostname, words[0])
+                ):
                     lists[marker].append((words[1], base64.b64decode(words[2], validate=True)))
     return keys
 
 
-def _is_listed(name: str, patterns: str) -> bool:
+def _matches_host_patterns(name: str, patterns: str) -> bool:
     if patterns.startswith("|1|"):
         salt, digest = map(base64.b64decode, patterns[3:].split("|"))
         return hmac.digest(salt, name.encode(), "sha1") == digest
-    return has_match(name.lower(), patterns.lower().split(","))
+    return matches_patterns(name.lower(), patterns.lower().split(","))

@@ -21,7 +21,7 @@ from splitbrain.harness.worlds.ssh.hosts import Host, import_paramiko
 from splitbrain.harness.worlds.ssh.program import LaunchPlan
 
 
-def _records_directory() -> Path:
+def _get_records_directory() -> Path:
     """Return the local directory that records the hosts which runs have used.
 
     It has one file per host, because several runs may write at once.
@@ -29,8 +29,8 @@ def _records_directory() -> Path:
     return Path(os.environ.get("XDG_STATE_HOME") or Path.home() / ".local/state", "splitbrain/hosts")
 
 
-def _record_path(host: Host) -> Path:
-    return _records_directory() / f"{quote(f'{host.user}@{host.hostname}:{host.port}', safe='@:')}.json"
+def _get_record_path(host: Host) -> Path:
+    return _get_records_directory() / f"{quote(f'{host.user}@{host.hostname}:{host.port}', safe='@:')}.json"
 
 
 def record_host(host: Host) -> None:
@@ -39,7 +39,7 @@ def record_host(host: Host) -> None:
     Call this after the host has responded, and before changing anything on it. Raises OSError if the record
     cannot be written.
     """
-    record = _record_path(host)
+    record = _get_record_path(host)
     record.parent.mkdir(parents=True, exist_ok=True)
     new = record.with_name(f".{record.name}.{os.getpid()}")
     new.write_bytes(msgspec.json.format(msgspec.json.encode(host)) + b"\n")
@@ -53,7 +53,9 @@ def clean(chosen: Sequence[Host] | None, tell: Callable[[str], None]) -> Iterato
     the end if any host was unreachable.
     """
     failures = []
-    records = sorted(_records_directory().glob("*.json")) if chosen is None else map(_record_path, chosen)
+    records = (
+        sorted(_get_records_directory().glob("*.json")) if chosen is None else map(_get_record_path, chosen)
+    )
     for number, record in enumerate(records):
         try:
             host = msgspec.json.decode(record.read_bytes(), type=Host) if chosen is None else chosen[number]
@@ -73,9 +75,10 @@ def clean(chosen: Sequence[Host] | None, tell: Callable[[str], None]) -> Iterato
             remote.close()
     if failures:
         raise SetupError(
-            f"{'; '.join(failures)} (if a host no longer exists, remove its file in {_records_directory()})"
+            f"{'; '.join(failures)} (if a host no longer exists, remove its file in "
+            f"{_get_records_directory()})"
         )
 
 
 def _make_cleanup_plan(there: Mapping[str, Any]) -> LaunchPlan:
-    return LaunchPlan([upload.harness_directory()], "splitbrain.harness.worlds.ssh.sweep")
+    return LaunchPlan([upload.make_harness_directory()], "splitbrain.harness.worlds.ssh.sweep")

@@ -52,7 +52,7 @@ class WatchdogStream:
         self._closing = self._lost = False
         self.why = ""
         """The reason why the stream ended, if it is known."""
-        self._attach(program)
+        self._switch_to_relay(program)
 
     def read(self, count: int) -> bytes:
         while len(self._received) < count:
@@ -101,10 +101,10 @@ class WatchdogStream:
             if data == b"":
                 self._reconnect()
         if self._stream.ended:
-            self._report_end(self._stream.ended)
+            self._report_stream_end(self._stream.ended)
         raise EOFError
 
-    def _report_end(self, what: str) -> None:
+    def _report_stream_end(self, what: str) -> None:
         self.why = what
         self._note(f"{self._remote}: {what}")
 
@@ -137,13 +137,13 @@ class WatchdogStream:
         began = time.monotonic()
         while True:
             try:
-                self._attach(self._open_relay())
+                self._switch_to_relay(self._open_relay())
             except (ConnectionLost, SetupError, RunEnded) as error:
                 gone = self._closing or time.monotonic() - began > watchdog.GONE_SECONDS
                 if gone or isinstance(error, RunEnded):
                     self._lost = True
                     why = str(error).removeprefix(f"{self._remote}: ")
-                    self._report_end(f"the connection was lost: {why}")
+                    self._report_stream_end(f"the connection was lost: {why}")
                     return
             else:
                 self._note(f"{self._remote}: the connection was lost, and has been restored")
@@ -151,7 +151,7 @@ class WatchdogStream:
             self._remote.drop()
             time.sleep(_AGAIN_SECONDS)
 
-    def _attach(self, program: RemoteProgram) -> None:
+    def _switch_to_relay(self, program: RemoteProgram) -> None:
         with self._lock:
             self._channel = program.channel
             self._channel.settimeout(watchdog.HEARTBEAT_SECONDS)

@@ -106,7 +106,7 @@ class Queues:
                 if ready:
                     self._handle_packet(self._kernel.recv(_MESSAGE_BYTES_MAX))
                 while self._waiting and self._waiting[0].due <= time.monotonic():
-                    self._release(heapq.heappop(self._waiting))
+                    self._release_packet(heapq.heappop(self._waiting))
 
     def _handle_packet(self, message: bytes) -> None:
         kind, attributes = _parse_message(message)
@@ -130,12 +130,12 @@ class Queues:
             held = _HeldPacket(due, next(self._numbers), queue, packet, wrong, content if i else None)
             heapq.heappush(self._waiting, held)
 
-    def _release(self, held: _HeldPacket) -> None:
+    def _release_packet(self, held: _HeldPacket) -> None:
         if held.copy is None:
             self._send_verdict(held.queue, held.packet, _ACCEPT, held.wrong)
         else:
             with suppress(OSError):  # the route is gone
-                _send(held.copy)
+                _send_duplicate_packet(held.copy)
 
     def _send_verdict(self, queue: int, packet: int, verdict: int, content: bytes | None = None) -> None:
         """Send the kernel the verdict on a packet. `content`, if given, replaces the packet's bytes."""
@@ -162,7 +162,7 @@ def remove_rules() -> None:
     iptables.remove(*_PLACE)
 
 
-def _send(packet: bytes) -> None:
+def _send_duplicate_packet(packet: bytes) -> None:
     """Send a complete IP packet through a raw socket, marked as a duplicate."""
     six = packet[0] >> 4 == 6
     family, address = (socket.AF_INET6, packet[24:40]) if six else (socket.AF_INET, packet[16:20])

@@ -83,10 +83,10 @@ class _HostFaults:
             case "date":
                 own_clock.set_offset(request["offset"])
             case "knock":
-                if closed := _find_unreachable(request["doors"]):
+                if closed := _find_unreachable_addresses(request["doors"]):
                     raise init.Refused(" ".join(closed))
             case "write":
-                _write(Path(request["path"]), base64.b64decode(request["data"]), request["more"])
+                _write_file(Path(request["path"]), base64.b64decode(request["data"]), request["more"])
             case _ if self._machine is not None:
                 return self._machine.handle_request(request)
             case op:
@@ -97,7 +97,7 @@ class _HostFaults:
         heal(self._run)
 
 
-def _find_unreachable(endpoints: list[tuple[str, int]]) -> list[str]:
+def _find_unreachable_addresses(endpoints: list[tuple[str, int]]) -> list[str]:
     """Try to connect to each (address, port), and return the addresses that are unreachable."""
 
     def try_connect(endpoint: tuple[str, int]) -> str | None:
@@ -111,7 +111,7 @@ def _find_unreachable(endpoints: list[tuple[str, int]]) -> list[str]:
         return [address for address in threads.map(try_connect, endpoints) if address is not None]
 
 
-def _write(path: Path, data: bytes, more: bool) -> None:
+def _write_file(path: Path, data: bytes, more: bool) -> None:
     path.parent.mkdir(parents=True, exist_ok=True)
     with path.open("ab" if more else "wb") as file:
         file.write(data)

@@ -72,20 +72,20 @@ def split_destination(word: str, where: str) -> tuple[str | None, str, str | Non
 def parse_destination(word: str, where: str) -> Target:
     """Parse `[user@]name[:port]` into the arguments of an ssh command. Raises SetupError if it is invalid."""
     user, name, port = split_destination(word, where)
-    return Target(name, (*user_option(user, where), *port_option(port, where)))
+    return Target(name, (*make_user_option(user, where), *make_port_option(port, where)))
 
 
-def user_option(user: str | None, where: str) -> list[str]:
+def make_user_option(user: str | None, where: str) -> list[str]:
     """Return a list with ssh's `User` option, or an empty list if `user` is None.
 
     Raises SetupError if the user name is invalid.
     """
     if user is not None and (not user or not user.isprintable() or set(user) & set("\"'#")):
         raise SetupError(f"{where}: {quote(user)} is not a user name")
-    return [] if user is None else [path_option("User", user)]
+    return [] if user is None else [make_quoted_option("User", user)]
 
 
-def port_option(port: str | None, where: str) -> list[str]:
+def make_port_option(port: str | None, where: str) -> list[str]:
     """Return a list with ssh's `Port` option, or an empty list if `port` is None.
 
     Raises SetupError if the port is invalid.
@@ -95,7 +95,7 @@ def port_option(port: str | None, where: str) -> list[str]:
     return [] if port is None else [f"Port={int(port)}"]
 
 
-def path_option(keyword: str, value: str) -> str:
+def make_quoted_option(keyword: str, value: str) -> str:
     """Format an ssh option as `keyword="value"`, quoted so that the value may contain spaces."""
     escaped = value.replace("\\", "\\\\").replace('"', '\\"')
     return f'{keyword}="{escaped}"'
@@ -121,7 +121,7 @@ def parse_arguments(words: Sequence[str]) -> tuple[list[str], Path | None, list[
         elif flag == "-J":
             options.append(f"ProxyJump={value}")
         elif flag in _FLAG_KEYWORDS:
-            options.append(path_option(_FLAG_KEYWORDS[flag], value))
+            options.append(make_quoted_option(_FLAG_KEYWORDS[flag], value))
     return options, config, rest
 
 
@@ -160,12 +160,12 @@ class Resolver(ExitStack):
         if depth > NESTING_MAX or self._hops > _HOPS_MAX:
             raise JumpHostLoopError(f"{where}: the jump hosts of {quote(name)} form a loop")
         settings = self._evaluate_config(target, where)
-        host = _to_host(name, target.destination, settings)
+        host = _make_host_from_settings(name, target.destination, settings)
         for value in (host.name, host.hostname):
-            _check_name(value, where)
-        user_option(host.user, where)
+            _check_host_name(value, where)
+        make_user_option(host.user, where)
         if host.command is not None:
-            self._record_proxy(settings["proxycommand"][0], host, target.config, where, depth)
+            self._record_proxy_command_hosts(settings["proxycommand"][0], host, target.config, where, depth)
         elif (hops := settings.get("proxyjump", ["none"])[0]) != "none":
             host = replace(host, jump=self._resolve_jumps(hops, host, target, where, depth))
         return host
@@ -189,12 +189,14 @@ class Resolver(ExitStack):
         self.jump_hosts.add(host)
         return host
 
-    def _record_proxy(self, command: str, host: Host, config: Path | None, where: str, depth: int) -> None:
-        """Find the machines through which a ProxyCommand connects, and record them as jump hosts (bastions)."""
+    def _record_proxy_command_hosts(
+        self, command: str, host: Host, config: Path | None, where: str, depth: int
+    ) -> None:
+        """Record the machines through which a ProxyCommand connects as jump hosts (bastions)."""
         if (key := (command, host, config)) in self._proxies:
             return
         self._proxies.add(key)
-        words = list(_shell_words(command))
+        words = list(_split_shell_words(command))
         starts = [at for at, word in enumerate(words) if os.path.basename(word) in ("ssh", "autossh")]
         # A program and its subcommands name no machine: `cloudflared access ssh --hostname %h`.
         has_subcommands = starts and all(word.isalpha() for word in words[1 : starts[0]])
@@ -223,7 +225,7 @@ class Resolver(ExitStack):
 
     def _evaluate_config(self, target: Target, where: str) -> Settings:
         if target not in self._settings:
-            _check_name(target.destination, where)
+            _check_host_name(target.destination, where)
             for option in target.options:
                 if not option.replace("\t", " ").isprintable():
                     raise SetupError(f"{where}: the ssh option {quote(option)} has a control character")
@@ -234,9 +236,9 @@ class Resolver(ExitStack):
     def _run_ssh(self, target: Target, where: str) -> Settings:
         copy = self._copy_config(target.config)
         if not self._may_query_dns:
-            target = self._without_dns_lookups(target, where)
+            target = self._disable_dns_lookups(target, where)
         arguments = [*(["-F", copy] if copy else []), *(f"-o{option}" for option in target.options)]
-        cached = self._cached_settings(target.config)
+        cached = self._get_settings_cache(target.config)
         try:
             if target not in cached:
                 cached[target] = _query_ssh_settings(*arguments, "--", target.destination)
@@ -253,7 +255,7 @@ class Resolver(ExitStack):
                 why += f". Correct it, or start the file with the line: IgnoreUnknown {unknown[1]}"
             raise kind(f"{where}: ssh rejects the settings: {why}") from error
 
-    def _without_dns_lookups(self, target: Target, where: str) -> Target:
+    def _disable_dns_lookups(self, target: Target, where: str) -> Target:
         """Return `target` with extra options that keep `ssh -G` from querying DNS.
 
         A note for the user is added for each configuration line that is overridden.
@@ -278,7 +280,7 @@ class Resolver(ExitStack):
                 )
         return replace(target, options=(*sorted(options), *target.options))
 
-    def _cached_settings(self, config: Path | None) -> dict[Target, Settings]:
+    def _get_settings_cache(self, config: Path | None) -> dict[Target, Settings]:
         """Return the cache of `ssh -G` results for the configuration file `config`.
 
         Resolvers share the cache while the file's content is unchanged, because a run loads its hosts several
@@ -294,7 +296,7 @@ class Resolver(ExitStack):
                 self._caches[config] = {}
             else:
                 content = tuple((line.where, line.keyword, line.text) for line in lines)
-                self._caches[config] = _shared_cache(content, frozenset(os.environ.items()))
+                self._caches[config] = _get_shared_cache(content, frozenset(os.environ.items()))
         return self._caches[config]
 
     def _copy_config(self, config: Path | None) -> str:
@@ -335,7 +337,7 @@ class Resolver(ExitStack):
                 value = line.text if line.keyword == "proxycommand" else " ".join(line.words)
                 settings.setdefault(line.keyword, []).append(value)
         hostname = settings.get("hostname", ["%h"])[0].replace("%h", target.destination)
-        port_option(settings.setdefault("port", ["22"])[0], where)
+        make_port_option(settings.setdefault("port", ["22"])[0], where)
         return {"user": [getpass.getuser()], **settings, "hostname": [hostname.lower()]}
 
 
@@ -356,7 +358,7 @@ def _query_ssh_settings(*arguments: str) -> Settings:
 
 
 @functools.lru_cache(maxsize=8)
-def _shared_cache(content: object, environment: object) -> dict[Target, Settings]:
+def _get_shared_cache(content: object, environment: object) -> dict[Target, Settings]:
     """Return the process-wide cache of `ssh -G` results for one SSH configuration and environment.
 
     The arguments serve only as the key: equal arguments return the same dictionary.
@@ -365,27 +367,27 @@ def _shared_cache(content: object, environment: object) -> dict[Target, Settings
 
 
 @functools.cache
-def _default_settings() -> Settings:
+def _query_default_settings() -> Settings:
     return _query_ssh_settings("-F", os.devnull, "default") if shutil.which("ssh") else {}
 
 
-def _to_host(name: str, destination: str, settings: Settings) -> Host:
-    def configured_values(keyword: str) -> list[str]:
+def _make_host_from_settings(name: str, destination: str, settings: Settings) -> Host:
+    def get_configured_values(keyword: str) -> list[str]:
         values = settings.get(keyword, [])
-        return [] if values in (_default_settings().get(keyword), ["none"]) else values
+        return [] if values in (_query_default_settings().get(keyword), ["none"]) else values
 
     host = Host(name, settings["hostname"][0], int(settings["port"][0]), settings["user"][0])
-    known = configured_values("userknownhostsfile")[:1] or list(host.known)
-    known += configured_values("globalknownhostsfile")[:1]
+    known = get_configured_values("userknownhostsfile")[:1] or list(host.known)
+    known += get_configured_values("globalknownhostsfile")[:1]
     checking = settings.get("stricthostkeychecking", ["ask"])[0].lower()
-    command = configured_values("proxycommand")
+    command = get_configured_values("proxycommand")
     return replace(
         host,
-        keys=tuple(_expand_tokens(key, host, destination) for key in configured_values("identityfile")),
+        keys=tuple(_expand_tokens(key, host, destination) for key in get_configured_values("identityfile")),
         known=tuple(" ".join(known).split()),
         strict=checking not in ("false", "no", "off", "accept-new"),
         command=_expand_tokens(command[0], host, destination) if command else None,
-        key_alias=next(iter(configured_values("hostkeyalias")), None),
+        key_alias=next(iter(get_configured_values("hostkeyalias")), None),
     )
 
 
@@ -400,7 +402,7 @@ def _expand_tokens(text: str, host: Host, destination: str) -> str:
     return re.sub("%(.)", lambda found: tokens.get(found[1], found[0]), text)
 
 
-def _shell_words(command: str) -> Iterator[str]:
+def _split_shell_words(command: str) -> Iterator[str]:
     """Yield the words of a shell command. If it has the form `sh -c SCRIPT`, split the script into words
     too."""
     try:
@@ -409,10 +411,10 @@ def _shell_words(command: str) -> Iterator[str]:
         words = command.split()
     for before, word in zip(["", *words], words, strict=False):
         is_script = re.fullmatch("-l?c", before) and word != command
-        yield from _shell_words(word) if is_script else [word]
+        yield from _split_shell_words(word) if is_script else [word]
 
 
-def _check_name(name: str, where: str) -> None:
+def _check_host_name(name: str, where: str) -> None:
     if not re.fullmatch(r"[\w:][\w.:%+/~=@-]{0,254}", name):
         raise SetupError(f"{where}: {quote(name)} is not a host name or an address")
 

@@ -30,14 +30,14 @@ def why_unavailable() -> str | None:
     return None
 
 
-def _boot_wall_time_ns() -> int:
+def _read_boot_time_ns() -> int:
     return time.time_ns() - time.clock_gettime_ns(time.CLOCK_BOOTTIME)
 
 
 def set_offset(seconds: float) -> None:
     """Set the host's clock to the true time plus `seconds`. Raises OSError."""
     if not _NOTE.exists():
-        _NOTE.write_text(str(_boot_wall_time_ns()))
+        _NOTE.write_text(str(_read_boot_time_ns()))
     _set_clock(round(seconds * 1e9))
 
 

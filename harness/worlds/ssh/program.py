@@ -57,7 +57,7 @@ class RemoteProgram:
         try:
             self.channel = remote.transport().open_session(timeout=CONNECT_SECONDS)
             self.channel.settimeout(timeout or ANSWER_SECONDS)
-            self.channel.exec_command(_boot_command(remote.host))
+            self.channel.exec_command(_build_bootstrap_command(remote.host))
         except (paramiko.SSHException, OSError, EOFError) as error:
             raise ConnectionLost(
                 f"no command can be run there: {str(error) or 'the connection was lost'}"
@@ -182,7 +182,7 @@ def retry(remote: Remote, attempt: Callable[[], _Result]) -> _Result:
         time.sleep(_AGAIN_SECONDS)
 
 
-def _boot_command(host: Host) -> str:
+def _build_bootstrap_command(host: Host) -> str:
     """Return the shell command that starts the bootstrap program (the module `boot`) on a host, as root.
 
     The command reads the program's source from the first line of its stdin.

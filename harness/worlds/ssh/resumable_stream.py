@@ -63,7 +63,7 @@ class ResumableStream:
         """End the stream in this direction, and tell the peer the reason."""
         self._why = why
         if self._greeted:
-            self._queue_end()
+            self._queue_end_frame()
 
     def send_heartbeat(self) -> None:
         """Queue a heartbeat, which also acknowledges the received bytes."""
@@ -81,21 +81,21 @@ class ResumableStream:
         if not self._greeted:
             if len(self._unread) < COUNT_BYTES:
                 return b""
-            self._resume(int.from_bytes(self._consume(COUNT_BYTES), "big"))
+            self._resend_unacknowledged(int.from_bytes(self._take_received_bytes(COUNT_BYTES), "big"))
         heard = b""
-        while (piece := self._next_frame()) is not None:
+        while (piece := self._process_next_frame()) is not None:
             heard += piece
         self._received += len(heard)
         return heard
 
-    def _resume(self, theirs: int) -> None:
+    def _resend_unacknowledged(self, theirs: int) -> None:
         self._greeted = True
-        self._acknowledge(theirs)
+        self._discard_acknowledged(theirs)
         self._queue_data(bytes(self._unacknowledged))
         if self._why is not None:
-            self._queue_end()
+            self._queue_end_frame()
 
-    def _next_frame(self) -> bytes | None:
+    def _process_next_frame(self) -> bytes | None:
         """Remove the next frame from the receive buffer, process it, and return its data.
 
         Returns b"" for a control frame, and None if no complete frame has arrived yet.
@@ -110,20 +110,20 @@ class ResumableStream:
             whole = 2 * LENGTH_BYTES + int.from_bytes(self._unread[LENGTH_BYTES : 2 * LENGTH_BYTES], "big")
         if len(self._unread) < whole:
             return None
-        piece = self._consume(whole)[LENGTH_BYTES:]
+        piece = self._take_received_bytes(whole)[LENGTH_BYTES:]
         if length == _END:
             self.ended = piece[LENGTH_BYTES:].decode(errors="replace")
             return b""
         if length == 0:
-            self._acknowledge(int.from_bytes(piece, "big"))
+            self._discard_acknowledged(int.from_bytes(piece, "big"))
             return b""
         return piece
 
-    def _consume(self, count: int) -> bytes:
+    def _take_received_bytes(self, count: int) -> bytes:
         piece, self._unread = self._unread[:count], self._unread[count:]
         return piece
 
-    def _acknowledge(self, arrived: int) -> None:
+    def _discard_acknowledged(self, arrived: int) -> None:
         del self._unacknowledged[: arrived - self._arrived]
         self._arrived = arrived
 
@@ -132,7 +132,7 @@ class ResumableStream:
             piece = data[start : start + _PIECE_BYTES_MAX]
             self._out += len(piece).to_bytes(LENGTH_BYTES, "big") + piece
 
-    def _queue_end(self) -> None:
+    def _queue_end_frame(self) -> None:
         assert self._why is not None
         why = self._why.encode()
         self._out += _END.to_bytes(LENGTH_BYTES, "big") + len(why).to_bytes(LENGTH_BYTES, "big") + why

@@ -23,7 +23,7 @@ MECHANISMS = 2
 """The number of shaping mechanisms. A host for which `why_unavailable` returns this many reasons cannot
 shape."""
 
-_HANDLE = netem.handle_for("splitbrain")
+_HANDLE = netem.make_qdisc_handle("splitbrain")
 
 Shapes = Sequence[tuple[Mapping[str, Any], Sequence[Sequence[str]]]]
 """The fields of each `worlds.Shape`, with the address list of each receiver that it applies to."""
@@ -88,8 +88,8 @@ class Shaper:
                 raise OSError(f"there is no route to {' or '.join(addresses)}")
             for address, interface in reached.items():
                 queue = queues.add(interface, shape, address)
-                chosen.append(_destination_filter(interface, address, shape["protocol"], queue))
-        ordinary = [line for one in queues.interfaces for line in _ssh_filters(one, self._ports)]
+                chosen.append(_make_destination_filter(interface, address, shape["protocol"], queue))
+        ordinary = [line for one in queues.interfaces for line in _make_ssh_bypass_filters(one, self._ports)]
         try:
             queues.install([*ordinary, *chosen])
         except OSError:
@@ -111,22 +111,24 @@ def _find_interface(address: str) -> str | None:
     return None if done.returncode else json.loads(done.stdout)[0]["dev"]
 
 
-def _ssh_filters(interface: str, ports: Sequence[int]) -> Iterator[str]:
+def _make_ssh_bypass_filters(interface: str, ports: Sequence[int]) -> Iterator[str]:
     for port in ports:
         for side in ("sport", "dport"):
             for preference, protocol, ip in ((1, "ip", "ip"), (2, "ipv6", "ip6")):
                 match = f"match {ip} protocol 6 0xff match {ip} {side} {port} 0xffff"
-                yield _filter_command(interface, protocol, preference, match, netem.default_class(_HANDLE))
+                yield _format_filter_command(
+                    interface, protocol, preference, match, netem.get_default_class_id(_HANDLE)
+                )
 
 
-def _destination_filter(interface: str, address: str, protocol: Protocol, queue: str) -> str:
+def _make_destination_filter(interface: str, address: str, protocol: Protocol, queue: str) -> str:
     ip, version, preference, bits = ("ip6", "ipv6", 4, 128) if ":" in address else ("ip", "ip", 3, 32)
     match = f"match {ip} dst {address}/{bits}"
     if protocol:
         match += f" match {ip} protocol {PROTOCOLS[protocol]} 0xff"
-    return _filter_command(interface, version, preference, match, queue)
+    return _format_filter_command(interface, version, preference, match, queue)
 
 
-def _filter_command(interface: str, protocol: str, preference: int, match: str, queue: str) -> str:
+def _format_filter_command(interface: str, protocol: str, preference: int, match: str, queue: str) -> str:
     place = f"dev {interface} parent {_HANDLE}: protocol {protocol} pref {preference}"
     return f"filter add {place} u32 {match} flowid {queue}"

@@ -16,7 +16,12 @@ from itertools import pairwise
 from pathlib import Path
 
 from splitbrain.harness.worlds import SetupError
-from splitbrain.harness.worlds.ssh.host_files import NESTING_MAX, check_count, check_length, read_text
+from splitbrain.harness.worlds.ssh.host_files import (
+    NESTING_MAX,
+    check_host_count,
+    check_line_length,
+    read_text,
+)
 
 _LINES_MAX = 100_000
 """The limit on lines, counting includes. A few files that include each other repeatedly expand
@@ -54,10 +59,10 @@ class Directive:
 
         `Match` blocks are assumed to apply, because only ssh can evaluate them.
         """
-        return all(has_match(name, one.words) for one in self.enclosing if one.keyword == "host")
+        return all(matches_patterns(name, one.words) for one in self.enclosing if one.keyword == "host")
 
 
-def has_match(name: str, patterns: Sequence[str]) -> bool:
+def matches_patterns(name: str, patterns: Sequence[str]) -> bool:
     """Return whether `name` matches at least one of the OpenSSH `patterns`, and none that starts with `!`."""
     matching = [one for one in patterns if fnmatchcase(name, one.removeprefix("!").replace("[", "[[]"))]
     return bool(matching) and not any(one.startswith("!") for one in matching)
@@ -67,7 +72,7 @@ def parse(path: Path, text: str) -> list[Directive]:
     """Return the lines of a configuration and of the files that it includes. Raises SetupError."""
     lines = 0
 
-    def walk(path: Path, text: str, outer: tuple[Directive, ...], depth: int) -> Iterator[Directive]:
+    def parse_file(path: Path, text: str, outer: tuple[Directive, ...], depth: int) -> Iterator[Directive]:
         nonlocal lines
         enclosing = outer
         for number, line in enumerate(text.split("\n"), 1):
@@ -76,7 +81,7 @@ def parse(path: Path, text: str) -> list[Directive]:
                 raise SetupError(f"{where}: more lines than the limit of {_LINES_MAX:,}, with the includes")
             if (found := _DIRECTIVE.match(line)) is None:
                 continue
-            check_length(line, where)
+            check_line_length(line, where)
             keyword = found[1].lower().replace('"', "")
             opens_block = keyword in ("host", "match")
             directive = Directive(where, keyword, found[2].strip(), outer if opens_block else enclosing)
@@ -86,13 +91,13 @@ def parse(path: Path, text: str) -> list[Directive]:
             elif keyword == "include":
                 if depth == NESTING_MAX:
                     raise SetupError(f"{where}: includes are nested over {NESTING_MAX} deep: remove the loop")
-                for file in _included_files(directive):
-                    yield from walk(file, read_text(file), enclosing, depth + 1)
+                for file in _list_included_files(directive):
+                    yield from parse_file(file, read_text(file), enclosing, depth + 1)
 
-    return list(walk(path, text, (), 0))
+    return list(parse_file(path, text, (), 0))
 
 
-def _included_files(include: Directive) -> Iterator[Path]:
+def _list_included_files(include: Directive) -> Iterator[Path]:
     for pattern in include.words:
         if "%" in pattern or "${" in pattern:
             raise SetupError(f"{include.where}: an Include with % or ${{}} cannot be listed: write the path")
@@ -101,7 +106,7 @@ def _included_files(include: Directive) -> Iterator[Path]:
         yield from (Path(file) for file in sorted(glob(pattern)) if os.path.isfile(file))
 
 
-def names_in_host_lines(directives: Sequence[Directive], notes: list[str]) -> dict[str, list[Directive]]:
+def find_names_in_host_lines(directives: Sequence[Directive], notes: list[str]) -> dict[str, list[Directive]]:
     """Map each host name in the configuration's `Host` lines to the lines that declare it.
 
     Patterns with wildcards are skipped. The names are in order of appearance.
@@ -111,10 +116,10 @@ def names_in_host_lines(directives: Sequence[Directive], notes: list[str]) -> di
         if line.keyword != "host":
             continue
         words = line.words
-        check_count(len(words), line.where)
+        check_host_count(len(words), line.where)
         negated = [word for word in words if word.startswith("!")]
         for name in words:
-            if set(name) & set("*?!") or not has_match(name, ["*", *negated]):
+            if set(name) & set("*?!") or not matches_patterns(name, ["*", *negated]):
                 continue
             if not line.is_active_for(name):
                 notes.append(f"{line.where}: this Host line has no effect: it is included under another Host")
@@ -122,11 +127,11 @@ def names_in_host_lines(directives: Sequence[Directive], notes: list[str]) -> di
                 notes.append(f"{line.where}: this Host line is included under a Match: select it by name")
             else:
                 names.setdefault(name, []).append(line)
-        check_count(len(names), line.where)
+        check_host_count(len(names), line.where)
     return names
 
 
-def names_in_match_lines(directives: Sequence[Directive]) -> Iterator[tuple[str, str]]:
+def find_names_in_match_lines(directives: Sequence[Directive]) -> Iterator[tuple[str, str]]:
     """Yield (name, location) for each host name in a line such as `Match host db1`.
 
     Patterns with wildcards are skipped, and so are names that are the value of a `HostName` line.

@@ -56,38 +56,40 @@ class Directory:
         return f"{boot.CACHE}/{self.name}"
 
 
-def harness_directory() -> Directory:
+def make_harness_directory() -> Directory:
     """Return a `Directory` for uploading the harness's own modules to a host."""
-    return _package_directory("harness")
+    return _make_package_directory("harness")
 
 
-def agent_directory() -> Directory:
-    """Return a `Directory` for uploading the reference system (`impl`) to a host, without its dependencies."""
-    return _package_directory("impl")
+def make_agent_directory() -> Directory:
+    """Return a `Directory` for uploading the reference system (`impl`), without its dependencies."""
+    return _make_package_directory("impl")
 
 
-def _package_directory(package: str) -> Directory:
+def _make_package_directory(package: str) -> Directory:
     root = str(ROOT)
     files = [path for path in bundle.list_sources(*bundle.TOP_LEVEL, package) if path.endswith(".py")]
-    return _from_files(package, [(path, os.path.relpath(path, root)) for path in files])
+    return _make_directory_from_files(package, [(path, os.path.relpath(path, root)) for path in files])
 
 
-def _from_files(kind: str, files: Sequence[tuple[str, str]]) -> Directory:
+def _make_directory_from_files(kind: str, files: Sequence[tuple[str, str]]) -> Directory:
     """Return a `Directory` for uploading `files`, which are pairs of local path and path in the directory."""
     return Directory(f"{kind}-{bundle.fingerprint([path for path, _ in files])}", lambda: _make_tar(files))
 
 
-def libraries_directory(wanted: Sequence[packages.Package], kind: Mapping[str, Any]) -> Directory:
+def make_libraries_directory(wanted: Sequence[packages.Package], kind: Mapping[str, Any]) -> Directory:
     """Return a directory to upload that has the `wanted` packages and their dependencies.
 
     `kind` describes the host's platform, such as its Python version. The packages are chosen to run on it.
     """
     if _is_compatible_platform(kind):
-        return _from_files(f"libraries.{kind['implementation']}", packages.files_with_dependencies(wanted))
-    return _from_wheels("libraries", wanted, kind)
+        return _make_directory_from_files(
+            f"libraries.{kind['implementation']}", packages.list_files_with_dependencies(wanted)
+        )
+    return _make_directory_from_wheels("libraries", wanted, kind)
 
 
-def client_directory(name: str, kind: Mapping[str, Any]) -> Directory | None:
+def make_client_directory(name: str, kind: Mapping[str, Any]) -> Directory | None:
     """Return a directory to upload that has the package `name`, which a client on the host wants to import.
 
     `kind` describes the host's platform. Returns None if the package is not installed on this machine, or is
@@ -96,13 +98,17 @@ def client_directory(name: str, kind: Mapping[str, Any]) -> Directory | None:
     if (package := packages.find(name)) is None:
         return None
     if package.distribution is None:
-        return _from_files(f"client.{name}", package.files)
+        return _make_directory_from_files(f"client.{name}", package.files)
     if _is_compatible_platform(kind):
-        return _from_files(f"client.{package.distribution.name}.{kind['implementation']}", package.files)
-    return _from_wheels(f"client.{package.distribution.name}", [package], kind)
+        return _make_directory_from_files(
+            f"client.{package.distribution.name}.{kind['implementation']}", package.files
+        )
+    return _make_directory_from_wheels(f"client.{package.distribution.name}", [package], kind)
 
 
-def _from_wheels(name: str, wanted: Sequence[packages.Package], kind: Mapping[str, Any]) -> Directory:
+def _make_directory_from_wheels(
+    name: str, wanted: Sequence[packages.Package], kind: Mapping[str, Any]
+) -> Directory:
     """Return a directory to upload that has the packages built for another platform, which `kind` describes.
 
     Their wheels are downloaded only when the directory's archive is created. That raises SetupError if there
@@ -117,14 +123,14 @@ def _from_wheels(name: str, wanted: Sequence[packages.Package], kind: Mapping[st
     def pack() -> bytes:
         with tempfile.TemporaryDirectory() as directory:
             if pins:
-                _get_available_wheels(kind, pins, directory)
+                _download_available_wheels(kind, pins, directory)
             unpacked = [(str(path), os.path.relpath(path, directory)) for path in Path(directory).rglob("*")]
             return _make_tar([*unpacked, *plain])
 
     return Directory(f"{name}-{hashlib.sha256(repr(contents).encode()).hexdigest()[:12]}", pack)
 
 
-def _get_available_wheels(kind: Mapping[str, Any], pins: Mapping[str, str], directory: str) -> None:
+def _download_available_wheels(kind: Mapping[str, Any], pins: Mapping[str, str], directory: str) -> None:
     """Download and unpack those packages in `pins` that have a wheel for the platform `kind`.
 
     `pins` maps import names to requirements. A package without a wheel is replaced by a module that raises an
@@ -132,14 +138,14 @@ def _get_available_wheels(kind: Mapping[str, Any], pins: Mapping[str, str], dire
     wheel for musl. Raises SetupError if no package has a wheel.
     """
     try:
-        _get_wheels(kind, list(pins.values()), directory)
+        _download_wheels(kind, list(pins.values()), directory)
     except SetupError:
         if len(pins) == 1:
             raise
         failures = 0
         for name, pin in pins.items():
             try:
-                _get_wheels(kind, [pin], directory)
+                _download_wheels(kind, [pin], directory)
             except SetupError as error:
                 failures += 1
                 Path(directory, f"{name}.py").write_text(f"raise ImportError({str(error)!r})\n")
@@ -171,7 +177,7 @@ def _make_tar(files: Iterable[tuple[str, str]]) -> bytes:
     return packed.getvalue()
 
 
-def _get_wheels(kind: Mapping[str, Any], wanted: Sequence[str], directory: str) -> None:
+def _download_wheels(kind: Mapping[str, Any], wanted: Sequence[str], directory: str) -> None:
     """Download the wheels and their dependencies with pip, and unpack them into `directory`."""
     major, minor = kind["python"]
     libc, version = kind["libc"]

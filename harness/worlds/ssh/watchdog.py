@@ -79,11 +79,11 @@ def exit_with_watchdog() -> None:
     Otherwise it could stay forever, because it may never notice that its SSH connection is lost.
     """
 
-    def watch() -> None:
+    def wait_for_watchdog_exit() -> None:
         fcntl.flock(os.open(_LOCK, os.O_RDONLY), fcntl.LOCK_SH)
         os._exit(0)
 
-    threading.Thread(target=watch, daemon=True).start()
+    threading.Thread(target=wait_for_watchdog_exit, daemon=True).start()
 
 
 # --- The relay ---------------------------------------------------------------------------------------------
@@ -109,19 +109,19 @@ def main(control: io.FileIO, order: dict[str, Any]) -> None:
 
 
 def _send_json(message: dict[str, Any]) -> None:
-    _write(1, json.dumps(message).encode() + b"\n")
+    _write_all(1, json.dumps(message).encode() + b"\n")
 
 
 def _relay(source: int, target: int) -> None:
     try:
         while data := os.read(source, _CHUNK_BYTES):
-            _write(target, data)
+            _write_all(target, data)
     except OSError:
         pass
     os._exit(0)  # end both directions: the harness reconnects, or is gone
 
 
-def _write(target: int, data: bytes) -> None:
+def _write_all(target: int, data: bytes) -> None:
     while data:
         data = data[os.write(target, data) :]
 
@@ -402,7 +402,7 @@ class _Watchdog:
         while self._line.ended is None and self._stream is not None and not self._wanted:
             self._poll_once(HEARTBEAT_SECONDS)
             if self._seconds_since_last_receive() > self._gone:
-                self._hang_up()
+                self._close_harness_connection()
                 return
 
     def shut_down(self, ending: threading.Thread) -> None:
@@ -433,12 +433,12 @@ class _Watchdog:
         if self._stream is not None and self._stream.fileno() in ready:
             self._exchange_with_init(self._stream)
         if self._harness is not None and self._harness.fileno() in ready:
-            self._read_harness(self._harness)
+            self._read_from_harness(self._harness)
         if self._listener.fileno() in ready:
-            self._accept()
+            self._accept_connection()
         if self._seconds_since_last_receive() > SILENT_SECONDS:
-            self._hang_up()
-        self._write_harness()
+            self._close_harness_connection()
+        self._write_to_harness()
 
     def _await_io(self, seconds: float) -> set[int]:
         poll = select.poll()
@@ -488,26 +488,26 @@ class _Watchdog:
             os.close(self._init_stderr)
             self._init_stderr = None
 
-    def _accept(self) -> None:
+    def _accept_connection(self) -> None:
         client, _ = self._listener.accept()
         client.settimeout(SILENT_SECONDS)
         try:
             name = client.recv(_NAME_BYTES, socket.MSG_WAITALL).decode().strip()
-            answer = self._choose_response(name)
+            answer = self._choose_handshake_response(name)
             client.sendall(answer)
         except OSError:
             answer = b""
         if answer != _WELCOME:
             client.close()
             return
-        self._hang_up()
+        self._close_harness_connection()
         client.setblocking(False)
         self._harness = client
         self._has_connected = True
         self._received_at = time.monotonic()
         self._line.connect()
 
-    def _choose_response(self, name: str) -> bytes:
+    def _choose_handshake_response(self, name: str) -> bytes:
         """Decide whether to accept a new connection to the watchdog, and return the response code.
 
         If `name` is this run's name, its harness is reconnecting, and is accepted. A new run that asks for
@@ -526,7 +526,7 @@ class _Watchdog:
         self._wanted = self._seconds_since_last_receive() > SILENT_SECONDS
         return _RETRY
 
-    def _read_harness(self, harness: socket.socket) -> None:
+    def _read_from_harness(self, harness: socket.socket) -> None:
         try:
             data = harness.recv(_CHUNK_BYTES)
         except BlockingIOError:
@@ -537,9 +537,9 @@ class _Watchdog:
             self._received_at = time.monotonic()
             self._for_init += self._line.receive(data)
         else:
-            self._hang_up()
+            self._close_harness_connection()
 
-    def _write_harness(self) -> None:
+    def _write_to_harness(self) -> None:
         if time.monotonic() - self._heartbeat_at > HEARTBEAT_SECONDS:
             self._heartbeat_at = time.monotonic()
             self._line.send_heartbeat()
@@ -550,9 +550,9 @@ class _Watchdog:
             except BlockingIOError:
                 pass
             except OSError:
-                self._hang_up()
+                self._close_harness_connection()
 
-    def _hang_up(self) -> None:
+    def _close_harness_connection(self) -> None:
         if self._harness is not None:
             self._harness.close()
             self._harness = None

@@ -170,7 +170,7 @@ def _boot(disk: Disk) -> None:
 
 def _cut_power(disk: Disk) -> None:
     disk.cut_power()
-    disk.lose()
+    disk.lose_unsynced_changes()
     os.chdir(disk._path)
 
 
@@ -192,7 +192,7 @@ def new_disk(disk: Disk, random: Random) -> None:
     _boot(disk)
     for name in range(100):
         Path(str(name)).touch()
-    disk.settle()
+    disk.make_all_durable()
     os.chdir(disk._path)
     for name in range(100):
         os.unlink(str(name))

@@ -128,7 +128,7 @@ def test_a_process_that_cannot_be_changed_says_so(tmp_path: Path, monkeypatch: p
 
     on_cluster(tmp_path, body)
     monkeypatch.setattr(vdso, "_read_ptrace_scope", lambda: 3)
-    assert "kernel.yama.ptrace_scope is 3" in str(vdso._permission_error(PermissionError(1, "no")))
+    assert "kernel.yama.ptrace_scope is 3" in str(vdso._make_ptrace_denied_error(PermissionError(1, "no")))
 
 
 class Off(Netns):

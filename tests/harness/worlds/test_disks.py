@@ -108,7 +108,7 @@ def test_of_a_file_changes_up_to_some_point_survive_and_perhaps_a_part_of_the_ne
             if random.random() < 0.3:
                 content.sync(float("inf"))
                 states = states[-1:]
-        content.lose(file, random)
+        content.lose_unsynced_changes(file, random)
         left = Path("file").read_bytes()
         lost += left != states[-1]
         pairs = zip(states, [*states[1:], states[-1]], strict=True)
@@ -125,7 +125,7 @@ def test_of_a_log_the_beginning_is_left_and_nothing_else(file: int) -> None:
         whole = b""
         for number in range(1, 4):
             whole = write(content, file, bytes([number]) * 100, len(whole))
-        content.lose(file, random)
+        content.lose_unsynced_changes(file, random)
         left = Path("file").read_bytes()
         assert whole.startswith(left)
         seen.add(len(left))
@@ -141,7 +141,7 @@ def test_a_torn_write_has_some_sectors_and_others_not(file: int) -> None:
         write(content, file, b"o" * 4 * SECTOR_BYTES, 0)
         content.sync(float("inf"))
         write(content, file, b"n" * 4 * SECTOR_BYTES, 0)
-        content.lose(file, random)
+        content.lose_unsynced_changes(file, random)
         left = Path("file").read_bytes()
         sectors = [left[at : at + SECTOR_BYTES] for at in range(0, len(left), SECTOR_BYTES)]
         assert all(len(set(sector)) == 1 for sector in sectors), (
@@ -156,10 +156,10 @@ def test_what_a_failed_flush_dropped_no_later_one_writes(file: int) -> None:
     write(content, file, b"kept", 0)
     content.sync(float("inf"))
     write(content, file, b"dropped", 4)
-    content.drop()
+    content.mark_unsynced_as_lost()
     assert write(content, file, b"later", 11) == b"keptdroppedlater", "everybody sees it as before"
     content.sync(float("inf"))
-    content.lose(file, Random(1))
+    content.lose_unsynced_changes(file, Random(1))
     assert Path("file").read_bytes() == b"kept" + bytes(7) + b"later"
 
 
@@ -169,12 +169,12 @@ def test_who_writes_it_again_after_a_failed_flush_loses_it_no_more(
     """Whether the kernel has written it by itself or for a flush."""
     content = UnsyncedWrites()
     write(content, file, b"first", 0)
-    content.drop()
+    content.mark_unsynced_as_lost()
     write(content, file, b"again", 0)
     monkeypatch.setattr(unsynced, "WRITTEN_BACK_SECONDS", -1.0)
     write(content, file, b"later", 5)
     content.sync(float("inf"))
-    content.lose(file, Random(1))
+    content.lose_unsynced_changes(file, Random(1))
     assert Path("file").read_bytes() == b"againlater"
 
 
@@ -183,12 +183,12 @@ def test_what_a_failed_flush_dropped_is_gone_once_the_file_is_cut_off_there(file
     write(content, file, b"old" * 100, 0)
     content.sync(float("inf"))
     write(content, file, b"dropped", 100)
-    content.drop()
+    content.mark_unsynced_as_lost()
     for length in (0, 300):
         content.resize(file, length)
         os.ftruncate(file, length)
     content.sync(float("inf"))
-    content.lose(file, Random(1))
+    content.lose_unsynced_changes(file, Random(1))
     assert Path("file").read_bytes() == bytes(300)
 
 
@@ -196,11 +196,11 @@ def test_what_is_old_the_kernel_has_written_by_itself(file: int, monkeypatch: py
     monkeypatch.setattr(unsynced, "WRITTEN_BACK_SECONDS", -1.0)
     content = UnsyncedWrites()
     write(content, file, b"old", 0)
-    content.lose(file, Random(1))
+    content.lose_unsynced_changes(file, Random(1))
     assert Path("file").read_bytes() == b"old"
     names = DirectoryJournal()
     names.add(Path("file").unlink)
-    names.lose(Random(1), some=False)
+    names.lose_unsynced_changes(Random(1), some=False)
     assert Path("file").exists()
 
 
@@ -213,7 +213,7 @@ def test_names_change_in_their_order_and_are_safe_up_to_the_last_that_was_synced
             Path(name).touch()
             numbers.append(names.add(Path(name).unlink))
         names.sync(numbers[1])
-        names.lose(Random(seed))
+        names.lose_unsynced_changes(Random(seed))
         seen.add("".join(sorted(os.listdir())))
         for name in os.listdir():
             os.unlink(name)

@@ -373,7 +373,7 @@ def test_an_impossible_world_is_an_error_that_names_the_worlds_that_remain(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(
-        netns, "_helper_command", lambda argument: [sys.executable, "-c", "raise SystemExit('no way')"]
+        netns, "_build_hub_command", lambda argument: [sys.executable, "-c", "raise SystemExit('no way')"]
     )
     with pytest.raises(SetupError, match=r"(?s)no way.*Worlds that remain: .*--world"):
         asyncio.run(Netns().open(("n1",), tmp_path))

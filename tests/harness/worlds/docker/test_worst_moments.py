@@ -106,7 +106,7 @@ def test_adopted_containers_run_again_though_an_answer_is_on_its_way(
     monkeypatch.setattr(hub, "Bridge", Bridge)
     inner.send(json.dumps({"op": "boot", "run": "r", "ports": []}).encode())
     try:
-        hub._serve_adopted(control, "hub")
+        hub._serve_and_restore_containers(control, "hub")
     except (SystemExit, OSError):
         pass
     assert engine.state["Running"]
@@ -130,7 +130,7 @@ def test_adopted_containers_run_again_though_the_rules_are_gone_already(
     inner.send(json.dumps({"op": "boot", "run": "r", "ports": []}).encode())
     inner.shutdown(socket.SHUT_WR)
     try:
-        hub._serve_adopted(control, "hub")
+        hub._serve_and_restore_containers(control, "hub")
     except (SystemExit, NftablesError):
         pass
     assert engine.state["Running"]
@@ -285,7 +285,7 @@ def test_a_crash_in_the_moment_of_the_kill_is_no_refusal_and_no_kill(
 
     monkeypatch.setattr(supervisor, "LocalEngine", Crashing)
     container = supervisor._ContainerSupervisor("db", faults.FaultRecordFile("db"), pair[0])
-    container.handle({"op": "kill"}, [])  # `netns_node` answers this with ok
+    container.handle_request({"op": "kill"}, [])  # `netns_node` answers this with ok
     assert not container._asked
 
 
@@ -311,7 +311,7 @@ def test_a_container_that_its_owner_has_removed_is_told_as_that(tmp_path: Path) 
     engine.remove = lambda container: removed.append(container)  # type: ignore[method-assign]
     made._attached[HUB] = SimpleNamespace(container="a", close=lambda: None)  # type: ignore[assignment]
     try:
-        made._await_restoration()
+        made._await_containers_restored()
     except SetupError as error:
         assert "remove the run's containers" not in str(error)
 
@@ -335,7 +335,7 @@ def test_cuts_that_outlive_their_hub_are_told(tmp_path: Path) -> None:
     made._attached[HUB] = SimpleNamespace(container="a", close=lambda: None)  # type: ignore[assignment]
     made._hub = SimpleNamespace()  # type: ignore[assignment]
     with pytest.raises(SetupError, match="clean --machines"):
-        made._await_restoration()
+        made._await_containers_restored()
     assert removed == [], "the hub's files say what there is to undo"
 
 

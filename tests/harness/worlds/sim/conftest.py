@@ -55,7 +55,7 @@ class Net:
 
     def kill(self, name: str) -> None:
         self.loop.kill(self.processes[name])
-        self.network.close_sockets_of(self.network.hosts[name], self.processes[name])
+        self.network.close_process_sockets(self.network.hosts[name], self.processes[name])
 
     def power_off(self, name: str) -> None:
         self.loop.kill(self.processes[name])

@@ -150,11 +150,11 @@ def test_sleeping_goes_by_the_nodes_clock_and_a_cancelled_sleep_leaves_no_timer(
         assert loop.now_ns == 2 * SECOND
         sleep = asyncio.create_task(clock.sleep(SECOND))
         await asyncio.sleep(0)
-        assert len(loop.timers()) == 1
+        assert len(loop.list_pending_timers()) == 1
         sleep.cancel()
         with pytest.raises(asyncio.CancelledError):
             await sleep
-        assert not loop.timers()
+        assert not loop.list_pending_timers()
 
     simulate(scenario)
 

@@ -38,7 +38,7 @@ class Machine:
 
     def boot(self) -> None:
         self.process = Process("n1", 1)
-        self.port = self.disk.view_for_process(self.process)
+        self.port = self.disk.make_process_view(self.process)
 
     def begin(self, work: Work) -> asyncio.Task[Any]:
         """Have the process do this."""

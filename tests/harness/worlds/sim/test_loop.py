@@ -93,7 +93,7 @@ def test_cancelled_timers_do_not_fire_and_do_not_pile_up(simulate: Simulate) -> 
         for _ in range(100_000):
             loop.call_later(3600, seen.append, "cancelled").cancel()
         assert len(loop._queue) < 10_000
-        assert loop.timers() == [kept]
+        assert loop.list_pending_timers() == [kept]
         await asyncio.sleep(3601)
 
     seen: list[str] = []

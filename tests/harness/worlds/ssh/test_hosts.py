@@ -375,7 +375,7 @@ def test_only_a_run_lets_ssh_canonicalize_names(tmp_path, monkeypatch) -> None:
         return settings
 
     real = openssh._query_ssh_settings
-    openssh._default_settings()
+    openssh._query_default_settings()
     monkeypatch.setattr(openssh, "_query_ssh_settings", dump)
     # ssh looks up no address, so this test sends no query.
     file = write(tmp_path, "CanonicalizeHostname yes\nCanonicalizePermittedCNAMEs a:b\nHost 127.0.0.1")
