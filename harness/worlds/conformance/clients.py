@@ -71,8 +71,8 @@ async def a_client_with_sockets_of_its_own_reaches_every_node(probes: Probes) ->
     await asyncio.gather(*visits)
 
 
-@check("clients", "cut")
-async def a_client_is_cut_off_with_the_node_behind_which_it_stands_and_else_never(probes: Probes) -> None:
+@check("clients", "cut", name="a_client_is_cut_off_with_the_node_behind_which_it_stands_and_else_never")
+async def a_partition_affects_only_clients_placed_on_a_node(probes: Probes) -> None:
     """Check that a partition of a node affects a client that was created `at` it, and no other client."""
     await probes.start()
     there = probes.cluster.address("n2")
@@ -91,8 +91,8 @@ async def a_client_is_cut_off_with_the_node_behind_which_it_stands_and_else_neve
     assert await behind.ask("pid")
 
 
-@check("clients", "kill")
-async def a_client_behind_a_node_outlives_its_processes(probes: Probes) -> None:
+@check("clients", "kill", name="a_client_behind_a_node_outlives_its_processes")
+async def a_client_placed_on_a_node_survives_a_kill(probes: Probes) -> None:
     """Check that a client that was created `at` a node still works after that node's process is killed."""
     await probes.start()
     client = await probes.cluster.client(AsyncClient, probes.cluster.address("n2"), at="n1")
@@ -100,8 +100,8 @@ async def a_client_behind_a_node_outlives_its_processes(probes: Probes) -> None:
     assert await client.ask("pid")
 
 
-@check("clients")
-async def outcomes_arrive_as_they_are_and_bugs_with_their_place(probes: Probes) -> None:
+@check("clients", name="outcomes_arrive_as_they_are_and_bugs_with_their_place")
+async def client_exceptions_reach_the_caller(probes: Probes) -> None:
     """Check that a client's Refused and Indeterminate reach the caller, and other errors name their line."""
     await probes.start("n1")
     client = await probes.cluster.client(BlockingClient, probes.cluster.address("n1"))
@@ -116,8 +116,8 @@ async def outcomes_arrive_as_they_are_and_bugs_with_their_place(probes: Probes) 
     assert await client.ask("pid"), "it goes on"
 
 
-@check("clients")
-async def a_client_that_hangs_holds_nobody_up(probes: Probes) -> None:
+@check("clients", name="a_client_that_hangs_holds_nobody_up")
+async def a_hanging_client_does_not_block_other_clients(probes: Probes) -> None:
     """Check that a client that is stuck in a call blocks neither other clients nor its own `close`."""
     await probes.start("n1")
     address = probes.cluster.address("n1")

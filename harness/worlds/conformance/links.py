@@ -20,8 +20,8 @@ from splitbrain.harness.worlds.conformance.suite import (
 # --- Cut
 
 
-@check("cut")
-async def at_first_every_link_passes(probes: Probes) -> None:
+@check("cut", name="at_first_every_link_passes")
+async def all_links_work_initially(probes: Probes) -> None:
     await probes.start()
     await probes.assert_passing(set(ALL_LINKS))
 
@@ -42,8 +42,8 @@ async def a_cut_replaces_the_one_before(probes: Probes) -> None:
     await probes.assert_passing(set(ALL_LINKS) - {("n1", "n3")})
 
 
-@check("cut")
-async def a_heal_makes_every_link_whole(probes: Probes) -> None:
+@check("cut", name="a_heal_makes_every_link_whole")
+async def healing_restores_all_links(probes: Probes) -> None:
     await probes.start()
     await probes.cluster.cut(ALL_LINKS)
     await probes.assert_passing(set())
@@ -85,8 +85,8 @@ async def clients_are_never_cut(probes: Probes) -> None:
             assert await probes.ask(node, "pid")
 
 
-@check("cut")
-async def a_cut_outlasts_the_processes(probes: Probes) -> None:
+@check("cut", name="a_cut_outlasts_the_processes")
+async def a_partition_survives_process_restarts(probes: Probes) -> None:
     await probes.start()
     await probes.cluster.cut([("n1", "n2")])
     await probes.cluster.kill("n1")
@@ -95,8 +95,8 @@ async def a_cut_outlasts_the_processes(probes: Probes) -> None:
     await probes.assert_passing(set(ALL_LINKS) - {("n1", "n2")})
 
 
-@check("cut")
-async def a_cut_of_nodes_that_are_not_there_is_an_error_and_changes_nothing(probes: Probes) -> None:
+@check("cut", name="a_cut_of_nodes_that_are_not_there_is_an_error_and_changes_nothing")
+async def cutting_an_unknown_link_fails_and_changes_nothing(probes: Probes) -> None:
     await probes.start()
     await probes.cluster.cut([("n1", "n2")])
     await assert_raises(InjectionError, probes.cluster.cut([("n1", "n9")]))
@@ -107,8 +107,8 @@ async def a_cut_of_nodes_that_are_not_there_is_an_error_and_changes_nothing(prob
 # --- Shapes
 
 
-@check("loss", "duplication")
-async def a_shape_changes_what_goes_over_the_named_directions_and_no_other(probes: Probes) -> None:
+@check("loss", "duplication", name="a_shape_changes_what_goes_over_the_named_directions_and_no_other")
+async def loss_and_duplication_affect_only_the_given_links(probes: Probes) -> None:
     await probes.start()
     await probes.cluster.shape({("n1", "n2"): Shape(lost=1.0), ("n2", "n3"): Shape(twice=1.0)})
     counts = await _count_arrivals(probes, "a")
@@ -134,8 +134,8 @@ async def late_datagrams_come_later_and_none_is_lost(probes: Probes) -> None:
             pass
 
 
-@check("delay")
-async def ten_milliseconds_are_ten_and_links_that_are_not_shaped_pay_nothing(probes: Probes) -> None:
+@check("delay", name="ten_milliseconds_are_ten_and_links_that_are_not_shaped_pay_nothing")
+async def added_latency_is_accurate_and_spares_other_links(probes: Probes) -> None:
     """Check that 10 ms of injected latency add 10 ms to that link's round trip, and none to other links."""
     await probes.start()
     for name in ("n2", "n3"):
@@ -164,8 +164,8 @@ async def _measure_round_trip_ms(probes: Probes, name: str) -> float:
     return statistics.quantiles(times, n=10)[0]
 
 
-@check("loss", "duplication", "delay")
-async def streams_lose_nothing_to_a_shape(probes: Probes) -> None:
+@check("loss", "duplication", "delay", name="streams_lose_nothing_to_a_shape")
+async def tcp_delivers_everything_over_a_lossy_link(probes: Probes) -> None:
     """Check that every message gets through a TCP connection over a lossy link.
 
     TCP doubles its retransmission timeout after each loss. Six losses in a row, which occur in one run of
@@ -213,8 +213,8 @@ async def a_link_may_be_shaped_and_cut_at_once(probes: Probes) -> None:
     await probes.assert_passing(set(ALL_LINKS) - {("n2", "n3")})
 
 
-@check("loss", "kill")
-async def a_shape_outlasts_the_processes(probes: Probes) -> None:
+@check("loss", "kill", name="a_shape_outlasts_the_processes")
+async def packet_loss_survives_process_restarts(probes: Probes) -> None:
     await probes.start()
     await probes.cluster.kill("n1")
     await probes.cluster.shape({("n1", "n2"): Shape(lost=1.0)})
@@ -223,8 +223,8 @@ async def a_shape_outlasts_the_processes(probes: Probes) -> None:
     await probes.assert_passing(set(ALL_LINKS) - {("n1", "n2")})
 
 
-@check("loss")
-async def a_shape_of_links_that_are_not_there_is_an_error_and_changes_nothing(probes: Probes) -> None:
+@check("loss", name="a_shape_of_links_that_are_not_there_is_an_error_and_changes_nothing")
+async def shaping_an_unknown_link_fails_and_changes_nothing(probes: Probes) -> None:
     await probes.start()
     await probes.cluster.shape({("n1", "n2"): Shape(lost=1.0)})
     await assert_raises(InjectionError, probes.cluster.shape({("n1", "n9"): Shape(lost=1.0)}))
@@ -259,8 +259,8 @@ async def _count_checksum_errors(probes: Probes, node: str) -> int:
     return int(dict(zip(names, counts, strict=True))["InCsumErrors"])
 
 
-@check("jitter")
-async def jitter_makes_times_differ_and_lets_nothing_overtake(probes: Probes) -> None:
+@check("jitter", name="jitter_makes_times_differ_and_lets_nothing_overtake")
+async def jitter_varies_latency_without_reordering(probes: Probes) -> None:
     await probes.start("n1", "n2")
     assert await probes.dials("n1", "s", "n2")
     await probes.cluster.shape({("n1", "n2"): Shape(jitter_ms=20.0)})
@@ -279,8 +279,8 @@ async def jitter_makes_times_differ_and_lets_nothing_overtake(probes: Probes) ->
             pass
 
 
-@check("bandwidth")
-async def a_slow_link_takes_as_long_as_it_must_one_way(probes: Probes) -> None:
+@check("bandwidth", name="a_slow_link_takes_as_long_as_it_must_one_way")
+async def a_bandwidth_limit_slows_transfers(probes: Probes) -> None:
     """Check that a bandwidth limit slows a transfer down to that rate, until it is removed."""
     await probes.start("n1", "n2")
     assert await probes.dials("n1", "s", "n2")
@@ -299,8 +299,8 @@ async def a_slow_link_takes_as_long_as_it_must_one_way(probes: Probes) -> None:
             pass
 
 
-@check("protocols")
-async def datagrams_or_streams_alone_may_be_lost(probes: Probes) -> None:
+@check("protocols", name="datagrams_or_streams_alone_may_be_lost")
+async def packet_loss_can_be_limited_to_udp_or_tcp(probes: Probes) -> None:
     """Check that packet loss can be limited to UDP, or to TCP."""
     await probes.start()
     assert await probes.dials("n1", "s", "n2")
@@ -314,8 +314,8 @@ async def datagrams_or_streams_alone_may_be_lost(probes: Probes) -> None:
     assert await probes.ask("n1", "exchange", "s", "a stream again", suite.PATIENCE_SECONDS)
 
 
-@check("resets")
-async def a_reset_ends_the_streams_that_stand_and_no_others(probes: Probes) -> None:
+@check("resets", name="a_reset_ends_the_streams_that_stand_and_no_others")
+async def reset_breaks_only_the_given_nodes_connections(probes: Probes) -> None:
     """Check that `reset` breaks the existing TCP connections between the given nodes, and no others."""
     await probes.start()
     for name, node in (("n2", "n2"), ("another", "n2"), ("n3", "n3")):

@@ -19,8 +19,8 @@ from splitbrain.harness.worlds.conformance.suite import (
 # --- Power
 
 
-@check("power")
-async def a_node_without_power_says_nothing_until_it_is_started_again(probes: Probes) -> None:
+@check("power", name="a_node_without_power_says_nothing_until_it_is_started_again")
+async def a_powered_off_node_is_silent_until_restarted(probes: Probes) -> None:
     await probes.start()
     async with probes.stream("n1") as (reader, _):
         await probes.cluster.power_off("n1")
@@ -58,8 +58,8 @@ async def a_power_cut_leaves_what_was_synced_and_loses_some_of_what_was_not(prob
 # --- Crash points
 
 
-@check("flush trap")
-async def a_trap_cuts_the_power_exactly_at_its_step(probes: Probes) -> None:
+@check("flush trap", name="a_trap_cuts_the_power_exactly_at_its_step")
+async def a_crash_point_cuts_power_at_the_given_sync_step(probes: Probes) -> None:
     kept: dict[CrashStep, set[str]] = {"written": set(), "synced": set(), "sent": set()}
     await probes.start("n1")
     for step, left in kept.items():
@@ -96,8 +96,8 @@ async def _crash_during_sync(probes: Probes, step: CrashStep) -> str:
     return left.removeprefix(before)
 
 
-@check("flush trap")
-async def a_trap_silences_its_node_before_anybody_hears_it_end(probes: Probes) -> None:
+@check("flush trap", name="a_trap_silences_its_node_before_anybody_hears_it_end")
+async def a_crash_point_does_not_close_connections(probes: Probes) -> None:
     """Check that a power cut at a crash point makes the node silent, without closing its connections."""
     sprung = asyncio.Event()
     await probes.start("n1")
@@ -113,8 +113,8 @@ async def a_trap_silences_its_node_before_anybody_hears_it_end(probes: Probes) -
     assert await probes.is_silent("n1")
 
 
-@check("flush trap")
-async def a_trap_goes_when_it_is_cleared_and_with_its_process(probes: Probes) -> None:
+@check("flush trap", name="a_trap_goes_when_it_is_cleared_and_with_its_process")
+async def clearing_or_process_exit_removes_a_crash_point(probes: Probes) -> None:
     """Check that a crash point is removed by `clear_traps`, and also when the node's process exits."""
     sprung: list[str] = []
     await assert_raises(InjectionError, probes.cluster.set_trap("n1", "written", "any"))
@@ -134,8 +134,8 @@ async def a_trap_goes_when_it_is_cleared_and_with_its_process(probes: Probes) ->
 # --- Disks that are lost or moved
 
 
-@check()
-async def what_is_on_a_disk_can_be_exchanged_and_lost(probes: Probes) -> None:
+@check(name="what_is_on_a_disk_can_be_exchanged_and_lost")
+async def disks_can_be_swapped_and_wiped(probes: Probes) -> None:
     await probes.start("n1", "n2")
     await probes.ask("n1", "append", "first")
     await probes.cluster.kill("n1")
@@ -152,8 +152,8 @@ async def what_is_on_a_disk_can_be_exchanged_and_lost(probes: Probes) -> None:
 # --- Clocks
 
 
-@check("clock offset")
-async def a_clock_is_as_far_off_as_it_is_set_and_others_are_not(probes: Probes) -> None:
+@check("clock offset", name="a_clock_is_as_far_off_as_it_is_set_and_others_are_not")
+async def a_clock_offset_applies_only_to_its_node(probes: Probes) -> None:
     await probes.start()
     for offset in (100.0, -100.0, 0.0):
         await probes.cluster.set_clock("n1", Skew(offset))
@@ -162,8 +162,8 @@ async def a_clock_is_as_far_off_as_it_is_set_and_others_are_not(probes: Probes) 
         assert abs(walls[2] - walls[1]) < suite.SILENCE_SECONDS
 
 
-@check("clock rate", "clock offset")
-async def a_monotonic_clock_goes_as_fast_as_it_is_set_and_never_back(probes: Probes) -> None:
+@check("clock rate", "clock offset", name="a_monotonic_clock_goes_as_fast_as_it_is_set_and_never_back")
+async def a_monotonic_clock_runs_at_the_configured_rate(probes: Probes) -> None:
     await probes.start("n1", "n2")
     for rate in (2.0, 0.5, 1.0):
         await probes.cluster.set_clock("n1", Skew(50.0, rate=rate))
@@ -175,8 +175,8 @@ async def a_monotonic_clock_goes_as_fast_as_it_is_set_and_never_back(probes: Pro
         assert abs(passed[0] - rate * passed[1]) < 0.1 * suite.SILENCE_SECONDS
 
 
-@check("clock offset")
-async def a_clock_stays_as_it_is_when_its_process_is_another(probes: Probes) -> None:
+@check("clock offset", name="a_clock_stays_as_it_is_when_its_process_is_another")
+async def a_clock_offset_survives_a_process_restart(probes: Probes) -> None:
     """Check that a clock skew still applies after the node's process is killed and restarted."""
     await probes.start("n1", "n2")
     await probes.cluster.set_clock("n1", Skew(100.0))
@@ -186,8 +186,8 @@ async def a_clock_stays_as_it_is_when_its_process_is_another(probes: Probes) -> 
     assert abs(walls[0] - walls[1] - 100.0) < suite.SILENCE_SECONDS
 
 
-@check("clock drift")
-async def a_clock_that_drifts_is_further_off_the_longer_it_does(probes: Probes) -> None:
+@check("clock drift", name="a_clock_that_drifts_is_further_off_the_longer_it_does")
+async def clock_drift_accumulates_over_time(probes: Probes) -> None:
     await probes.start("n1", "n2")
     for drift in (0.5, -0.5):
         await probes.cluster.set_clock("n1", Skew(drift=drift))
@@ -203,8 +203,8 @@ async def _read_clocks(probes: Probes) -> list[list[float]]:
     return [await probes.ask(node, "clocks") for node in ("n1", "n2")]
 
 
-@check("clock strobe")
-async def a_strobe_has_a_clock_jump_there_and_back(probes: Probes) -> None:
+@check("clock strobe", name="a_strobe_has_a_clock_jump_there_and_back")
+async def a_strobe_alternates_between_true_and_shifted_time(probes: Probes) -> None:
     """Check that a strobe makes the wall clock alternate between the true and the shifted time."""
     await probes.start("n1", "n2")
     await probes.cluster.set_clock("n1", Skew(strobe=100.0, period=0.01))
@@ -216,8 +216,8 @@ async def a_strobe_has_a_clock_jump_there_and_back(probes: Probes) -> None:
             await asyncio.sleep(0.003)
 
 
-@check("clock reading", "clock offset")
-async def a_clock_is_read_as_the_node_has_it(probes: Probes) -> None:
+@check("clock reading", "clock offset", name="a_clock_is_read_as_the_node_has_it")
+async def read_clock_returns_the_applied_offset(probes: Probes) -> None:
     """Check that `read_clock` returns the offset that `set_clock` applied."""
     await probes.start("n1")
     cluster = probes.cluster
@@ -231,8 +231,8 @@ async def a_clock_is_read_as_the_node_has_it(probes: Probes) -> None:
 # --- Disks
 
 
-@check("full disk")
-async def a_full_disk_takes_nothing_until_there_is_room_again(probes: Probes) -> None:
+@check("full disk", name="a_full_disk_takes_nothing_until_there_is_room_again")
+async def a_full_disk_rejects_writes_until_healed(probes: Probes) -> None:
     await probes.start("n1", "n2")
     assert await probes.ask("n1", "append", "before;") is None
     await probes.cluster.set_disk("n1", "full")
@@ -244,8 +244,8 @@ async def a_full_disk_takes_nothing_until_there_is_room_again(probes: Probes) ->
     assert (await probes.ask("n1", "read")).endswith("after;")
 
 
-@check("failing disk")
-async def a_failing_disk_flushes_nothing_until_it_is_whole_again(probes: Probes) -> None:
+@check("failing disk", name="a_failing_disk_flushes_nothing_until_it_is_whole_again")
+async def a_failing_disk_fails_fsync_until_healed(probes: Probes) -> None:
     await probes.start("n1", "n2")
     for node in ("n1", "n2"):
         await probes.ask(node, "append", "x")
@@ -257,8 +257,8 @@ async def a_failing_disk_flushes_nothing_until_it_is_whole_again(probes: Probes)
     assert await probes.ask("n1", "sync") is None
 
 
-@check("read-only disk")
-async def a_read_only_disk_shows_what_it_has_and_takes_nothing(probes: Probes) -> None:
+@check("read-only disk", name="a_read_only_disk_shows_what_it_has_and_takes_nothing")
+async def a_read_only_disk_allows_reads_and_rejects_writes(probes: Probes) -> None:
     await probes.start("n1", "n2")
     assert await probes.ask("n1", "append", "before;") is None
     await probes.cluster.set_disk("n1", "read-only")
@@ -270,8 +270,8 @@ async def a_read_only_disk_shows_what_it_has_and_takes_nothing(probes: Probes) -
     assert await probes.ask("n1", "read") == "before;after;"
 
 
-@check("slow disk")
-async def a_slow_disk_takes_its_time_now_and_then(probes: Probes) -> None:
+@check("slow disk", name="a_slow_disk_takes_its_time_now_and_then")
+async def a_slow_disk_delays_some_fsyncs(probes: Probes) -> None:
     await probes.start("n1", "n2")
     loop = asyncio.get_running_loop()
     longest: dict[str, float] = {}
@@ -285,8 +285,8 @@ async def a_slow_disk_takes_its_time_now_and_then(probes: Probes) -> None:
     assert longest["n1"] > 2 * longest["n2"]
 
 
-@check("rotten disk")
-async def rot_changes_what_is_safe_on_the_disk_and_says_what(probes: Probes) -> None:
+@check("rotten disk", name="rot_changes_what_is_safe_on_the_disk_and_says_what")
+async def bit_rot_corrupts_synced_data_and_is_reported(probes: Probes) -> None:
     """Check that `rot` corrupts synced data, and returns a description of the damage."""
     await probes.start("n1")
     assert await probes.cluster.rot("n1", "any") is None, "an empty disk has nothing to corrupt"
@@ -302,8 +302,8 @@ async def rot_changes_what_is_safe_on_the_disk_and_says_what(probes: Probes) -> 
     assert len(left) == len(text)
 
 
-@check("misdirected disk")
-async def a_misdirected_sector_is_found_elsewhere_and_not_in_its_place(probes: Probes) -> None:
+@check("misdirected disk", name="a_misdirected_sector_is_found_elsewhere_and_not_in_its_place")
+async def a_misdirected_write_moves_a_sector(probes: Probes) -> None:
     await probes.start("n1")
     assert await probes.cluster.misdirect("n1", "any") is None, "an empty disk has nothing to corrupt"
     text = "".join(f"{number:08}" for number in range(2048))

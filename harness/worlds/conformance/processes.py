@@ -58,8 +58,8 @@ async def files_that_are_written_to_a_node_can_be_read_from_it(probes: Probes) -
     await assert_raises(FileNotFoundError, cluster.read("n2", "conf/settings"))
 
 
-@check("commands")
-async def a_process_finds_at_its_home_what_was_written_there(probes: Probes) -> None:
+@check("commands", name="a_process_finds_at_its_home_what_was_written_there")
+async def written_files_appear_in_the_home_directory(probes: Probes) -> None:
     cluster = probes.cluster
     await cluster.write("n1", "conf/settings", b"one")
     assert (await cluster.run("n1", ["cat", f"{cluster.home('n1')}/conf/settings"])).stdout == b"one"
@@ -78,8 +78,8 @@ async def a_program_runs_as_the_user_that_was_named_and_owns_its_home(probes: Pr
     await assert_raises(SetupError, cluster.run("n1", ["true"], user="no such user"))
 
 
-@check("commands")
-async def a_program_that_goes_into_the_background_is_told_as_such(probes: Probes) -> None:
+@check("commands", name="a_program_that_goes_into_the_background_is_told_as_such")
+async def an_exit_record_mentions_background_processes(probes: Probes) -> None:
     """Check that when a program exits and leaves a background process behind, its `Exit` record mentions
     that.
     """
@@ -106,8 +106,8 @@ async def a_program_that_does_not_exist_is_an_error(probes: Probes) -> None:
     await probes.start("n1")
 
 
-@check()
-async def stop_lets_the_process_end_itself(probes: Probes) -> None:
+@check(name="stop_lets_the_process_end_itself")
+async def stop_lets_the_process_exit_gracefully(probes: Probes) -> None:
     await probes.start("n1", "n2")
     await probes.cluster.stop("n1")
     assert not probes.cluster.running("n1")
@@ -117,8 +117,8 @@ async def stop_lets_the_process_end_itself(probes: Probes) -> None:
     assert probes.cluster.running("n2")
 
 
-@check()
-async def stop_kills_what_does_not_end_itself(probes: Probes) -> None:
+@check(name="stop_kills_what_does_not_end_itself")
+async def stop_kills_a_process_that_ignores_sigterm(probes: Probes) -> None:
     await probes.start("n1", arguments=["stubborn"])
     await probes.cluster.stop("n1", timeout=suite.SILENCE_SECONDS)
     assert await probes.refuses("n1")
@@ -126,8 +126,8 @@ async def stop_kills_what_does_not_end_itself(probes: Probes) -> None:
     assert probes.cluster.exits == [Exit("n1", "killed by SIGKILL", expected=True)]
 
 
-@check()
-async def an_end_that_nobody_asked_for_is_reported_at_once(probes: Probes) -> None:
+@check(name="an_end_that_nobody_asked_for_is_reported_at_once")
+async def a_crash_is_reported_as_an_unexpected_exit(probes: Probes) -> None:
     """Check that a crash of a node's process is reported as an unexpected exit, with its status."""
     exits: asyncio.Queue[Exit] = asyncio.Queue()
     probes.cluster.on_exit(exits.put_nowait)
@@ -145,8 +145,8 @@ async def an_end_that_nobody_asked_for_is_reported_at_once(probes: Probes) -> No
     assert not probes.cluster.running("n1")
 
 
-@check("commands")
-async def a_command_runs_on_the_node_to_its_end(probes: Probes) -> None:
+@check("commands", name="a_command_runs_on_the_node_to_its_end")
+async def run_returns_the_commands_output_and_exit_code(probes: Probes) -> None:
     script = "import sys; print('out'); print('err', file=sys.stderr); sys.exit(4)"
     python = probes.cluster.python("n1")
     completed = await probes.cluster.run("n1", [*python, "-S", "-c", script])
@@ -178,8 +178,8 @@ async def closing_ends_everything_and_may_be_repeated(probes: Probes) -> None:
     assert probes.cluster.log("n1").read_text() == "probe serves\nlast words\n"
 
 
-@check("commands")
-async def closing_ends_what_processes_left_running(probes: Probes) -> None:
+@check("commands", name="closing_ends_what_processes_left_running")
+async def closing_the_cluster_kills_background_processes(probes: Probes) -> None:
     await probes.start("n1")
     await probes.ask("n1", "daemon")
     await probes.ask("n1", "pid", port=DAEMON_PORT)
@@ -188,8 +188,8 @@ async def closing_ends_what_processes_left_running(probes: Probes) -> None:
         await assert_closed(reader)
 
 
-@check()
-async def a_world_does_what_it_says_and_refuses_the_rest(probes: Probes) -> None:
+@check(name="a_world_does_what_it_says_and_refuses_the_rest")
+async def a_cluster_rejects_unsupported_faults(probes: Probes) -> None:
     cluster = probes.cluster
     assert cluster.capabilities <= CAPABILITIES.keys()
     attempts: dict[str, Callable[[], Awaitable[None]]] = {
@@ -360,8 +360,8 @@ async def pausing_a_node_where_nothing_runs_is_an_error(probes: Probes) -> None:
 # --- Resource limits
 
 
-@check("few descriptors", "little memory")
-async def who_may_have_no_more_is_refused_it_until_there_is_plenty(probes: Probes) -> None:
+@check("few descriptors", "little memory", name="who_may_have_no_more_is_refused_it_until_there_is_plenty")
+async def memory_and_descriptor_limits_apply_until_removed(probes: Probes) -> None:
     """Check that limits on memory and file descriptors make allocations and opens fail, until removed."""
     await probes.start("n1")
     async with probes.stream("n1") as stream:
@@ -374,8 +374,8 @@ async def who_may_have_no_more_is_refused_it_until_there_is_plenty(probes: Probe
         assert await exchange(*stream, "allocate", 200)
 
 
-@check("little processor", "pause")
-async def who_has_little_of_the_processor_is_stopped_again_and_again(probes: Probes) -> None:
+@check("little processor", "pause", name="who_has_little_of_the_processor_is_stopped_again_and_again")
+async def a_cpu_limit_throttles_the_process_until_removed(probes: Probes) -> None:
     """Check that a CPU limit stops and continues the process repeatedly, until it is removed."""
     await probes.start()
     await probes.cluster.starve("n1", ResourceLimits(processor=0.5))
@@ -388,8 +388,13 @@ async def who_has_little_of_the_processor_is_stopped_again_and_again(probes: Pro
     assert await probes.ask("n1", "continuations") == before
 
 
-@check("little processor", "pause", "kill")
-async def who_starts_after_a_kill_in_a_pause_can_have_little_of_the_processor(probes: Probes) -> None:
+@check(
+    "little processor",
+    "pause",
+    "kill",
+    name="who_starts_after_a_kill_in_a_pause_can_have_little_of_the_processor",
+)
+async def a_cpu_limit_works_after_pause_kill_and_restart(probes: Probes) -> None:
     """Check that a CPU limit still works on a node that was paused, killed and restarted."""
     await probes.start("n1")
     await probes.cluster.pause("n1")

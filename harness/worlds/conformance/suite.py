@@ -236,12 +236,16 @@ def checks_of(world: World, besides: Set[str] = frozenset()) -> list[Check]:
     return [one for one in CHECKS if one.needs <= world.capabilities | besides]
 
 
-def check(*needs: str) -> Callable[[Callable[[Probes], Awaitable[None]]], None]:
-    """Return a decorator that registers a check for worlds that have all the capabilities in `needs`."""
+def check(*needs: str, name: str | None = None) -> Callable[[Callable[[Probes], Awaitable[None]]], None]:
+    """Return a decorator that registers a check for worlds that have all the capabilities in `needs`.
+
+    `name` is the check's public name, by default the function's. Users select and skip checks by that name,
+    so a function that is renamed after a release passes its old name here.
+    """
 
     def register_check(body: Callable[[Probes], Awaitable[None]]) -> None:
-        name = getattr(body, "__name__")  # noqa: B009 (Callable has no __name__)
-        CHECKS.append(Check(name, frozenset(needs), body))
+        function_name = getattr(body, "__name__")  # noqa: B009 (Callable has no __name__)
+        CHECKS.append(Check(name or function_name, frozenset(needs), body))
 
     return register_check
 
