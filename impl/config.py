@@ -73,7 +73,7 @@ class DnsConfig:
     enable_truncate: bool = False
     """Whether to set the TC flag when only some answers fit, which makes clients retry over TCP."""
 
-    def service_ttl(self, service: str) -> int:
+    def find_service_ttl(self, service: str) -> int:
         if service in self.service_ttls:
             return self.service_ttls[service]
         prefixes = [name for name in self.service_ttls if name[-1:] == "*" and service.startswith(name[:-1])]
@@ -202,7 +202,7 @@ class AgentConfig:
     """The services defined in configuration files."""
     checks: tuple[CheckSpec, ...] = ()
     definition_tokens: dict[str, str] = field(default_factory=dict, repr=False)
-    """The `token` of each of these services and checks, by `records.definition_key`."""
+    """The `token` of each of these services and checks, by `records.make_definition_key`."""
     watches: tuple[Watch, ...] = ()
     enable_script_checks: bool = False
     """Whether script checks may be registered over HTTP."""

@@ -110,18 +110,18 @@ class SystemTimer:
         self._callback = callback
         self._loop = asyncio.get_running_loop()
         self._handle: asyncio.TimerHandle
-        self._arm()
+        self._schedule_wakeup()
 
     def cancel(self) -> None:
         self._handle.cancel()
 
-    def _arm(self) -> None:
+    def _schedule_wakeup(self) -> None:
         left_ns = max(0, self._when_ns - _now_ns())
         self._handle = self._loop.call_later(left_ns / 1e9, self._fire)
 
     def _fire(self) -> None:
         if _now_ns() < self._when_ns:
-            self._arm()
+            self._schedule_wakeup()
         else:
             self._callback()
 
@@ -139,7 +139,7 @@ class SystemDisk:
     def __init__(self, directory: Path) -> None:
         _make_directory(directory)
         self._directory = directory
-        self._lock = self._take_lock()
+        self._lock = self._lock_directory()
         self._descriptors: dict[str, int] = {}
         self._listed: set[str] = set()
         """Files whose directory entry is known to be flushed."""
@@ -159,43 +159,43 @@ class SystemDisk:
             return sorted(e.name for e in entries if not e.name.startswith(".") and e.is_file())
 
     def read(self, name: str) -> bytes:
-        return self._path(name).read_bytes()
+        return self._resolve_path(name).read_bytes()
 
     def append(self, name: str, data: bytes) -> None:
-        path = self._path(name)
+        path = self._resolve_path(name)
         with _add_path_to_errors(path):
             _write_all(self._get_descriptor(name, path, os.O_CREAT), data)
 
     def truncate(self, name: str, size: int) -> None:
-        os.truncate(self._path(name), size)
+        os.truncate(self._resolve_path(name), size)
 
     def remove(self, name: str) -> None:
-        path = self._path(name)
+        path = self._resolve_path(name)
         self._close_descriptor(name)
         self._listed.discard(name)
         path.unlink()
 
     async def sync(self, name: str) -> None:
-        path = self._path(name)
+        path = self._resolve_path(name)
         # Duplicate the descriptor, so that it stays valid if the file is closed meanwhile.
         with _add_path_to_errors(path):
             own = os.dup(self._get_descriptor(name, path))
-        await asyncio.to_thread(self._flush, path, own, name not in self._listed)
+        await asyncio.to_thread(self._flush_and_close, path, own, name not in self._listed)
         self._listed.add(name)
 
     async def replace(self, name: str, data: bytes) -> None:
-        path = self._path(name)
+        path = self._resolve_path(name)
         # Always in the top directory, which is the only one searched for leftovers.
         temporary = self._directory / f".{path.name}.{next(self._temporary_numbers)}.tmp"
         self._close_descriptor(name)  # The cached descriptor would refer to the old file.
         await asyncio.to_thread(self._write_and_rename, temporary, path, data)
         self._listed.add(name)
 
-    def _path(self, name: str) -> Path:
+    def _resolve_path(self, name: str) -> Path:
         check_name(name)
         return self._directory / name
 
-    def _take_lock(self) -> int:
+    def _lock_directory(self) -> int:
         path = self._directory / ".lock"
         descriptor = os.open(path, os.O_RDWR | os.O_CREAT, 0o600)
         try:
@@ -223,7 +223,7 @@ class SystemDisk:
         if descriptor is not None:
             os.close(descriptor)
 
-    def _flush(self, path: Path, descriptor: int, with_directory: bool) -> None:
+    def _flush_and_close(self, path: Path, descriptor: int, with_directory: bool) -> None:
         try:
             with _add_path_to_errors(path):
                 os.fdatasync(descriptor)
@@ -261,14 +261,14 @@ class SystemNetwork:
                 local = await loop.create_unix_server(factory, path, backlog=LISTEN_BACKLOG)
                 return SystemListener(local, address)
             server = await loop.create_server(
-                factory, *address, family=_address_family(address), backlog=LISTEN_BACKLOG
+                factory, *address, family=_get_address_family(address), backlog=LISTEN_BACKLOG
             )
         _enable_keepalive(server.sockets[0])  # Accepted connections inherit the options.
         return SystemListener(server)
 
     async def connect(self, factory: Callable[[], asyncio.Protocol], address: Address) -> asyncio.Transport:
         loop = asyncio.get_running_loop()
-        transport, _ = await loop.create_connection(factory, *address, family=_address_family(address))
+        transport, _ = await loop.create_connection(factory, *address, family=_get_address_family(address))
         _enable_keepalive(transport.get_extra_info("socket"))
         return transport
 
@@ -276,7 +276,7 @@ class SystemNetwork:
         self, factory: Callable[[], asyncio.DatagramProtocol], address: Address
     ) -> asyncio.DatagramTransport:
         # Bound here and not by the loop: uvloop's error does not say whether the address is taken.
-        bound = socket.socket(_address_family(address), socket.SOCK_DGRAM)
+        bound = socket.socket(_get_address_family(address), socket.SOCK_DGRAM)
         try:
             bound.setblocking(False)
             bound.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, DATAGRAM_RECEIVE_BUFFER_BYTES)
@@ -306,7 +306,7 @@ class SystemListener:
             Path(self._address[0].removeprefix(UNIX)).unlink(missing_ok=True)
 
 
-def _address_family(address: Address) -> socket.AddressFamily:
+def _get_address_family(address: Address) -> socket.AddressFamily:
     return socket.AF_INET6 if ":" in address[0] else socket.AF_INET
 
 

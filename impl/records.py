@@ -98,7 +98,7 @@ class CheckSpec(msgspec.Struct, frozen=True):
         return next((kind for kind, given in kinds.items() if given), "maintenance")
 
 
-def definition_key(row: Service | Check | CheckSpec) -> str:
+def make_definition_key(row: Service | Check | CheckSpec) -> str:
     """Return a key that is unique among a node's services and checks."""
     return f"{'service' if isinstance(row, Service) else 'check'}/{row.id}"
 

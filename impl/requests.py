@@ -140,7 +140,7 @@ class ServerContext(Protocol):
 
     def address_of(self, server: str) -> Address | None: ...
 
-    def fire(self, name: str, payload: bytes) -> None:
+    def fire_event(self, name: str, payload: bytes) -> None:
         """Send a user event to all members of the gossip pool. Raises TooLarge."""
         ...
 
@@ -244,22 +244,22 @@ class RequestFailed(Exception):
 
 
 @cache
-def _result_type(kind: type[Request[Any]]) -> Any:
+def _get_result_type(kind: type[Request[Any]]) -> Any:
     """Return the result type of a request class: the type argument of its base class."""
     return get_args(kind.__orig_bases__[0])[0]  # type: ignore[union-attr]
 
 
 @cache
-def _result_decoder(kind: type[Request[Any]]) -> msgspec.msgpack.Decoder[Any]:
-    return msgspec.msgpack.Decoder(_result_type(kind))
+def _get_result_decoder(kind: type[Request[Any]]) -> msgspec.msgpack.Decoder[Any]:
+    return msgspec.msgpack.Decoder(_get_result_type(kind))
 
 
 def decode_result(request: Request[Any], data: bytes | memoryview) -> Any:
     """Decode the result of `request` from an RPC response. Raises msgspec.MsgspecError."""
-    return _result_decoder(type(request)).decode(data)
+    return _get_result_decoder(type(request)).decode(data)
 
 
 @cache
 def has_immutable_result(kind: type[Request[Any]]) -> bool:
     """Return whether this kind of request has an immutable result, which callers can share."""
-    return get_origin(_result_type(kind)) is tuple
+    return get_origin(_get_result_type(kind)) is tuple

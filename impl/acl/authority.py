@@ -48,12 +48,12 @@ class _RuleIndex:
         self._lengths = {resource: sorted(some, reverse=True) for resource, some in lengths.items()}
         """The lengths of each resource's prefixes, longest first."""
 
-    def granted_access(self, resource: Resource, name: str) -> Access | None:
+    def find_granted_access(self, resource: Resource, name: str) -> Access | None:
         """Return the access that the most specific rule grants for `name`, or None if no rule matches."""
         granted_access = self.exact.get((resource, name))
-        return self.access_by_prefix(resource, name) if granted_access is None else granted_access
+        return self.find_access_by_prefix(resource, name) if granted_access is None else granted_access
 
-    def access_by_prefix(self, resource: Resource, name: str) -> Access | None:
+    def find_access_by_prefix(self, resource: Resource, name: str) -> Access | None:
         for length in self._lengths.get(resource, ()):
             if length <= len(name):
                 granted_access = self.prefixes.get((resource, name[:length]))
@@ -78,19 +78,19 @@ class Authorizer:
     def may(self, access: Access, resource: Resource, name: str = "") -> bool:
         """Return whether the token has `access` to the resource. `name` applies only to named resources."""
         if resource in CASELESS and (self._has_capitals or name != name.lower()):
-            granted_access = self._caseless.granted_access(resource, name.lower())
+            granted_access = self._caseless.find_granted_access(resource, name.lower())
             if granted_access is not None and granted_access < access:
                 return False
-        granted_access = self._rules.granted_access(resource, name)
+        granted_access = self._rules.find_granted_access(resource, name)
         if granted_access is not None:
             return granted_access >= access
         if resource in ("mesh", "peering"):
             return self.may(access, "operator")
         return self._default_allows and resource != "acl"
 
-    def may_write_tree(self, prefix: str) -> bool:
+    def can_write_tree(self, prefix: str) -> bool:
         """Return whether the token may write every possible key under `prefix`."""
-        granted_access = self._rules.access_by_prefix("key", prefix)
+        granted_access = self._rules.find_access_by_prefix("key", prefix)
         if granted_access is None:
             granted_access = Access.WRITE if self._default_allows else Access.DENY
         below = (
@@ -127,7 +127,7 @@ class AllowAll(Authorizer):
     def may(self, access: Access, resource: Resource, name: str = "") -> bool:
         return True
 
-    def may_write_tree(self, prefix: str) -> bool:
+    def can_write_tree(self, prefix: str) -> bool:
         return True
 
 

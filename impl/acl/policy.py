@@ -80,7 +80,7 @@ def parse(text: str) -> tuple[Rule, ...]:
     try:
         attributes = {key.lower(): value for key, value in hcl.parse(text).items()}
     except hcl.HclError as error:
-        raise _parse_error(str(error)) from None
+        raise _make_parse_error(str(error)) from None
     named = (rule for resource in _NAMED for rule in _parse_named_rules(resource, attributes))
     # Use Consul's order, which decides which error is reported first.
     return (
@@ -90,7 +90,7 @@ def parse(text: str) -> tuple[Rule, ...]:
     )
 
 
-def _parse_error(why: str) -> PolicyError:
+def _make_parse_error(why: str) -> PolicyError:
     return PolicyError(f"Failed to parse ACL rules: {why}")
 
 
@@ -108,12 +108,14 @@ def _parse_named_rules(resource: NamedResource, attributes: Mapping[str, Any]) -
     for key in (resource, f"{resource}_prefix"):
         blocks = attributes.get(key, [])
         if not isinstance(blocks, list) or not all(isinstance(block, dict) for block in blocks):
-            raise _parse_error(f'{key}: expected a name and an object, as in {key} "x" {{ policy = "read" }}')
+            raise _make_parse_error(
+                f'{key}: expected a name and an object, as in {key} "x" {{ policy = "read" }}'
+            )
         for name, rules in ((name, rules) for block in blocks for name, rules in block.items()):
             # A block without a label is treated as if its attribute's name were the label.
             for rule in rules if isinstance(rules, list) else [{name: rules}]:
                 if not isinstance(rule, dict):
-                    raise _parse_error(f"{key}.{name}: expected an object")
+                    raise _make_parse_error(f"{key}.{name}: expected an object")
                 yield Rule(resource, name, key != resource, _parse_named_access(resource, key, name, rule))
 
 
@@ -141,7 +143,7 @@ def _require_string(value: Any, key: str) -> str:
         return value
     if isinstance(value, int) and not isinstance(value, bool):
         return str(value)
-    raise _parse_error(f"{key}: expected a string")
+    raise _make_parse_error(f"{key}: expected a string")
 
 
 def _parse_access(level: str) -> Access | None:

@@ -74,9 +74,9 @@ class ForgetsWhatIsGone(StateMachine):
 
 
 class _LocalWithoutRetry(LocalState):
-    async def _sync(self) -> bool:
+    async def _sync_to_catalog(self) -> bool:
         try:
-            return await super()._sync()
+            return await super()._sync_to_catalog()
         except RequestFailed:
             return True
 

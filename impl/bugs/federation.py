@@ -57,14 +57,14 @@ class KeepsTheDeadInFront(Agent):
         alive = self.wan.servers
         pinned: dict[str, ServerList] = {}
 
-        def servers(datacenter: str) -> ServerList | None:
+        def get_pinned_servers(datacenter: str) -> ServerList | None:
             there = alive(datacenter)
             if datacenter not in pinned and there is not None and (first := there.first()) is not None:
                 pinned[datacenter] = ServerList(self._ports.random)
                 pinned[datacenter].update([first])
             return pinned.get(datacenter, there)
 
-        self.wan.servers = servers  # type: ignore[method-assign]
+        self.wan.servers = get_pinned_servers  # type: ignore[method-assign]
 
 
 class OvershootsItsPlace(Gossip):

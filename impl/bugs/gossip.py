@@ -48,7 +48,7 @@ class BelievesOldLife(Gossip):
 class BuriesByHearsay(Gossip):
     """71. A member that a push/pull peer reports dead is marked dead without being suspected first."""
 
-    def _merge_dead(self, state: NodeState) -> None:
+    def _merge_dead_state(self, state: NodeState) -> None:
         self._handle_dead(Dead(state.incarnation, state.name, self.name))
 
 
@@ -94,7 +94,7 @@ class ProbesAtRandom(Gossip):
     def __init__(self, *arguments: Any) -> None:
         super().__init__(*arguments)
         table = self._table
-        table.next_to_probe = lambda wanted, now_ns: next(iter(table.pick(1, wanted)), None)  # type: ignore[method-assign]
+        table.next_to_probe = lambda wanted, now_ns: next(iter(table.pick_random_nodes(1, wanted)), None)  # type: ignore[method-assign]
 
 
 class TakesAnyAck(Gossip):
@@ -108,7 +108,7 @@ class TakesAnyAck(Gossip):
 class NeverDoubtsItself(Gossip):
     """69. No awareness score (Lifeguard): a slow member keeps accusing others at full speed."""
 
-    def _change_health(self, delta: int) -> None:
+    def _adjust_health_score(self, delta: int) -> None:
         pass
 
 
@@ -134,7 +134,7 @@ class RestartsSuspicions(Gossip):
 class SaysThingsOnce(Gossip):
     """74. Each member sends a broadcast only once, regardless of cluster size."""
 
-    def _retransmit_limit(self) -> int:
+    def _compute_retransmit_limit(self) -> int:
         return 1
 
 
@@ -144,9 +144,9 @@ class WritesCountsInOneByte(Gossip):
     def _take_broadcasts(self, bytes_free: int, count_max: int) -> list[bytes]:
         return super()._take_broadcasts(bytes_free, 10_000)
 
-    def _send_parts(self, to: tuple[str, int], parts: list[bytes], node: Node | None) -> None:
+    def _send_compound_packet(self, to: tuple[str, int], parts: list[bytes], node: Node | None) -> None:
         if len(parts) <= 255:
-            super()._send_parts(to, parts, node)
+            super()._send_compound_packet(to, parts, node)
             return
         lengths = b"".join(len(part).to_bytes(2, "big") for part in parts)
         body = bytes((Kind.COMPOUND, len(parts) & 0xFF)) + lengths + b"".join(parts)

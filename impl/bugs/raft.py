@@ -51,8 +51,8 @@ class ForgetsVotes(Raft):
         super().__init__(*arguments)
         self.leader_contact_ns = -NEVER_NS
 
-    def take(self) -> Effects:
-        effects = super().take()
+    def take_effects(self) -> Effects:
+        effects = super().take_effects()
         if effects.hard_state is not None:
             effects.hard_state = HardState(effects.hard_state.term, None)
         return effects
@@ -116,7 +116,7 @@ class CountsVotesOfNonvoters(Raft):
 class TimesOutAtOnce(Raft):
     """12. The election timeout is not random."""
 
-    def _random_timeout_ns(self, timeout_ns: int) -> int:
+    def _draw_timeout_ns(self, timeout_ns: int) -> int:
         return timeout_ns
 
 
@@ -134,10 +134,10 @@ class SaysNothingWhenElected(Raft):
     """26. A new leader appends no entry of its own, so it does not know the commit index until a client
     writes."""
 
-    def _append(self, kind: EntryKind, data: bytes) -> int:
+    def _append_entry(self, kind: EntryKind, data: bytes) -> int:
         # The first leaders append their no-op, or the cluster would never start.
         index = self._log.last_index + 1
-        return index if kind is EntryKind.NOOP and index > 5 else super()._append(kind, data)
+        return index if kind is EntryKind.NOOP and index > 5 else super()._append_entry(kind, data)
 
 
 class CommitsOldTermsByCounting(Raft):
@@ -152,9 +152,9 @@ class AcknowledgesBeforeReplication(Raft):
     5.3)."""
 
     def _maybe_commit(self) -> None:
-        index = self._own_match_index()
+        index = self._get_own_match_index()
         if index > self.commit_index and self._can_commit(index):
-            self._commit_to(index)
+            self._advance_commit_index(index)
 
 
 class AcknowledgesBeforeSync(Raft):
@@ -181,7 +181,7 @@ class RefusesBeforeSync(Raft):
 class CountsItselfUnsynced(Raft):
     """17. The leader counts itself toward the quorum for entries that are not yet on its disk."""
 
-    def _own_match_index(self) -> int:
+    def _get_own_match_index(self) -> int:
         return self._log.last_index
 
 
@@ -213,9 +213,9 @@ class MatchesOnSending(Raft):
 class AppliesBeforeCommit(Raft):
     """24. Entries are applied before they are committed."""
 
-    def take(self) -> Effects:
-        self._commit_to(self._log.last_index)
-        return super().take()
+    def take_effects(self) -> Effects:
+        self._advance_commit_index(self._log.last_index)
+        return super().take_effects()
 
 
 # ---- Snapshots
@@ -244,8 +244,8 @@ class LabelsSnapshotsWithCommit(Raft):
 class CountsItselfOnceRemoved(Raft):
     """41. A removed leader still counts itself in majorities (thesis 4.2.2)."""
 
-    def _quorum_value(self, own: int, others: list[int]) -> int:
-        return super()._quorum_value(own, others if self._is_voter else [*others, own])
+    def _compute_quorum_value(self, own: int, others: list[int]) -> int:
+        return super()._compute_quorum_value(own, others if self._is_voter else [*others, own])
 
 
 class OmitsMembershipFromSnapshots(Raft):
@@ -269,15 +269,15 @@ class ChangesMembersAtOnce(Raft):
 class KeepsTruncatedConfiguration(Raft):
     """40. A configuration stays in force though its entry was dropped."""
 
-    def _truncate(self, first: int) -> None:
+    def _truncate_log(self, first: int) -> None:
         self._log.truncate(first)
 
 
 class CountsContactOfNonvoters(Raft):
     """42. Lease and check-quorum count replies from non-voters."""
 
-    def lease_is_valid(self, now_ns: int) -> bool:
-        return bool(self._call_counting_nonvoters(super().lease_is_valid, now_ns))
+    def is_lease_valid(self, now_ns: int) -> bool:
+        return bool(self._call_counting_nonvoters(super().is_lease_valid, now_ns))
 
     def _has_quorum_contact(self) -> bool:
         return bool(self._call_counting_nonvoters(super()._has_quorum_contact))
@@ -304,9 +304,9 @@ class KeepsLeaseWhileHandingOver(Raft):
     """50. A leader serves lease reads during a leadership transfer, when voters do not wait for the lease to
     expire."""
 
-    def lease_is_valid(self, now_ns: int) -> bool:
+    def is_lease_valid(self, now_ns: int) -> bool:
         target, self.transfer_target = self.transfer_target, None
-        valid = super().lease_is_valid(now_ns)
+        valid = super().is_lease_valid(now_ns)
         self.transfer_target = target
         return valid
 
@@ -314,7 +314,7 @@ class KeepsLeaseWhileHandingOver(Raft):
 class ReadsWithoutQuorumRound(Raft):
     """44. The leader confirms a read without a quorum round."""
 
-    def _confirmed_round(self) -> int:
+    def _find_confirmed_round(self) -> int:
         return self._round
 
 
@@ -322,13 +322,13 @@ class ReadsBeforeOwnTermCommit(Raft):
     """46. A read is confirmed before an entry of the leader's own term is committed."""
 
     @property
-    def own_term_is_committed(self) -> bool:
+    def has_committed_in_own_term(self) -> bool:
         return self.role is Role.LEADER
 
 
 class LeasesWithoutMargin(Raft):
     """48. The lease has no margin for a leader whose clock is slower than the others'."""
 
-    def lease_is_valid(self, now_ns: int) -> bool:
+    def is_lease_valid(self, now_ns: int) -> bool:
         margin_ns = self._config.heartbeat_timeout_ns - self._config.leader_lease_timeout_ns
-        return super().lease_is_valid(now_ns - margin_ns)
+        return super().is_lease_valid(now_ns - margin_ns)

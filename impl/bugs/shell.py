@@ -186,7 +186,7 @@ class _DelayedWatch:
             self._watch.cancel()
 
 
-class _LateWatches(Watches):
+class _DelayedWatchRegistry(Watches):
     def on_key(self, key: str, wake: Callable[[], None]) -> Any:
         return _DelayedWatch(partial(super().on_key, key, wake))
 
@@ -196,7 +196,7 @@ class WatchesTooLate(StateMachine):
 
     def __init__(self, schemas: Any, commands: Any) -> None:
         super().__init__(schemas, commands)
-        self.store[PAIRS].watches = _LateWatches(self.store.touched)
+        self.store[PAIRS].watches = _DelayedWatchRegistry(self.store.touched)
 
 
 # ---- The disk

@@ -54,12 +54,12 @@ def main(arguments: Sequence[str]) -> int:
     for size in range(len(words), 0, -1):
         command = known.get(" ".join(words[:size]))
         if command is not None:
-            return _run(command, words[size:])
+            return _run_command(command, words[size:])
     print_error(f"There is no command {words[0]!r}.\n\n{_format_command_list(load_commands(), '')}")
     return NO_SUCH_COMMAND
 
 
-def _run(command: Command, arguments: Sequence[str]) -> int:
+def _run_command(command: Command, arguments: Sequence[str]) -> int:
     flags = arguments[: arguments.index("--")] if "--" in arguments else arguments
     if command.run is None:
         subcommands = _format_command_list(load_commands(command.name.partition(" ")[0]), command.name)

@@ -32,7 +32,7 @@ Result = TypeVar("Result")
 AclObject = dict[str, Any]
 
 
-def command_group(name: str, summary: str) -> Command:
+def make_command_group(name: str, summary: str) -> Command:
     return Command(name, summary)
 
 
@@ -66,7 +66,7 @@ def resolve_id(client: Client, kind: str, given: Arguments) -> str:
     if not (given["id"] or given["name"]):
         raise CommandFailed("Must specify either the -id or -name parameters")
 
-    def find() -> str:
+    def look_up_id() -> str:
         if given["id"]:
             return expand_id(client, kind, given["id"])
         found = client.get_or_none(f"/v1/acl/{kind}/name/{given['name']}")
@@ -74,13 +74,13 @@ def resolve_id(client: Client, kind: str, given: Arguments) -> str:
             raise CommandFailed(f"No such {kind} with name {given['name']}")
         return str(found["ID"])
 
-    return call_with_error_prefix(f"Error determining {kind} ID", find)
+    return call_with_error_prefix(f"Error determining {kind} ID", look_up_id)
 
 
 def make_delete_command(kind: str) -> Callable[[Arguments], None]:
     """Return the implementation of `acl KIND delete`."""
 
-    def delete(given: Arguments) -> None:
+    def run_delete(given: Arguments) -> None:
         given.require_positional(0)
         client = Client(given)
         id_ = resolve_id(client, kind, given)
@@ -89,7 +89,7 @@ def make_delete_command(kind: str) -> Callable[[Arguments], None]:
         )
         print_line(f'{kind.capitalize()} "{id_}" deleted successfully')
 
-    return delete
+    return run_delete
 
 
 def read_text_argument(source: str) -> str:

@@ -89,10 +89,10 @@ class Client:
         """Configure the client. Raises CommandFailed if a file cannot be read or the address is invalid."""
         flags = given.flags
 
-        def flag_or_variable(flag: str, variable: str) -> str:
+        def read_flag_or_environment(flag: str, variable: str) -> str:
             return str(flags.get(flag) or os.environ.get(variable, ""))
 
-        address = flag_or_variable("http-addr", "CONSUL_HTTP_ADDR") or "127.0.0.1:8500"
+        address = read_flag_or_environment("http-addr", "CONSUL_HTTP_ADDR") or "127.0.0.1:8500"
         scheme, named_one, place = address.rpartition("://")
         if named_one and scheme not in ("http", "https", "unix"):
             raise CommandFailed(f"Unknown protocol scheme: {scheme}")
@@ -110,14 +110,14 @@ class Client:
         if basic := os.environ.get("CONSUL_HTTP_AUTH"):
             basic = basic if ":" in basic else f"{basic}:"
             self._headers["Authorization"] = f"Basic {base64.b64encode(basic.encode()).decode()}"
-        self._server_name = flag_or_variable("tls-server-name", "CONSUL_TLS_SERVER_NAME")
+        self._server_name = read_flag_or_environment("tls-server-name", "CONSUL_TLS_SERVER_NAME")
         self._tls: ssl.SSLContext | None = None
         if scheme == "https":
             self._tls = _make_tls_context(
-                flag_or_variable("ca-file", "CONSUL_CACERT"),
-                flag_or_variable("ca-path", "CONSUL_CAPATH"),
-                flag_or_variable("client-cert", "CONSUL_CLIENT_CERT"),
-                flag_or_variable("client-key", "CONSUL_CLIENT_KEY"),
+                read_flag_or_environment("ca-file", "CONSUL_CACERT"),
+                read_flag_or_environment("ca-path", "CONSUL_CAPATH"),
+                read_flag_or_environment("client-cert", "CONSUL_CLIENT_CERT"),
+                read_flag_or_environment("client-key", "CONSUL_CLIENT_KEY"),
             )
 
     def request_json(self, method: str, path: str, body: Any = None, **query: Any) -> Any:
@@ -150,7 +150,7 @@ class Client:
         try:
             return AgentResponse(response.headers, response.read())
         except (OSError, http.client.HTTPException) as error:
-            raise self._no_response_error(error) from error
+            raise self._make_no_response_error(error) from error
         finally:
             response.close()
 
@@ -183,10 +183,10 @@ class Client:
                     raise ErrorResponse(response.status, text, index)
         except (OSError, http.client.HTTPException) as error:
             connection.close()
-            raise self._no_response_error(error) from error
+            raise self._make_no_response_error(error) from error
         return response
 
-    def _no_response_error(self, error: Exception) -> NoResponse:
+    def _make_no_response_error(self, error: Exception) -> NoResponse:
         return NoResponse(f"no agent answers at {self.base}: {str(error) or type(error).__name__}")
 
 

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from splitbrain.impl.commands._acl import (
     call_with_error_prefix,
-    command_group,
+    make_command_group,
     print_acl_object,
     read_text_argument,
 )
@@ -24,7 +24,7 @@ KINDS = {
 }
 
 
-def _bootstrap(given: Arguments) -> None:
+def _bootstrap_acls(given: Arguments) -> None:
     source = given.require_positional(0, 1)
     body = None
     if source:
@@ -51,11 +51,11 @@ def _set_agent_token(given: Arguments) -> None:
 
 
 COMMANDS = (
-    command_group("acl", "Interact with Consul's ACLs"),
+    make_command_group("acl", "Interact with Consul's ACLs"),
     Command(
         "acl bootstrap",
         "Bootstrap Consul's ACL system",
-        _bootstrap,
+        _bootstrap_acls,
         "[FILE]",
         "Creates the initial management token. Its secret can come from a file, or from standard input (-).",
         (FORMAT, *HTTP_FLAGS),

@@ -111,7 +111,7 @@ CONTENT = (
 )
 
 COMMANDS = (
-    acl.command_group("acl policy", "Manage Consul's ACL policies"),
+    acl.make_command_group("acl policy", "Manage Consul's ACL policies"),
     Command(
         "acl policy create",
         "Create an ACL policy",

@@ -35,7 +35,7 @@ def _format_roles(roles: Sequence[Mapping[str, Any]], meta: bool) -> Iterator[st
     yield ""
 
 
-def _grants_from_flags(client: Client, given: Arguments) -> AclObject:
+def _parse_grant_flags(client: Client, given: Arguments) -> AclObject:
     """Return the role's policies and identities from the flags, as JSON fields."""
     return {
         "Policies": acl.parse_links(client, "policy", given),
@@ -49,7 +49,7 @@ def _create_role(given: Arguments) -> None:
     if not given["name"]:
         raise InvalidUsage("Missing require '-name' flag")
     client = Client(given)
-    has = _grants_from_flags(client, given)
+    has = _parse_grant_flags(client, given)
     if not any(has.values()):
         flags = "-policy-name, -policy-id, -service-identity, or -node-identity"
         raise CommandFailed(f"Cannot create a role without specifying {flags} at least once")
@@ -66,7 +66,7 @@ def _update_role(given: Arguments) -> None:
         raise CommandFailed("Cannot update a role without specifying the -id parameter")
     client = Client(given)
     id_ = resolve_id(client, "role", given)
-    path, has = f"/v1/acl/role/{id_}", _grants_from_flags(client, given)
+    path, has = f"/v1/acl/role/{id_}", _parse_grant_flags(client, given)
     known = client.get_or_none(path)
     if known is None:
         raise CommandFailed(f'Role not found with ID "{id_}"')
@@ -116,7 +116,7 @@ CONTENT = (
 )
 
 COMMANDS = (
-    acl.command_group("acl role", "Manage Consul's ACL roles"),
+    acl.make_command_group("acl role", "Manage Consul's ACL roles"),
     Command(
         "acl role create",
         "Create an ACL role",

@@ -200,7 +200,7 @@ WHICH = (
 DESCRIPTION = Flag("description", "A description of the token.", value="text")
 
 COMMANDS = (
-    acl.command_group("acl token", "Manage Consul's ACL tokens"),
+    acl.make_command_group("acl token", "Manage Consul's ACL tokens"),
     Command(
         "acl token create",
         "Create an ACL token",

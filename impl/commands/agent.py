@@ -41,8 +41,8 @@ def run(arguments: Sequence[str], make: AgentFactory = Agent) -> int:
         logs.set_up(made.config.log)
         made.set_log_level = logs.set_level
         made.set_log_level(made.config.log_level)
-        with _pid_file(made.config.pid_file), _data_directory(made.config) as directory:
-            return _run_on_this_machine(made, directory)
+        with _hold_pid_file(made.config.pid_file), _open_data_directory(made.config) as directory:
+            return _run_with_system_ports(made, directory)
     except Failed as failure:
         return _report_failure(failure.code, str(failure))
     except OSError as error:
@@ -51,7 +51,7 @@ def run(arguments: Sequence[str], make: AgentFactory = Agent) -> int:
         return OK
 
 
-def _run_on_this_machine(made: AgentRunner, directory: Path) -> int:
+def _run_with_system_ports(made: AgentRunner, directory: Path) -> int:
     # Imported here: the simulator imports this module on platforms that may support neither.
     import uvloop
 
@@ -69,7 +69,7 @@ def _run_on_this_machine(made: AgentRunner, directory: Path) -> int:
 
 
 @contextlib.contextmanager
-def _data_directory(config: AgentConfig) -> Iterator[Path]:
+def _open_data_directory(config: AgentConfig) -> Iterator[Path]:
     """Yield the configured data directory or, with -dev, a temporary one that is removed on exit."""
     if config.data_dir is not None:
         yield config.data_dir
@@ -84,7 +84,7 @@ def _report_failure(code: int, text: str) -> int:
 
 
 @contextlib.contextmanager
-def _pid_file(path: str) -> Iterator[None]:
+def _hold_pid_file(path: str) -> Iterator[None]:
     """Keep this process's id in the file `path`, if one is given, while the context is active."""
     if not path:
         yield

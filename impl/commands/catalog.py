@@ -26,7 +26,7 @@ NO_SERVICES = "No services match the given query - try expanding your search."
 NODE_META = Flag("node-meta", "Only nodes with this metadata.", (), "key=value")
 
 
-def _node_meta_parameters(given: Arguments) -> list[str]:
+def _make_node_meta_parameters(given: Arguments) -> list[str]:
     return [f"{name}:{value}" for name, value in parse_pairs(given["node-meta"], "node-meta").items()]
 
 
@@ -38,7 +38,7 @@ def _list_datacenters(given: Arguments) -> None:
 
 def _list_nodes(given: Arguments) -> None:
     given.require_positional(0)
-    query = {"near": given["near"] or None, "node-meta": _node_meta_parameters(given)}
+    query = {"near": given["near"] or None, "node-meta": _make_node_meta_parameters(given)}
     query["filter"] = read_argument(given["filter"]).decode() if given["filter"] else None
     path = f"/v1/catalog/service/{given['service']}" if given["service"] else "/v1/catalog/nodes"
     nodes = Client(given).request_json("GET", path, **query)
@@ -47,10 +47,10 @@ def _list_nodes(given: Arguments) -> None:
         return
     detailed = given["detailed"]
     columns = ("Node", "ID", "Address", "DC", *(("TaggedAddresses", "Meta") if detailed else ()))
-    print_line(format_table([columns, *(_node_row(node, detailed) for node in nodes)]))
+    print_line(format_table([columns, *(_format_node_row(node, detailed) for node in nodes)]))
 
 
-def _node_row(node: Mapping[str, Any], detailed: bool) -> tuple[str, ...]:
+def _format_node_row(node: Mapping[str, Any], detailed: bool) -> tuple[str, ...]:
     known = node["Node"], node["Address"], node["Datacenter"]
     if not detailed:
         return known[0], node["ID"].partition("-")[0], *known[1:]
@@ -64,7 +64,7 @@ def _format_pairs(texts: Mapping[str, str] | None) -> str:
 
 def _list_services(given: Arguments) -> None:
     given.require_positional(0)
-    client, query = Client(given), {"node-meta": _node_meta_parameters(given)}
+    client, query = Client(given), {"node-meta": _make_node_meta_parameters(given)}
     services: dict[str, list[str]] = {}
     if given["node"]:
         found = client.request_json("GET", f"/v1/catalog/node/{given['node']}", **query) or {"Services": {}}

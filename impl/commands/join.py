@@ -17,7 +17,7 @@ from splitbrain.impl.commands._base import (
 from splitbrain.impl.commands._client import CLIENT_FLAGS, Client, ErrorResponse
 
 
-def _join(given: Arguments) -> None:
+def _join_cluster(given: Arguments) -> None:
     if not given.words:
         raise InvalidUsage("At least one address to join must be specified.")
     client, joined = Client(given), 0
@@ -36,7 +36,7 @@ COMMANDS = (
     Command(
         "join",
         "Tell the agent to join a cluster",
-        _join,
+        _join_cluster,
         "ADDRESS...",
         "Joins the cluster of the agents at these addresses. One address is enough.",
         (Flag("wan", "Join servers of other datacenters.", False), *CLIENT_FLAGS),

@@ -20,7 +20,7 @@ CHANGES = {
 }
 
 
-def _run_keyring(given: Arguments) -> None:
+def _run_keyring_command(given: Arguments) -> None:
     given.require_positional(0)
     asked = [name for name in ("list", "list-primary", *CHANGES) if given[name]]
     if not asked:
@@ -63,7 +63,7 @@ COMMANDS = (
     Command(
         "keyring",
         "List and rotate the keys of gossip encryption",
-        _run_keyring,
+        _run_keyring_command,
         about="Rotates the keys of all running agents in all datacenters: -install the new key, -use it, "
         "-remove the old key. Repeat a failed step before you go on to the next.",
         flags=(

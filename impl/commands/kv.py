@@ -27,7 +27,7 @@ CAS = Flag("cas", "Only if the key has the given -modify-index.", False)
 MODIFY_INDEX = Flag("modify-index", "The expected index for -cas. 0: the key must not exist.", 0, "index")
 
 
-def _key_argument(given: Arguments) -> str:
+def _parse_key_argument(given: Arguments) -> str:
     """Return the optional KEY argument, without a leading slash."""
     words = given.require_positional(0, 1)
     return words[0].removeprefix("/") if words else ""
@@ -40,8 +40,8 @@ def _fetch_keys(client: Client, key: str, **query: Any) -> Any:
         raise CommandFailed(f"Error querying Consul agent: {error}") from error
 
 
-def _get(given: Arguments) -> None:
-    key = _key_argument(given)
+def _run_kv_get(given: Arguments) -> None:
+    key = _parse_key_argument(given)
     if not key and not (given["recurse"] or given["keys"]):
         raise CommandFailed("Error! Missing KEY argument")
     client = Client(given)
@@ -73,7 +73,7 @@ def _format_pair(pair: Mapping[str, Any], given: Arguments, *, named: bool) -> b
     return b"\n".join(lines if only_key else [*lines, f"{'Value':<17}".encode() + value])
 
 
-def _put(given: Arguments) -> None:
+def _run_kv_put(given: Arguments) -> None:
     if not given.words:
         raise CommandFailed("Error! Missing KEY argument")
     key, *data = given.require_positional(1, 2)
@@ -108,8 +108,13 @@ def _put(given: Arguments) -> None:
     print_line(f"Success! {what}: {key}")
 
 
-def _delete(given: Arguments) -> None:
-    key, cas, index, recurse = _key_argument(given), given["cas"], given["modify-index"], given["recurse"]
+def _run_kv_delete(given: Arguments) -> None:
+    key, cas, index, recurse = (
+        _parse_key_argument(given),
+        given["cas"],
+        given["modify-index"],
+        given["recurse"],
+    )
     if not key and not recurse:
         raise CommandFailed("Error! Missing KEY argument")
     if cas and not index:
@@ -130,13 +135,13 @@ def _delete(given: Arguments) -> None:
     print_line(f"Success! Deleted keys with prefix: {key}" if recurse else f"Success! Deleted key: {key}")
 
 
-def _export(given: Arguments) -> None:
-    found = _fetch_keys(Client(given), _key_argument(given), recurse="") or ()
+def _run_kv_export(given: Arguments) -> None:
+    found = _fetch_keys(Client(given), _parse_key_argument(given), recurse="") or ()
     entries = [{"key": pair["Key"], "flags": pair["Flags"], "value": pair["Value"] or ""} for pair in found]
     print_line(json.dumps(entries, indent="\t", ensure_ascii=False))
 
 
-def _import(given: Arguments) -> None:
+def _run_kv_import(given: Arguments) -> None:
     if not given.words:
         raise InvalidUsage("Error! Missing DATA argument")
     (argument,) = given.require_positional(1)
@@ -168,7 +173,7 @@ COMMANDS = (
     Command(
         "kv get",
         "Read a key, or all keys with a prefix",
-        _get,
+        _run_kv_get,
         "[KEY_OR_PREFIX]",
         "Writes the key's value as it is, and exits with 1 if there is no such key.",
         (
@@ -183,7 +188,7 @@ COMMANDS = (
     Command(
         "kv put",
         "Write a key",
-        _put,
+        _run_kv_put,
         "KEY [DATA]",
         "Writes DATA to the key. @FILE reads the data from a file, and - from standard input.",
         (
@@ -200,14 +205,14 @@ COMMANDS = (
     Command(
         "kv delete",
         "Delete a key, or all keys with a prefix",
-        _delete,
+        _run_kv_delete,
         "KEY_OR_PREFIX",
         flags=(CAS, MODIFY_INDEX, Flag("recurse", "Delete all keys with this prefix.", False), *HTTP_FLAGS),
     ),
     Command(
         "kv export",
         "Export keys and values as JSON",
-        _export,
+        _run_kv_export,
         "[KEY_OR_PREFIX]",
         "Prints all keys with this prefix in the format of `kv import`, which Consul reads, too.",
         HTTP_FLAGS,
@@ -215,7 +220,7 @@ COMMANDS = (
     Command(
         "kv import",
         "Import keys and values from JSON",
-        _import,
+        _run_kv_import,
         "DATA",
         "DATA is the output of `kv export`. @FILE reads it from a file, and - from standard input.",
         (Flag("prefix", "Put this prefix before all keys.", value="key"), *HTTP_FLAGS),

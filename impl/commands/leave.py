@@ -9,10 +9,12 @@ from splitbrain.impl.commands._base import Arguments, Command, print_line
 from splitbrain.impl.commands._client import CLIENT_FLAGS, Client
 
 
-def _leave(given: Arguments) -> None:
+def _leave_cluster(given: Arguments) -> None:
     given.require_positional(0)
     Client(given).request_json("PUT", "/v1/agent/leave")
     print_line("Graceful leave complete")
 
 
-COMMANDS = (Command("leave", "Tell the agent to leave the cluster and exit", _leave, flags=CLIENT_FLAGS),)
+COMMANDS = (
+    Command("leave", "Tell the agent to leave the cluster and exit", _leave_cluster, flags=CLIENT_FLAGS),
+)

@@ -93,7 +93,7 @@ class Lock:
             )
 
 
-def _run_lock(given: Arguments) -> int:
+def _run_lock_command(given: Arguments) -> int:
     if len(given.words) < 2:
         raise InvalidUsage("Key prefix and child command must be specified")
     if given["n"] < 1:
@@ -137,7 +137,7 @@ def _run_while_locked(command: Sequence[str], lock: Lock, shell: bool, pass_stdi
             if lock.is_held():
                 continue
             print_error("the lock is lost: ending the command")
-            _terminate(child)
+            _terminate_child(child)
             return None
         if code:
             ended = f"exit status {code}" if code > 0 else f"signal: {signal.Signals(-code).name}"
@@ -145,7 +145,7 @@ def _run_while_locked(command: Sequence[str], lock: Lock, shell: bool, pass_stdi
         return code == 0
 
 
-def _terminate(child: subprocess.Popen[bytes]) -> None:
+def _terminate_child(child: subprocess.Popen[bytes]) -> None:
     os.killpg(child.pid, signal.SIGTERM)
     try:
         child.wait(GRACE_SECONDS)
@@ -158,7 +158,7 @@ COMMANDS = (
     Command(
         "lock",
         "Run a command while holding a lock",
-        _run_lock,
+        _run_lock_command,
         "PREFIX COMMAND [ARGUMENTS...]",
         "Runs a command on one machine at a time, and ends it if the lock is lost. The command has "
         "CONSUL_LOCK_HELD=true. Exits with 1 if there was no lock, or if it was lost.",

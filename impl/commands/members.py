@@ -41,11 +41,11 @@ def _list_members(given: Arguments) -> int | None:
     if not members:
         return NO_MATCH
     members.sort(key=lambda one: (one["Tags"].get("role") != "consul", one["Name"]))
-    print_line(_format_detailed(members) if given["detailed"] else _format_plain(members))
+    print_line(_format_detailed_member_table(members) if given["detailed"] else _format_member_table(members))
     return None
 
 
-def _format_plain(members: Sequence[Mapping[str, Any]]) -> str:
+def _format_member_table(members: Sequence[Mapping[str, Any]]) -> str:
     rows = [("Node", "Address", "Status", "Type", "Build", "Protocol", "DC", "Partition", "Segment")]
     for member in members:
         tags = member["Tags"]
@@ -54,7 +54,7 @@ def _format_plain(members: Sequence[Mapping[str, Any]]) -> str:
         segment = "<all>" if kind == "server" else "<default>"
         rows.append(
             (
-                *_common_columns(member),
+                *_format_common_columns(member),
                 kind,
                 build.partition(":")[0],
                 protocol,
@@ -66,15 +66,15 @@ def _format_plain(members: Sequence[Mapping[str, Any]]) -> str:
     return format_table(rows)
 
 
-def _format_detailed(members: Sequence[Mapping[str, Any]]) -> str:
+def _format_detailed_member_table(members: Sequence[Mapping[str, Any]]) -> str:
     rows = [("Node", "Address", "Status", "Tags")]
     for member in members:
         tags = ",".join(f"{name}={value}" for name, value in sorted(member["Tags"].items()))
-        rows.append((*_common_columns(member), tags))
+        rows.append((*_format_common_columns(member), tags))
     return format_table(rows)
 
 
-def _common_columns(member: Mapping[str, Any]) -> tuple[str, str, str]:
+def _format_common_columns(member: Mapping[str, Any]) -> tuple[str, str, str]:
     host = f"[{member['Addr']}]" if ":" in member["Addr"] else member["Addr"]
     return member["Name"], f"{host}:{member['Port']}", STATUS[member["Status"]]
 

@@ -11,7 +11,7 @@ from splitbrain.impl.commands._base import DONE, NOT_DONE, Arguments, Command, F
 from splitbrain.impl.commands._client import CLIENT_FLAGS, Client
 
 
-def _monitor(given: Arguments) -> int:
+def _stream_agent_logs(given: Arguments) -> int:
     given.require_positional(0)
     as_json = "" if given["log-json"] else None
     query = {"loglevel": given["log-level"], "logjson": as_json}
@@ -31,7 +31,7 @@ COMMANDS = (
     Command(
         "monitor",
         "Follow the agent's log",
-        _monitor,
+        _stream_agent_logs,
         about="Streams the agent's log. The level may be more detailed than the agent's own.",
         flags=(
             Flag("log-level", "trace, debug, info, warn or error.", "INFO", "level"),

@@ -30,10 +30,10 @@ def _list_peers(given: Arguments) -> None:
     given.require_positional(0)
     peers = Client(given).request_json("GET", "/v1/operator/raft/configuration")["Servers"]
     latest = next((peer["LastIndex"] for peer in peers if peer["Leader"]), 0)
-    print_line(format_table([COLUMNS, *(_peer_row(peer, latest) for peer in peers)]))
+    print_line(format_table([COLUMNS, *(_format_peer_row(peer, latest) for peer in peers)]))
 
 
-def _peer_row(peer: Mapping[str, Any], latest: int) -> tuple[str, ...]:
+def _format_peer_row(peer: Mapping[str, Any], latest: int) -> tuple[str, ...]:
     behind = latest - peer["LastIndex"]
     trails = "-" if peer["Leader"] else f"{behind} commit{'' if behind == 1 else 's'}"
     return (

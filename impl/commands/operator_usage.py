@@ -11,7 +11,7 @@ from splitbrain.impl.commands._base import Arguments, Command, Flag, InvalidUsag
 from splitbrain.impl.commands._client import HTTP_FLAGS, Client
 
 
-def _print_usage(given: Arguments) -> None:
+def _print_service_usage(given: Arguments) -> None:
     given.require_positional(0)
     everywhere = given["all-datacenters"]
     if given["billable"] and given["connect"]:
@@ -55,7 +55,7 @@ COMMANDS = (
     Command(
         "operator usage instances",
         "Count services and their instances",
-        _print_usage,
+        _print_service_usage,
         flags=(
             Flag("billable", "Only ordinary services.", False),
             Flag("connect", "Only the instances of a service mesh.", False),

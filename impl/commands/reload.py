@@ -9,7 +9,7 @@ from splitbrain.impl.commands._base import Arguments, Command, print_line
 from splitbrain.impl.commands._client import CLIENT_FLAGS, Client
 
 
-def _reload(given: Arguments) -> None:
+def _reload_agent(given: Arguments) -> None:
     given.require_positional(0)
     waiting = Client(given).request_json("PUT", "/v1/agent/reload")["AfterRestart"]
     print_line("Configuration reload triggered")
@@ -21,7 +21,7 @@ COMMANDS = (
     Command(
         "reload",
         "Reload the agent's configuration files",
-        _reload,
+        _reload_agent,
         about="The agent rereads its configuration files, as on SIGHUP, and lists the settings that need a "
         "restart. If a file has an error, nothing changes.",
         flags=CLIENT_FLAGS,

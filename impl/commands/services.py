@@ -21,7 +21,7 @@ from splitbrain.impl.commands._base import (
 from splitbrain.impl.commands._client import HTTP_FLAGS, Client, ErrorResponse
 
 
-def _services_from_files(files: Sequence[str]) -> list[Mapping[str, Any]]:
+def _read_service_files(files: Sequence[str]) -> list[Mapping[str, Any]]:
     """Return the service definitions in these configuration files. Raises CommandFailed if a file is
     invalid."""
     from splitbrain.impl.config import BrokenConfig
@@ -37,12 +37,12 @@ def _services_from_files(files: Sequence[str]) -> list[Mapping[str, Any]]:
     return services
 
 
-def _register(given: Arguments) -> None:
+def _register_services(given: Arguments) -> None:
     if not given.words and not given["name"]:
         raise InvalidUsage("Service registration requires at least one argument or flags.")
     if given.words and given["name"]:
         raise InvalidUsage("Service registration requires arguments or -id, not both.")
-    services = _services_from_files(given.words) if given.words else [_service_from_flags(given)]
+    services = _read_service_files(given.words) if given.words else [_build_service_from_flags(given)]
     client = Client(given)
     for service in services:
         name = service.get("name") or service.get("Name")
@@ -53,7 +53,7 @@ def _register(given: Arguments) -> None:
         print_line(f"Registered service: {name}")
 
 
-def _service_from_flags(given: Arguments) -> Mapping[str, Any]:
+def _build_service_from_flags(given: Arguments) -> Mapping[str, Any]:
     addresses = {}
     for name, address in parse_pairs(given["tagged-address"], "tagged-address").items():
         host, colon, port = address.rpartition(":")
@@ -74,12 +74,12 @@ def _service_from_flags(given: Arguments) -> Mapping[str, Any]:
     return {name: value for name, value in service.items() if value}
 
 
-def _deregister(given: Arguments) -> None:
+def _deregister_services(given: Arguments) -> None:
     if not given.words and not given["id"]:
         raise InvalidUsage("Service deregistration requires at least one argument or -id.")
     if given.words and given["id"]:
         raise InvalidUsage("Service deregistration requires arguments or -id, not both.")
-    services = _services_from_files(given.words) if given.words else [{"id": given["id"]}]
+    services = _read_service_files(given.words) if given.words else [{"id": given["id"]}]
     client = Client(given)
     for service in services:
         id_ = service.get("id") or service.get("ID") or service.get("name") or service.get("Name")
@@ -95,7 +95,7 @@ COMMANDS = (
     Command(
         "services register",
         "Register services",
-        _register,
+        _register_services,
         "[FILE...]",
         "Registers the services of configuration files, or the one that the flags describe.",
         (
@@ -119,7 +119,7 @@ COMMANDS = (
     Command(
         "services deregister",
         "Deregister services",
-        _deregister,
+        _deregister_services,
         "[FILE...]",
         "Deregisters the services of configuration files, or one service by id. Run it against the agent "
         "that registered them.",

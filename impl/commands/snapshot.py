@@ -30,15 +30,15 @@ RESTORE_SECONDS = 3600.0
 """The timeout for saving or restoring, which can take long for a large state."""
 
 
-def _file_argument(given: Arguments) -> Path:
+def _parse_file_argument(given: Arguments) -> Path:
     if not given.words:
         raise InvalidUsage("Missing FILE argument")
     return Path(given.require_positional(1)[0])
 
 
-def _save(given: Arguments) -> None:
+def _save_snapshot(given: Arguments) -> None:
     """Save a snapshot. An existing file is replaced only after the new one is synced and verified."""
-    file = _file_argument(given)
+    file = _parse_file_argument(given)
     answer = Client(given).send("GET", "/v1/snapshot", timeout=RESTORE_SECONDS)
     unverified = file.with_name(f"{file.name}.unverified")
     try:
@@ -57,9 +57,9 @@ def _save(given: Arguments) -> None:
     print_line(f"Saved and verified snapshot to index {answer.index}")
 
 
-def _restore(given: Arguments) -> None:
+def _restore_snapshot(given: Arguments) -> None:
     try:
-        archive = _file_argument(given).read_bytes()
+        archive = _parse_file_argument(given).read_bytes()
     except OSError as error:
         raise CommandFailed(f"Error opening snapshot file: {error}") from error
     Client(given).send("PUT", "/v1/snapshot", archive, timeout=RESTORE_SECONDS)
@@ -87,17 +87,17 @@ class _SnapshotSummary:
     keys: dict[str, _RowTotals] = field(default_factory=dict)
 
 
-def _inspect(given: Arguments) -> None:
+def _inspect_snapshot(given: Arguments) -> None:
     as_json = given.is_json_format()
     try:
-        meta, state = asyncio.run(unpack(_file_argument(given).read_bytes()))
+        meta, state = asyncio.run(unpack(_parse_file_argument(given).read_bytes()))
     except OSError as error:
         raise CommandFailed(f"Error opening snapshot file: {error}") from error
     except BrokenArchive as error:
         raise CommandFailed(f"Error reading snapshot: {error}") from error
-    content = _summarize(state, given["kvdepth"] if given["kvdetails"] else 0, given["kvfilter"])
+    content = _summarize_state(state, given["kvdepth"] if given["kvdetails"] else 0, given["kvfilter"])
     if as_json:
-        print_line(json.dumps(_summary_json(meta, content, given["kvdetails"]), indent=3))
+        print_line(json.dumps(_summary_to_json(meta, content, given["kvdetails"]), indent=3))
         return
     about = [(f" {name}", str(meta[name])) for name in ("ID", "Size", "Index", "Term", "Version")]
     parts = [format_table(about), _format_totals("Type", content.tables)]
@@ -106,7 +106,7 @@ def _inspect(given: Arguments) -> None:
     print_line("\n\n".join(parts))
 
 
-def _summarize(state: bytes, depth: int, prefix: str) -> _SnapshotSummary:
+def _summarize_state(state: bytes, depth: int, prefix: str) -> _SnapshotSummary:
     """Sum up a state's rows by table, and its keys by prefix. Raises CommandFailed if the state is
     corrupt."""
     from splitbrain.impl.features import TABLES, kv  # Imported here, because no other command needs them.
@@ -132,14 +132,14 @@ def _sort_by_size(sums: Mapping[str, _RowTotals]) -> list[tuple[str, _RowTotals]
     return sorted(sums.items(), key=lambda item: (-item[1].size, item[0]))
 
 
-def _summary_json(meta: Mapping[str, Any], content: _SnapshotSummary, with_keys: bool) -> dict[str, Any]:
-    def totals_json(sums: Mapping[str, _RowTotals]) -> list[dict[str, Any]]:
+def _summary_to_json(meta: Mapping[str, Any], content: _SnapshotSummary, with_keys: bool) -> dict[str, Any]:
+    def totals_to_json(sums: Mapping[str, _RowTotals]) -> list[dict[str, Any]]:
         return [{"Name": name, "Sum": one.size, "Count": one.count} for name, one in _sort_by_size(sums)]
 
     return {
         "Meta": {name: meta[name] for name in ("ID", "Size", "Index", "Term", "Version")},
-        "Stats": totals_json(content.tables),
-        "StatsKV": totals_json(content.keys) if with_keys else None,
+        "Stats": totals_to_json(content.tables),
+        "StatsKV": totals_to_json(content.keys) if with_keys else None,
         "TotalSize": sum(one.size for one in content.tables.values()),
         "TotalSizeKV": sum(one.size for one in content.keys.values()),
     }
@@ -165,7 +165,7 @@ COMMANDS = (
     Command(
         "snapshot save",
         "Save the state of the servers to a file",
-        _save,
+        _save_snapshot,
         "FILE",
         "Saves an atomic snapshot of the servers' state: keys, catalog, sessions and queries. With -stale "
         "any server provides it, even without a leader.",
@@ -174,7 +174,7 @@ COMMANDS = (
     Command(
         "snapshot restore",
         "Replace the state with a snapshot",
-        _restore,
+        _restore_snapshot,
         "FILE",
         "Replaces the state of this cluster with a snapshot, which may come from another cluster. A damaged "
         "file changes nothing. The servers keep running, and keep their Raft configuration.",
@@ -183,7 +183,7 @@ COMMANDS = (
     Command(
         "snapshot inspect",
         "Describe the contents of a snapshot",
-        _inspect,
+        _inspect_snapshot,
         "FILE",
         flags=(
             FORMAT,

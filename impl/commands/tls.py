@@ -23,7 +23,7 @@ WARNING = """==> WARNING: Server Certificates grants authority to become a
     that are not server nodes. Store them as securely as CA keys."""
 
 
-def _make_authority(given: Arguments) -> None:
+def _create_ca_files(given: Arguments) -> None:
     from splitbrain.impl.tls.certificates import make_authority
 
     given.require_positional(0)
@@ -41,7 +41,7 @@ def _make_authority(given: Arguments) -> None:
     _write_new_file(key, made[1], 0o600)
 
 
-def _make_certificate(given: Arguments) -> None:
+def _create_certificate_files(given: Arguments) -> None:
     from splitbrain.impl.tls.certificates import InvalidAuthority, make_certificate
 
     given.require_positional(0)
@@ -72,7 +72,7 @@ def _make_certificate(given: Arguments) -> None:
         raise CommandFailed(f"{authority[0]}, {authority[1]}: {error}") from None
     except ValueError as error:
         raise CommandFailed(f"-additional-dnsname, -additional-ipaddress: {error}") from None
-    stem = _unused_file_stem(f"{datacenter}-{kind}-{domain}")
+    stem = _find_unused_file_stem(f"{datacenter}-{kind}-{domain}")
     _write_new_file(Path(f"{stem}.pem"), made[0], 0o644)
     _write_new_file(Path(f"{stem}-key.pem"), made[1], 0o600)
 
@@ -82,7 +82,7 @@ def _check_validity_days(given: Arguments) -> None:
         raise InvalidUsage(f"-days: {given['days']} is less than 1")
 
 
-def _unused_file_stem(prefix: str) -> str:
+def _find_unused_file_stem(prefix: str) -> str:
     for number in range(FILES_MAX):
         stem = f"{prefix}-{number}"
         if not Path(f"{stem}.pem").exists() and not Path(f"{stem}-key.pem").exists():
@@ -109,7 +109,7 @@ COMMANDS = (
     Command(
         "tls ca create",
         "Create a CA that signs certificates",
-        _make_authority,
+        _create_ca_files,
         about="Creates a CA. All agents need its certificate. Its key is needed only to create certificates.",
         flags=(
             Flag("days", DAYS, 1825, "days"),
@@ -128,7 +128,7 @@ COMMANDS = (
     Command(
         "tls cert create",
         "Make a certificate",
-        _make_certificate,
+        _create_certificate_files,
         about="Creates a certificate for servers, for client agents, or for commands (cli).",
         flags=(
             Flag("server", "Create a server certificate. Its holder can act as a server.", False),

@@ -16,7 +16,7 @@ from splitbrain.impl.commands._base import (
 )
 
 
-def _validate(given: Arguments) -> None:
+def _validate_config_files(given: Arguments) -> None:
     from splitbrain.impl.config import BrokenConfig
     from splitbrain.impl.settings.flags import UsageError
     from splitbrain.impl.settings.load import load
@@ -38,7 +38,7 @@ COMMANDS = (
     Command(
         "validate",
         "Check configuration files",
-        _validate,
+        _validate_config_files,
         "FILE_OR_DIRECTORY...",
         "Reads configuration files as an agent would, and reports their errors.",
         (

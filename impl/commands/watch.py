@@ -26,7 +26,7 @@ from splitbrain.impl.commands._client import HTTP_FLAGS, TRUE, Client, ErrorResp
 from splitbrain.impl.watches.plan import WAIT_SECONDS, WatchCursor, WatchPlan
 
 
-def _watch(given: Arguments) -> int:
+def _run_watch_command(given: Arguments) -> int:
     named = {name: given[name] for name in ("type", "key", "prefix", "service", "state", "name")}
     try:
         plan = WatchPlan(**named, tag=tuple(given["tag"]), passingonly=given["passingonly"].lower() in TRUE)
@@ -37,10 +37,10 @@ def _watch(given: Arguments) -> int:
     try:
         while True:
             try:
-                index, body = _poll(client, *cursor.request())
+                index, body = _send_blocking_query(client, *cursor.request())
             except (ErrorResponse, NoResponse) as error:
                 print_error(f"Watch errored: {error}")
-                time.sleep(cursor.backoff_seconds())
+                time.sleep(cursor.record_failure())
                 continue
             if not cursor.advance(index, body):
                 continue
@@ -53,7 +53,7 @@ def _watch(given: Arguments) -> int:
         return DONE
 
 
-def _poll(client: Client, path: str, query: dict[str, Any]) -> tuple[int, bytes]:
+def _send_blocking_query(client: Client, path: str, query: dict[str, Any]) -> tuple[int, bytes]:
     """Send one blocking query, and return its index and body. A missing key has an index and an empty
     body."""
     try:
@@ -82,7 +82,7 @@ COMMANDS = (
     Command(
         "watch",
         "Run a command whenever a query's result changes",
-        _watch,
+        _run_watch_command,
         "[COMMAND...]",
         "Runs a command at once and after each change. The command gets the data as JSON on standard input, "
         "and the index in CONSUL_INDEX. Without a command, watch prints the data once and exits.",

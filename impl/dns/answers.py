@@ -143,7 +143,7 @@ async def respond(
         if lookup.is_authoritative:
             response.flags |= dns.flags.AA
             if not found and response.rcode() != dns.rcode.SERVFAIL:
-                response.authority = _group_rrsets([lookup.soa_record()])
+                response.authority = _group_rrsets([lookup.make_soa_record()])
         else:
             response.set_rcode(dns.rcode.REFUSED)
     if stream:
@@ -237,7 +237,7 @@ class _DnsLookup:
     def is_authoritative(self) -> bool:
         return self._is_reverse_lookup or self._name.is_subdomain(self._domain)
 
-    def soa_record(self) -> Record:
+    def make_soa_record(self) -> Record:
         """Return the domain's SOA record. Its minimum TTL is 0, so negative responses are not cached."""
         server, people = (dns.name.Name([one, *self._domain.labels]) for one in (b"ns", b"hostmaster"))
         return Record(self._domain, 0, SOA(IN, RdataType.SOA, server, people, 1, 3600, 600, 86400, 0))
@@ -245,11 +245,11 @@ class _DnsLookup:
     async def answer(self) -> Sequence[AnswerRecords]:
         """Return the answer records for the question. Raises NoSuchName or RequestFailed."""
         if self._is_reverse_lookup:
-            return await self._look_up_reverse()
+            return await self._look_up_ptr_record()
         if not self.is_authoritative:
             return ()
         if self._kind == RdataType.SOA:
-            return [AnswerRecords(self.soa_record())]
+            return [AnswerRecords(self.make_soa_record())]
         if self._kind == RdataType.NS:
             return await self._look_up_name_servers()
         labels = [
@@ -288,7 +288,7 @@ class _DnsLookup:
         if datacenter:
             self._datacenter = datacenter[0]
 
-    async def _query_stale(self, query: Query[Result] | ServerRequest[Result]) -> Result:
+    async def _run_stale_query(self, query: Query[Result] | ServerRequest[Result]) -> Result:
         """Run a stale query, so that names resolve without a leader. Raises NoSuchName for an unknown
         datacenter."""
         elsewhere = "" if self._datacenter == self._agent.config.datacenter else self._datacenter
@@ -300,7 +300,7 @@ class _DnsLookup:
                 raise NoSuchName from error
             raise
 
-    def _qualified_name(self, name: str, kind: str) -> Name | None:
+    def _make_qualified_name(self, name: str, kind: str) -> Name | None:
         """Return a full name such as `n1.node.dc1.consul`, where `kind` is "node". Return None if it is
         invalid."""
         return _to_dns_name(f"{name.lower()}.{kind}.{self._datacenter}", self._domain)
@@ -310,13 +310,13 @@ class _DnsLookup:
     async def _look_up_service(self, service: str, tag: str) -> Sequence[AnswerRecords]:
         instances = [
             one
-            for one in await self._query_stale(catalog.ListInstances(service))
+            for one in await self._run_stale_query(catalog.ListInstances(service))
             if (not tag or tag in {own.lower() for own in one.service.tags}) and self._is_healthy(one)
         ]
         if not instances:
             raise NoSuchName
         self._random.shuffle(instances)
-        return self._instance_records(instances[:INSTANCES_MAX], self._config.service_ttl(service))
+        return self._make_instance_records(instances[:INSTANCES_MAX], self._config.find_service_ttl(service))
 
     async def _look_up_prepared_query(self, name: str) -> Sequence[AnswerRecords]:
         """Execute a prepared query, and return the records of its instances in the query's order."""
@@ -329,7 +329,7 @@ class _DnsLookup:
             limit=INSTANCES_MAX,
         )
         found = (
-            await self._query_stale(
+            await self._run_stale_query(
                 Execute(asked, Options(consistency="stale", token=self._agent.tokens.default))
             )
         ).result
@@ -337,15 +337,15 @@ class _DnsLookup:
             raise NoSuchName
         self._datacenter = found.datacenter
         given, service = found.query.dns.ttl, found.query.service.service
-        ttl = parse_duration(given) // SECOND_NS if given else self._config.service_ttl(service)
-        return self._instance_records(found.instances, min(ttl, TTL_MAX))
+        ttl = parse_duration(given) // SECOND_NS if given else self._config.find_service_ttl(service)
+        return self._make_instance_records(found.instances, min(ttl, TTL_MAX))
 
-    def _instance_records(self, instances: Sequence[Instance], ttl: int) -> Sequence[AnswerRecords]:
+    def _make_instance_records(self, instances: Sequence[Instance], ttl: int) -> Sequence[AnswerRecords]:
         """Return SRV or address records for the instances, according to the question's type."""
         if self._kind == RdataType.SRV:
-            return _deduplicate(self._srv_record(one, ttl) for one in instances)
-        addresses = (_address_of(one) for one in instances)
-        found = _deduplicate(self._address_record(address, ttl) for address in addresses)
+            return _deduplicate_answers(self._make_srv_record(one, ttl) for one in instances)
+        addresses = (_get_instance_address(one) for one in instances)
+        found = _deduplicate_answers(self._make_address_record(address, ttl) for address in addresses)
         # A name can have only one CNAME, and no other records beside it.
         return [one for one in found if one.answer.data.rdtype != RdataType.CNAME] or found[:1]
 
@@ -353,16 +353,16 @@ class _DnsLookup:
         states = {check.status for check in instance.checks}
         return states <= {catalog.PASSING} if self._config.only_passing else catalog.CRITICAL not in states
 
-    def _srv_record(self, instance: Instance, ttl: int) -> AnswerRecords | None:
+    def _make_srv_record(self, instance: Instance, ttl: int) -> AnswerRecords | None:
         """Return an instance's SRV record with its target's address, or None if it has no valid target."""
-        service, address = instance.service, _address_of(instance)
+        service, address = instance.service, _get_instance_address(instance)
         ip = _parse_ip(address)
         if ip is None:
             target = _to_dns_name(address)
         elif service.address:
-            target = self._qualified_name(ip.packed.hex(), "addr")
+            target = self._make_qualified_name(ip.packed.hex(), "addr")
         else:
-            target = self._qualified_name(instance.node.name, "node") or self._qualified_name(
+            target = self._make_qualified_name(instance.node.name, "node") or self._make_qualified_name(
                 ip.packed.hex(), "addr"
             )
         if target is None:
@@ -374,11 +374,11 @@ class _DnsLookup:
         return AnswerRecords(Record(self._name, ttl, data), known)
 
     async def _look_up_name_servers(self) -> Sequence[AnswerRecords]:
-        instances = list(await self._query_stale(catalog.ListInstances(catalog.SERVERS)))
+        instances = list(await self._run_stale_query(catalog.ListInstances(catalog.SERVERS)))
         self._random.shuffle(instances)
         found = []
         for one in instances[:NAME_SERVERS_MAX]:
-            ip, name = _parse_ip(one.node.address), self._qualified_name(one.node.name, "node")
+            ip, name = _parse_ip(one.node.address), self._make_qualified_name(one.node.name, "node")
             if ip is not None and name is not None:
                 record = Record(self._domain, self._config.node_ttl, NS(IN, RdataType.NS, name))
                 found.append(
@@ -389,20 +389,22 @@ class _DnsLookup:
     # --- Nodes and addresses
 
     async def _look_up_node(self, name: str) -> Sequence[AnswerRecords]:
-        on_node = await self._query_stale(catalog.GetNodeContents(name))
+        on_node = await self._run_stale_query(catalog.GetNodeContents(name))
         if on_node is None:
             raise NoSuchName
         found: list[AnswerRecords] = []
         if self._kind != RdataType.TXT:
-            found += _deduplicate([self._address_record(on_node.node.address, self._config.node_ttl)])
+            found += _deduplicate_answers(
+                [self._make_address_record(on_node.node.address, self._config.node_ttl)]
+            )
         if self._kind in (RdataType.TXT, RdataType.ANY):
             found += [
                 AnswerRecords(Record(self._name, self._config.node_ttl, text))
-                for text in _txt_records(on_node.node)
+                for text in _make_txt_records(on_node.node)
             ]
         return found
 
-    def _address_record(self, address: str, ttl: int) -> AnswerRecords | None:
+    def _make_address_record(self, address: str, ttl: int) -> AnswerRecords | None:
         """Return an A, AAAA or CNAME record for `address`, or None if the question is for another type."""
         ip = _parse_ip(address)
         if ip is None:
@@ -419,15 +421,15 @@ class _DnsLookup:
             ip = ipaddress.ip_address(bytes.fromhex("".join(digits)))
         except ValueError:
             raise NoSuchName from None
-        return _deduplicate([self._address_record(str(ip), self._config.node_ttl)])
+        return _deduplicate_answers([self._make_address_record(str(ip), self._config.node_ttl)])
 
-    async def _look_up_reverse(self) -> Sequence[AnswerRecords]:
+    async def _look_up_ptr_record(self) -> Sequence[AnswerRecords]:
         try:
             ip = dns.reversename.to_address(self._name)
         except (dns.exception.DNSException, ValueError):
             raise NoSuchName from None
-        there = await self._query_stale(catalog.FindByAddress(ip))
-        name = None if there is None else self._qualified_name(there.name, there.kind)
+        there = await self._run_stale_query(catalog.FindByAddress(ip))
+        name = None if there is None else self._make_qualified_name(there.name, there.kind)
         if name is None:
             raise NoSuchName
         return [AnswerRecords(Record(self._name, 0, PTR(IN, RdataType.PTR, name)))]
@@ -452,12 +454,12 @@ def _parse_query_name(labels: Sequence[str]) -> str:
     return ".".join(labels)
 
 
-def _deduplicate(found: Iterable[AnswerRecords | None]) -> list[AnswerRecords]:
+def _deduplicate_answers(found: Iterable[AnswerRecords | None]) -> list[AnswerRecords]:
     """Return the answers without duplicates and without None."""
     return list({one.answer.data: one for one in found if one is not None}.values())
 
 
-def _address_of(instance: Instance) -> str:
+def _get_instance_address(instance: Instance) -> str:
     return instance.service.address or instance.node.address
 
 
@@ -484,7 +486,7 @@ def _make_address_rdata(ip: ipaddress.IPv4Address | ipaddress.IPv6Address) -> Rd
     return AAAA(IN, RdataType.AAAA, str(ip))
 
 
-def _txt_records(node: Node) -> Iterable[TXT]:
+def _make_txt_records(node: Node) -> Iterable[TXT]:
     """Yield a TXT record `key=value` for each of the node's metadata pairs (RFC 1464).
 
     If a key starts with `rfc1035-`, its record holds only the value.

@@ -56,9 +56,9 @@ class DnsServer:
     def on_datagram(self, message: bytes, client: Address, transport: asyncio.DatagramTransport) -> None:
         if self._in_progress < IN_PROGRESS_MAX:
             self._in_progress += 1
-            self._spawn(self._answer_datagram(message, client, transport))
+            self._spawn_task(self._answer_datagram(message, client, transport))
 
-    def _spawn(self, work: Any) -> None:
+    def _spawn_task(self, work: Any) -> None:
         task = asyncio.get_running_loop().create_task(work)
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
@@ -67,13 +67,13 @@ class DnsServer:
         self, message: bytes, client: Address, transport: asyncio.DatagramTransport
     ) -> None:
         try:
-            answer = await self._answer(message, client[0], stream=False)
+            answer = await self._build_response(message, client[0], stream=False)
         finally:
             self._in_progress -= 1
         if answer is not None and not transport.is_closing():
             transport.sendto(answer, client)
 
-    async def _answer(self, message: bytes, client: str, *, stream: bool) -> bytes | None:
+    async def _build_response(self, message: bytes, client: str, *, stream: bool) -> bytes | None:
         from splitbrain.impl.dns.answers import respond
 
         try:
@@ -84,7 +84,8 @@ class DnsServer:
 
     def _make_tcp_protocol(self) -> asyncio.Protocol:
         return asyncio.StreamReaderProtocol(
-            asyncio.StreamReader(), lambda reader, writer: self._spawn(self._serve_connection(reader, writer))
+            asyncio.StreamReader(),
+            lambda reader, writer: self._spawn_task(self._serve_connection(reader, writer)),
         )
 
     async def _serve_connection(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -98,7 +99,7 @@ class DnsServer:
                 async with asyncio.timeout(IDLE_SECONDS):
                     size = int.from_bytes(await reader.readexactly(2))
                     message = await reader.readexactly(size)
-                answer = await self._answer(message, client, stream=True)
+                answer = await self._build_response(message, client, stream=True)
                 if answer is None or writer.is_closing():  # uvloop raises on a write to a closed transport
                     return
                 writer.write(len(answer).to_bytes(2) + answer)

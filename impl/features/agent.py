@@ -20,7 +20,7 @@ from splitbrain.impl.version import VERSION
 STATUS = {"alive": 1, "leaving": 2, "left": 3, "failed": 4}
 
 
-async def _get_self(exchange: Exchange) -> Response:
+async def _get_agent_self(exchange: Exchange) -> Response:
     """Return the agent's configuration, member record and statistics."""
     config = exchange.agent.config
     return exchange.json(
@@ -44,7 +44,7 @@ async def _get_self(exchange: Exchange) -> Response:
                 "SerfPortLAN": config.serf_lan_port,
                 "ServerPort": config.server_port,
             },
-            "Member": _member_json(exchange.agent.local_member()),
+            "Member": _member_to_json(exchange.agent.local_member()),
             "Stats": exchange.agent.stats(),
             "Meta": {},
         }
@@ -53,17 +53,18 @@ async def _get_self(exchange: Exchange) -> Response:
 
 async def _list_members(exchange: Exchange) -> Response:
     """List the members of the LAN pool, or with `?wan` those of the WAN pool."""
-    agent, authority = exchange.agent, await exchange.authority()
+    agent, authority = exchange.agent, await exchange.resolve_token()
     members = agent.members()
     if "wan" in exchange.parameters:  # only servers are in the WAN pool
         members = agent.wan.members() if agent.wan else []
     seen = [member for member in members if authority.may(Access.READ, "node", member.name)]
     return exchange.json(
-        [_member_json(member) for member in seen], *exchange.filtered_header(len(members) - len(seen))
+        [_member_to_json(member) for member in seen],
+        *exchange.make_acl_filtered_header(len(members) - len(seen)),
     )
 
 
-async def _get_host(exchange: Exchange) -> Response:
+async def _get_host_info(exchange: Exchange) -> Response:
     """Return host information. Only the name is reported, because the agent does not inspect the machine."""
     return exchange.json({"Host": {"hostname": exchange.agent.config.node_name}, "CollectionTime": 0})
 
@@ -72,13 +73,13 @@ async def _get_version(exchange: Exchange) -> Response:
     return exchange.json({"SHA": "", "BuildDate": "", "HumanVersion": VERSION, "FIPS": ""})
 
 
-async def _join(exchange: Exchange) -> Response:
+async def _join_cluster(exchange: Exchange) -> Response:
     """Join the agent at the address in the path."""
     await exchange.agent.join([parse_key(exchange.path)], wan="wan" in exchange.parameters)
     return Response(200)
 
 
-async def _reload(exchange: Exchange) -> Response:
+async def _reload_config(exchange: Exchange) -> Response:
     """Reload the configuration, and wait briefly for the catalog sync.
 
     Unlike Consul's, the response lists the keys that need a restart.
@@ -88,7 +89,7 @@ async def _reload(exchange: Exchange) -> Response:
     return exchange.json({"AfterRestart": waiting})
 
 
-async def _leave(exchange: Exchange) -> Response:
+async def _leave_cluster(exchange: Exchange) -> Response:
     """Leave gracefully. Responds once the leave is broadcast, because a stopped agent could not respond."""
     await exchange.agent.begin_leaving()
     return Response(200)
@@ -101,7 +102,7 @@ async def _force_leave(exchange: Exchange) -> Response:
     return Response(200)
 
 
-def _member_json(member: Member) -> Mapping[str, Any]:
+def _member_to_json(member: Member) -> Mapping[str, Any]:
     protocol_min, protocol_max, protocol, delegate_min, delegate_max, delegate = member.versions
     return {
         "Name": member.name,
@@ -120,13 +121,13 @@ def _member_json(member: Member) -> Mapping[str, Any]:
 
 FEATURE = Feature(
     routes={
-        "/v1/agent/self": Route(("GET",), _get_self),
+        "/v1/agent/self": Route(("GET",), _get_agent_self),
         "/v1/agent/members": Route(("GET",), _list_members),
-        "/v1/agent/host": Route(("GET",), _get_host),
+        "/v1/agent/host": Route(("GET",), _get_host_info),
         "/v1/agent/version": Route(("GET",), _get_version),
-        "/v1/agent/reload": Route(("PUT",), _reload),
-        "/v1/agent/leave": Route(("PUT",), _leave),
-        "/v1/agent/join/": Route(("PUT",), _join),
+        "/v1/agent/reload": Route(("PUT",), _reload_config),
+        "/v1/agent/leave": Route(("PUT",), _leave_cluster),
+        "/v1/agent/join/": Route(("PUT",), _join_cluster),
         "/v1/agent/force-leave/": Route(("PUT",), _force_leave),
     }
 )

@@ -105,7 +105,7 @@ class _AutopilotJson(msgspec.Struct, frozen=True, rename="pascal"):
     modify_index: int = 0
 
 
-async def _handle_configuration(exchange: Exchange) -> Response:
+async def _handle_autopilot_config_request(exchange: Exchange) -> Response:
     if exchange.method == "GET":
         row = (await exchange.request(GetCluster())).result
         autopilot = row.autopilot
@@ -144,5 +144,5 @@ FEATURE = Feature(
     tables=(CLUSTER,),
     queries=(GetCluster,),
     commands=(AssignClusterId, ConfigureAutopilot),
-    routes={"/v1/operator/autopilot/configuration": Route(("GET", "PUT"), _handle_configuration)},
+    routes={"/v1/operator/autopilot/configuration": Route(("GET", "PUT"), _handle_autopilot_config_request)},
 )

@@ -34,7 +34,7 @@ def content_hash(shown: Mapping[str, Any]) -> str:
         "Connect": _GoStruct("AgentServiceConnect", {"Native": True, "SidecarService": 0}) if native else 0,
         "Proxy": json.dumps(shown["Proxy"], sort_keys=True) if shown.get("Proxy") else 0,
     }
-    return f"{_hash(_GoStruct('AgentService', fields)):x}"
+    return f"{_hash_value(_GoStruct('AgentService', fields)):x}"
 
 
 class _GoStruct:
@@ -43,38 +43,38 @@ class _GoStruct:
         self.fields = fields
 
 
-def _hash(value: Any) -> int:
+def _hash_value(value: Any) -> int:
     match value:
         case bool():
-            return _fnv(bytes([value]))
+            return _hash_fnv1(bytes([value]))
         case int():
-            return _fnv(struct.pack("<Q", value % 2**64))
+            return _hash_fnv1(struct.pack("<Q", value % 2**64))
         case str():
-            return _fnv(value.encode())
+            return _hash_fnv1(value.encode())
         case list():
             hashed = 0
             for one in value:
-                hashed = _hash_pair(hashed, _hash(one))
+                hashed = _hash_pair(hashed, _hash_value(one))
             return hashed
         case dict():
             return _hash_unordered(value.items())
         case _GoStruct():
-            return _hash(value.name) ^ _hash_unordered(value.fields.items())
+            return _hash_value(value.name) ^ _hash_unordered(value.fields.items())
     raise TypeError(f"cannot hash {value!r}")
 
 
 def _hash_unordered(items: Iterable[tuple[str, Any]]) -> int:
     hashed = 0
     for name, value in items:
-        hashed ^= _hash_pair(_hash(name), _hash(value))
+        hashed ^= _hash_pair(_hash_value(name), _hash_value(value))
     return hashed
 
 
 def _hash_pair(first: int, second: int) -> int:
-    return _fnv(struct.pack("<QQ", first, second))
+    return _hash_fnv1(struct.pack("<QQ", first, second))
 
 
-def _fnv(data: bytes) -> int:
+def _hash_fnv1(data: bytes) -> int:
     """Return the 64-bit FNV-1 hash of `data`."""
     hashed = 0xCBF29CE484222325
     for byte in data:

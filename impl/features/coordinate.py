@@ -27,7 +27,7 @@ from splitbrain.impl.features.near import PLACES, GetDistances
 from splitbrain.impl.gossip import Coordinate
 from splitbrain.impl.http import body
 from splitbrain.impl.http.backend import Agent
-from splitbrain.impl.http.exchange import Exchange, Route, query_headers
+from splitbrain.impl.http.exchange import Exchange, Route, make_query_headers
 from splitbrain.impl.http.parameters import parse_key
 from splitbrain.impl.http.response import HttpError, Response
 from splitbrain.impl.ports import Ports
@@ -150,38 +150,38 @@ class CoordinateBody(msgspec.Struct, frozen=True, rename="pascal"):
     token: str = ""
 
 
-def _coordinate_json(place: NodeCoordinate) -> dict[str, Any]:
+def _coordinate_to_json(place: NodeCoordinate) -> dict[str, Any]:
     return {"Node": place.node, "Segment": "", "Coord": place.coordinate}
 
 
-async def _list_datacenters(exchange: Exchange) -> Response:
+async def _list_datacenter_coordinates(exchange: Exchange) -> Response:
     found = (await exchange.request(ListWanCoordinates(), at_once=True)).result
     return exchange.json(
         [
             {
                 "Datacenter": name,
                 "AreaID": "wan",
-                "Coordinates": [_coordinate_json(place) for place in places],
+                "Coordinates": [_coordinate_to_json(place) for place in places],
             }
             for name, places in found.items()
         ]
     )
 
 
-async def _list_nodes(exchange: Exchange) -> Response:
+async def _list_node_coordinates(exchange: Exchange) -> Response:
     reply = await exchange.request(ListCoordinates())
-    return await exchange.json_list(
-        reply.result if _is_default_segment(exchange) else [], _coordinate_json, *query_headers(reply)
+    return await exchange.respond_with_list(
+        reply.result if _is_default_segment(exchange) else [], _coordinate_to_json, *make_query_headers(reply)
     )
 
 
-async def _get_node(exchange: Exchange) -> Response:
+async def _get_node_coordinate(exchange: Exchange) -> Response:
     name = parse_key(exchange.path)
     reply = await exchange.request(GetCoordinate(name))
     if reply.result is None or not _is_default_segment(exchange):
-        return Response(404, query_headers(reply))
+        return Response(404, make_query_headers(reply))
     return exchange.json(
-        [_coordinate_json(NodeCoordinate(name, reply.result.coordinate))], *query_headers(reply)
+        [_coordinate_to_json(NodeCoordinate(name, reply.result.coordinate))], *make_query_headers(reply)
     )
 
 
@@ -198,15 +198,15 @@ async def _update_coordinate(exchange: Exchange) -> Response:
     return Response(200)
 
 
-def _coordinate_route(method: str, handler: Callable[[Exchange], Awaitable[Response]]) -> Route:
+def _make_coordinate_route(method: str, handler: Callable[[Exchange], Awaitable[Response]]) -> Route:
     """Return a route that responds with 401 if coordinates are disabled."""
 
-    async def handle(exchange: Exchange) -> Response:
+    async def handle_if_enabled(exchange: Exchange) -> Response:
         if exchange.agent.config.disable_coordinates:
             raise HttpError(401, "Coordinate support disabled")
         return await handler(exchange)
 
-    return Route((method,), handle)
+    return Route((method,), handle_if_enabled)
 
 
 FEATURE = Feature(
@@ -214,10 +214,10 @@ FEATURE = Feature(
     queries=(GetCoordinate, ListCoordinates, GetDistances, ListWanCoordinates, UpdateCoordinate),
     commands=(WriteCoordinates,),
     routes={
-        "/v1/coordinate/datacenters": _coordinate_route("GET", _list_datacenters),
-        "/v1/coordinate/nodes": _coordinate_route("GET", _list_nodes),
-        "/v1/coordinate/node/": _coordinate_route("GET", _get_node),
-        "/v1/coordinate/update": _coordinate_route("PUT", _update_coordinate),
+        "/v1/coordinate/datacenters": _make_coordinate_route("GET", _list_datacenter_coordinates),
+        "/v1/coordinate/nodes": _make_coordinate_route("GET", _list_node_coordinates),
+        "/v1/coordinate/node/": _make_coordinate_route("GET", _get_node_coordinate),
+        "/v1/coordinate/update": _make_coordinate_route("PUT", _update_coordinate),
     },
     duties=(replicate_coordinates,),
 )

@@ -23,7 +23,7 @@ def server_coordinates(gossip: Gossip) -> dict[str, dict[str, Coordinate | None]
     return found
 
 
-def datacenters_by_distance(gossip: Gossip, datacenter: str) -> list[str]:
+def list_datacenters_by_distance(gossip: Gossip, datacenter: str) -> list[str]:
     """Return the other datacenters, sorted by the median round-trip time to their servers, then by name."""
     here, away = gossip.coordinate, {}
     for name, places in server_coordinates(gossip).items():

@@ -90,7 +90,7 @@ class EventBuffer:
             not event.tag or any(make_matcher(event.tag)(tag) for one in named for tag in one.tags)
         )
 
-    def with_name(self, name: str) -> list[tuple[int, Event]]:
+    def list_by_name(self, name: str) -> list[tuple[int, Event]]:
         """Return the events with this name, or all events if `name` is empty."""
         return [one for one in self._events if name in ("", one[1].name)]
 
@@ -101,7 +101,8 @@ class EventBuffer:
         try:
             async with asyncio.timeout(timeout_ns / 1e9):
                 while (
-                    event_list_index([one for one in self.with_name(name) if visible(one[1].name)]) == index
+                    event_list_index([one for one in self.list_by_name(name) if visible(one[1].name)])
+                    == index
                 ):
                     await self._changed.wait()
         except TimeoutError:
@@ -128,7 +129,7 @@ class Fire(ServerRequest[bool], frozen=True, tag="Internal.EventFire"):
 
     async def answer(self, server: ServerContext) -> bool:
         try:
-            server.fire(PREFIX + self.name, self.event)
+            server.fire_event(PREFIX + self.name, self.event)
         except gossip.TooLarge as error:
             raise RequestFailed(str(error)) from None
         return True
@@ -137,7 +138,7 @@ class Fire(ServerRequest[bool], frozen=True, tag="Internal.EventFire"):
 # --- HTTP
 
 
-async def _fire(exchange: Exchange) -> Response:
+async def _fire_event(exchange: Exchange) -> Response:
     name = parse_key(exchange.path)
     if not name:
         raise HttpError(400, "Missing name")
@@ -161,28 +162,30 @@ async def _fire(exchange: Exchange) -> Response:
         if "Permission denied" in str(error):
             raise HttpError(403, "Permission denied") from error
         raise RequestFailed(str(error)) from error
-    return exchange.json(_event_json(0, event))
+    return exchange.json(_event_to_json(0, event))
 
 
-async def _list(exchange: Exchange) -> Response:
+async def _list_events(exchange: Exchange) -> Response:
     name = exchange.parameters.get("name", "")
     options = parse_options(exchange.query)
     buffer = exchange.agent.events
     if options.min_index:
-        visible = partial((await exchange.authority()).may, Access.READ, "event")
+        visible = partial((await exchange.resolve_token()).may, Access.READ, "event")
         await exchange.await_while_connected(
             buffer.wait_for_change(name, options.min_index, wait_ns(options), visible)
         )
-    authority = await exchange.authority()
-    named = buffer.with_name(name)
+    authority = await exchange.resolve_token()
+    named = buffer.list_by_name(name)
     events = [one for one in named if authority.may(Access.READ, "event", one[1].name)]
     index = (b"x-consul-index", b"%d" % event_list_index(events))
     return exchange.json(
-        [_event_json(*one) for one in events], index, *exchange.filtered_header(len(named) - len(events))
+        [_event_to_json(*one) for one in events],
+        index,
+        *exchange.make_acl_filtered_header(len(named) - len(events)),
     )
 
 
-def _event_json(time: int, event: Event) -> dict[str, Any]:
+def _event_to_json(time: int, event: Event) -> dict[str, Any]:
     return {
         "ID": event.id,
         "Name": event.name,
@@ -198,7 +201,7 @@ def _event_json(time: int, event: Event) -> dict[str, Any]:
 FEATURE = Feature(
     queries=(Fire,),
     routes={
-        "/v1/event/fire/": Route(("PUT",), _fire),
-        "/v1/event/list": Route(("GET",), _list),
+        "/v1/event/fire/": Route(("PUT",), _fire_event),
+        "/v1/event/list": Route(("GET",), _list_events),
     },
 )

@@ -12,7 +12,7 @@ from splitbrain.impl.features import catalog
 from splitbrain.impl.features.catalog import Check, Instance
 from splitbrain.impl.features.feature import Feature
 from splitbrain.impl.features.near import sort_by_distance
-from splitbrain.impl.http.exchange import Exchange, Route, query_headers
+from splitbrain.impl.http.exchange import Exchange, Route, make_query_headers
 from splitbrain.impl.http.response import HttpError, Response
 from splitbrain.impl.requests import Reply
 from splitbrain.impl.state import Query, Store
@@ -31,17 +31,17 @@ class ListChecksInState(Query[list[Check]], frozen=True, tag="Health.ChecksInSta
 
 
 async def _list_node_checks(exchange: Exchange) -> Response:
-    reply = await exchange.request(catalog.GetNodeContents(catalog.name_in_path(exchange, "node")))
+    reply = await exchange.request(catalog.GetNodeContents(catalog.parse_name_from_path(exchange, "node")))
     checks = () if reply.result is None else reply.result.checks
-    return await exchange.json_filtered_list(checks, catalog.check_json, *query_headers(reply))
+    return await exchange.respond_with_filtered_list(checks, catalog.check_json, *make_query_headers(reply))
 
 
 async def _list_service_checks(exchange: Exchange) -> Response:
     """List the checks of a service on all nodes."""
-    reply = await exchange.request(catalog.ListInstances(catalog.name_in_path(exchange, "service")))
+    reply = await exchange.request(catalog.ListInstances(catalog.parse_name_from_path(exchange, "service")))
     instances = await catalog.select_instances(exchange, reply.result)
     own = [check for one in instances for check in one.checks if check.service_id]
-    return await exchange.json_filtered_list(own, catalog.check_json, *query_headers(reply))
+    return await exchange.respond_with_filtered_list(own, catalog.check_json, *make_query_headers(reply))
 
 
 async def _list_checks_in_state(exchange: Exchange) -> Response:
@@ -50,32 +50,34 @@ async def _list_checks_in_state(exchange: Exchange) -> Response:
         raise HttpError(400, "Missing check state")
     reply = await exchange.request(ListChecksInState(state))
     checks = await sort_by_distance(exchange, reply.result, attrgetter("node"))
-    return await exchange.json_filtered_list(checks, catalog.check_json, *query_headers(reply))
+    return await exchange.respond_with_filtered_list(checks, catalog.check_json, *make_query_headers(reply))
 
 
 async def _list_instances(exchange: Exchange) -> Response:
-    return await _instances_response(
-        exchange, await exchange.request(catalog.ListInstances(catalog.name_in_path(exchange, "service")))
+    return await _respond_with_instances(
+        exchange,
+        await exchange.request(catalog.ListInstances(catalog.parse_name_from_path(exchange, "service"))),
     )
 
 
 async def _list_proxies(exchange: Exchange) -> Response:
-    return await _instances_response(
-        exchange, await exchange.request(catalog.ListMeshEndpoints(catalog.name_in_path(exchange, "service")))
+    return await _respond_with_instances(
+        exchange,
+        await exchange.request(catalog.ListMeshEndpoints(catalog.parse_name_from_path(exchange, "service"))),
     )
 
 
-async def _instances_response(exchange: Exchange, reply: Reply[tuple[Instance, ...]]) -> Response:
+async def _respond_with_instances(exchange: Exchange, reply: Reply[tuple[Instance, ...]]) -> Response:
     instances = await catalog.select_instances(exchange, reply.result)
-    if _parse_passing(exchange):
+    if _parse_passing_parameter(exchange):
         instances = [one for one in instances if is_passing(one)]
 
-    return await exchange.json_filtered_list(
-        instances, catalog.cached_encoder(exchange, _instance_json), *query_headers(reply)
+    return await exchange.respond_with_filtered_list(
+        instances, catalog.make_cached_encoder(exchange, _instance_to_json), *make_query_headers(reply)
     )
 
 
-def _instance_json(exchange: Exchange, one: Instance) -> dict[str, Any]:
+def _instance_to_json(exchange: Exchange, one: Instance) -> dict[str, Any]:
     return {
         "Node": catalog.node_json(exchange, one.node),
         "Service": catalog.service_json(one.service),
@@ -83,7 +85,7 @@ def _instance_json(exchange: Exchange, one: Instance) -> dict[str, Any]:
     }
 
 
-def _parse_passing(exchange: Exchange) -> bool:
+def _parse_passing_parameter(exchange: Exchange) -> bool:
     given = exchange.parameters.get("passing")
     if given in (None, "false", "False", "FALSE", "f", "F", "0"):
         return False

@@ -29,23 +29,27 @@ MORE_INDEXES: list[Callable[[RowsOf], ExpectedIndexes]] = []
 def find_inconsistency(rows: Rows) -> str:
     """Return a description of the first inconsistency among `rows`, or "" if there is none."""
 
-    def rows_of(schema: Schema[Any]) -> Mapping[str, Any]:
+    def get_table_rows(schema: Schema[Any]) -> Mapping[str, Any]:
         return rows.get(schema.name, {})
 
-    nodes, services, checks = rows_of(catalog.NODES), rows_of(catalog.SERVICES), rows_of(catalog.CHECKS)
+    nodes, services, checks = (
+        get_table_rows(catalog.NODES),
+        get_table_rows(catalog.SERVICES),
+        get_table_rows(catalog.CHECKS),
+    )
     ids = {join_key(one.node.lower(), one.id.lower()) for one in services.values()}
     of_services = [one for one in checks.values() if one.service_id]
     if any(one.node.lower() not in nodes for one in (*services.values(), *checks.values())):
         return "a service or check refers to a missing node"
     if not ids.issuperset(join_key(one.node.lower(), one.service_id.lower()) for one in of_services):
         return "a check refers to a missing service"
-    for schema, expected in _expected_indexes(rows_of):
-        if not set(rows_of(schema).values()).issuperset(expected):
+    for schema, expected in _compute_expected_indexes(get_table_rows):
+        if not set(get_table_rows(schema).values()).issuperset(expected):
             return f"the index {schema.name} lacks an entry"
     return ""
 
 
-def _expected_indexes(rows_of: RowsOf) -> ExpectedIndexes:
+def _compute_expected_indexes(rows_of: RowsOf) -> ExpectedIndexes:
     """Yield each index table with the rows that it must contain."""
     nodes = rows_of(catalog.NODES).values()
     yield catalog.NODE_IDS, [IndexRow(one.id, one.name.lower()) for one in nodes if one.id]
@@ -72,4 +76,4 @@ def _expected_indexes(rows_of: RowsOf) -> ExpectedIndexes:
     for indexes in MORE_INDEXES:
         yield from indexes(rows_of)
     queries = rows_of(query.QUERIES).values()
-    yield query.KEYS, [IndexRow(key, one.id) for one in queries for key in query.index_keys(one)]
+    yield query.KEYS, [IndexRow(key, one.id) for one in queries for key in query.list_index_keys(one)]

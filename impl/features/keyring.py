@@ -147,7 +147,7 @@ class _KeyBody(msgspec.Struct, frozen=True):
 _QUESTIONS = {"GET": keys.LIST, "POST": keys.INSTALL, "PUT": keys.USE, "DELETE": keys.REMOVE}
 
 
-async def _handle_keyring(exchange: Exchange) -> Response:
+async def _handle_keyring_request(exchange: Exchange) -> Response:
     listing = exchange.method == "GET"
     key = b"" if listing else _parse_key_body(await exchange.body(REQUEST_BYTES_MAX))
     operation = KeyringOperation(
@@ -198,5 +198,5 @@ def _parse_local_only(exchange: Exchange, listing: bool) -> bool:
 
 FEATURE = Feature(
     queries=(KeyringOperation,),
-    routes={"/v1/operator/keyring": Route(("GET", "POST", "PUT", "DELETE"), _handle_keyring)},
+    routes={"/v1/operator/keyring": Route(("GET", "POST", "PUT", "DELETE"), _handle_keyring_request)},
 )

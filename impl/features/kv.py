@@ -38,7 +38,7 @@ import msgspec
 
 from splitbrain.impl.features import sessions
 from splitbrain.impl.features.feature import Feature, Leader
-from splitbrain.impl.http.exchange import Exchange, Route, query_headers
+from splitbrain.impl.http.exchange import Exchange, Route, make_query_headers
 from splitbrain.impl.http.parameters import Parameters, parse_key, parse_unsigned, refuse_conflict
 from splitbrain.impl.http.response import Header, HttpError, Response
 from splitbrain.impl.requests import RequestFailed
@@ -385,35 +385,35 @@ def to_entry(pair: Pair) -> Entry:
 async def _handle_kv_request(exchange: Exchange) -> Response:
     key = parse_key(exchange.path)
     if exchange.method == "GET":
-        return await _get(exchange, key)
+        return await _handle_kv_get(exchange, key)
     done = await exchange.apply(await _build_command(exchange, key))
     if isinstance(done, str):
         raise RequestFailed(f"raft apply failed: {done}")
     return exchange.json(done)
 
 
-async def _get(exchange: Exchange, key: str) -> Response:
+async def _handle_kv_get(exchange: Exchange, key: str) -> Response:
     parameters = exchange.parameters
     if "keys" in parameters:
         # Consul once misspelled this parameter, and still accepts both spellings.
         separator = parameters.get("separator", parameters.get("seperator", ""))
         listed = await exchange.request(ListKeys(key, separator))
         if not listed.result and key:
-            return Response(404, query_headers(listed))
-        return exchange.json(listed.result, *query_headers(listed))
+            return Response(404, make_query_headers(listed))
+        return exchange.json(listed.result, *make_query_headers(listed))
     if "recurse" in parameters:
         tree = await exchange.request(List(key))
         if not tree.result:
-            return Response(404, query_headers(tree))
-        return await exchange.json_list(tree.result, to_entry, *query_headers(tree))
+            return Response(404, make_query_headers(tree))
+        return await exchange.respond_with_list(tree.result, to_entry, *make_query_headers(tree))
     if not key:
-        raise _missing_key_error()
+        raise _make_missing_key_error()
     reply = await exchange.request(Get(key))
     if reply.result is None:
-        return Response(404, query_headers(reply))
+        return Response(404, make_query_headers(reply))
     if "raw" in parameters:
-        return Response(200, (*RAW_HEADERS, *query_headers(reply)), reply.result.value)
-    return exchange.json([to_entry(reply.result)], *query_headers(reply))
+        return Response(200, (*RAW_HEADERS, *make_query_headers(reply)), reply.result.value)
+    return exchange.json([to_entry(reply.result)], *make_query_headers(reply))
 
 
 async def _build_command(exchange: Exchange, key: str) -> Command[bool] | Command[bool | str]:
@@ -424,7 +424,7 @@ async def _build_command(exchange: Exchange, key: str) -> Command[bool] | Comman
         if "recurse" in parameters:
             return DeleteTree(key)
     if not key:
-        raise _missing_key_error()
+        raise _make_missing_key_error()
     if exchange.method == "DELETE":
         return CompareAndDelete(key, _parse_number(parameters, "cas")) if "cas" in parameters else Delete(key)
     refuse_conflict(parameters, "cas", "acquire", "release")
@@ -446,7 +446,7 @@ def _parse_number(parameters: Parameters, name: str) -> int:
     return parse_unsigned(text, f'Invalid {name} "{text}": expected a number from 0 to 18446744073709551615')
 
 
-def _missing_key_error() -> HttpError:
+def _make_missing_key_error() -> HttpError:
     return HttpError(400, "Missing key name")
 
 

@@ -10,15 +10,15 @@ MAINTENANCE_IDS = ("_node_maintenance", "_service_maintenance:")
 
 def node_check(reason: str) -> CheckSpec:
     """Return the check that marks the whole node as under maintenance."""
-    return CheckSpec("_node_maintenance", "Node Maintenance Mode", reason or _default_reason("node"))
+    return CheckSpec("_node_maintenance", "Node Maintenance Mode", reason or _format_default_reason("node"))
 
 
 def service_check(id_: str, reason: str) -> CheckSpec:
     name = f"_service_maintenance:{id_}"
-    return CheckSpec(name, "Service Maintenance Mode", reason or _default_reason("service"), id_)
+    return CheckSpec(name, "Service Maintenance Mode", reason or _format_default_reason("service"), id_)
 
 
-def _default_reason(what: str) -> str:
+def _format_default_reason(what: str) -> str:
     return (
         f"Maintenance mode is enabled for this {what}, but no reason was provided. This is a default message."
     )

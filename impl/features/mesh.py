@@ -15,7 +15,7 @@ from typing import Annotated, Any
 import msgspec
 
 from splitbrain.impl.features.feature import Feature
-from splitbrain.impl.http.exchange import Exchange, Route, query_headers
+from splitbrain.impl.http.exchange import Exchange, Route, make_query_headers
 from splitbrain.impl.http.parameters import parse_key
 from splitbrain.impl.http.response import HttpError, Response
 from splitbrain.impl.requests import LeaderRequest, ServerContext
@@ -42,7 +42,7 @@ class ConfigEntries(Query[list[Any]], frozen=True, tag="ConfigEntry.List"):
         return 1, []
 
 
-async def _handle_config_entry(exchange: Exchange) -> Response:
+async def _handle_config_entry_request(exchange: Exchange) -> Response:
     kind, slash, name = parse_key(exchange.path).partition("/")
     if exchange.method == "DELETE":
         if not slash:
@@ -52,8 +52,8 @@ async def _handle_config_entry(exchange: Exchange) -> Response:
     _validate_kind(kind, 500)
     reply = await exchange.request(ConfigEntries())
     if slash:
-        raise HttpError(404, f'Config entry not found for "{kind}" / "{name}"', *query_headers(reply))
-    return exchange.json(reply.result, *query_headers(reply))
+        raise HttpError(404, f'Config entry not found for "{kind}" / "{name}"', *make_query_headers(reply))
+    return exchange.json(reply.result, *make_query_headers(reply))
 
 
 def _validate_kind(kind: str, status: int) -> None:
@@ -108,7 +108,7 @@ class GetRootCertificate(Query[Root | None], frozen=True, tag="ConnectCA.Roots")
         return store[ROOTS].index, store[ROOTS].get("")
 
 
-async def _get_roots(exchange: Exchange) -> Response:
+async def _get_ca_roots(exchange: Exchange) -> Response:
     config = exchange.agent.config
     if not config.connect:
         raise HttpError(500, NO_CONNECT)
@@ -118,15 +118,15 @@ async def _get_roots(exchange: Exchange) -> Response:
         reply = await exchange.request(GetRootCertificate())
     root = reply.result
     assert root is not None
-    shown = _root_json(root, reply.index)
-    headers = query_headers(reply)
+    shown = _root_to_json(root, reply.index)
+    headers = make_query_headers(reply)
     return exchange.json(
         {"ActiveRootID": shown["ID"], "TrustDomain": f"{root.trust_domain}.consul", "Roots": [shown]},
         *headers,
     )
 
 
-def _root_json(root: Root, index: int) -> dict[str, Any]:
+def _root_to_json(root: Root, index: int) -> dict[str, Any]:
     from cryptography import x509
     from cryptography.hazmat.primitives.hashes import SHA1
 
@@ -152,7 +152,7 @@ def _root_json(root: Root, index: int) -> dict[str, Any]:
 
 async def _respond_with_no_gateways(exchange: Exchange) -> Response:
     reply = await exchange.request(ConfigEntries())
-    return exchange.json(reply.result, *query_headers(reply))
+    return exchange.json(reply.result, *make_query_headers(reply))
 
 
 async def _refuse_connect(exchange: Exchange) -> Response:
@@ -168,13 +168,13 @@ FEATURE = Feature(
     commands=(PutRoot,),
     queries=(ConfigEntries, GetRootCertificate, CreateRoot),
     routes={
-        "/v1/config/": Route(("GET", "DELETE"), _handle_config_entry),
+        "/v1/config/": Route(("GET", "DELETE"), _handle_config_entry_request),
         "/v1/config": Route(("PUT",), _refuse_connect),
         "/v1/agent/connect/authorize": Route(("POST",), _refuse_connect),
-        "/v1/agent/connect/ca/roots": Route(("GET",), _get_roots),
+        "/v1/agent/connect/ca/roots": Route(("GET",), _get_ca_roots),
         "/v1/agent/connect/ca/leaf/": Route(("GET",), _refuse_connect),
         "/v1/connect/ca/configuration": Route(("GET", "PUT"), _refuse_connect),
-        "/v1/connect/ca/roots": Route(("GET",), _get_roots),
+        "/v1/connect/ca/roots": Route(("GET",), _get_ca_roots),
         "/v1/connect/intentions": Route(("GET", "POST"), _refuse_connect),
         "/v1/connect/intentions/": Route(("GET", "PUT", "DELETE"), _refuse_connect),
         "/v1/discovery-chain/": Route(("GET", "POST"), _refuse_connect),

@@ -33,7 +33,7 @@ class Metric(NamedTuple):
     value: float | Sample
 
 
-def _runtime_gauges() -> dict[str, float]:
+def _read_runtime_gauges() -> dict[str, float]:
     """Return the process's memory, task and garbage collection gauges, under Consul's names."""
     with open("/proc/self/statm", "rb") as statm:
         pages = int(statm.read().split()[1])
@@ -46,7 +46,7 @@ def _runtime_gauges() -> dict[str, float]:
     }
 
 
-def _sample_metrics(exchange: Exchange) -> Iterator[Metric]:
+def _list_sample_metrics(exchange: Exchange) -> Iterator[Metric]:
     for (name, values), sample in sorted(exchange.agent.samples.items()):
         texts = [value if isinstance(value, str) else _path_to_label(value) for value in values]
         yield Metric(f"consul.{name}", dict(zip(LABELS.get(name, ()), texts, strict=True)), sample)
@@ -58,13 +58,13 @@ def _path_to_label(path: bytes) -> str:
 
 
 async def _get_metrics(exchange: Exchange) -> Response:
-    gauges = {**exchange.agent.gauges(), **_runtime_gauges()}
+    gauges = {**exchange.agent.gauges(), **_read_runtime_gauges()}
     counters = exchange.agent.counters()
     if exchange.parameters.get("format") == "prometheus":
         metrics = [
             *(("gauge", Metric(name, {}, value)) for name, value in sorted(gauges.items())),
             *(("counter", Metric(name, {}, count)) for name, count in sorted(counters.items())),
-            *(("summary", metric) for metric in _sample_metrics(exchange)),
+            *(("summary", metric) for metric in _list_sample_metrics(exchange)),
         ]
         return Response(200, ((b"content-type", b"text/plain; version=0.0.4"),), _format_prometheus(metrics))
     return exchange.json(
@@ -78,12 +78,12 @@ async def _get_metrics(exchange: Exchange) -> Response:
                 {"Name": name, "Count": count, "Sum": count, "Labels": {}}
                 for name, count in sorted(counters.items())
             ],
-            "Samples": [_sample_json(metric) for metric in _sample_metrics(exchange)],
+            "Samples": [_sample_to_json(metric) for metric in _list_sample_metrics(exchange)],
         }
     )
 
 
-def _sample_json(metric: Metric) -> dict[str, Any]:
+def _sample_to_json(metric: Metric) -> dict[str, Any]:
     sample = metric.value
     assert isinstance(sample, Sample)
     return {
@@ -118,7 +118,7 @@ def _format_prometheus(metrics: list[tuple[str, Metric]]) -> bytes:
     return "".join(f"{line}\n" for line in lines).encode()
 
 
-async def _monitor(exchange: Exchange) -> Response:
+async def _handle_monitor_request(exchange: Exchange) -> Response:
     given = exchange.parameters.get("loglevel") or "INFO"
     level = LEVELS.get(given.upper())
     if level is None:
@@ -136,6 +136,6 @@ async def _stream_log_lines(exchange: Exchange, level: int, as_json: bool) -> As
 FEATURE = Feature(
     routes={
         "/v1/agent/metrics": Route(("GET",), _get_metrics),
-        "/v1/agent/monitor": Route(("GET",), _monitor),
+        "/v1/agent/monitor": Route(("GET",), _handle_monitor_request),
     }
 )

@@ -25,7 +25,7 @@ BATCH_SIZE = 1000
 PLACES = Schema("coordinates", NodeCoordinate, lambda place: place.node.lower())
 
 
-def distances_from(store: Store, near: str, nodes: Sequence[str]) -> list[float]:
+def compute_distances_from(store: Store, near: str, nodes: Sequence[str]) -> list[float]:
     """Return the distance in seconds from `near` to each node, or an empty list if `near` has no
     coordinate."""
     here = store[PLACES].get(near.lower())
@@ -47,7 +47,7 @@ class GetDistances(Query[list[float]], frozen=True, tag="Coordinate.Distances"):
     nodes: tuple[str, ...]
 
     def answer(self, store: Store) -> tuple[int, list[float]]:
-        return store[PLACES].index, distances_from(store, self.near, self.nodes)
+        return store[PLACES].index, compute_distances_from(store, self.near, self.nodes)
 
 
 async def sort_by_distance(

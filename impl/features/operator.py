@@ -124,7 +124,7 @@ class Health(msgspec.Struct, frozen=True):
     healthy: bool
 
 
-def servers_health(server: ServerContext) -> list[Health]:
+def assess_server_health(server: ServerContext) -> list[Health]:
     """Return the health of every Raft peer. `server` must be the leader."""
     core, autopilot = server.core, get_cluster(server.driver.machine.store).autopilot
     found = []
@@ -141,23 +141,26 @@ def servers_health(server: ServerContext) -> list[Health]:
 
 class ServerHealth(LeaderRequest[list[Health]], frozen=True, tag="Operator.ServerHealth"):
     async def answer(self, server: ServerContext) -> list[Health]:
-        return servers_health(server)
+        return assess_server_health(server)
 
 
-def failure_tolerance(servers: Sequence[Health]) -> int:
+def compute_failure_tolerance(servers: Sequence[Health]) -> int:
     """Return how many more voters can fail without losing the quorum."""
     voters = [one for one in servers if one.peer.voter]
     return max(0, sum(one.healthy for one in voters) - (len(voters) // 2 + 1))
 
 
-def _versions_by_id(exchange: Exchange) -> dict[str, str]:
+def _map_versions_by_node_id(exchange: Exchange) -> dict[str, str]:
     """Return each member's version, by node id."""
     return {one.tags.get("id", ""): one.tags.get("build", "") for one in exchange.agent.members()}
 
 
-async def _get_health(exchange: Exchange) -> Response:
+async def _get_autopilot_health(exchange: Exchange) -> Response:
     """Return the servers' autopilot health, with status 429 if any is unhealthy."""
-    servers, builds = (await exchange.request(ServerHealth(), at_once=True)).result, _versions_by_id(exchange)
+    servers, builds = (
+        (await exchange.request(ServerHealth(), at_once=True)).result,
+        _map_versions_by_node_id(exchange),
+    )
     shown = [
         {
             "ID": one.peer.id,
@@ -175,13 +178,16 @@ async def _get_health(exchange: Exchange) -> Response:
         for one in servers
     ]
     healthy = all(one.healthy for one in servers)
-    answer = {"Healthy": healthy, "FailureTolerance": failure_tolerance(servers), "Servers": shown}
+    answer = {"Healthy": healthy, "FailureTolerance": compute_failure_tolerance(servers), "Servers": shown}
     return exchange.json(answer)._replace(status=200 if healthy else 429)
 
 
-async def _get_state(exchange: Exchange) -> Response:
+async def _get_autopilot_state(exchange: Exchange) -> Response:
     """Return the autopilot state, with the servers keyed by id."""
-    servers, builds = (await exchange.request(ServerHealth(), at_once=True)).result, _versions_by_id(exchange)
+    servers, builds = (
+        (await exchange.request(ServerHealth(), at_once=True)).result,
+        _map_versions_by_node_id(exchange),
+    )
     shown = {
         one.peer.id: {
             "Version": builds.get(one.peer.id, ""),
@@ -201,7 +207,7 @@ async def _get_state(exchange: Exchange) -> Response:
     return exchange.json(
         {
             "Healthy": all(one.healthy for one in servers),
-            "FailureTolerance": failure_tolerance(servers),
+            "FailureTolerance": compute_failure_tolerance(servers),
             "Leader": next((one.peer.id for one in servers if one.peer.leader), ""),
             "Voters": [one.peer.id for one in servers if one.peer.voter],
             "Servers": shown,
@@ -209,7 +215,7 @@ async def _get_state(exchange: Exchange) -> Response:
     )
 
 
-async def _get_configuration(exchange: Exchange) -> Response:
+async def _get_raft_configuration(exchange: Exchange) -> Response:
     peers = (await exchange.request(ListPeers(), at_once=True)).result
     return exchange.json({"Servers": peers, "Index": 0})
 
@@ -234,9 +240,9 @@ async def _transfer_leader(exchange: Exchange) -> Response:
 FEATURE = Feature(
     queries=(ListPeers, RemovePeer, TransferLeader, ServerHealth),
     routes={
-        "/v1/operator/autopilot/health": Route(("GET",), _get_health),
-        "/v1/operator/autopilot/state": Route(("GET",), _get_state),
-        "/v1/operator/raft/configuration": Route(("GET",), _get_configuration),
+        "/v1/operator/autopilot/health": Route(("GET",), _get_autopilot_health),
+        "/v1/operator/autopilot/state": Route(("GET",), _get_autopilot_state),
+        "/v1/operator/raft/configuration": Route(("GET",), _get_raft_configuration),
         "/v1/operator/raft/peer": Route(("DELETE",), _remove_peer),
         "/v1/operator/raft/transfer-leader": Route(("POST", "PUT"), _transfer_leader),
     },

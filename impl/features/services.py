@@ -31,7 +31,7 @@ from splitbrain.impl.http import body
 from splitbrain.impl.http.exchange import Exchange, Route
 from splitbrain.impl.http.parameters import parse_key
 from splitbrain.impl.http.response import TEXT, HttpError, Response
-from splitbrain.impl.records import CheckSpec, definition_key
+from splitbrain.impl.records import CheckSpec, make_definition_key
 
 READ, WRITE = Access.READ, Access.WRITE
 
@@ -88,7 +88,7 @@ class CheckDefinition(msgspec.Struct, frozen=True, rename="pascal"):
     namespace: str = ""
     partition: str = ""
 
-    def to_probe(self, id_: str, name: str, service_id: str, *, scripts: bool) -> CheckSpec:
+    def to_check_spec(self, id_: str, name: str, service_id: str, *, scripts: bool) -> CheckSpec:
         """Convert the definition to a `CheckSpec`, with `id_` and `name` as defaults. Raises HttpError
         400."""
         others = (
@@ -100,31 +100,31 @@ class CheckDefinition(msgspec.Struct, frozen=True, rename="pascal"):
             self.alias_node,
         )
         if any((*others, self.alias_service)):
-            raise _invalid_check_error("this agent supports only HTTP, TCP, script and TTL checks")
+            raise _make_invalid_check_error("this agent supports only HTTP, TCP, script and TTL checks")
         script = self.args or self.script_args
         if script and not scripts:
-            raise _invalid_check_error(
+            raise _make_invalid_check_error(
                 "Scripts are disabled on this agent; to enable, configure 'enable_script_checks' "
                 "('enable_local_script_checks' allows them in configuration files, but not from remote calls)"
             )
         if self.status not in ("", PASSING, WARNING, CRITICAL):
             raise HttpError(400, "Bad check status")
-        ttl_ns, interval_ns = _duration_ns(self.ttl), _duration_ns(self.interval)
+        ttl_ns, interval_ns = _parse_duration_ns(self.ttl), _parse_duration_ns(self.interval)
         if interval_ns and ttl_ns:
-            raise _invalid_check_error("Interval and TTL cannot both be specified")
+            raise _make_invalid_check_error("Interval and TTL cannot both be specified")
         if (script or self.http or self.tcp) and interval_ns <= 0:
-            raise _invalid_check_error(
+            raise _make_invalid_check_error(
                 "Interval must be > 0 for Script, HTTP, H2PING, TCP, UDP or OSService checks"
             )
         if not (script or self.http or self.tcp) and ttl_ns <= 0:
-            raise _invalid_check_error("TTL must be > 0 for TTL checks")
+            raise _make_invalid_check_error("TTL must be > 0 for TTL checks")
         if self.tcp and not self.tcp.rpartition(":")[2].isdecimal():
-            raise _invalid_check_error(f"{self.tcp!r} is not HOST:PORT")
+            raise _make_invalid_check_error(f"{self.tcp!r} is not HOST:PORT")
         try:
             catalog.check_names(self.check_id, self.id, name, self.name)
         except catalog.InvalidChange as error:
-            raise _invalid_check_error(str(error)) from None
-        after_ns = _duration_ns(self.deregister_critical_service_after)
+            raise _make_invalid_check_error(str(error)) from None
+        after_ns = _parse_duration_ns(self.deregister_critical_service_after)
         return CheckSpec(
             self.check_id or self.id or id_,
             self.name or name,
@@ -139,7 +139,7 @@ class CheckDefinition(msgspec.Struct, frozen=True, rename="pascal"):
             self.tcp,
             script,
             max(interval_ns, INTERVAL_NS_MIN) if interval_ns else 0,
-            _duration_ns(self.timeout),
+            _parse_duration_ns(self.timeout),
             self.success_before_passing,
             self.failures_before_warning,
             self.failures_before_critical,
@@ -191,7 +191,7 @@ class ServiceDefinition(msgspec.Struct, frozen=True, rename="pascal"):
             self.address,
             self.port,
             self.meta,
-            self._tagged_addresses(),
+            self._build_tagged_addresses(),
             self.weights,
             self.enable_tag_override,
             self.kind,
@@ -205,7 +205,7 @@ class ServiceDefinition(msgspec.Struct, frozen=True, rename="pascal"):
         except catalog.InvalidChange as error:
             raise HttpError(400, str(error)) from None
 
-    def _tagged_addresses(self) -> dict[str, catalog.AddressBody]:
+    def _build_tagged_addresses(self) -> dict[str, catalog.AddressBody]:
         """Return the tagged addresses, with the service's own IP address as the default for LAN and WAN."""
         try:
             version = ipaddress.ip_address(self.address).version
@@ -214,14 +214,14 @@ class ServiceDefinition(msgspec.Struct, frozen=True, rename="pascal"):
         own = catalog.AddressBody(self.address, self.port)
         return {f"lan_ipv{version}": own, f"wan_ipv{version}": own, **self.tagged_addresses}
 
-    def to_probes(self, *, scripts: bool) -> list[CheckSpec]:
+    def to_check_specs(self, *, scripts: bool) -> list[CheckSpec]:
         """Return the checks embedded in the service definition. Raises HttpError 400 if one is invalid."""
         given = [one for one in (*self.checks, self.check) if one not in (None, CheckDefinition())]
         id_ = self.id or self.name
         made = []
         for number, one in enumerate(given, 1):
             own = f"service:{id_}" if len(given) == 1 else f"service:{id_}:{number}"
-            made.append(one.to_probe(own, f"Service '{self.name}' check", id_, scripts=scripts))
+            made.append(one.to_check_spec(own, f"Service '{self.name}' check", id_, scripts=scripts))
         return made
 
 
@@ -230,11 +230,11 @@ class CheckUpdateBody(msgspec.Struct, frozen=True, rename="pascal"):
     output: str = ""
 
 
-def _invalid_check_error(why: str) -> HttpError:
+def _make_invalid_check_error(why: str) -> HttpError:
     return HttpError(400, f"Invalid check: {why}")
 
 
-def _duration_ns(given: Duration) -> int:
+def _parse_duration_ns(given: Duration) -> int:
     if isinstance(given, int):
         return given
     try:
@@ -253,27 +253,27 @@ def add_definitions(config: AgentConfig, services: Sequence[Any], checks: Sequen
     probes: list[CheckSpec] = []
     tokens: dict[str, str] = {}
     for number, given in enumerate(services, 1):
-        with _locate_errors("services", number, given):
+        with _name_definition_in_errors("services", number, given):
             one = body.convert(given, ServiceDefinition)
             service = one.to_service(config.node_name)
             made[service.id] = service
-            own = one.to_probes(scripts=scripts)
+            own = one.to_check_specs(scripts=scripts)
             probes += own
-            tokens |= dict.fromkeys([definition_key(service), *map(definition_key, own)], one.token)
+            tokens |= dict.fromkeys([make_definition_key(service), *map(make_definition_key, own)], one.token)
     for number, given in enumerate(checks, 1):
-        with _locate_errors("checks", number, given):
+        with _name_definition_in_errors("checks", number, given):
             check = body.convert(given, CheckDefinition)
             if not check.name:
                 raise ValueError("Missing check name")
             if check.service_id and check.service_id not in made:
                 raise ValueError(f'ServiceID "{check.service_id}" is defined nowhere')
-            probes.append(check.to_probe(check.name, check.name, check.service_id, scripts=scripts))
-            tokens[definition_key(probes[-1])] = check.token
+            probes.append(check.to_check_spec(check.name, check.name, check.service_id, scripts=scripts))
+            tokens[make_definition_key(probes[-1])] = check.token
     return replace(config, services=tuple(made.values()), checks=tuple(probes), definition_tokens=tokens)
 
 
 @contextlib.contextmanager
-def _locate_errors(key: str, number: int, given: Any) -> Iterator[None]:
+def _name_definition_in_errors(key: str, number: int, given: Any) -> Iterator[None]:
     """Re-raise a validation error as a ValueError that names the definition."""
     try:
         yield
@@ -286,13 +286,13 @@ def _locate_errors(key: str, number: int, given: Any) -> Iterator[None]:
 # --- Services
 
 
-async def _register(exchange: Exchange) -> Response:
+async def _register_service(exchange: Exchange) -> Response:
     given = await body.read(exchange, ServiceDefinition)
     config = exchange.agent.config
-    probes = given.to_probes(scripts=config.enable_script_checks)
+    probes = given.to_check_specs(scripts=config.enable_script_checks)
     alone = exchange.parameters.get("replace-existing-checks", "false") in ("", "true")
     service = given.to_service(config.node_name)
-    authority = await exchange.authority()
+    authority = await exchange.resolve_token()
     authority.require(WRITE, "service", service.name)
     _require_service_write(exchange, authority, service.id)
     token = given.token or exchange.request_token
@@ -322,22 +322,22 @@ async def _respond_after_sync(exchange: Exchange) -> Response:
     return Response(200)
 
 
-async def _deregister(exchange: Exchange) -> Response:
+async def _deregister_service(exchange: Exchange) -> Response:
     id_ = parse_key(exchange.path)
-    _require_service_write(exchange, await exchange.authority(), id_)
+    _require_service_write(exchange, await exchange.resolve_token(), id_)
     if not await exchange.agent.local.deregister(id_):
-        raise _unknown_id_error("service", id_)
+        raise _make_unknown_id_error("service", id_)
     return await _respond_after_sync(exchange)
 
 
-def _unknown_id_error(what: str, id_: str) -> HttpError:
+def _make_unknown_id_error(what: str, id_: str) -> HttpError:
     quoted = msgspec.json.encode(id_).decode()
     return HttpError(
         404, f"Unknown {what} ID {quoted}. Ensure that the {what} ID is passed, not the {what} name."
     )
 
 
-def _service_json(exchange: Exchange, one: Service) -> dict[str, Any]:
+def _service_to_json(exchange: Exchange, one: Service) -> dict[str, Any]:
     shown = catalog.service_json(one)
     for name in ("PeerName", "CreateIndex", "ModifyIndex"):
         del shown[name]
@@ -349,11 +349,11 @@ def _service_json(exchange: Exchange, one: Service) -> dict[str, Any]:
 
 
 async def _list_services(exchange: Exchange) -> Response:
-    shown = {id_: _service_json(exchange, one) for id_, one in exchange.agent.local.services.items()}
-    wants, authority = exchange.compile_filter(), await exchange.authority()
+    shown = {id_: _service_to_json(exchange, one) for id_, one in exchange.agent.local.services.items()}
+    wants, authority = exchange.compile_filter(), await exchange.resolve_token()
     left = {id_: one for id_, one in shown.items() if wants(one)}
     seen = {id_: one for id_, one in left.items() if authority.may(READ, "service", one["Service"])}
-    return exchange.json(seen, *exchange.filtered_header(len(left) - len(seen)))
+    return exchange.json(seen, *exchange.make_acl_filtered_header(len(left) - len(seen)))
 
 
 async def _get_service(exchange: Exchange) -> Response:
@@ -365,10 +365,10 @@ async def _get_service(exchange: Exchange) -> Response:
         async with asyncio.timeout(wait_ns / 1e9):
             while known:
                 change = exchange.agent.local.next_change
-                if _with_content_hash(await _read_service_json(exchange, id_))["ContentHash"] != known:
+                if _add_content_hash(await _read_service_json(exchange, id_))["ContentHash"] != known:
                     break
                 await exchange.await_while_connected(change.wait())
-    shown = _with_content_hash(await _read_service_json(exchange, id_))
+    shown = _add_content_hash(await _read_service_json(exchange, id_))
     return exchange.json(shown, (b"x-consul-contenthash", shown["ContentHash"].encode()))
 
 
@@ -376,11 +376,11 @@ async def _read_service_json(exchange: Exchange, id_: str) -> dict[str, Any]:
     one = exchange.agent.local.services.get(id_)
     if one is None:
         raise HttpError(404, f"unknown service ID: {id_}")
-    (await exchange.authority()).require(READ, "service", one.name)
-    return _service_json(exchange, one)
+    (await exchange.resolve_token()).require(READ, "service", one.name)
+    return _service_to_json(exchange, one)
 
 
-def _with_content_hash(shown: dict[str, Any]) -> dict[str, Any]:
+def _add_content_hash(shown: dict[str, Any]) -> dict[str, Any]:
     return {**shown, "ContentHash": content_hash(shown)}
 
 
@@ -388,10 +388,10 @@ async def _set_service_maintenance(exchange: Exchange) -> Response:
     id_ = parse_key(exchange.path)
     if not id_:
         raise HttpError(400, "Missing service ID")
-    enable = _parse_enable(exchange)
+    enable = _parse_enable_parameter(exchange)
     if id_ not in exchange.agent.local.services:
-        raise _unknown_id_error("service", id_)
-    _require_service_write(exchange, await exchange.authority(), id_)
+        raise _make_unknown_id_error("service", id_)
+    _require_service_write(exchange, await exchange.resolve_token(), id_)
     return await _set_maintenance(
         exchange, maintenance.service_check(id_, exchange.parameters.get("reason", "")), enable
     )
@@ -399,7 +399,9 @@ async def _set_service_maintenance(exchange: Exchange) -> Response:
 
 async def _set_node_maintenance(exchange: Exchange) -> Response:
     return await _set_maintenance(
-        exchange, maintenance.node_check(exchange.parameters.get("reason", "")), _parse_enable(exchange)
+        exchange,
+        maintenance.node_check(exchange.parameters.get("reason", "")),
+        _parse_enable_parameter(exchange),
     )
 
 
@@ -411,7 +413,7 @@ async def _set_maintenance(exchange: Exchange, check: CheckSpec, enable: bool) -
     return await _respond_after_sync(exchange)
 
 
-def _parse_enable(exchange: Exchange) -> bool:
+def _parse_enable_parameter(exchange: Exchange) -> bool:
     given = exchange.parameters.get("enable")
     if given is None:
         raise HttpError(400, "Missing value for enable")
@@ -429,10 +431,10 @@ async def _register_check(exchange: Exchange) -> Response:
         raise HttpError(400, "Missing check name")
     known = exchange.agent.local
     scripts = exchange.agent.config.enable_script_checks
-    probe = given.to_probe(given.name, given.name, given.service_id, scripts=scripts)
+    probe = given.to_check_spec(given.name, given.name, given.service_id, scripts=scripts)
     if given.service_id and given.service_id not in known.services:
         raise HttpError(404, f'ServiceID "{given.service_id}" does not exist')
-    authority = await exchange.authority()
+    authority = await exchange.resolve_token()
     if probe.service_id:
         _require_service_write(exchange, authority, probe.service_id)
     else:
@@ -444,18 +446,18 @@ async def _register_check(exchange: Exchange) -> Response:
 
 async def _deregister_check(exchange: Exchange) -> Response:
     id_ = parse_key(exchange.path)
-    _require_check_write(exchange, await exchange.authority(), id_)
+    _require_check_write(exchange, await exchange.resolve_token(), id_)
     if not await exchange.agent.local.remove_check(id_):
-        raise _unknown_id_error("check", id_)
+        raise _make_unknown_id_error("check", id_)
     return await _respond_after_sync(exchange)
 
 
 async def _list_checks(exchange: Exchange) -> Response:
     shown = {id_: catalog.check_json(one) for id_, one in exchange.agent.local.checks.items()}
-    wants, authority = exchange.compile_filter(), await exchange.authority()
+    wants, authority = exchange.compile_filter(), await exchange.resolve_token()
     left = {id_: one for id_, one in shown.items() if wants(one)}
     seen = {id_: one for id_, one in left.items() if _can_read_check(authority, one)}
-    return exchange.json(seen, *exchange.filtered_header(len(left) - len(seen)))
+    return exchange.json(seen, *exchange.make_acl_filtered_header(len(left) - len(seen)))
 
 
 def _can_read_check(authority: Authorizer, check: Mapping[str, Any]) -> bool:
@@ -486,8 +488,8 @@ async def _update_check(exchange: Exchange) -> Response:
 async def _set_ttl_status(exchange: Exchange, status: str, output: str) -> Response:
     id_ = parse_key(exchange.path)
     if id_ not in exchange.agent.local.checks:
-        raise _unknown_id_error("check", id_)
-    _require_check_write(exchange, await exchange.authority(), id_)
+        raise _make_unknown_id_error("check", id_)
+    _require_check_write(exchange, await exchange.resolve_token(), id_)
     if not exchange.agent.local.update_ttl_check(id_, status, output):
         raise HttpError(400, f'CheckID "{id_}" does not have associated TTL')
     return await _respond_after_sync(exchange)
@@ -501,26 +503,26 @@ async def _get_health_by_id(exchange: Exchange) -> Response:
     one = exchange.agent.local.services.get(id_)
     if one is None:
         nothing = {"AggregatedStatus": CRITICAL, "Checks": None, "Service": None}
-        return _health_response(exchange, 404, f"ServiceId {id_} not found", nothing)
-    (await exchange.authority()).require(READ, "service", one.name)
+        return _make_health_response(exchange, 404, f"ServiceId {id_} not found", nothing)
+    (await exchange.resolve_token()).require(READ, "service", one.name)
     status, shown = _aggregate_health(exchange, one)
-    return _health_response(exchange, SEVERITY[status], status, shown)
+    return _make_health_response(exchange, SEVERITY[status], status, shown)
 
 
 async def _get_health_by_name(exchange: Exchange) -> Response:
-    name = catalog.name_in_path(exchange, "service")
-    (await exchange.authority()).require(READ, "service", name)
+    name = catalog.parse_name_from_path(exchange, "service")
+    (await exchange.resolve_token()).require(READ, "service", name)
     found = [
         _aggregate_health(exchange, one) for one in exchange.agent.local.services.values() if one.name == name
     ]
     shown = [one for _, one in found]
     if not found:
-        return _health_response(exchange, 404, f"ServiceName {name} Not Found", shown)
+        return _make_health_response(exchange, 404, f"ServiceName {name} Not Found", shown)
     worst = max((status for status, _ in found), key=SEVERITY.__getitem__)
-    return _health_response(exchange, SEVERITY[worst], worst, shown)
+    return _make_health_response(exchange, SEVERITY[worst], worst, shown)
 
 
-def _health_response(exchange: Exchange, code: int, reason: str, shown: object) -> Response:
+def _make_health_response(exchange: Exchange, code: int, reason: str, shown: object) -> Response:
     """Build a health response: JSON, or just `reason` if text is requested. Load balancers use only the
     code."""
     accepted = any(name == b"accept" and value.startswith(b"text/plain") for name, value in exchange.headers)
@@ -537,7 +539,7 @@ def _aggregate_health(exchange: Exchange, one: Service) -> tuple[str, dict[str, 
         status = MAINTENANCE
     return status, {
         "AggregatedStatus": status,
-        "Service": _service_json(exchange, one),
+        "Service": _service_to_json(exchange, one),
         "Checks": [catalog.check_json(check) for check in checks],
     }
 
@@ -545,8 +547,8 @@ def _aggregate_health(exchange: Exchange, one: Service) -> tuple[str, dict[str, 
 FEATURE = Feature(
     routes={
         "/v1/agent/services": Route(("GET",), _list_services),
-        "/v1/agent/service/register": Route(("PUT",), _register),
-        "/v1/agent/service/deregister/": Route(("PUT",), _deregister),
+        "/v1/agent/service/register": Route(("PUT",), _register_service),
+        "/v1/agent/service/deregister/": Route(("PUT",), _deregister_service),
         "/v1/agent/service/maintenance/": Route(("PUT",), _set_service_maintenance),
         "/v1/agent/service/": Route(("GET",), _get_service),
         "/v1/agent/maintenance": Route(("PUT",), _set_node_maintenance),

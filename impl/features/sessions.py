@@ -26,7 +26,7 @@ from splitbrain.impl.features import catalog
 from splitbrain.impl.features.feature import Feature, Leader, apply_all
 from splitbrain.impl.formats.durations import DURATION_NS_MAX, format_duration, parse_duration
 from splitbrain.impl.http import body
-from splitbrain.impl.http.exchange import Exchange, Route, query_headers
+from splitbrain.impl.http.exchange import Exchange, Route, make_query_headers
 from splitbrain.impl.http.parameters import parse_key
 from splitbrain.impl.http.response import HttpError, Response
 from splitbrain.impl.requests import LeaderRequest, RequestFailed, ServerContext
@@ -83,12 +83,12 @@ INVALIDATED_HOOKS: list[Callable[[Store, int, Session], list[str]]] = []
 """Hooks that get each invalidated session, within the same log entry. They return the keys that it held."""
 
 
-def sessions_of_node(store: Store, node: str) -> list[Session]:
+def list_node_sessions(store: Store, node: str) -> list[Session]:
     ids = (row.name for row in store[OF_NODES].rows_under(f"{node.lower()}\0"))
     return [one for id_ in ids if (one := store[SESSIONS].get(id_)) is not None]
 
 
-def invalidate(store: Store, index: int, session: Session) -> None:
+def invalidate_session(store: Store, index: int, session: Session) -> None:
     store[SESSIONS].remove(index, session.id)
     store[OF_NODES].remove(index, f"{session.node.lower()}\0{session.id}")
     for follow in INVALIDATED_HOOKS:
@@ -98,19 +98,19 @@ def invalidate(store: Store, index: int, session: Session) -> None:
                 store[DELAYED].put(index, LockDelay(key, delay_ns, index))
 
 
-def _invalidate_for_check(store: Store, index: int, node: str, check: str) -> None:
-    for session in sessions_of_node(store, node):
+def _invalidate_sessions_of_check(store: Store, index: int, node: str, check: str) -> None:
+    for session in list_node_sessions(store, node):
         if check in (*session.node_checks, *session.service_checks):
-            invalidate(store, index, session)
+            invalidate_session(store, index, session)
 
 
-def _invalidate_for_node(store: Store, index: int, node: str) -> None:
-    for session in sessions_of_node(store, node):
-        invalidate(store, index, session)
+def _invalidate_sessions_of_node(store: Store, index: int, node: str) -> None:
+    for session in list_node_sessions(store, node):
+        invalidate_session(store, index, session)
 
 
-catalog.CHECK_FAILED_HOOKS.append(_invalidate_for_check)
-catalog.NODE_REMOVED_HOOKS.append(_invalidate_for_node)
+catalog.CHECK_FAILED_HOOKS.append(_invalidate_sessions_of_check)
+catalog.NODE_REMOVED_HOOKS.append(_invalidate_sessions_of_node)
 
 
 class Create(Command[str], frozen=True, tag="create-session"):
@@ -141,7 +141,7 @@ class Destroy(Command[bool], frozen=True, tag="destroy-session"):
     def apply(self, store: Store, index: int) -> bool:
         session = store[SESSIONS].get(self.id)
         if session is not None:
-            invalidate(store, index, session)
+            invalidate_session(store, index, session)
         return True
 
 
@@ -258,7 +258,7 @@ class SessionBody(msgspec.Struct, frozen=True, rename="pascal"):
         if self.behavior not in ("", "release", "delete"):
             raise RequestFailed(f"Invalid Behavior setting '{self.behavior}'")
         behavior: Behavior = "delete" if self.behavior == "delete" else "release"
-        ttl_ns = self._ttl_ns(ttl_ns_min)
+        ttl_ns = self._parse_ttl_ns(ttl_ns_min)
         of_the_node = (catalog.MEMBER_CHECK,) if self.node_checks is None else self.node_checks
         if self.checks is not None:  # the legacy name of NodeChecks
             of_the_node = tuple(dict.fromkeys((*of_the_node, *self.checks))) if self.checks else ()
@@ -268,13 +268,13 @@ class SessionBody(msgspec.Struct, frozen=True, rename="pascal"):
             self.name,
             of_the_node,
             tuple(check.id for check in self.service_checks),
-            self._lock_delay_ns(),
+            self._parse_lock_delay_ns(),
             behavior,
             self.ttl if ttl_ns else "",
             ttl_ns,
         )
 
-    def _ttl_ns(self, ttl_ns_min: int) -> int:
+    def _parse_ttl_ns(self, ttl_ns_min: int) -> int:
         try:
             ttl_ns = parse_duration(self.ttl) if self.ttl else 0
         except ValueError as error:
@@ -284,7 +284,7 @@ class SessionBody(msgspec.Struct, frozen=True, rename="pascal"):
             raise RequestFailed(f"Invalid Session TTL '{ttl_ns}', must be between [{between}]")
         return ttl_ns
 
-    def _lock_delay_ns(self) -> int:
+    def _parse_lock_delay_ns(self) -> int:
         """Parse `LockDelay`. As in Consul, a number below 1000 means seconds instead of nanoseconds."""
         given = self.lock_delay
         try:
@@ -311,7 +311,7 @@ def session_json(one: Session) -> dict[str, Any]:
     }
 
 
-async def _create(exchange: Exchange) -> Response:
+async def _create_session(exchange: Exchange) -> Response:
     config = exchange.agent.config
     given = await body.read(exchange, SessionBody, optional=True)
     session = given.to_session(exchange.agent.new_id(), config.node_name, config.session_ttl_ns_min)
@@ -321,34 +321,36 @@ async def _create(exchange: Exchange) -> Response:
     return exchange.json({"ID": session.id})
 
 
-async def _destroy(exchange: Exchange) -> Response:
-    return exchange.json(await exchange.apply(Destroy(_id_in_path(exchange))))
+async def _destroy_session(exchange: Exchange) -> Response:
+    return exchange.json(await exchange.apply(Destroy(_parse_session_id(exchange))))
 
 
-async def _renew(exchange: Exchange) -> Response:
-    id_ = _id_in_path(exchange)
+async def _renew_session(exchange: Exchange) -> Response:
+    id_ = _parse_session_id(exchange)
     session = (await exchange.request(Renew(id_), at_once=True)).result
     if session is None:
         raise HttpError(404, f"Session id '{id_}' not found")
     return exchange.json([session_json(session)])
 
 
-async def _get_info(exchange: Exchange) -> Response:
-    reply = await exchange.request(Get(_id_in_path(exchange)))
-    return exchange.json([] if reply.result is None else [session_json(reply.result)], *query_headers(reply))
+async def _get_session(exchange: Exchange) -> Response:
+    reply = await exchange.request(Get(_parse_session_id(exchange)))
+    return exchange.json(
+        [] if reply.result is None else [session_json(reply.result)], *make_query_headers(reply)
+    )
 
 
-async def _list(exchange: Exchange) -> Response:
+async def _list_sessions(exchange: Exchange) -> Response:
     reply = await exchange.request(List())
-    return await exchange.json_list(reply.result, session_json, *query_headers(reply))
+    return await exchange.respond_with_list(reply.result, session_json, *make_query_headers(reply))
 
 
-async def _list_for_node(exchange: Exchange) -> Response:
-    reply = await exchange.request(List(catalog.name_in_path(exchange, "node")))
-    return await exchange.json_list(reply.result, session_json, *query_headers(reply))
+async def _list_sessions_for_node(exchange: Exchange) -> Response:
+    reply = await exchange.request(List(catalog.parse_name_from_path(exchange, "node")))
+    return await exchange.respond_with_list(reply.result, session_json, *make_query_headers(reply))
 
 
-def _id_in_path(exchange: Exchange) -> str:
+def _parse_session_id(exchange: Exchange) -> str:
     """Return the session id in the request's path. Raises HttpError 400 if it is missing."""
     id_ = parse_key(exchange.path)
     if not id_:
@@ -361,12 +363,12 @@ FEATURE = Feature(
     queries=(Get, List, Renew),
     commands=(Create, Destroy, EndLockDelays),
     routes={
-        "/v1/session/create": Route(("PUT",), _create),
-        "/v1/session/destroy/": Route(("PUT",), _destroy),
-        "/v1/session/renew/": Route(("PUT",), _renew),
-        "/v1/session/info/": Route(("GET",), _get_info),
-        "/v1/session/list": Route(("GET",), _list),
-        "/v1/session/node/": Route(("GET",), _list_for_node),
+        "/v1/session/create": Route(("PUT",), _create_session),
+        "/v1/session/destroy/": Route(("PUT",), _destroy_session),
+        "/v1/session/renew/": Route(("PUT",), _renew_session),
+        "/v1/session/info/": Route(("GET",), _get_session),
+        "/v1/session/list": Route(("GET",), _list_sessions),
+        "/v1/session/node/": Route(("GET",), _list_sessions_for_node),
     },
     duties=(expire_sessions, expire_lock_delays),
 )

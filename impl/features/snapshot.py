@@ -37,7 +37,7 @@ from splitbrain.impl.features.catalog.rows import GONE, VERSIONS, Version
 from splitbrain.impl.features.feature import Feature, Leader
 from splitbrain.impl.features.integrity import find_inconsistency
 from splitbrain.impl.formats.snapshot_archive import BrokenArchive, Meta, pack, unpack
-from splitbrain.impl.http.exchange import Exchange, Route, query_headers
+from splitbrain.impl.http.exchange import Exchange, Route, make_query_headers
 from splitbrain.impl.http.response import Response
 from splitbrain.impl.requests import LeaderRequest, Reply, RequestFailed, ServerContext, ServerRequest
 from splitbrain.impl.state import Command, GarbledSnapshot, LongCommand, Schema, Store
@@ -186,7 +186,7 @@ class Restore(LongCommand[str], frozen=True, tag="restore-snapshot"):
         store[PARTS].remove_under(index, f"{self.restore}/")
         if ready.failure:
             return str(ready.failure)
-        held = _locks_with_delay(store)
+        held = _list_locks_with_delay(store)
         here = cluster.get_cluster(store)
         for table in store.tables:
             if table.schema is not PARTS:
@@ -195,7 +195,7 @@ class Restore(LongCommand[str], frozen=True, tag="restore-snapshot"):
         store[cluster.CLUSTER].put(index, msgspec.structs.replace(there, id=here.id))
         # Queries for nodes and services that the restore removed need a new index too.
         store[VERSIONS].put(index, Version(GONE, index))
-        _preserve_lock_safety(store, index, held, ready.lock_indexes)
+        _carry_over_lock_delays_and_indexes(store, index, held, ready.lock_indexes)
         store.mark_replaced()
         return ""
 
@@ -226,7 +226,7 @@ def _decode_state(schemas: Sequence[Schema[Any]], state: bytes, ready: _Prepared
         ready.tables[name] = SortedDict(rows)
 
 
-def _locks_with_delay(store: Store) -> list[tuple[kv.Lock, int]]:
+def _list_locks_with_delay(store: Store) -> list[tuple[kv.Lock, int]]:
     """Return the current locks whose sessions have a lock delay, each with that delay."""
     found = []
     for lock in store[kv.LOCKS]:
@@ -236,7 +236,7 @@ def _locks_with_delay(store: Store) -> list[tuple[kv.Lock, int]]:
     return found
 
 
-def _preserve_lock_safety(
+def _carry_over_lock_delays_and_indexes(
     store: Store, index: int, held: Sequence[tuple[kv.Lock, int]], lock_indexes: dict[str, int]
 ) -> None:
     for lock, delay_ns in held:
@@ -268,14 +268,14 @@ async def discard_abandoned_parts(leader: Leader) -> None:
 # --- HTTP
 
 
-async def _save(exchange: Exchange) -> Response:
+async def _handle_save(exchange: Exchange) -> Response:
     stale = "stale" in exchange.parameters
     taken = (await exchange.request(TakeStaleSnapshot() if stale else TakeSnapshot(), at_once=True)).result
-    headers = query_headers(Reply(taken, taken.index, True, taken.last_contact_ms))
+    headers = make_query_headers(Reply(taken, taken.index, True, taken.last_contact_ms))
     return Response(200, ((b"content-type", b"application/x-gzip"), *headers), taken.archive)
 
 
-async def _restore(exchange: Exchange) -> Response:
+async def _handle_restore(exchange: Exchange) -> Response:
     # Check first, because a small archive may unpack to a huge state.
     await exchange.request(CheckRestore(), at_once=True)
     agent = exchange.agent
@@ -310,7 +310,7 @@ async def restore(
 
 
 async def _handle_snapshot_request(exchange: Exchange) -> Response:
-    return await (_save if exchange.method == "GET" else _restore)(exchange)
+    return await (_handle_save if exchange.method == "GET" else _handle_restore)(exchange)
 
 
 FEATURE = Feature(

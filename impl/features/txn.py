@@ -44,7 +44,7 @@ from splitbrain.impl.features import catalog, kv, sessions
 from splitbrain.impl.features.catalog import Check, Node, Service
 from splitbrain.impl.features.feature import Feature
 from splitbrain.impl.http import body
-from splitbrain.impl.http.exchange import Exchange, Route, freshness_headers
+from splitbrain.impl.http.exchange import Exchange, Route, make_freshness_headers
 from splitbrain.impl.http.parameters import UNSIGNED_MAX
 from splitbrain.impl.http.response import HttpError, Response
 from splitbrain.impl.state import Command, Query, Store, Unsigned
@@ -162,24 +162,24 @@ def run(store: Store, index: int, operations: Sequence[Operation]) -> Outcome:
 def _run_kv_operation(store: Store, index: int, operation: Operation) -> Sequence[kv.Pair]:
     key, expected = operation.key, operation.index
     if operation.verb == "set":  # fast path: most are sets, and a restart may replay 100,000
-        return _without_value(kv.put(store, index, key, operation.value, operation.flags))
+        return _strip_value(kv.put(store, index, key, operation.value, operation.flags))
     pair = store[kv.PAIRS].get(key)
     match operation.verb:
         case "cas":
             change = kv.CompareAndSet(key, operation.value, expected, operation.flags)
             if not change.apply(store, index):
                 raise _OperationFailed(f"failed to set key {_quote(key)}, index is stale")
-            return _without_value(kv.get(store, key)[1])
+            return _strip_value(kv.get(store, key)[1])
         case "lock":
             if store[sessions.DELAYED].get(key) is not None:
                 raise _OperationFailed(f"failed to lock key {_quote(key)} due to lock delay")
-            _acquire_or_release(store, index, operation, kv.Acquire, "lock is already held")
-            return _without_value(kv.get(store, key)[1])
+            _acquire_or_release_lock(store, index, operation, kv.Acquire, "lock is already held")
+            return _strip_value(kv.get(store, key)[1])
         case "unlock":
-            _acquire_or_release(
+            _acquire_or_release_lock(
                 store, index, operation, kv.Release, "lock isn't held, or is held by another session"
             )
-            return _without_value(kv.get(store, key)[1])
+            return _strip_value(kv.get(store, key)[1])
         case "get":
             if pair is None:
                 raise _OperationFailed(f"key {_quote(key)} doesn't exist")
@@ -197,7 +197,7 @@ def _run_kv_operation(store: Store, index: int, operation: Operation) -> Sequenc
                     f"failed index check for key {_quote(key)}, "
                     f"current modify index {pair.modify_index} != {expected}"
                 )
-            return _without_value(pair)
+            return _strip_value(pair)
         case "check-session":
             if pair is None:
                 raise _OperationFailed(f"failed to check session, key {_quote(key)} doesn't exist")
@@ -206,7 +206,7 @@ def _run_kv_operation(store: Store, index: int, operation: Operation) -> Sequenc
                     f"failed session check for key {_quote(key)}, "
                     f"current session {_quote(pair.session or '')} != {_quote(operation.session)}"
                 )
-            return _without_value(pair)
+            return _strip_value(pair)
         case "check-not-exists":
             if pair is not None:
                 raise _OperationFailed(f"key {_quote(key)} exists")
@@ -222,7 +222,7 @@ def _run_kv_operation(store: Store, index: int, operation: Operation) -> Sequenc
     return ()
 
 
-def _acquire_or_release(
+def _acquire_or_release_lock(
     store: Store, index: int, operation: Operation, change: type[kv.Acquire | kv.Release], why_not: str
 ) -> None:
     key = operation.key
@@ -300,7 +300,7 @@ def _run_catalog_operation(
     return (CatalogResult(after, **{kind: there}),)
 
 
-def _without_value(pair: kv.Pair | None) -> Sequence[kv.Pair]:
+def _strip_value(pair: kv.Pair | None) -> Sequence[kv.Pair]:
     return () if pair is None else (msgspec.structs.replace(pair, value=b""),)
 
 
@@ -388,7 +388,7 @@ class _ErrorJson(msgspec.Struct, frozen=True, rename="pascal"):
 async def _handle_txn_request(exchange: Exchange) -> Response:
     operations, failures = _parse_operations(exchange, await _read_body(exchange))
     if failures:
-        return _outcome_response(exchange, Outcome(failures=failures))
+        return _make_outcome_response(exchange, Outcome(failures=failures))
     if is_read_only(operations):
         reply = await exchange.request(Read(operations), at_once=True)
         about = {
@@ -400,9 +400,9 @@ async def _handle_txn_request(exchange: Exchange) -> Response:
             "Backend": 0,
             "ResultsFilteredByACLs": reply.filtered,
         }
-        response = _outcome_response(exchange, reply.result, about)
-        return response._replace(headers=(*response.headers, *freshness_headers(reply)))
-    return _outcome_response(exchange, await exchange.apply(Transaction(operations)))
+        response = _make_outcome_response(exchange, reply.result, about)
+        return response._replace(headers=(*response.headers, *make_freshness_headers(reply)))
+    return _make_outcome_response(exchange, await exchange.apply(Transaction(operations)))
 
 
 async def _read_body(exchange: Exchange) -> bytes:
@@ -449,7 +449,7 @@ def _decode_items(given: bytes) -> Sequence[_TxnItem]:
     try:
         return body.decode(b'{"items":' + given + b"}", _TxnItems).items
     except ValueError as error:
-        raise _parse_error(error) from None
+        raise _make_parse_error(error) from None
 
 
 def _parse_kv_operation(given: _KVOperation, value_size_max: int) -> Operation:
@@ -458,11 +458,11 @@ def _parse_kv_operation(given: _KVOperation, value_size_max: int) -> Operation:
         key = _quote(given.key)
         raise HttpError(413, f"Value for key {key} is too large ({len(value)} > {value_size_max} bytes)")
     if max(given.flags, given.index) > UNSIGNED_MAX:
-        raise _parse_error(f"Flags and Index are at most {UNSIGNED_MAX}")
+        raise _make_parse_error(f"Flags and Index are at most {UNSIGNED_MAX}")
     return Operation(given.verb, given.key, value, given.flags, given.index, given.session)
 
 
-def _outcome_response(
+def _make_outcome_response(
     exchange: Exchange, outcome: Outcome, about: Mapping[str, Any] = MappingProxyType({})
 ) -> Response:
     """Build the HTTP response to a transaction: its results, or its errors with status 409.
@@ -472,13 +472,13 @@ def _outcome_response(
     if not outcome.failures:
         results: list[dict[str, Any]] = [{"KV": kv.to_entry(pair)} for pair in outcome.pairs]
         for found in reversed(outcome.rows):
-            results.insert(found.after, _row_json(exchange, found))
+            results.insert(found.after, _row_to_json(exchange, found))
         return exchange.json({"Results": results, "Errors": None, **about})
     errors = [_ErrorJson(failed.operation, failed.what) for failed in outcome.failures]
     return exchange.json({"Results": None, "Errors": errors, **about})._replace(status=409)
 
 
-def _row_json(exchange: Exchange, found: CatalogResult) -> dict[str, Any]:
+def _row_to_json(exchange: Exchange, found: CatalogResult) -> dict[str, Any]:
     if found.node is not None:
         return {"Node": catalog.node_json(exchange, found.node)}
     if found.service is not None:
@@ -488,7 +488,7 @@ def _row_json(exchange: Exchange, found: CatalogResult) -> dict[str, Any]:
     return {"Check": {**catalog.check_json(found.check), "ServiceTags": tags}}
 
 
-def _parse_error(why: object) -> HttpError:
+def _make_parse_error(why: object) -> HttpError:
     return HttpError(400, f"Failed to parse body: {why}")
 
 

@@ -12,7 +12,7 @@ import msgspec
 from splitbrain.impl.features.catalog.members import SERVERS
 from splitbrain.impl.features.catalog.rows import ALL_SERVICES, SERVICES, get_version
 from splitbrain.impl.features.feature import Feature
-from splitbrain.impl.http.exchange import Exchange, Route, query_headers
+from splitbrain.impl.http.exchange import Exchange, Route, make_query_headers
 from splitbrain.impl.http.response import Response
 from splitbrain.impl.requests import Options, RequestFailed, ServerContext, ServerRequest
 from splitbrain.impl.state import Query, Store
@@ -76,7 +76,7 @@ async def _get_usage(exchange: Exchange) -> Response:
         found |= (
             await exchange.request(CountRemoteUsage(Options(token=exchange.token)), at_once=True)
         ).result
-    return exchange.json({"Usage": found}, *query_headers(reply))
+    return exchange.json({"Usage": found}, *make_query_headers(reply))
 
 
 FEATURE = Feature(

@@ -332,13 +332,13 @@ class _Parser:
         raise self._make_error(f"Unknown token: {self._token.kind} {self._token.text}")
 
     def _parse_object(self) -> dict[str, Any]:
-        self._descend()
+        self._enter_nested_value()
         items = self._parse_items("RBRACE")
-        self._ascend()
+        self._leave_nested_value()
         return items
 
     def _parse_list(self) -> list[Any]:
-        self._descend()
+        self._enter_nested_value()
         values: list[Any] = []
         while self._token.kind != "RBRACK":
             if self._token.kind == "COMMA":  # A trailing comma is allowed.
@@ -349,16 +349,16 @@ class _Parser:
                 raise self._make_error(
                     f"error parsing list, expected comma or list end, got: {self._token.kind}"
                 )
-        self._ascend()
+        self._leave_nested_value()
         return values
 
-    def _descend(self) -> None:
+    def _enter_nested_value(self) -> None:
         self._depth += 1
         if self._depth > DEPTH_MAX:
             raise self._make_error(TOO_DEEP)
         self._advance()
 
-    def _ascend(self) -> None:
+    def _leave_nested_value(self) -> None:
         self._depth -= 1
         self._advance()
 
@@ -369,7 +369,10 @@ class _Parser:
 def _parse_json(text: str) -> dict[str, Any]:
     try:
         document: dict[str, Any] = json.loads(
-            text, object_pairs_hook=_merge_pairs, parse_constant=_refuse_constant, parse_int=_parse_integer
+            text,
+            object_pairs_hook=_merge_pairs,
+            parse_constant=_reject_nan_or_infinity,
+            parse_int=_parse_integer,
         )
     except json.JSONDecodeError as error:
         raise HclError(error.lineno, error.colno, error.msg) from None
@@ -388,7 +391,7 @@ def _parse_integer(digits: str) -> int:
     return int(digits)
 
 
-def _refuse_constant(constant: str) -> NoReturn:
+def _reject_nan_or_infinity(constant: str) -> NoReturn:
     raise ValueError(f"{constant} is not JSON")
 
 

@@ -12,7 +12,7 @@ The caller, called the shell, owns the sockets and the clock, and drives one `Go
     gossip.on_stream_reply(token, message, now_ns)      the response to OpenStream(token) arrived
     gossip.on_stream_failed(token, reason, now_ns)      OpenStream(token) got no response
 
-    for effect in gossip.take(): ...                    after any of these; updates gossip.deadline_ns
+    for effect in gossip.take_effects(): ...                    after any of these; updates gossip.deadline_ns
 
 As in memberlist, a stream is a TCP connection that carries one request and one response. Times are integer
 nanoseconds of one monotonic clock. This package reads no clock and opens no socket, and all its randomness

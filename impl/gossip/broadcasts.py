@@ -46,13 +46,13 @@ class TransmitQueue:
     def add(self, data: bytes, name: str = "", on_done: Callable[[], None] | None = None) -> None:
         """Queue a message. A named message replaces the queued message of the same name."""
         if name and (old := self._by_name.get(name)) is not None:
-            self._finish(old)
+            self._remove_and_notify(old)
         self._serial += 1
         self._insert(_Broadcast(data, name, self._serial, 0, on_done))
         while self._depth_max is not None and len(self._keys) > self._depth_max:
-            self._finish(self._by_serial[-self._keys[-1][2]])
+            self._remove_and_notify(self._by_serial[-self._keys[-1][2]])
 
-    def take(self, bytes_free: int, overhead: int, limit: int, count_max: int) -> list[bytes]:
+    def take_for_packet(self, bytes_free: int, overhead: int, limit: int, count_max: int) -> list[bytes]:
         """Return up to `count_max` messages for one packet, and count one transmission of each.
 
         The messages fit into `bytes_free`, including `overhead` bytes for each. A message is removed after
@@ -99,7 +99,7 @@ class TransmitQueue:
         if broadcast.name:
             del self._by_name[broadcast.name]
 
-    def _finish(self, broadcast: _Broadcast) -> None:
+    def _remove_and_notify(self, broadcast: _Broadcast) -> None:
         self._remove(broadcast)
         _call_on_done(broadcast)
 

@@ -146,7 +146,7 @@ class Vivaldi:
         distance = dist(vector, other.vector)
         if distance <= ZERO:  # The positions coincide, so move in a random direction.
             return tuple(
-                [a + force * b for a, b in zip(vector, self._random_direction(), strict=True)]
+                [a + force * b for a, b in zip(vector, self._draw_unit_vector(), strict=True)]
             ), height
         share = force / distance
         height = max(height + (height + other.height) * share, self._tuning.height_min)
@@ -165,7 +165,7 @@ class Vivaldi:
         height = max(height + (height + tuning.height_min) * share, tuning.height_min)
         return tuple([a + a * share for a in vector]), height
 
-    def _random_direction(self) -> tuple[float, ...]:
+    def _draw_unit_vector(self) -> tuple[float, ...]:
         """Return a random unit vector."""
         while True:
             drawn = [self._random.random() - 0.5 for _ in self.coordinate.vector]
@@ -189,7 +189,7 @@ class CoordinateCache:
     def own(self) -> Coordinate:
         return self._vivaldi.coordinate
 
-    def payload(self) -> bytes:
+    def encode_ack_payload(self) -> bytes:
         """Return this agent's coordinate, encoded as the payload of an ack.
 
         Using msgspec is safe here: the coordinate has no bytes field, whose encoding go-msgpack would refuse.
@@ -206,7 +206,7 @@ class CoordinateCache:
         """
         if not payload:
             return  # The node has coordinates disabled.
-        self._vivaldi.update(node, _decode(payload), round_trip_ns)
+        self._vivaldi.update(node, _decode_coordinate(payload), round_trip_ns)
         self._payloads[node] = payload
 
     def get(self, node: str) -> Coordinate | None:
@@ -214,7 +214,7 @@ class CoordinateCache:
         if node == self._name:
             return self.own
         payload = self._payloads.get(node)
-        return None if payload is None else _decode(payload)
+        return None if payload is None else _decode_coordinate(payload)
 
     def forget(self, node: str) -> None:
         """Drop the coordinate and the samples of a reaped member."""
@@ -226,7 +226,7 @@ _encode = msgspec.msgpack.Encoder().encode
 _decoder = msgspec.msgpack.Decoder(Coordinate)
 
 
-def _decode(payload: bytes) -> Coordinate:
+def _decode_coordinate(payload: bytes) -> Coordinate:
     """Decode the coordinate in an ack's payload. Raises Malformed."""
     if len(payload) > PAYLOAD_BYTES_MAX:
         raise Malformed(f"an ack's payload of {len(payload)} bytes")

@@ -1,6 +1,6 @@
 """The output of the gossip core: I/O requests and notifications for its caller, the shell.
 
-The core queues effects in order until `Gossip.take()`. The shell must carry out `SendDatagram` and
+The core queues effects in order until `Gossip.take_effects()`. The shell must carry out `SendDatagram` and
 `OpenStream`. The other effects are notifications.
 """
 
@@ -46,7 +46,7 @@ class SendDatagram(msgspec.Struct, frozen=True):
 class OpenStream(msgspec.Struct, frozen=True):
     """A request to connect to `to`, write `request`, read one reply with a `StreamReader`, and close.
 
-    The caller of `Gossip.take` must report the outcome exactly once. It passes the reply to
+    The caller of `Gossip.take_effects` must report the outcome exactly once. It passes the reply to
     `Gossip.on_stream_reply`. It calls `Gossip.on_stream_failed` instead after an error, after an incomplete
     reply, or when `timeout_ns` has passed since it took this effect.
     """

@@ -57,10 +57,10 @@ def decompress(data: bytes, size_max: int) -> bytes:
         if next_code < 1 << _WIDTH_MAX and previous is not None:
             table.append(previous + entry[:1])
         previous = entry
-        width = _code_width(len(table))
+        width = _compute_code_width(len(table))
     raise Malformed("compressed data ends without its end mark")
 
 
-def _code_width(entries: int) -> int:
+def _compute_code_width(entries: int) -> int:
     """Return the width in bits of the next code, given the number of table entries."""
     return min(_WIDTH_MAX, max(9, (_END + 1 + entries).bit_length()))

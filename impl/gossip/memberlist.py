@@ -93,15 +93,15 @@ class Memberlist(Swim):
         self._gossip_stopped_ns: int | None = None
         """When the gossip ticker was stopped for lack of broadcasts; None while it runs."""
         # Each ticker starts at a random offset, so that nodes started together do not stay in lockstep.
-        self._start_ticker(config.probe_interval_ns, self._probe_tick)
-        self._start_ticker(config.gossip_interval_ns, self._gossip_tick)
-        self._push_pull_timer = self._start_ticker(config.push_pull_interval_ns, self._push_pull_tick)
+        self._start_ticker(config.probe_interval_ns, self._on_probe_timer)
+        self._start_ticker(config.gossip_interval_ns, self._on_gossip_timer)
+        self._push_pull_timer = self._start_ticker(config.push_pull_interval_ns, self._on_push_pull_timer)
 
     # --- interface for the shell
 
     @property
     def deadline_ns(self) -> int:
-        """When `tick` is next due. Read it again after every `take`."""
+        """When `tick` is next due. Read it again after every `take_effects`."""
         return self._timers.deadline_ns
 
     @property
@@ -109,7 +109,7 @@ class Memberlist(Swim):
         """The tokens of streams that await `on_stream_reply` or `on_stream_failed`."""
         return self._streams.keys()
 
-    def take(self) -> list[Effect]:
+    def take_for_packet(self) -> list[Effect]:
         """Return the effects since the last call, in order. This may change `deadline_ns`."""
         if self._gossip_stopped_ns is not None and self._has_broadcasts():
             self._resume_gossip(self._gossip_stopped_ns)
@@ -130,7 +130,7 @@ class Memberlist(Swim):
             self._warn(f"dropped a packet from {source[0]}:{source[1]}: {error}")
             return
         for message in messages:
-            self._receive(message, source)
+            self._dispatch_packet_message(message, source)
 
     def on_stream_request(self, message: wire.StreamMessage, source: Address, now_ns: int) -> bytes:
         """Handle the request on a stream that a peer opened, and return the response to send before
@@ -147,7 +147,11 @@ class Memberlist(Swim):
                     return wire.encode(wire.ErrorReply(error))
                 return reply
             case Ping():
-                return wire.encode(Ack(message.sequence)) if self._is_for_us(message, source) else b""
+                return (
+                    wire.encode(Ack(message.sequence))
+                    if self._is_ping_for_this_node(message, source)
+                    else b""
+                )
             case wire.User():
                 self._on_user_message(message.payload)
                 return b""
@@ -179,7 +183,7 @@ class Memberlist(Swim):
         self._table.add_shared(nodes)
         self._push_pull_timer.cancel()
         interval_ns = formulas.push_pull_interval_ns(self.config.push_pull_interval_ns, len(self._table))
-        self._push_pull_timer = self._start_ticker(interval_ns, self._push_pull_tick)
+        self._push_pull_timer = self._start_ticker(interval_ns, self._on_push_pull_timer)
 
     def _advance_clock(self, now_ns: int) -> None:
         self._now = max(self._now, now_ns)
@@ -200,7 +204,7 @@ class Memberlist(Swim):
         """Return encoded user messages to fill the rest of a packet."""
         return []
 
-    def _ack_payload(self) -> bytes:
+    def _encode_ack_payload(self) -> bytes:
         """Return the payload that Serf adds to this node's acks."""
         return b""
 
@@ -213,8 +217,8 @@ class Memberlist(Swim):
 
     # --- probing
 
-    def _probe_tick(self) -> None:
-        self._timers.call_at(self._now + self.config.probe_interval_ns, self._probe_tick)
+    def _on_probe_timer(self) -> None:
+        self._timers.call_at(self._now + self.config.probe_interval_ns, self._on_probe_timer)
         if self._probe is None:
             self._start_probe()
         else:
@@ -227,7 +231,7 @@ class Memberlist(Swim):
         end_ns = self._now + self.config.probe_interval_ns * (self._health + 1)
         helpers_ns = min(end_ns, self._now + self.config.probe_timeout_ns)
         self._probe = _Probe(
-            sequence=self._new_sequence(),
+            sequence=self._allocate_sequence_number(),
             target=target,
             incarnation=target.incarnation,
             sent_ns=self._now,
@@ -241,7 +245,7 @@ class Memberlist(Swim):
         else:
             # Lifeguard's buddy system: the prober notifies the suspect, so that it can refute at once.
             suspicion = wire.encode(Suspect(target.incarnation, target.name, self.name))
-            self._send_parts(target.address, [ping, suspicion], target)
+            self._send_compound_packet(target.address, [ping, suspicion], target)
 
     def _make_ping(self, sequence: int, target_name: str) -> Ping:
         return Ping(sequence, target_name, self._me.address_bytes, self._me.port, self.name)
@@ -263,7 +267,7 @@ class Memberlist(Swim):
             )
 
     def _send_indirect_pings(self, probe: _Probe) -> None:
-        helpers = self._table.pick(
+        helpers = self._table.pick_random_nodes(
             self.config.indirect_checks,
             lambda node: node.state is ALIVE and node is not self._me and node.name != probe.target.name,
         )
@@ -292,7 +296,7 @@ class Memberlist(Swim):
         self._probe = None
         probe.helpers_timer.cancel()
         probe.end_timer.cancel()
-        self._change_health(health_delta)
+        self._adjust_health_score(health_delta)
         if self._probe_overdue:
             self._probe_overdue = False
             self._start_probe()
@@ -313,7 +317,7 @@ class Memberlist(Swim):
 
     # --- incoming packets
 
-    def _receive(self, message: wire.PacketMessage, source: Address) -> None:
+    def _dispatch_packet_message(self, message: wire.PacketMessage, source: Address) -> None:
         match message:
             case Ping():
                 self._answer_ping(message, source)
@@ -382,9 +386,9 @@ class Memberlist(Swim):
         """
         node = self._table.get(accuser)
         if node is not None and node.address == source and not self._leaving:
-            self._send(source, wire.encode(self._make_own_alive()), node)
+            self._send(source, wire.encode(self._make_own_alive_update()), node)
 
-    def _is_for_us(self, ping: Ping, source: Address) -> bool:
+    def _is_ping_for_this_node(self, ping: Ping, source: Address) -> bool:
         """Return whether the ping is addressed to this node's name.
 
         A ping for an earlier owner of this address must get no ack, or that member would seem to be alive.
@@ -395,15 +399,15 @@ class Memberlist(Swim):
         return False
 
     def _answer_ping(self, ping: Ping, source: Address) -> None:
-        if self._is_for_us(ping, source):
-            ack = Ack(ping.sequence, self._ack_payload())
-            self._send(_reply_address(ping, source), wire.encode(ack), self._table.get(ping.source_node))
+        if self._is_ping_for_this_node(ping, source):
+            ack = Ack(ping.sequence, self._encode_ack_payload())
+            self._send(_get_reply_address(ping, source), wire.encode(ack), self._table.get(ping.source_node))
 
     def _relay_ping(self, request: IndirectPing, source: Address) -> None:
         """Ping the target of another member's indirect probe, using a local sequence number."""
-        sequence = self._new_sequence()
+        sequence = self._allocate_sequence_number()
         self._relays[sequence] = _RelayedPing(
-            requester=_reply_address(request, source),
+            requester=_get_reply_address(request, source),
             requester_name=request.source_node,
             sequence=request.sequence,
             timer=self._timers.call_at(
@@ -436,7 +440,7 @@ class Memberlist(Swim):
             requester = self._table.get(relay.requester_name)
             self._send(relay.requester, wire.encode(Ack(relay.sequence)), requester)
 
-    def _new_sequence(self) -> int:
+    def _allocate_sequence_number(self) -> int:
         self._sequence = (self._sequence + 1) & 0xFFFF_FFFF
         return self._sequence
 
@@ -446,43 +450,43 @@ class Memberlist(Swim):
         """Send a message with piggybacked broadcasts. `node` is the member at that address, if known."""
         bytes_free = self.config.packet_bytes_max - 2 * wire.COMPOUND_OVERHEAD - len(message)
         broadcasts = self._take_broadcasts(bytes_free, wire.COMPOUND_PARTS_MAX - 1)
-        self._send_parts(to, [message, *broadcasts], node)
+        self._send_compound_packet(to, [message, *broadcasts], node)
 
-    def _send_parts(self, to: Address, parts: list[bytes], node: Node | None) -> None:
+    def _send_compound_packet(self, to: Address, parts: list[bytes], node: Node | None) -> None:
         checksum = node is not None and node.versions[1] >= _PROTOCOL_CHECKSUM
         self._effects.append(SendDatagram(to, wire.encode_packet(parts, checksum)))
 
     def _take_broadcasts(self, bytes_free: int, count_max: int) -> list[bytes]:
         if not self._has_broadcasts():
             return []
-        limit = self._retransmit_limit()
-        taken = self._broadcasts.take(bytes_free, wire.COMPOUND_OVERHEAD, limit, count_max)
+        limit = self._compute_retransmit_limit()
+        taken = self._broadcasts.take_for_packet(bytes_free, wire.COMPOUND_OVERHEAD, limit, count_max)
         return taken + self._take_user_broadcasts(
             bytes_free - wire.compound_size(taken), count_max - len(taken)
         )
 
-    def _retransmit_limit(self) -> int:
+    def _compute_retransmit_limit(self) -> int:
         return formulas.retransmit_limit(self.config.retransmit_multiplier, len(self._table))
 
     # --- gossip
 
-    def _gossip_tick(self) -> None:
+    def _on_gossip_timer(self) -> None:
         if not self._has_broadcasts():
             self._gossip_stopped_ns = self._now
             return
-        self._timers.call_at(self._now + self.config.gossip_interval_ns, self._gossip_tick)
-        for node in self._table.pick(self.config.gossip_nodes, self._is_gossip_target):
+        self._timers.call_at(self._now + self.config.gossip_interval_ns, self._on_gossip_timer)
+        for node in self._table.pick_random_nodes(self.config.gossip_nodes, self._is_gossip_target):
             bytes_free = self.config.packet_bytes_max - wire.COMPOUND_OVERHEAD
             parts = self._take_broadcasts(bytes_free, wire.COMPOUND_PARTS_MAX)
             if not parts:
                 return
-            self._send_parts(node.address, parts, node)
+            self._send_compound_packet(node.address, parts, node)
 
     def _resume_gossip(self, since_ns: int) -> None:
         """Restart the gossip ticker, in phase with its last tick at `since_ns`."""
         interval_ns = self.config.gossip_interval_ns
         due_ns = since_ns + ((self._now - since_ns) // interval_ns + 1) * interval_ns
-        self._timers.call_at(due_ns, self._gossip_tick)
+        self._timers.call_at(due_ns, self._on_gossip_timer)
         self._gossip_stopped_ns = None
 
     def _is_gossip_target(self, node: Node) -> bool:
@@ -494,10 +498,12 @@ class Memberlist(Swim):
 
     # --- push/pull
 
-    def _push_pull_tick(self) -> None:
+    def _on_push_pull_timer(self) -> None:
         interval_ns = formulas.push_pull_interval_ns(self.config.push_pull_interval_ns, len(self._table))
-        self._timers.call_at(self._now + interval_ns, self._push_pull_tick)
-        for node in self._table.pick(1, lambda node: node.state is ALIVE and node is not self._me):
+        self._timers.call_at(self._now + interval_ns, self._on_push_pull_timer)
+        for node in self._table.pick_random_nodes(
+            1, lambda node: node.state is ALIVE and node is not self._me
+        ):
             self._start_push_pull(node.address, join=False, done=partial(self._on_push_pull_done, node.name))
 
     def _on_push_pull_done(self, name: str, error: str) -> None:
@@ -548,7 +554,7 @@ class Memberlist(Swim):
                     self._warn(f"ignoring member {node.name} from {source[0]}: {rejected[node.name]}")
                     self._retire_replaced_member(node)
             nodes = [node for node in nodes if node.name not in rejected]
-        self._merge(nodes)
+        self._merge_node_states(nodes)
         try:
             self._merge_user_state(state.user_state, state.join)
         except Malformed as malformed:
@@ -568,7 +574,7 @@ class Memberlist(Swim):
         self._effects.append(OpenStream(self._next_token, address, request, timeout_ns))
 
 
-def _reply_address(message: Ping | IndirectPing, source: Address) -> Address:
+def _get_reply_address(message: Ping | IndirectPing, source: Address) -> Address:
     """Return the reply address in the message, or the packet's source if the message has none."""
     if message.source_address and message.source_port:
         return wire.address_of(message.source_address, message.source_port)

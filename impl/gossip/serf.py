@@ -158,8 +158,8 @@ class Gossip(Memberlist):
         self._phase: _Phase = "member"
         self._leave_timer: Timer | None = None
         self._on_alive(self._me)
-        self._timers.call_at(now_ns + config.reap_interval_ns, self._reap_tick)
-        self._timers.call_at(now_ns + config.reconnect_interval_ns, self._reconnect_tick)
+        self._timers.call_at(now_ns + config.reap_interval_ns, self._on_reap_timer)
+        self._timers.call_at(now_ns + config.reconnect_interval_ns, self._on_reconnect_timer)
 
     # --- interface for the shell
 
@@ -283,7 +283,7 @@ class Gossip(Memberlist):
     def answer(self, query: Query, payload: bytes, now_ns: int) -> None:
         """Send `payload` to the originator of `query` as this agent's response."""
         self._advance_clock(now_ns)
-        self._respond(query, queries.Response(query.lamport_time, query.id, self.name, payload))
+        self._send_query_response(query, queries.Response(query.lamport_time, query.id, self.name, payload))
 
     # --- membership events from memberlist
 
@@ -327,12 +327,12 @@ class Gossip(Memberlist):
         if record is not None:
             self._emit_change("suspected", record)
 
-    def _on_cleared(self, node: Node) -> None:
+    def _on_suspicion_cleared(self, node: Node) -> None:
         record = self._records.get(node.name)
         if record is not None:
             self._emit_change("cleared", record)
 
-    def _on_gone(self, node: Node) -> None:
+    def _on_dead_or_left(self, node: Node) -> None:
         record = self._records.get(node.name)
         if record is None or record.status in ("left", "failed"):
             return
@@ -398,7 +398,7 @@ class Gossip(Memberlist):
             self._left[record.name] = record
             self._emit_change("left", record)
         if intent.prune and record.name != self.name:
-            self._prune(record)
+            self._prune_member(record)
         return True
 
     def _handle_join_intent(self, intent: JoinIntent) -> bool:
@@ -429,15 +429,15 @@ class Gossip(Memberlist):
         self._handle_join_intent(intent)
         self._queue_broadcast(self._intents_queue, intent)
 
-    def _prune(self, record: _MemberRecord) -> None:
+    def _prune_member(self, record: _MemberRecord) -> None:
         """Remove a member. If it is leaving, first give it time to finish."""
         if record.status == "leaving":
             delay_ns = self.config.broadcast_timeout_ns + self.config.leave_propagate_delay_ns
-            self._timers.call_at(self._now + delay_ns, partial(self._prune_left, record))
+            self._timers.call_at(self._now + delay_ns, partial(self._erase_member_if_left, record))
         else:
             self._erase_member(record)
 
-    def _prune_left(self, record: _MemberRecord) -> None:
+    def _erase_member_if_left(self, record: _MemberRecord) -> None:
         if self._left.get(record.name) is record:
             self._erase_member(record)
 
@@ -470,9 +470,9 @@ class Gossip(Memberlist):
             self._finish_leave()
         else:
             timeout_ns = self._now + self.config.broadcast_timeout_ns
-            self._leave_timer = self._timers.call_at(timeout_ns, self._on_departure_sent)
+            self._leave_timer = self._timers.call_at(timeout_ns, self._on_leave_broadcast_done)
 
-    def _on_departure_sent(self) -> None:
+    def _on_leave_broadcast_done(self) -> None:
         """Stay up for the propagation delay, to ack probes from members that have not seen the leave yet."""
         if self._phase == "leaving":
             self._phase = "lingering"
@@ -489,9 +489,9 @@ class Gossip(Memberlist):
 
     # --- tickers
 
-    def _reap_tick(self) -> None:
+    def _on_reap_timer(self) -> None:
         """Remove members that failed or left long ago, and expired buffered intents."""
-        self._timers.call_at(self._now + self.config.reap_interval_ns, self._reap_tick)
+        self._timers.call_at(self._now + self.config.reap_interval_ns, self._on_reap_timer)
         for gone, timeout_ns in (
             (self._failed, self.config.reconnect_timeout_ns),
             (self._left, self.config.tombstone_timeout_ns),
@@ -503,7 +503,7 @@ class Gossip(Memberlist):
             name: kept for name, kept in self._buffered_intents.items() if kept.received_ns >= expired_ns
         }
 
-    def _reconnect_tick(self) -> None:
+    def _on_reconnect_timer(self) -> None:
         """Try to reconnect to a failed member, with the probability of `formulas.reconnect_probability`.
 
         Choose among the least recently tried members. (Serf chooses among all, so it may try a crashed member
@@ -523,12 +523,12 @@ class Gossip(Memberlist):
     def _schedule_reconnect(self, error: str) -> None:
         """Schedule the next reconnect tick. `error` is ignored, because a failed member is expected to be
         unreachable."""
-        self._timers.call_at(self._now + self.config.reconnect_interval_ns, self._reconnect_tick)
+        self._timers.call_at(self._now + self.config.reconnect_interval_ns, self._on_reconnect_timer)
 
     # --- pings
 
-    def _ack_payload(self) -> bytes:
-        return self._coordinates.payload()
+    def _encode_ack_payload(self) -> bytes:
+        return self._coordinates.encode_ack_payload()
 
     def _on_ack(self, name: str, round_trip_ns: int, payload: bytes) -> None:
         try:
@@ -556,10 +556,12 @@ class Gossip(Memberlist):
             self._events_queue.add(wire.encode(wire.User(payload)))
         if queries.passes_filters(query, self.name, self._records[self.name].tags):
             if queries.wants_ack(query):
-                self._respond(query, queries.Response(query.lamport_time, query.id, self.name, b"", True))
+                self._send_query_response(
+                    query, queries.Response(query.lamport_time, query.id, self.name, b"", True)
+                )
             self._effects.append(query)
 
-    def _respond(self, query: Query, response: queries.Response) -> None:
+    def _send_query_response(self, query: Query, response: queries.Response) -> None:
         """Send a response to the originator, also through relays if the pool has enough members.
 
         Source: Serf's `relayResponse`.
@@ -571,7 +573,7 @@ class Gossip(Memberlist):
         self._send(query.asker, wire.encode(wire.User(message)), self._table.get(query.asker_name))
         if 0 < query.relay_factor < len(self._records):
             relay = wire.encode(wire.User(queries.encode_relay(query.asker, query.asker_name, message)))
-            for node in self._table.pick(query.relay_factor, self._can_relay):
+            for node in self._table.pick_random_nodes(query.relay_factor, self._can_relay):
                 self._send(node.address, relay, node)
 
     def _can_relay(self, node: Node) -> bool:
@@ -625,10 +627,12 @@ class Gossip(Memberlist):
             self._queue_broadcast(queue, message)
 
     def _take_user_broadcasts(self, bytes_free: int, count_max: int) -> list[bytes]:
-        limit = self._retransmit_limit()
-        intents = self._intents_queue.take(bytes_free, wire.COMPOUND_OVERHEAD, limit, count_max)
+        limit = self._compute_retransmit_limit()
+        intents = self._intents_queue.take_for_packet(bytes_free, wire.COMPOUND_OVERHEAD, limit, count_max)
         bytes_free -= wire.compound_size(intents)
-        events = self._events_queue.take(bytes_free, wire.COMPOUND_OVERHEAD, limit, count_max - len(intents))
+        events = self._events_queue.take_for_packet(
+            bytes_free, wire.COMPOUND_OVERHEAD, limit, count_max - len(intents)
+        )
         return intents + events
 
     def _has_broadcasts(self) -> bool:

@@ -54,27 +54,27 @@ class StreamReader:
             self._unpacker.feed(data)
             if self._kind == Kind.PUSH_PULL:
                 self._body += data
-        return self._read()
+        return self._read_message()
 
-    def _read(self) -> wire.StreamMessage | None:
+    def _read_message(self) -> wire.StreamMessage | None:
         match self._kind:
             case Kind.COMPRESS if self._compressible:
-                value = self._next_value()
+                value = self._read_next_value()
                 return None if value is _MISSING else self._decompress(value)
             case Kind.PUSH_PULL:
                 return self._read_push_pull()
             case Kind.USER:
-                payload = self._read_tail("user message", "UserMsgLen")
+                payload = self._read_trailing_bytes("user message", "UserMsgLen")
                 return None if payload is None else wire.User(payload)
             case Kind.PING | Kind.ACK | Kind.ERROR:
-                value = self._next_value()
-                return None if value is _MISSING else self._decode_simple(value)
+                value = self._read_next_value()
+                return None if value is _MISSING else self._decode_ping_ack_or_error(value)
             case Kind.ENCRYPT:
                 raise Malformed("it is encrypted, and this agent has no key (encrypt)")
             case _:
                 raise Malformed(f"message type {self._kind} on a stream")
 
-    def _decode_simple(self, value: object) -> wire.Ping | wire.Ack | wire.ErrorReply:
+    def _decode_ping_ack_or_error(self, value: object) -> wire.Ping | wire.Ack | wire.ErrorReply:
         if self._kind == Kind.PING:
             return wire.decode_ping(value)
         return wire.decode_ack(value) if self._kind == Kind.ACK else wire.decode_error(value)
@@ -93,24 +93,24 @@ class StreamReader:
             return None
         count = header.integer("Nodes", wire.PUSH_PULL_NODES_MAX)
         while self._tail is None and len(self._nodes) < count:
-            data = self._next_undecoded()
+            data = self._read_next_raw_value()
             if data is None:
                 return None
             self._nodes.append(wire.decode_node_state(data))
-        user_state = self._read_tail("push/pull header", "UserStateLen")
+        user_state = self._read_trailing_bytes("push/pull header", "UserStateLen")
         if user_state is None:
             return None
         return wire.PushPull(header.boolean("Join"), tuple(self._nodes), user_state)
 
     def _read_header(self, name: str) -> FieldReader | None:
         if self._header is None:
-            value = self._next_value()
+            value = self._read_next_value()
             if value is not _MISSING:
                 self._header = FieldReader(name, value)
                 self._parsed_bytes = self._unpacker.tell()
         return self._header
 
-    def _read_tail(self, name: str, field: str) -> bytes | None:
+    def _read_trailing_bytes(self, name: str, field: str) -> bytes | None:
         """Return the raw bytes at the end of the message, or None if they have not all arrived.
 
         Their length is in the header field named `field`.
@@ -124,7 +124,7 @@ class StreamReader:
             self._tail = bytearray(self._unpacker.read_bytes(self._received))
         return bytes(self._tail[:size]) if len(self._tail) >= size else None
 
-    def _next_value(self) -> object:
+    def _read_next_value(self) -> object:
         """Return the next msgpack value, or `_MISSING` if it is incomplete."""
         try:
             return self._unpacker.unpack()
@@ -133,7 +133,7 @@ class StreamReader:
         except wire.MSGPACK_ERRORS as error:
             raise Malformed(f"not msgpack: {str(error) or type(error).__name__}") from None
 
-    def _next_undecoded(self) -> bytes | None:
+    def _read_next_raw_value(self) -> bytes | None:
         """Return the bytes of a push/pull's next msgpack value, or None if it is incomplete."""
         try:
             self._unpacker.skip()

@@ -106,13 +106,13 @@ class Swim:
     def _on_suspect(self, node: Node) -> None:
         """Handle a member that has become suspect."""
 
-    def _on_cleared(self, node: Node) -> None:
+    def _on_suspicion_cleared(self, node: Node) -> None:
         """Handle a suspect that has refuted its suspicion."""
 
-    def _on_gone(self, node: Node) -> None:
+    def _on_dead_or_left(self, node: Node) -> None:
         """Handle a member that has died or left."""
 
-    def _on_departure_sent(self) -> None:
+    def _on_leave_broadcast_done(self) -> None:
         """Handle the last retransmission of this node's announcement that it left."""
 
     # --- membership updates
@@ -156,14 +156,14 @@ class Swim:
         self._broadcast(update)
         was, meta_was = node.state, node.meta
         node.incarnation, node.meta, node.versions = update.incarnation, update.meta, update.versions
-        node.move_to(update.address, update.port)
+        node.set_address(update.address, update.port)
         if was is not ALIVE:
             self._table.set_state(node, ALIVE, self._now)
         if was in (DEAD, LEFT):
             self._on_alive(node)
             return
         if was is SUSPECT:
-            self._on_cleared(node)
+            self._on_suspicion_cleared(node)
         if meta_was != update.meta:
             self._on_update(node)
 
@@ -265,7 +265,7 @@ class Swim:
         self._broadcast(update)
         left = update.accuser == update.node
         self._table.set_state(node, LEFT if left else DEAD, self._now)
-        self._on_gone(node)
+        self._on_dead_or_left(node)
 
     def _handle_accusation(self, update: Suspect | Dead) -> None:
         """Refute an update that says that this node is suspect or dead, unless this node is leaving.
@@ -281,16 +281,16 @@ class Swim:
     def _refute(self, accused_incarnation: int) -> None:
         """Broadcast an alive update above the accused incarnation, and raise the awareness score."""
         self._raise_incarnation(accused_incarnation)
-        self._change_health(1)
+        self._adjust_health_score(1)
         self._broadcast_alive()
 
     # --- this node's own state
 
     def _broadcast_alive(self) -> None:
         """Broadcast an alive update with this node's current incarnation."""
-        self._broadcast(self._make_own_alive())
+        self._broadcast(self._make_own_alive_update())
 
-    def _make_own_alive(self) -> Alive:
+    def _make_own_alive_update(self) -> Alive:
         me = self._me
         return Alive(me.incarnation, me.name, me.address_bytes, me.port, me.meta, me.versions)
 
@@ -302,11 +302,11 @@ class Swim:
         self._raise_incarnation()
         self._broadcast_alive()
 
-    def _change_health(self, delta: int) -> None:
+    def _adjust_health_score(self, delta: int) -> None:
         self._health = min(max(0, self._health + delta), self.config.awareness_max_multiplier - 1)
 
     def _broadcast(self, update: Alive | Suspect | Dead) -> None:
-        on_done = self._on_departure_sent if update.node == self.name and self._leaving else None
+        on_done = self._on_leave_broadcast_done if update.node == self.name and self._leaving else None
         self._broadcasts.add(wire.encode(update), update.node, on_done)
 
     def _warn(self, text: str) -> None:
@@ -314,7 +314,7 @@ class Swim:
 
     # --- push/pull
 
-    def _merge(self, nodes: Iterable[NodeState]) -> None:
+    def _merge_node_states(self, nodes: Iterable[NodeState]) -> None:
         """Merge the member states of a peer's push/pull."""
         get = self._table.get
         for state in nodes:
@@ -336,11 +336,11 @@ class Swim:
                 case State.LEFT:
                     self._handle_dead(Dead(state.incarnation, state.name, state.name))
                 case State.DEAD:
-                    self._merge_dead(state)
+                    self._merge_dead_state(state)
                 case State.SUSPECT:
                     self._handle_suspect(Suspect(state.incarnation, state.name, self.name))
 
-    def _merge_dead(self, state: NodeState) -> None:
+    def _merge_dead_state(self, state: NodeState) -> None:
         """Suspect a member that a push/pull reports as dead (rule 5)."""
         self._handle_suspect(Suspect(state.incarnation, state.name, self.name))
 

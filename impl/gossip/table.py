@@ -8,8 +8,8 @@ Rules
 2. A node is removed at the end of a round if it has been dead for longer than `gossip_to_the_dead_ns`, or has
    left for longer than `tombstone_timeout_ns`.
 3. Picking k random members takes O(k) time, as long as most members qualify.
-4. A node from `get`, `nodes`, `pick` or `next_to_probe` may be shared with other agents of this process. Call
-   `get_mutable` before modifying it.
+4. A node from `get`, `nodes`, `pick_random_nodes` or `next_to_probe` may be shared with other agents of this
+   process. Call `get_mutable` before modifying it.
 
 Source: memberlist state.go `probe`, `resetNodes`; util.go `kRandomNodes`, `moveDeadNodes`.
 """
@@ -44,7 +44,7 @@ class Node:
     def is_gone(self) -> bool:
         return self.state in (DEAD, LEFT)
 
-    def move_to(self, address_bytes: bytes, port: int) -> None:
+    def set_address(self, address_bytes: bytes, port: int) -> None:
         self.address_bytes, self.port = address_bytes, port
         self.address = address_of(address_bytes, port)
 
@@ -135,7 +135,7 @@ class NodeTable:
         """Return the next node in probe order that satisfies `wanted`, or None if a whole round has none."""
         for _ in range(len(self._order) + 1):
             if self._next_probe >= len(self._order):
-                self._start_round(now_ns)
+                self._start_probe_round(now_ns)
             if not self._order:
                 return None
             place, order = self._next_probe, self._order
@@ -147,7 +147,7 @@ class NodeTable:
                 return node
         return None
 
-    def pick(self, count: int, wanted: Callable[[Node], bool]) -> list[Node]:
+    def pick_random_nodes(self, count: int, wanted: Callable[[Node], bool]) -> list[Node]:
         """Return up to `count` distinct random nodes that satisfy `wanted`. It may miss some if few
         qualify."""
         picked: list[Node] = []
@@ -160,7 +160,7 @@ class NodeTable:
                 picked.append(node)
         return picked
 
-    def _start_round(self, now_ns: int) -> None:
+    def _start_probe_round(self, now_ns: int) -> None:
         forgotten = [node for node in self._order if self._is_expired(node, now_ns)]
         if forgotten:
             for node in forgotten:

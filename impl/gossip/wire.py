@@ -190,7 +190,7 @@ def encode(message: PacketMessage | StreamMessage) -> bytes:
     """Encode one message without wrappers. A `User` message gets its packet form, not its stream form."""
     match message:
         case Ping():
-            fields = {"SeqNo": message.sequence, "Node": message.node} | _source_fields(message)
+            fields = {"SeqNo": message.sequence, "Node": message.node} | _encode_source_fields(message)
             return _PING + pack(fields)
         case IndirectPing():
             fields = {
@@ -200,7 +200,7 @@ def encode(message: PacketMessage | StreamMessage) -> bytes:
                 "Node": message.node,
                 "Nack": message.nack,
             }
-            return _INDIRECT_PING + pack(fields | _source_fields(message))
+            return _INDIRECT_PING + pack(fields | _encode_source_fields(message))
         case Ack():
             return _ACK + pack({"SeqNo": message.sequence, "Payload": message.payload or None})
         case Nack():
@@ -249,7 +249,7 @@ def encode_packet(parts: Sequence[bytes], checksum: bool) -> bytes:
     return body
 
 
-def _source_fields(message: Ping | IndirectPing) -> dict[str, Any]:
+def _encode_source_fields(message: Ping | IndirectPing) -> dict[str, Any]:
     fields: dict[str, Any] = {}
     if message.source_address:
         fields["SourceAddr"] = message.source_address
@@ -414,10 +414,12 @@ def _decode_alive(value: object) -> Alive:
 def decode_node_state(data: bytes) -> NodeState:
     """Decode one member's state from a push/pull. Raises `Malformed`."""
     # Unknown fields can make a state as large as a whole stream, so large states are not cached.
-    return (_decode_node_state_cached if len(data) <= CACHED_NODE_BYTES_MAX else _decode_node_state)(data)
+    return (_decode_node_state_cached if len(data) <= CACHED_NODE_BYTES_MAX else _decode_node_state_uncached)(
+        data
+    )
 
 
-def _decode_node_state(data: bytes) -> NodeState:
+def _decode_node_state_uncached(data: bytes) -> NodeState:
     fields = FieldReader("push/pull node", unpack(data))
     return NodeState(
         name=fields.name("Name"),
@@ -430,7 +432,7 @@ def _decode_node_state(data: bytes) -> NodeState:
     )
 
 
-_decode_node_state_cached = lru_cache(NODE_CACHE_SIZE)(_decode_node_state)
+_decode_node_state_cached = lru_cache(NODE_CACHE_SIZE)(_decode_node_state_uncached)
 
 
 def decode_error(value: object) -> ErrorReply:
@@ -453,7 +455,7 @@ class FieldReader:
 
     def __init__(self, message: str, value: object) -> None:
         if not isinstance(value, dict):
-            raise Malformed(f"{message}: {_type_name(value)} instead of a map")
+            raise Malformed(f"{message}: {_get_type_name(value)} instead of a map")
         self._message = message
         self._values = value
 
@@ -467,7 +469,7 @@ class FieldReader:
         if value is None:
             return 0
         if not isinstance(value, int) or isinstance(value, bool):
-            raise self.make_error(field, f"is {_type_name(value)}, not an integer")
+            raise self.make_error(field, f"is {_get_type_name(value)}, not an integer")
         if not 0 <= value <= largest:
             raise self.make_error(field, f"is {value}, not within 0 to {largest}")
         return value
@@ -476,7 +478,7 @@ class FieldReader:
         """Return a boolean field, or False if it is missing."""
         value = self.raw(field)
         if value is not None and not isinstance(value, bool):
-            raise self.make_error(field, f"is {_type_name(value)}, not a boolean")
+            raise self.make_error(field, f"is {_get_type_name(value)}, not a boolean")
         return bool(value)
 
     def octets(self, field: str, size_max: int) -> bytes:
@@ -485,7 +487,7 @@ class FieldReader:
         if value is None:
             return b""
         if not isinstance(value, bytes):
-            raise self.make_error(field, f"is {_type_name(value)}, not a string")
+            raise self.make_error(field, f"is {_get_type_name(value)}, not a string")
         if len(value) > size_max:
             raise self.make_error(field, f"is {len(value)} bytes long, over {size_max}")
         return value
@@ -530,7 +532,7 @@ class FieldReader:
         return Malformed(f"{self._message}: {field} {what}")
 
 
-def _type_name(value: object) -> str:
+def _get_type_name(value: object) -> str:
     return type(value).__name__
 
 

@@ -57,14 +57,14 @@ class Application:
     async def __call__(self, scope: MutableMapping[str, Any], receive: Any, send: Send) -> None:
         """Handle one HTTP request, and record its duration. uvicorn's protocol calls this."""
         began_ns = self._agent.now_ns()
-        await self._handle(scope, receive, send)
+        await self._serve_request(scope, receive, send)
         taken_ms = (self._agent.now_ns() - began_ns) / 1e6
         self._agent.samples["api.http", (scope["method"], scope.get("pattern", b""))].add(taken_ms)
 
-    async def _handle(self, scope: MutableMapping[str, Any], receive: Any, send: Send) -> None:
+    async def _serve_request(self, scope: MutableMapping[str, Any], receive: Any, send: Send) -> None:
         path: bytes = scope["raw_path"]
         try:
-            response = await self._respond(scope, path, receive)
+            response = await self._dispatch_to_route(scope, path, receive)
         except ClientGone:
             return
         except HttpError as error:
@@ -93,17 +93,19 @@ class Application:
             await send({"type": "http.response.body", "body": piece, "more_body": True})
         await send({"type": "http.response.body", "body": response.body})
 
-    async def _respond(self, scope: MutableMapping[str, Any], path: bytes, receive: Any) -> Response:
+    async def _dispatch_to_route(
+        self, scope: MutableMapping[str, Any], path: bytes, receive: Any
+    ) -> Response:
         if self._blocked and unquote_to_bytes(path).startswith(self._blocked):
             raise HttpError(403, "Endpoint is blocked by agent configuration")
         route, rest = self._find_route(path)
         scope["pattern"] = path[: len(path) - len(rest)]
         method = scope["method"]
         if method not in route.methods:
-            return _handle_unlisted_method(method, route)
-        enterprise.refuse_parameters(path, scope["query_string"], scope["headers"])
+            return _respond_to_unsupported_method(method, route)
+        enterprise.reject_enterprise_parameters(path, scope["query_string"], scope["headers"])
         client = (scope.get("client") or ("",))[0]
-        if self._writers and method not in ("GET", "HEAD") and not self._can_write(client):
+        if self._writers and method not in ("GET", "HEAD") and not self._is_client_allowed_to_write(client):
             raise HttpError(403, "Access is restricted")
         exchange = Exchange(
             self._agent, method, rest, scope["query_string"], scope["headers"], receive, client
@@ -121,7 +123,7 @@ class Application:
             raise HttpError(404, "Invalid URL path: not a recognized HTTP API endpoint")
         raise HttpError(404, "404 page not found")
 
-    def _can_write(self, client: str) -> bool:
+    def _is_client_allowed_to_write(self, client: str) -> bool:
         return bool(client) and any(ipaddress.ip_address(client) in network for network in self._writers)
 
 
@@ -138,7 +140,7 @@ async def _send_stream(
     await send({"type": "http.response.body", "body": b""})
 
 
-def _handle_unlisted_method(method: str, route: Route) -> Response:
+def _respond_to_unsupported_method(method: str, route: Route) -> Response:
     allowed = (b"allow", ",".join(("OPTIONS", *route.methods)).encode())
     if method == "OPTIONS":
         return Response(200, (allowed,))

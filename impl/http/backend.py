@@ -54,7 +54,7 @@ class LocalState(Protocol):
 class Events(Protocol):
     """The user events that the agent has received."""
 
-    def with_name(self, name: str) -> list[tuple[int, Event]]: ...
+    def list_by_name(self, name: str) -> list[tuple[int, Event]]: ...
 
     async def wait_for_change(
         self, name: str, index: int, timeout_ns: int, visible: Callable[[str], bool]
@@ -80,7 +80,7 @@ class Agent(Protocol):
         """The tables of all features."""
         ...
 
-    async def authority(self, token: str) -> Authorizer:
+    async def resolve_token(self, token: str) -> Authorizer:
         """Return the permissions of an ACL token. Raises RequestFailed."""
         ...
 

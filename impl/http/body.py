@@ -61,7 +61,7 @@ _type_info = cache(inspect.type_info)
 
 
 @cache
-def _fields_by_lower_name(kind: type[msgspec.Struct]) -> Mapping[str, tuple[str, inspect.Type]]:
+def _index_fields_by_lowercase_name(kind: type[msgspec.Struct]) -> Mapping[str, tuple[str, inspect.Type]]:
     """Return a struct's encoded field names and types, keyed by the name in lower case."""
     info = _type_info(kind)
     assert isinstance(info, inspect.StructType)
@@ -74,7 +74,7 @@ def _normalize_names(value: Any, kind: inspect.Type) -> Any:
         case inspect.StructType(), dict():
             named = {}
             for name, one in value.items():
-                field = _fields_by_lower_name(kind.cls).get(name.lower().replace("_", ""))
+                field = _index_fields_by_lowercase_name(kind.cls).get(name.lower().replace("_", ""))
                 if field is None:
                     raise ValueError(f"json: unknown field {msgspec.json.encode(name).decode()}")
                 if one is not None:

@@ -29,7 +29,7 @@ _EXEMPT_PATHS = (b"/v1/catalog/datacenters",)
 _NAMES = {b"x-consul-namespace", b"x-consul-partition"}
 
 
-def refuse_parameters(path: bytes, query: bytes, headers: Iterable[Header]) -> None:
+def reject_enterprise_parameters(path: bytes, query: bytes, headers: Iterable[Header]) -> None:
     """Raise HttpError 400 if the request names a namespace or partition, which only Consul Enterprise has.
 
     Endpoints that have no namespaces or partitions in Consul ignore these parameters.

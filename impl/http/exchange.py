@@ -2,7 +2,7 @@
 
 async def get(exchange: Exchange) -> Response:
     reply = await exchange.request(Get(parse_key(exchange.path)))
-    return exchange.json(reply.result, *query_headers(reply))
+    return exchange.json(reply.result, *make_query_headers(reply))
 """
 
 from __future__ import annotations
@@ -69,7 +69,7 @@ class Exchange(NamedTuple):
         """The ACL token in the request; empty if there is none."""
         if b"token=" in self.query and (given := self.parameters.get("token")):
             return given
-        return _token_from_headers(self.headers)
+        return _read_token_from_headers(self.headers)
 
     @property
     def token(self) -> str:
@@ -89,16 +89,16 @@ class Exchange(NamedTuple):
         token = self.token
         return msgspec.structs.replace(options, token=token) if token else options
 
-    async def authority(self) -> Authorizer:
+    async def resolve_token(self) -> Authorizer:
         """Return the permissions of the request's token. Raises RequestFailed."""
-        return await self.agent.authority(self.token)
+        return await self.agent.resolve_token(self.token)
 
-    def filtered_header(self, count: int) -> tuple[Header, ...]:
+    def make_acl_filtered_header(self, count: int) -> tuple[Header, ...]:
         """Return the header that says that ACLs hid `count` results, or () if they hid none or there is no
         token."""
         return (FILTERED,) if count and self.token else ()
 
-    def parameter_values(self, name: str) -> list[str]:
+    def get_parameter_values(self, name: str) -> list[str]:
         """Return all values of a repeatable query parameter. Raises HttpError 400."""
         if name not in self.parameters:
             return []
@@ -162,7 +162,7 @@ class Exchange(NamedTuple):
         """Read the whole body. Raises HttpError 413 beyond `size_max`, and ClientGone on a disconnect."""
         announced = self.content_length()
         if announced is not None and announced > size_max:
-            raise _too_large_error(announced, size_max)
+            raise _make_too_large_error(announced, size_max)
         body = bytearray()
         while True:
             message = await self.receive()
@@ -170,7 +170,7 @@ class Exchange(NamedTuple):
                 raise ClientGone
             body += message["body"]
             if len(body) > size_max:
-                raise _too_large_error(len(body), size_max)
+                raise _make_too_large_error(len(body), size_max)
             if not message["more_body"]:
                 return bytes(body)
 
@@ -190,7 +190,7 @@ class Exchange(NamedTuple):
             return lambda to_json: True
         return compile_expression(self.parameters["filter"])
 
-    async def json_list(
+    async def respond_with_list(
         self, items: Sequence[Item], to_json: Callable[[Item], object], *headers: Header
     ) -> Response:
         """Return a JSON list of the items as converted by `to_json`. A long list is encoded in batches."""
@@ -203,22 +203,22 @@ class Exchange(NamedTuple):
             await asyncio.sleep(0)
         return Response(200, (JSON, *headers), pieces=(*pieces, b"]"))
 
-    async def json_filtered_list(
+    async def respond_with_filtered_list(
         self, items: Sequence[Item], to_json: Callable[[Item], object], *headers: Header
     ) -> Response:
-        """Return a response like `json_list`, with only the items that match `?filter=`."""
+        """Return a response like `respond_with_list`, with only the items that match `?filter=`."""
         if "filter" not in self.parameters:
-            return await self.json_list(items, to_json, *headers)
+            return await self.respond_with_list(items, to_json, *headers)
         wants, chosen = self.compile_filter(), []
         for number, one in enumerate(map(to_json, items), 1):
             if wants(msgspec.json.decode(_encode(one))):  # parts of it may already be encoded
                 chosen.append(one)
             if number % FILTERED_AT_A_TIME == 0:
                 await asyncio.sleep(0)
-        return await self.json_list(chosen, lambda one: one, *headers)
+        return await self.respond_with_list(chosen, lambda one: one, *headers)
 
 
-def _token_from_headers(headers: Sequence[Header]) -> str:
+def _read_token_from_headers(headers: Sequence[Header]) -> str:
     bearer = ""
     for name, value in headers:
         if name == b"x-consul-token" and value:
@@ -229,15 +229,17 @@ def _token_from_headers(headers: Sequence[Header]) -> str:
     return bearer
 
 
-def query_headers(reply: Reply[Any]) -> tuple[Header, ...]:
+def make_query_headers(reply: Reply[Any]) -> tuple[Header, ...]:
     """Return the headers for a query's reply: its index, its freshness, and whether ACLs filtered it."""
     index = (b"x-consul-index", b"%d" % reply.index)
     return (
-        (index, *freshness_headers(reply), FILTERED) if reply.filtered else (index, *freshness_headers(reply))
+        (index, *make_freshness_headers(reply), FILTERED)
+        if reply.filtered
+        else (index, *make_freshness_headers(reply))
     )
 
 
-def freshness_headers(reply: Reply[Any]) -> tuple[Header, Header]:
+def make_freshness_headers(reply: Reply[Any]) -> tuple[Header, Header]:
     """Return the X-Consul-KnownLeader and X-Consul-LastContact headers for a reply."""
     contact_ms = reply.last_contact_ms
     return (
@@ -256,7 +258,7 @@ class Route(NamedTuple):
 _encode = msgspec.json.Encoder().encode
 
 
-def _too_large_error(size: int, size_max: int) -> HttpError:
+def _make_too_large_error(size: int, size_max: int) -> HttpError:
     return HttpError(
         413,
         f"Request body({size} bytes) too large, max size: {size_max} bytes. "

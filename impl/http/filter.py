@@ -43,7 +43,7 @@ class _Parser:
         while text[position:].strip():
             token = _TOKEN.match(text, position)
             if token is None:
-                raise self._syntax_error(f"{text[position:].strip()[:20]!r} is not valid syntax")
+                raise self._make_syntax_error(f"{text[position:].strip()[:20]!r} is not valid syntax")
             self._tokens.append((token.lastgroup or "", token[token.lastgroup or 0]))
             position = token.end()
         self._at = 0
@@ -52,10 +52,10 @@ class _Parser:
     def parse(self) -> Predicate:
         wanted = self._parse_or()
         if self._at < len(self._tokens):
-            raise self._syntax_error(f"unexpected {self._peek()!r}")
+            raise self._make_syntax_error(f"unexpected {self._peek()!r}")
         return wanted
 
-    def _syntax_error(self, why: str) -> HttpError:
+    def _make_syntax_error(self, why: str) -> HttpError:
         return HttpError(400, f"Failed to create boolean expression evaluator: {why}")
 
     def _peek(self) -> str:
@@ -84,7 +84,7 @@ class _Parser:
     def _parse_unary(self) -> Predicate:
         self._depth += 1
         if self._depth > DEPTH_MAX:
-            raise self._syntax_error("it is nested too deeply")
+            raise self._make_syntax_error("it is nested too deeply")
         try:
             if self._accept("not"):
                 inner = self._parse_unary()
@@ -92,7 +92,7 @@ class _Parser:
             if self._accept("("):
                 inner = self._parse_or()
                 if not self._accept(")"):
-                    raise self._syntax_error("a parenthesis is not closed")
+                    raise self._make_syntax_error("a parenthesis is not closed")
                 return inner
             return self._parse_comparison()
         finally:
@@ -118,16 +118,16 @@ class _Parser:
             try:
                 search = make_matcher(expression)
             except ValueError as error:
-                raise self._syntax_error(str(error)) from None
+                raise self._make_syntax_error(str(error)) from None
             return _make_comparison(path, lambda value, _: search(_to_text(value)), "", negated)
         if not negated and (self._accept("==") or self._accept("!=")):
             unequal = self._tokens[self._at - 1][1] == "!="
-            return _make_comparison(path, _equals, self._parse_value(), unequal)
-        raise self._syntax_error(f"an operator must follow {'.'.join(path)}")
+            return _make_comparison(path, _is_equal_as_text, self._parse_value(), unequal)
+        raise self._make_syntax_error(f"an operator must follow {'.'.join(path)}")
 
     def _parse_value(self) -> str:
         if self._at >= len(self._tokens):
-            raise self._syntax_error("it ends too early")
+            raise self._make_syntax_error("it ends too early")
         kind, token = self._tokens[self._at]
         self._at += 1
         if kind == "text":
@@ -142,13 +142,13 @@ class _Parser:
         while True:
             kind, token = self._tokens[self._at] if self._at < len(self._tokens) else ("", "")
             if kind != "word":
-                raise self._syntax_error(f"a name was expected, and not {token!r}")
+                raise self._make_syntax_error(f"a name was expected, and not {token!r}")
             names.append(token)
             self._at += 1
             while self._accept("["):
                 names.append(self._parse_value())
                 if not self._accept("]"):
-                    raise self._syntax_error("a bracket is not closed")
+                    raise self._make_syntax_error("a bracket is not closed")
             if not self._accept("."):
                 return tuple(names)
 
@@ -177,7 +177,7 @@ def _to_text(value: Any) -> str:
     return "" if value is None else str(value).lower() if isinstance(value, bool) else str(value)
 
 
-def _equals(value: Any, text: str) -> bool:
+def _is_equal_as_text(value: Any, text: str) -> bool:
     return _to_text(value) == text
 
 

@@ -77,7 +77,7 @@ class _LimitedProtocol(HttpToolsProtocol):
             self._deadline = self.loop.call_later(KEEP_ALIVE_SECONDS, transport.close)
         else:
             log.warning("refused a connection from %s: it has reached its connection limit", address)
-            self._refuse(_TOO_MANY_CONNECTIONS)
+            self._send_error_and_close(_TOO_MANY_CONNECTIONS)
 
     def connection_lost(self, exc: Exception | None) -> None:
         super().connection_lost(exc)
@@ -91,19 +91,19 @@ class _LimitedProtocol(HttpToolsProtocol):
         self._head_bytes += len(data)
         super().data_received(data)
         if self._head_bytes > HEAD_BYTES_MAX:
-            self._refuse(_HEAD_TOO_LARGE)
+            self._send_error_and_close(_HEAD_TOO_LARGE)
         elif not self._head_bytes or self._in_message:
             self._cancel_deadline()
         elif self._deadline is None or self._head_bytes == len(data):
             self._cancel_deadline()
-            self._deadline = self.loop.call_later(HEAD_SECONDS, self._refuse, _HEAD_TOO_SLOW)
+            self._deadline = self.loop.call_later(HEAD_SECONDS, self._send_error_and_close, _HEAD_TOO_SLOW)
 
     def _cancel_deadline(self) -> None:
         if self._deadline is not None:
             self._deadline.cancel()
             self._deadline = None
 
-    def _refuse(self, answer: bytes) -> None:
+    def _send_error_and_close(self, answer: bytes) -> None:
         if not self.transport.is_closing():
             # otherwise the client would take it for the pending response
             if self.cycle is None or self.cycle.response_complete:
@@ -128,14 +128,16 @@ class _LimitedProtocol(HttpToolsProtocol):
         super().on_message_complete()
 
 
-def _error_response(status: str, text: str) -> bytes:
+def _encode_error_response(status: str, text: str) -> bytes:
     head = "content-type: text/plain; charset=utf-8\r\nconnection: close"
     return f"HTTP/1.1 {status}\r\n{head}\r\ncontent-length: {len(text)}\r\n\r\n{text}".encode()
 
 
-_HEAD_TOO_LARGE = _error_response("431 Request Header Fields Too Large", "Request Header Fields Too Large")
-_HEAD_TOO_SLOW = _error_response("408 Request Timeout", "Request Timeout")
-_TOO_MANY_CONNECTIONS = _error_response(  # Consul's message (agent/http.go)
+_HEAD_TOO_LARGE = _encode_error_response(
+    "431 Request Header Fields Too Large", "Request Header Fields Too Large"
+)
+_HEAD_TOO_SLOW = _encode_error_response("408 Request Timeout", "Request Timeout")
+_TOO_MANY_CONNECTIONS = _encode_error_response(  # Consul's message (agent/http.go)
     "429 Too Many Requests",
     "Your IP is issuing too many concurrent connections, please rate limit your calls\n",
 )

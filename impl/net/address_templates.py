@@ -106,13 +106,13 @@ def expand(text: str, machine: Sequence[Interface] | None = None) -> str:
     except OSError as error:
         raise ValueError(f"the addresses of this machine cannot be listed: {error}") from None
 
-    def replace(template: re.Match[str]) -> str:
+    def expand_template(template: re.Match[str]) -> str:
         try:
             return _evaluate_pipeline(template[1], list(found))
         except ValueError as error:
             raise ValueError(f"{template[0]} is not a supported address template: {error}") from None
 
-    return _TEMPLATE.sub(replace, text)
+    return _TEMPLATE.sub(expand_template, text)
 
 
 def _evaluate_pipeline(pipeline: str, found: list[Interface]) -> str:
@@ -122,26 +122,26 @@ def _evaluate_pipeline(pipeline: str, found: list[Interface]) -> str:
             steps.append([])
         else:
             steps[-1].append(json.loads(token) if token.startswith('"') else token.strip("`"))
-    if len(steps) == 1 and (addresses := _evaluate_shortcut(steps[0], found)) is not None:
+    if len(steps) == 1 and (addresses := _evaluate_ip_function(steps[0], found)) is not None:
         return " ".join(str(one.address.ip) for one in addresses)
-    found = _evaluate_source(steps[0], found)
+    found = _evaluate_interfaces_function(steps[0], found)
     for step in steps[1:-1]:
         found = _filter_interfaces(step, found)
     match steps[-1]:
         case ["attr", name]:
-            return "".join(map(_look_up(_ATTRIBUTES, name), found[:1]))
+            return "".join(map(_look_up_ignoring_case(_ATTRIBUTES, name), found[:1]))
         case ["join", name, separator]:
-            return separator.join(map(_look_up(_ATTRIBUTES, name), found))
+            return separator.join(map(_look_up_ignoring_case(_ATTRIBUTES, name), found))
     raise ValueError('it must end in attr "address" or join "address" " "')
 
 
-def _evaluate_shortcut(step: list[str], found: list[Interface]) -> list[Interface] | None:
+def _evaluate_ip_function(step: list[str], found: list[Interface]) -> list[Interface] | None:
     match step:
         case ["GetPrivateIP"]:
             unroutable = [one for one in found if one.is_default and one.address.ip.is_private]
-            return (_evaluate_source(["GetPrivateInterfaces"], found) or unroutable)[:1]
+            return (_evaluate_interfaces_function(["GetPrivateInterfaces"], found) or unroutable)[:1]
         case ["GetPublicIP"]:
-            return _evaluate_source(["GetPublicInterfaces"], found)[:1]
+            return _evaluate_interfaces_function(["GetPublicInterfaces"], found)[:1]
         case ["GetPrivateIPs"]:
             private = _filter_interfaces(["include", "rfc", "6890"], _sort_interfaces("type,size", found))
             return _filter_interfaces(["include", "flags", "forwardable"], private)
@@ -155,7 +155,7 @@ def _evaluate_shortcut(step: list[str], found: list[Interface]) -> list[Interfac
     return None
 
 
-def _evaluate_source(step: list[str], found: list[Interface]) -> list[Interface]:
+def _evaluate_interfaces_function(step: list[str], found: list[Interface]) -> list[Interface]:
     match step:
         case ["GetAllInterfaces" | "."]:
             return found
@@ -177,7 +177,7 @@ def _filter_interfaces(step: list[str], found: list[Interface]) -> list[Interfac
         case ["sort", keys]:
             return _sort_interfaces(keys, found)
         case ["unique", name]:
-            values = list(map(_look_up(_ATTRIBUTES, name), found))
+            values = list(map(_look_up_ignoring_case(_ATTRIBUTES, name), found))
             return [one for at, one in enumerate(found) if at == 0 or values[at] != values[at - 1]]
         case ["limit", count] if count.isdecimal():
             return found[: int(count)]
@@ -199,12 +199,15 @@ def _is_selected(one: Interface, selector: str, wanted: str) -> bool:
         case "network":
             return _is_in_networks(one, wanted.replace("|", " "))
         case "rfc" | "rfcs":
-            return _is_in_networks(one, " ".join(_look_up(_RFCS, number) for number in wanted.split("|")))
+            return _is_in_networks(
+                one, " ".join(_look_up_ignoring_case(_RFCS, number) for number in wanted.split("|"))
+            )
         case "size":
             return one.address.network.prefixlen == int(wanted)
         case "type":
             versions = [
-                _look_up({"ip": 0, "ipv4": 4, "ipv6": 6, "unix": -1}, name) for name in wanted.split("|")
+                _look_up_ignoring_case({"ip": 0, "ipv4": 4, "ipv6": 6, "unix": -1}, name)
+                for name in wanted.split("|")
             ]
             return 0 in versions or one.address.version in versions
     raise ValueError(f"{selector!r} is none of address, flags, name, network, rfc, size, type")
@@ -217,7 +220,7 @@ def _has_flags(one: Interface, wanted: str) -> bool:
     """
     names = wanted.lower().split("|")
     for name in names:
-        _look_up(dict.fromkeys([*_INTERFACE_FLAGS, *_ADDRESS_FLAGS]), name)
+        _look_up_ignoring_case(dict.fromkeys([*_INTERFACE_FLAGS, *_ADDRESS_FLAGS]), name)
     flags = [_INTERFACE_FLAGS[name] for name in names if name in _INTERFACE_FLAGS]
     if flags and all(one.flags & flag == flag for flag in flags):
         return True
@@ -229,17 +232,17 @@ def _is_in_networks(one: Interface, networks: str) -> bool:
 
 
 def _sort_interfaces(keys: str, found: list[Interface]) -> list[Interface]:
-    def compare(first: Interface, second: Interface) -> int:
+    def compare_interfaces(first: Interface, second: Interface) -> int:
         for key in map(str.strip, keys.split(",")):
             name = key.lstrip("+-").lower()
-            value = _look_up(_SORT_KEYS, name)
+            value = _look_up_ignoring_case(_SORT_KEYS, name)
             if name in ("address", "size") and first.address.version != second.address.version:
                 continue
             if value(first) != value(second):
                 return -1 if (value(first) < value(second)) != key.startswith("-") else 1
         return 0
 
-    return sorted(found, key=functools.cmp_to_key(compare))
+    return sorted(found, key=functools.cmp_to_key(compare_interfaces))
 
 
 def _offset_address(one: Interface, amount: int, *, within_network: bool) -> Interface:
@@ -251,7 +254,7 @@ def _offset_address(one: Interface, amount: int, *, within_network: bool) -> Int
     return one._replace(address=ipaddress.ip_interface(f"{ip}/{network.prefixlen}"))
 
 
-def _look_up(known: dict[str, _Value], name: str) -> _Value:
+def _look_up_ignoring_case(known: dict[str, _Value], name: str) -> _Value:
     if name.lower() not in known:
         raise ValueError(f"{name!r} is none of {', '.join(known)}")
     return known[name.lower()]

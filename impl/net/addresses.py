@@ -37,7 +37,7 @@ def host_port(host: str, port: int) -> str:
     return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
 
 
-def default_route_address(family: socket.AddressFamily = socket.AF_INET) -> str:
+def find_default_route_address(family: socket.AddressFamily = socket.AF_INET) -> str:
     """Return this machine's source address on the default route, or "" if there is no such route."""
     outside = "2001:db8::9" if family == socket.AF_INET6 else "203.0.113.1"  # RFC 3849, RFC 5737
     with socket.socket(family, socket.SOCK_DGRAM) as probe:

@@ -39,10 +39,10 @@ def list_interfaces() -> list[Interface]:
     Link-local IPv6 addresses are left out, because they cannot be bound without a zone.
     """
     names = dict(socket.if_nameindex())
-    flags = dict(struct.unpack_from("4xiI", link) for link in _netlink_dump(_RTM_GETLINK))
-    default = _default_interface()
+    flags = dict(struct.unpack_from("4xiI", link) for link in _request_netlink_dump(_RTM_GETLINK))
+    default = _find_default_interface()
     found = []
-    for message in _netlink_dump(_RTM_GETADDR):
+    for message in _request_netlink_dump(_RTM_GETADDR):
         family, prefix, index = struct.unpack_from("BBxxI", message)
         if family not in (socket.AF_INET, socket.AF_INET6) or index not in names:
             continue
@@ -57,7 +57,7 @@ def list_interfaces() -> list[Interface]:
     return [interface for _, interface in sorted(found, key=lambda one: one[0])]
 
 
-def _default_interface() -> str | None:
+def _find_default_interface() -> str | None:
     with suppress(OSError):
         for name, destination, *others in map(str.split, Path("/proc/net/route").read_text().splitlines()):
             if destination == others[5] == "00000000":  # others[5] is the mask
@@ -65,7 +65,7 @@ def _default_interface() -> str | None:
     return None
 
 
-def _netlink_dump(request: int) -> Iterator[bytes]:
+def _request_netlink_dump(request: int) -> Iterator[bytes]:
     """Yield the payload of each message of the kernel's response."""
     with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, socket.NETLINK_ROUTE) as netlink:
         netlink.send(_HEADER.pack(_HEADER.size + 16, request, _DUMP_REQUEST, 1, 0) + bytes(16))

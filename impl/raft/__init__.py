@@ -11,7 +11,7 @@ Rules
 `core.py` lists the files in reading order. A shell runs this loop:
 
     raft.receive(message, now_ns)              # or tick, propose, read_index, ...
-    while effects := raft.take():
+    while effects := raft.take_effects():
         send(effects.send_now)
         persist(effects.hard_state, effects.snapshot, effects.entries); sync
         raft.on_synced(effects.batch, now_ns)

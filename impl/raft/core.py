@@ -1,8 +1,9 @@
 """The consensus module of one server: its inputs and its output.
 
-The inputs (`tick`, `receive`, `propose`, ...) change the state and queue messages. `take` returns everything
-that the caller (the shell, which does all I/O) must then do. A hundred proposals between two calls of `take`
-thus become one AppendEntries per follower and one sync, and a hundred reads share one round of heartbeats.
+The inputs (`tick`, `receive`, `propose`, ...) change the state and queue messages. `take_effects` returns
+everything that the caller (the shell, which does all I/O) must then do. A hundred proposals between two calls
+of `take_effects` thus become one AppendEntries per follower and one sync, and a hundred reads share one round
+of heartbeats.
 
 `Raft` is one object whose methods are spread over base classes, one per subject. They all share the fields of
 `RaftState`, and each calls only methods of its own bases. A known bug (`impl.bugs.raft`) is a subclass that
@@ -25,9 +26,9 @@ from collections.abc import Callable
 from random import Random
 from typing import Any
 
-from splitbrain.impl.raft.elections import Elections
+from splitbrain.impl.raft.elections import ElectionMixin
 from splitbrain.impl.raft.errors import MisdirectedMessage, OtherEra
-from splitbrain.impl.raft.heartbeats import Heartbeats
+from splitbrain.impl.raft.heartbeats import HeartbeatMixin
 from splitbrain.impl.raft.membership import ERA
 from splitbrain.impl.raft.messages import (
     AppendEntries,
@@ -43,7 +44,7 @@ from splitbrain.impl.raft.messages import (
     TimeoutNow,
     VoteReply,
 )
-from splitbrain.impl.raft.reconfiguration import Reconfiguration
+from splitbrain.impl.raft.reconfiguration import ReconfigurationMixin
 from splitbrain.impl.raft.types import (
     CANDIDATE,
     LEADER,
@@ -57,7 +58,7 @@ from splitbrain.impl.raft.types import (
 )
 
 
-class Raft(Elections, Heartbeats, Reconfiguration):
+class Raft(ElectionMixin, HeartbeatMixin, ReconfigurationMixin):
     """One server's part in a Raft cluster, without I/O."""
 
     def __init__(
@@ -112,7 +113,7 @@ class Raft(Elections, Heartbeats, Reconfiguration):
         """
         if message.target != self.id:
             raise MisdirectedMessage(f"{type(message).__name__} for {message.target} came to {self.id}")
-        if message.term // ERA != self.term // ERA and not self._can_cross_eras(message):
+        if message.term // ERA != self.term // ERA and not self._should_accept_from_other_era(message):
             raise OtherEra(f"{message.source} has term {message.term}, but {self.id} has {self.term}")
         self._now_ns = now_ns
         if message.term > self.term and not self._handle_higher_term(message):
@@ -127,7 +128,7 @@ class Raft(Elections, Heartbeats, Reconfiguration):
         """
         self._now_ns = now_ns
         self._check_may_propose()
-        return self._append(EntryKind.COMMAND, data)
+        return self._append_entry(EntryKind.COMMAND, data)
 
     def on_synced(self, batch: int, now_ns: int) -> None:
         """Record that all effects up to and including `batch` are on disk.
@@ -155,11 +156,11 @@ class Raft(Elections, Heartbeats, Reconfiguration):
 
     # ---- Output
 
-    def take(self) -> Effects:
+    def take_effects(self) -> Effects:
         """Return the effects since the last call. The result is falsy if there is nothing to do."""
         if self.role is LEADER:
-            self._replicate()
-            if self._reads.waiting and not self._reads.in_flight and self.own_term_is_committed:
+            self._replicate_to_followers()
+            if self._reads.waiting and not self._reads.in_flight and self.has_committed_in_own_term:
                 self._start_heartbeat_round()
         log = self._log
         has_hard_state = self._hard_state_batch > self._batch

@@ -21,11 +21,11 @@ from splitbrain.impl.raft.messages import (
     TimeoutNow,
     VoteReply,
 )
-from splitbrain.impl.raft.replication import Replication
+from splitbrain.impl.raft.replication import ReplicationMixin
 from splitbrain.impl.raft.types import CANDIDATE, FOLLOWER, LEADER, PRE_CANDIDATE
 
 
-class Elections(Replication):
+class ElectionMixin(ReplicationMixin):
     """The candidate's and the voter's side of an election."""
 
     # ---- The candidate
@@ -99,9 +99,9 @@ class Elections(Replication):
         self._rebuild_progress()
         for progress in self._progress.values():
             progress.become_replicate()
-        self._own_term_index = self._append(EntryKind.NOOP, b"")
+        self._own_term_index = self._append_entry(EntryKind.NOOP, b"")
         self._heartbeat_ns = self._now_ns + self._config.heartbeat_interval_ns
-        self._replicate()
+        self._replicate_to_followers()
 
     # ---- The voter
 

@@ -12,10 +12,10 @@ one may have been elected, and a follower waits one more heartbeat interval befo
 from __future__ import annotations
 
 from splitbrain.impl.raft.progress import SNAPSHOT, Progress
-from splitbrain.impl.raft.replication import Replication
+from splitbrain.impl.raft.replication import ReplicationMixin
 
 
-class Heartbeats(Replication):
+class HeartbeatMixin(ReplicationMixin):
     """The leader's periodic work."""
 
     def _tick_leader(self) -> None:
@@ -37,7 +37,7 @@ class Heartbeats(Replication):
     def _start_heartbeat_round(self) -> None:
         """Send a heartbeat to every follower. A quorum of responses confirms the reads that wait now."""
         self._round += 1
-        if self.own_term_is_committed:
+        if self.has_committed_in_own_term:
             self._reads.start(self._round, self.commit_index)
         for progress in self._progress.values():
             self._send_entries(progress, ())
@@ -47,18 +47,19 @@ class Heartbeats(Replication):
         """Return whether a quorum has answered within the leader lease timeout (check-quorum)."""
         contacts = [progress.contact_ns for progress in self._voting_progress]
         return (
-            self._quorum_value(self._now_ns, contacts) >= self._now_ns - self._config.leader_lease_timeout_ns
+            self._compute_quorum_value(self._now_ns, contacts)
+            >= self._now_ns - self._config.leader_lease_timeout_ns
         )
 
     def _retry_silent_follower(self, progress: Progress) -> None:
         """Assume that messages to a silent follower were lost: probe it, or resend its snapshot chunk."""
-        if not self._is_alive(progress):
+        if not self._is_follower_responsive(progress):
             progress.become_probe(progress.match_index + 1)
         elif (
             progress.state is SNAPSHOT
             and self._now_ns - progress.snapshot_sent_ns >= self._config.election_timeout_ns
         ):
-            self._send_chunk(progress)
+            self._send_snapshot_chunk(progress)
 
     def _measure_pause_ns(self, deadline_ns: int) -> int:
         """Return how long after `deadline_ns` this tick came, or 0 if that is within normal jitter."""
@@ -75,7 +76,8 @@ class Heartbeats(Replication):
         sent = [progress.lease_ns for progress in self._voting_progress]
         if (
             pause_ns
-            and self._quorum_value(self._now_ns, sent) > self._now_ns - self._config.heartbeat_timeout_ns
+            and self._compute_quorum_value(self._now_ns, sent)
+            > self._now_ns - self._config.heartbeat_timeout_ns
         ):
             for progress in self._progress.values():
                 progress.contact_ns = min(self._now_ns, progress.contact_ns + pause_ns)

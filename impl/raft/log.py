@@ -18,7 +18,7 @@ from splitbrain.impl.raft.errors import InvariantViolation
 from splitbrain.impl.raft.messages import Entry, Snapshot
 
 
-def _term(entry: Entry) -> int:
+def _get_entry_term(entry: Entry) -> int:
     return entry.term
 
 
@@ -169,7 +169,7 @@ class Log:
         if index <= self.base_index:
             return index
         position = min(index, self.last_index) - self.base_index
-        return self.base_index + bisect_right(self._entries, term, 0, position, key=_term)
+        return self.base_index + bisect_right(self._entries, term, 0, position, key=_get_entry_term)
 
     def take_unpersisted(self, batch: int) -> tuple[Entry, ...]:
         """Return the entries not yet passed to storage, and record that `batch` writes them."""

@@ -77,7 +77,7 @@ _ERAS_PER_RECOVERY = 2**12
 """The number of eras per recovery count. A hash of the recovered configuration selects one of them."""
 
 
-def first_term_of_era(of: Configuration, after: int) -> int:
+def compute_first_term_of_era(of: Configuration, after: int) -> int:
     """Return the term in which a server restarts after a manual recovery to the configuration `of`.
 
     Each recovery starts a new range of terms, called an era. `after` is the server's latest term. Servers get
@@ -110,7 +110,7 @@ class Recovery(msgspec.Struct, frozen=True):
     def members(self) -> frozenset[str]:
         return frozenset(server.id for server in self.configuration.servers)
 
-    def history(self, index: int, entries: Iterable[Entry]) -> ConfigurationHistory:
+    def build_configuration_history(self, index: int, entries: Iterable[Entry]) -> ConfigurationHistory:
         """Return the configuration history of a recovered server whose log has `entries` after `index`."""
         return ConfigurationHistory(index, self.configuration, entries, max(1, self.term))
 

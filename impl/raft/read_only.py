@@ -3,7 +3,7 @@
 `read_index` is linearizable whatever the clocks do. The leader notes its commit index and confirms its
 leadership with one round of heartbeats (`impl.raft.reads` queues the reads meanwhile).
 
-`lease_is_valid` saves that round, but depends on bounded clock drift. A follower that has heard the leader
+`is_lease_valid` saves that round, but depends on bounded clock drift. A follower that has heard the leader
 stays out of elections for the heartbeat timeout. So after a quorum answers a message, no other leader can be
 elected for that long. The lease runs from when the leader *sent* that message, and a pause of the leader does
 not extend it.
@@ -16,7 +16,7 @@ from splitbrain.impl.raft.state import RaftState
 from splitbrain.impl.raft.types import LEADER
 
 
-class ReadOnly(RaftState):
+class ReadOnlyQueryMixin(RaftState):
     """The leader's two ways to serve a read without writing to the log."""
 
     def read_index(self, request: int, now_ns: int) -> None:
@@ -33,13 +33,13 @@ class ReadOnly(RaftState):
     def _confirm_reads(self) -> None:
         """Release the reads whose heartbeat round a quorum has answered."""
         if self._reads.in_flight:
-            self._reads_confirmed += self._reads.confirm(self._confirmed_round())
+            self._reads_confirmed += self._reads.confirm(self._find_confirmed_round())
 
-    def _confirmed_round(self) -> int:
+    def _find_confirmed_round(self) -> int:
         """Return the latest heartbeat round that a quorum has answered. This server led when it began."""
-        return self._quorum_value(self._round, [progress.round for progress in self._voting_progress])
+        return self._compute_quorum_value(self._round, [progress.round for progress in self._voting_progress])
 
-    def lease_is_valid(self, now_ns: int) -> bool:
+    def is_lease_valid(self, now_ns: int) -> bool:
         """Return whether a read may be served from the applied state without a round trip (thesis 6.4.1).
 
         No other leader exists while a quorum has answered a message sent within the leader lease timeout. A
@@ -59,4 +59,4 @@ class ReadOnly(RaftState):
         if self.applied_index < self._own_term_index:
             return False
         sent = [progress.lease_ns for progress in self._voting_progress]
-        return self._quorum_value(now_ns, sent) > now_ns - self._config.leader_lease_timeout_ns
+        return self._compute_quorum_value(now_ns, sent) > now_ns - self._config.leader_lease_timeout_ns

@@ -10,10 +10,10 @@ from __future__ import annotations
 from splitbrain.impl.raft.errors import ConfigurationChangeRefused
 from splitbrain.impl.raft.membership import ConfigurationChange, apply_change, encode_configuration
 from splitbrain.impl.raft.messages import Configuration, Entry, EntryKind
-from splitbrain.impl.raft.replication import Replication
+from splitbrain.impl.raft.replication import ReplicationMixin
 
 
-class Reconfiguration(Replication):
+class ReconfigurationMixin(ReplicationMixin):
     """The operations that append a configuration to the log."""
 
     def bootstrap(self, configuration: Configuration) -> None:
@@ -48,7 +48,7 @@ class Reconfiguration(Replication):
         return self._append_configuration(apply_change(self.configuration, change))
 
     @property
-    def configuration_is_forced(self) -> bool:
+    def is_configuration_forced(self) -> bool:
         """Whether the current configuration comes from an operator's recovery and is not in the log yet."""
         return self._configurations.is_forced
 
@@ -68,7 +68,7 @@ class Reconfiguration(Replication):
         The second condition corrects the published algorithm (Ongaro, raft-dev, 2015-07-10: "bug in
         single-server membership changes"). Without it, the changes of two leaders can have disjoint quorums.
         """
-        if not self.own_term_is_committed:
+        if not self.has_committed_in_own_term:
             raise ConfigurationChangeRefused(
                 "the leader has not yet committed an entry of its term; try again"
             )
@@ -78,7 +78,7 @@ class Reconfiguration(Replication):
             )
 
     def _append_configuration(self, configuration: Configuration) -> int:
-        index = self._append(EntryKind.CONFIGURATION, encode_configuration(configuration))
+        index = self._append_entry(EntryKind.CONFIGURATION, encode_configuration(configuration))
         self._configurations.append(self._log.slice(index, index)[0])
         self._use_latest_configuration()
         return index

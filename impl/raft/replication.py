@@ -13,24 +13,24 @@ from __future__ import annotations
 from splitbrain.impl.raft.errors import OtherEra
 from splitbrain.impl.raft.messages import AppendEntries, AppendReply, Entry, EntryKind
 from splitbrain.impl.raft.progress import PROBE, REPLICATE, SNAPSHOT, Progress
-from splitbrain.impl.raft.read_only import ReadOnly
-from splitbrain.impl.raft.snapshots import Snapshots
-from splitbrain.impl.raft.transfer import Transfer
+from splitbrain.impl.raft.read_only import ReadOnlyQueryMixin
+from splitbrain.impl.raft.snapshots import SnapshotMixin
+from splitbrain.impl.raft.transfer import LeadershipTransferMixin
 from splitbrain.impl.raft.types import NEVER_NS
 
 
-class Replication(Snapshots, ReadOnly, Transfer):
+class ReplicationMixin(SnapshotMixin, ReadOnlyQueryMixin, LeadershipTransferMixin):
     """Both sides of AppendEntries, and the commit rule."""
 
     # ---- The leader
 
-    def _append(self, kind: EntryKind, data: bytes) -> int:
+    def _append_entry(self, kind: EntryKind, data: bytes) -> int:
         """Append an entry of the current term to the leader's log, and return its index."""
         index = self._log.last_index + 1
         self._log.append(Entry(index, self.term, int(kind), data))
         return index
 
-    def _replicate(self) -> None:
+    def _replicate_to_followers(self) -> None:
         """Send each follower the entries or the snapshot that it has not been sent yet."""
         last_index = self._log.last_index
         for progress in self._progress.values():
@@ -39,9 +39,9 @@ class Replication(Snapshots, ReadOnly, Transfer):
             if progress.next_index <= self._log.base_index and progress.state is not SNAPSHOT:
                 self._maybe_send_snapshot(progress)
             elif progress.state is REPLICATE:
-                self._replicate_to(progress)
+                self._replicate_to_follower(progress)
 
-    def _replicate_to(self, progress: Progress) -> None:
+    def _replicate_to_follower(self, progress: Progress) -> None:
         """Send batches of entries to a follower, up to the limit of messages in flight."""
         log, config = self._log, self._config
         while progress.next_index <= log.last_index and len(progress.in_flight) < config.append_in_flight_max:
@@ -136,7 +136,7 @@ class Replication(Snapshots, ReadOnly, Transfer):
         log = self._log
         if message.previous_index < log.base_index:
             # Compacted entries are committed, so they match the leader's.
-            self._acknowledge(message, self.commit_index)
+            self._acknowledge_append(message, self.commit_index)
         elif not self._has_previous_entry(message):
             if message.previous_index <= self.commit_index:
                 raise self._make_violation(
@@ -144,13 +144,13 @@ class Replication(Snapshots, ReadOnly, Transfer):
                     f"{message.previous_index} of term {log.term_at(message.previous_index)}"
                 )
             hint = log.find_conflict_by_term(message.previous_index - 1, message.previous_term)
-            self._reject(message, max(hint, self.commit_index))
+            self._reject_append(message, max(hint, self.commit_index))
         else:
             if message.entries:
                 self._store_entries(message.entries)
             last_new_index = message.previous_index + len(message.entries)
-            self._commit_to(min(message.commit_index, last_new_index))
-            self._acknowledge(message, last_new_index)
+            self._advance_commit_index(min(message.commit_index, last_new_index))
+            self._acknowledge_append(message, last_new_index)
 
     def _has_previous_entry(self, message: AppendEntries) -> bool:
         """Return whether the log has the entry that precedes the new ones (the consistency check)."""
@@ -167,7 +167,7 @@ class Replication(Snapshots, ReadOnly, Transfer):
                 term = log.term_at(entry.index)
                 if term != entry.term:
                     if term is not None:
-                        self._truncate(entry.index)
+                        self._truncate_log(entry.index)
                     entries = entries[position:]
                     break
             else:
@@ -177,7 +177,7 @@ class Replication(Snapshots, ReadOnly, Transfer):
         if any([self._configurations.append(entry) for entry in entries]):  # noqa: C419
             self._use_latest_configuration()
 
-    def _truncate(self, first: int) -> None:
+    def _truncate_log(self, first: int) -> None:
         """Drop the entries from index `first` on, which conflict with the leader's."""
         if first <= self.commit_index:
             raise self._make_violation(
@@ -187,7 +187,7 @@ class Replication(Snapshots, ReadOnly, Transfer):
         if self._configurations.truncate(first):
             self._use_latest_configuration()
 
-    def _acknowledge(self, message: AppendEntries, index: int) -> None:
+    def _acknowledge_append(self, message: AppendEntries, index: int) -> None:
         """Tell the leader that the logs match up to `index`, once those entries are on disk.
 
         The response to a heartbeat does not wait for entries to be synced. It reports only those that already
@@ -202,7 +202,7 @@ class Replication(Snapshots, ReadOnly, Transfer):
     def _make_accept_reply(self, message: AppendEntries, index: int) -> AppendReply:
         return AppendReply(self.id, message.source, self.term, False, index, message.round, message.sent_ns)
 
-    def _reject(self, message: AppendEntries, hint_index: int) -> None:
+    def _reject_append(self, message: AppendEntries, hint_index: int) -> None:
         """Tell the leader that the logs differ after `hint_index`, and may match at it.
 
         The leader's lease also counts rejections, so the response waits until the term is on disk. A server
@@ -228,18 +228,18 @@ class Replication(Snapshots, ReadOnly, Transfer):
 
     def _maybe_commit(self) -> None:
         """Commit the entries that a quorum has on disk, if the last one is from this term (section 5.4.2)."""
-        index = self._quorum_value(
-            self._own_match_index(), [progress.match_index for progress in self._voting_progress]
+        index = self._compute_quorum_value(
+            self._get_own_match_index(), [progress.match_index for progress in self._voting_progress]
         )
         if index > self.commit_index and self._can_commit(index):
-            self._commit_to(index)
+            self._advance_commit_index(index)
             self._commit_broadcast_ns = min(
                 self._commit_broadcast_ns, self._now_ns + self._config.commit_timeout_ns
             )
             if not self._is_voter and self._configurations.latest_index <= self.commit_index:
                 self._become_follower(self.term)  # It was removed or demoted (thesis section 4.2.2).
 
-    def _own_match_index(self) -> int:
+    def _get_own_match_index(self) -> int:
         """Return the leader's own match index, which covers only the entries on its disk."""
         return self._log.synced_index
 

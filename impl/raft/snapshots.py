@@ -9,10 +9,10 @@ from __future__ import annotations
 
 from splitbrain.impl.raft.messages import AppendReply, Configuration, InstallSnapshot, Snapshot, SnapshotReply
 from splitbrain.impl.raft.progress import Progress
-from splitbrain.impl.raft.terms import Terms
+from splitbrain.impl.raft.terms import TermMixin
 
 
-class Snapshots(Terms):
+class SnapshotMixin(TermMixin):
     """Log compaction, and both sides of InstallSnapshot."""
 
     # ---- Compaction
@@ -68,11 +68,11 @@ class Snapshots(Terms):
             raise self._make_violation(
                 f"the log is compacted to {self._log.base_index}, but there is no snapshot"
             )
-        if self._is_alive(progress):
+        if self._is_follower_responsive(progress):
             progress.become_snapshot(self._snapshot)
-            self._send_chunk(progress)
+            self._send_snapshot_chunk(progress)
 
-    def _send_chunk(self, progress: Progress) -> None:
+    def _send_snapshot_chunk(self, progress: Progress) -> None:
         snapshot, offset = progress.snapshot, progress.snapshot_offset
         assert snapshot is not None
         end = offset + self._config.snapshot_chunk_bytes
@@ -105,7 +105,7 @@ class Snapshots(Terms):
             and message.offset < len(snapshot.data)
         ):
             progress.snapshot_offset = message.offset
-            self._send_chunk(progress)
+            self._send_snapshot_chunk(progress)
 
     # ---- The follower
 
@@ -116,7 +116,7 @@ class Snapshots(Terms):
         self._record_leader_contact(message.source)
         if message.index > self.commit_index:
             if self._has_snapshot_last_entry(message):
-                self._commit_to(message.index)
+                self._advance_commit_index(message.index)
             else:
                 offset = self._assembly.add(message)
                 if offset is None:

@@ -67,7 +67,7 @@ class RaftState:
         entries = self._log.slice(base.index + 1, self._log.last_index)
         self._configurations = ConfigurationHistory(base.index, base.configuration, entries)
         if restored.recovery is not None and base.term <= restored.recovery.term:
-            self._configurations = restored.recovery.history(base.index, entries)
+            self._configurations = restored.recovery.build_configuration_history(base.index, entries)
             if self._snapshot is not None:
                 # A follower that installs this snapshot must not get the voters that the recovery removed.
                 self._snapshot = msgspec.structs.replace(base, configuration=restored.recovery.configuration)
@@ -93,7 +93,7 @@ class RaftState:
 
         # As a candidate or pre-candidate.
         self._votes: dict[ServerId, bool] = {}
-        self._election_deadline_ns = now_ns + self._random_timeout_ns(config.heartbeat_timeout_ns)
+        self._election_deadline_ns = now_ns + self._draw_timeout_ns(config.heartbeat_timeout_ns)
         self._pre_vote_retry_ns = NEVER_NS
         self._is_timeout_extended = False
         """Whether the election timeout was extended after a pause, to read queued messages. It is extended
@@ -136,7 +136,7 @@ class RaftState:
         return self.term // ERA
 
     @property
-    def own_term_is_committed(self) -> bool:
+    def has_committed_in_own_term(self) -> bool:
         """Whether this server leads and has committed an entry of its term, and so all earlier ones."""
         return self.commit_index >= self._own_term_index
 
@@ -159,7 +159,7 @@ class RaftState:
 
     # ---- Quorums
 
-    def _quorum_value(self, own: int, others: list[int]) -> int:
+    def _compute_quorum_value(self, own: int, others: list[int]) -> int:
         """Return the greatest value that a quorum of voters has reached. Modifies `others`.
 
         `own` is this server's value, which counts only if it is a voter. `others` has one value per other
@@ -170,11 +170,11 @@ class RaftState:
         others.sort()
         return others[len(others) - self._quorum]
 
-    def _is_alive(self, progress: Progress) -> bool:
+    def _is_follower_responsive(self, progress: Progress) -> bool:
         """Return whether the follower has answered within the heartbeat timeout."""
         return self._now_ns - progress.contact_ns < self._config.heartbeat_timeout_ns
 
-    def _commit_to(self, index: int) -> None:
+    def _advance_commit_index(self, index: int) -> None:
         if index > self._log.last_index:
             raise self._make_violation(f"entry {index} is committed but not in the log")
         self.commit_index = max(self.commit_index, index)
@@ -208,9 +208,9 @@ class RaftState:
 
     def _restart_election_timer(self, timeout_ns: int) -> None:
         self._is_timeout_extended = False
-        self._election_deadline_ns = self._now_ns + self._random_timeout_ns(timeout_ns)
+        self._election_deadline_ns = self._now_ns + self._draw_timeout_ns(timeout_ns)
 
-    def _random_timeout_ns(self, timeout_ns: int) -> int:
+    def _draw_timeout_ns(self, timeout_ns: int) -> int:
         """Draw a timeout uniformly from [T, 2T), which makes split votes rare and short (section 5.2)."""
         return timeout_ns + int(self._random.random() * timeout_ns)
 

@@ -27,10 +27,10 @@ from splitbrain.impl.raft.state import RaftState
 from splitbrain.impl.raft.types import FOLLOWER, LEADER, NEVER_NS
 
 
-class Terms(RaftState):
+class TermMixin(RaftState):
     """The handling of term changes and of messages from the leader, which is the same in every role."""
 
-    def _can_cross_eras(self, message: Message) -> bool:
+    def _should_accept_from_other_era(self, message: Message) -> bool:
         """Return whether to accept a message whose sender has been through different manual recoveries.
 
         A new server accepts any request, because it takes its era from its first leader. Servers that an

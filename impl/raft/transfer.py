@@ -8,10 +8,10 @@ from __future__ import annotations
 
 from splitbrain.impl.raft.errors import TransferRefused
 from splitbrain.impl.raft.messages import ServerId, TimeoutNow
-from splitbrain.impl.raft.terms import Terms
+from splitbrain.impl.raft.terms import TermMixin
 
 
-class Transfer(Terms):
+class LeadershipTransferMixin(TermMixin):
     """The leader's side of a leadership transfer."""
 
     def transfer_leadership(self, target: ServerId | None, now_ns: int) -> None:
@@ -30,7 +30,9 @@ class Transfer(Terms):
                 if target
                 else "this cluster has no other voter"
             )
-        best = max(choice, key=lambda progress: (self._is_alive(progress), progress.match_index))
+        best = max(
+            choice, key=lambda progress: (self._is_follower_responsive(progress), progress.match_index)
+        )
         self.transfer_target = best.id
         self._transfer_deadline_ns = now_ns + self._config.election_timeout_ns
         self._maybe_send_timeout_now()

@@ -1,8 +1,8 @@
 """The input and output types of the Raft core.
 
-All are immutable except `Effects`, which must not be modified after `Raft.take` has returned it. Indexes and
-terms count from 1; 0 means none. Times are integer nanoseconds of the server's monotonic clock, comparable
-only with times of the same server.
+All are immutable except `Effects`, which must not be modified after `Raft.take_effects` has returned it.
+Indexes and terms count from 1; 0 means none. Times are integer nanoseconds of the server's monotonic clock,
+comparable only with times of the same server.
 """
 
 from __future__ import annotations
@@ -142,7 +142,7 @@ class Config:
 
 @dataclass(slots=True)
 class Effects:
-    """One batch of work for the caller of `Raft.take`, to be done in this order.
+    """One batch of work for the caller of `Raft.take_effects`, to be done in this order.
 
     1. Send `send_now`.
     2. Persist `hard_state`, then `snapshot`, then `entries`, and sync once.

@@ -47,10 +47,10 @@ from splitbrain.impl.server.rpc_tls import RpcNetwork
 from splitbrain.impl.server.server_port import BETWEEN_SERVERS, ServerPort
 from splitbrain.impl.server.servers import (
     ServerList,
-    common_tags,
     describe_incompatibility,
+    find_rejection_reasons,
     lan_tags,
-    rejection_reasons,
+    make_common_tags,
 )
 from splitbrain.impl.server.wan import WanPool
 from splitbrain.impl.state import StateMachine
@@ -63,7 +63,7 @@ Result = TypeVar("Result")
 log = logging.getLogger("agent")
 
 
-async def _reload_nothing() -> Sequence[str]:
+async def _skip_reload() -> Sequence[str]:
     return ()
 
 
@@ -99,10 +99,10 @@ class Agent:
         self._servers = ServerList(ports.random)
         self.tls = TlsContexts(config.tls)
         """The current TLS contexts. A reload replaces them."""
-        network = RpcNetwork(ports.network, lambda: self.tls, self._datacenter_of, config.dns.domain)
+        network = RpcNetwork(ports.network, lambda: self.tls, self._find_server_datacenter, config.dns.domain)
         to_servers = replace(ports, network=network)
-        self._router = Router(config, to_servers, self._servers, self._address_of)
-        self._links = RaftLinks(to_servers, self._address_of)
+        self._router = Router(config, to_servers, self._servers, self._find_server_address)
+        self._links = RaftLinks(to_servers, self._find_server_address)
         self.limits = RateLimits(config.rate_limits, ports.clock)
         self.tokens = AgentTokens(config.acl, ports.disk)
         self._pool = Pool(
@@ -127,10 +127,10 @@ class Agent:
         if config.acl.enabled:
             self._guard = AclGuard(config, ports, self.tokens, self.request, BETWEEN_SERVERS)
             self._router.guard = self._guard
-        self._pool.gossip.reject_members = self._rejection_reasons
+        self._pool.gossip.reject_members = self._find_rejection_reasons
         self.local = LocalState(config, ports, self.request, self.members, self.tokens)
         self.events = EventBuffer(config.node_name, self.local)
-        self.reload: Callable[[], Awaitable[Sequence[str]]] = _reload_nothing
+        self.reload: Callable[[], Awaitable[Sequence[str]]] = _skip_reload
         """Reload the configuration files, and return the changed keys that need a restart. If this raises
         RequestFailed, nothing has changed. The code that reads the files installs this callback."""
         self._driver: Driver | None = None
@@ -158,14 +158,14 @@ class Agent:
             await self._open_wan(self.wan)
         await self._pool.open()
         if self.wan is not None:
-            self._spawn(self.wan.join_configured())
-            self._spawn(self.wan.run_flood_join())
+            self._spawn_task(self.wan.join_configured_wan_addresses())
+            self._spawn_task(self.wan.run_flood_join())
         self._on_members_changed()
-        self._spawn(self._join_configured())
-        self._spawn(self._router.run_rebalance_loop())
-        self._spawn(self.local.keep_in_sync())
-        self._spawn(self.local.reap_critical_services())
-        self._spawn(send_coordinate_updates(self, self._ports))
+        self._spawn_task(self._join_configured_addresses())
+        self._spawn_task(self._router.run_rebalance_loop())
+        self._spawn_task(self.local.keep_in_sync())
+        self._spawn_task(self.local.reap_critical_services())
+        self._spawn_task(send_coordinate_updates(self, self._ports))
         log.info(
             "agent %s of datacenter %s started: %s, id %s",
             self.config.node_name,
@@ -195,7 +195,7 @@ class Agent:
             log.warning("no WAN pool, and so no other datacenters: %s (see -serf-wan-port)", error.strerror)
             wan.pool.close()
             self.wan = self._router.wan = None
-            self._pool.gossip.set_tags(common_tags(config), self.now_ns())
+            self._pool.gossip.set_tags(make_common_tags(config), self.now_ns())
 
     @property
     def raft(self) -> Raft | None:
@@ -244,15 +244,15 @@ class Agent:
             )
             machine.store[CLUSTER].watches.on_key("", self.wan.request_flood_join)
             self._router.wan = self.wan
-        self._spawn(self._membership.bootstrap())
-        self._spawn(
+        self._spawn_task(self._membership.bootstrap())
+        self._spawn_task(
             self._driver.run_snapshot_loop(config.raft_snapshot_interval_ns, config.raft_snapshot_threshold)
         )
 
-    def _spawn(self, work: Coroutine[None, None, None]) -> None:
+    def _spawn_task(self, work: Coroutine[None, None, None]) -> None:
         """Run `work` as a background task. If it raises an exception, the whole agent fails."""
 
-        def on_done(task: asyncio.Task[None]) -> None:
+        def on_task_done(task: asyncio.Task[None]) -> None:
             error = None if task.cancelled() else task.exception()
             if not isinstance(error, Exception):
                 return
@@ -262,7 +262,7 @@ class Agent:
                 self._failed.set_exception(error)
 
         task = asyncio.get_running_loop().create_task(work)
-        task.add_done_callback(on_done)
+        task.add_done_callback(on_task_done)
         self._tasks.append(task)
 
     async def run(self) -> None:
@@ -293,7 +293,7 @@ class Agent:
         if self._server_port is not None:
             self._server_port.close()
         self.local.close()
-        for pool in self._pools():
+        for pool in self._list_pools():
             pool.close()
         self._links.close()
         self._router.close()
@@ -319,7 +319,7 @@ class Agent:
         self._leaving = True
         log.info("leaving")
         await self.hand_over_leadership()
-        await asyncio.gather(*(pool.leave() for pool in self._pools()))
+        await asyncio.gather(*(pool.leave() for pool in self._list_pools()))
         if self._membership is not None:
             await self._membership.await_removal()
         await self.stop(leave=False)
@@ -329,7 +329,7 @@ class Agent:
     async def request(self, request: Request[Result], options: Options = DEFAULT) -> Reply[Result]:
         """Handle a request locally or forward it to a server, and return the reply. Raises RequestFailed."""
         self._requests += 1
-        self.limits.admit_own(request)
+        self.limits.admit_outgoing(request)
         if self._driver is not None:
             self.limits.admit(request, self._driver.core.role)
         try:
@@ -343,13 +343,13 @@ class Agent:
         self.limits.admit(request, self._router.core.role)
         return await self._router.handle_rpc(request, options, forwarded)
 
-    async def authority(self, token: str) -> Authorizer:
+    async def resolve_token(self, token: str) -> Authorizer:
         """Return the permissions of an ACL token. Raises RequestFailed."""
-        return UNLIMITED if self._guard is None else await self._guard.authority(token)
+        return UNLIMITED if self._guard is None else await self._guard.resolve_token(token)
 
     # --- Members
 
-    def _pools(self) -> list[Pool]:
+    def _list_pools(self) -> list[Pool]:
         return [self._pool] if self.wan is None else [self._pool, self.wan.pool]
 
     def members(self) -> list[Member]:
@@ -417,7 +417,7 @@ class Agent:
         if not known:
             raise RequestFailed(f"agent: No node found with name '{name}'")
 
-    def _address_of(self, server: str) -> Address | None:
+    def _find_server_address(self, server: str) -> Address | None:
         """Return a server's RPC address, from gossip or else from the Raft configuration."""
         address = self._addresses.get(server)
         if address is None and self._driver is not None:
@@ -429,12 +429,12 @@ class Agent:
                     return None  # a malformed address in the log must not crash the agent at every start
         return address
 
-    def _datacenter_of(self, server: Address) -> str:
+    def _find_server_datacenter(self, server: Address) -> str:
         """Return the datacenter of the server at this address."""
-        elsewhere = None if self.wan is None else self.wan.datacenter_of(server)
+        elsewhere = None if self.wan is None else self.wan.find_datacenter(server)
         return elsewhere or self.config.datacenter
 
-    def _rejection_reasons(self, candidates: Mapping[str, Mapping[str, str]]) -> Mapping[str, str]:
+    def _find_rejection_reasons(self, candidates: Mapping[str, Mapping[str, str]]) -> Mapping[str, str]:
         """Return the candidates that may not join the LAN pool, as a map from name to reason.
 
         `candidates` maps each name to its gossip tags.
@@ -444,7 +444,7 @@ class Agent:
             is_peer = self.raft is not None and self.raft.configuration.get(server) is not None
             if is_peer and (why := describe_incompatibility(name, tags)):
                 self._router.incompatible[server] = why
-        return rejection_reasons(candidates, self.members(), self.config.datacenter)
+        return find_rejection_reasons(candidates, self.members(), self.config.datacenter)
 
     def _on_members_changed(self) -> None:
         servers = []
@@ -473,7 +473,7 @@ class Agent:
     def _on_user_event(self, event: UserEvent) -> None:
         self.events.receive(event)
 
-    async def _join_configured(self) -> None:
+    async def _join_configured_addresses(self) -> None:
         config = self.config
         await join_configured_addresses(
             self._pool,

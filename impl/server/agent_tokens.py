@@ -64,18 +64,18 @@ class AgentTokens:
                 self._api_tokens = msgspec.json.decode(disk.read(FILE), type=_ApiTokens)
             except msgspec.MsgspecError as error:
                 raise StateError(f"{FILE} in the data directory is damaged. Remove it") from error
-        self.default = self._get("default")
+        self.default = self._get_effective_token("default")
         """The token for requests that carry none."""
 
     def configure(self, config: AclConfig) -> None:
         """Use the tokens of a reloaded configuration. A token that was set through the API has priority."""
         before, self._config = self._config.tokens, config
-        self.default = self._get("default")
+        self.default = self._get_effective_token("default")
         for name in _ApiTokens.__struct_fields__:
-            if getattr(config.tokens, name) not in (getattr(before, name), self._get(name)):
+            if getattr(config.tokens, name) not in (getattr(before, name), self._get_effective_token(name)):
                 log.warning("acl.tokens.%s is overridden: change it with `acl set-agent-token`", name)
 
-    def _get(self, name: str) -> str:
+    def _get_effective_token(self, name: str) -> str:
         overriding: str | None = getattr(self._api_tokens, name)
         configured: str = getattr(self._config.tokens, name)
         return configured if overriding is None else overriding
@@ -83,16 +83,16 @@ class AgentTokens:
     @property
     def agent(self) -> str:
         """The token for the agent's internal operations."""
-        return self._get("agent") or self.default
+        return self._get_effective_token("agent") or self.default
 
     @property
     def agent_recovery(self) -> str:
-        return self._get("agent_recovery")
+        return self._get_effective_token("agent_recovery")
 
     @property
     def registration_token(self) -> str:
         """The token for registering the services and checks of the configuration files."""
-        return self._get("config_file_service_registration") or self.default
+        return self._get_effective_token("config_file_service_registration") or self.default
 
     async def set_token(self, name: str, token: str) -> None:
         """Set the agent token `name`, and save it if token persistence is on.
@@ -104,5 +104,5 @@ class AgentTokens:
             if self._config.enable_token_persistence:
                 await self._disk.replace(FILE, msgspec.json.encode(add_version(overriding, FORMAT_VERSION)))
             self._api_tokens = overriding
-        self.default = self._get("default")
+        self.default = self._get_effective_token("default")
         log.info("updated the agent's token: %s", NAMES[name])

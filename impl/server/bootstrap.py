@@ -92,7 +92,7 @@ class Promise(ServerRequest[PromiseResponse], frozen=True, tag="Founding.Promise
     ballot: Ballot
 
     async def answer(self, server: ServerContext) -> PromiseResponse:
-        return await _bootstrapper_of(server).require_id(self.server).promise(self.ballot)
+        return await _get_bootstrapper(server).require_id(self.server).promise(self.ballot)
 
 
 class Accept(ServerRequest[bool], frozen=True, tag="Founding.Accept"):
@@ -104,7 +104,7 @@ class Accept(ServerRequest[bool], frozen=True, tag="Founding.Accept"):
 
     async def answer(self, server: ServerContext) -> bool:
         return (
-            await _bootstrapper_of(server)
+            await _get_bootstrapper(server)
             .require_id(self.server)
             .accept(AcceptedProposal(self.ballot, self.configuration))
         )
@@ -116,7 +116,7 @@ class Decided(ServerRequest[bool], frozen=True, tag="Founding.Begin"):
     configuration: Configuration
 
     async def answer(self, server: ServerContext) -> bool:
-        await _bootstrapper_of(server).begin(self.configuration)
+        await _get_bootstrapper(server).apply_decision(self.configuration)
         return True
 
 
@@ -129,7 +129,7 @@ class BootstrapPeer(ServerContext, Protocol):
     async def call_server(self, address: Address, inquiry: ServerRequest[Result]) -> Result: ...
 
 
-def _bootstrapper_of(server: ServerContext) -> Bootstrapper:
+def _get_bootstrapper(server: ServerContext) -> Bootstrapper:
     # `ServerContext` leaves the bootstrapper out, because no feature may use it.
     return cast(BootstrapPeer, server).bootstrapper
 
@@ -168,25 +168,27 @@ class Bootstrapper:
     async def resume(self) -> None:
         """Finish a bootstrap that was decided before the last restart."""
         if self._ledger.founded is not None:
-            await self.begin(self._ledger.founded)
+            await self.apply_decision(self._ledger.founded)
 
     async def promise(self, ballot: Ballot) -> PromiseResponse:
         async with self._write_lock:
-            if ballot > self._ledger.promised and self._is_within_step_limit(ballot):
-                await self._save_ledger(msgspec.structs.replace(self._ledger, promised=ballot))
+            if ballot > self._ledger.promised and self._is_ballot_within_round_limit(ballot):
+                await self._save_paxos_state(msgspec.structs.replace(self._ledger, promised=ballot))
             return PromiseResponse(self._ledger, self.has_cluster)
 
     async def accept(self, accepted: AcceptedProposal) -> bool:
         async with self._write_lock:
-            if accepted.ballot < self._ledger.promised or not self._is_within_step_limit(accepted.ballot):
+            if accepted.ballot < self._ledger.promised or not self._is_ballot_within_round_limit(
+                accepted.ballot
+            ):
                 return False
-            await self._save_ledger(PaxosState(accepted.ballot, accepted, self._ledger.founded))
+            await self._save_paxos_state(PaxosState(accepted.ballot, accepted, self._ledger.founded))
             return True
 
-    def _is_within_step_limit(self, ballot: Ballot) -> bool:
+    def _is_ballot_within_round_limit(self, ballot: Ballot) -> bool:
         return ballot.round <= self._ledger.promised.round + ROUND_STEP_MAX
 
-    async def begin(self, configuration: Configuration) -> None:
+    async def apply_decision(self, configuration: Configuration) -> None:
         """Record the decided configuration, and bootstrap Raft if this server is in it and has no cluster
         yet.
 
@@ -196,14 +198,14 @@ class Bootstrapper:
             raise RequestFailed("the initial configuration has no voter")
         async with self._write_lock:
             if self._ledger.founded is None:
-                await self._save_ledger(msgspec.structs.replace(self._ledger, founded=configuration))
+                await self._save_paxos_state(msgspec.structs.replace(self._ledger, founded=configuration))
         if configuration.get(self._server) is not None and not self.has_cluster:
             log.info(
                 "bootstrapping the cluster with %s", ", ".join(one.address for one in configuration.servers)
             )
             self._driver.bootstrap(configuration)
 
-    async def _save_ledger(self, ledger: PaxosState) -> None:
+    async def _save_paxos_state(self, ledger: PaxosState) -> None:
         await self._disk.replace(FILE, msgspec.msgpack.encode(add_version(ledger, FORMAT_VERSION)))
         self._ledger = ledger
 
@@ -218,11 +220,11 @@ class Bootstrapper:
         Returns whether a cluster exists afterwards, with or without this server.
         """
         if self._ledger.founded is not None:
-            await self.begin(self._ledger.founded)
+            await self.apply_decision(self._ledger.founded)
             return True
         last = self._ledger.promised.round
         ballot = Ballot(min(max(self._round, last) + 1, last + ROUND_STEP_MAX), self._server)
-        responses = await self._call_all(servers, lambda server: Promise(server, ballot), peer)
+        responses = await self._call_all_servers(servers, lambda server: Promise(server, ballot), peer)
         ledgers = {server: response.ledger for server, response in responses.items()}
         decided = next((one.founded for one in ledgers.values() if one.founded is not None), None)
         if decided is None and any(response.member for response in responses.values()):
@@ -240,14 +242,16 @@ class Bootstrapper:
                 first = [one for one in servers if one.id in promised][:expect]
                 decided = Configuration(tuple(Server(one.id, one.address_text) for one in first))
             proposed = decided
-            votes = await self._call_all(servers, lambda server: Accept(server, ballot, proposed), peer)
+            votes = await self._call_all_servers(
+                servers, lambda server: Accept(server, ballot, proposed), peer
+            )
             if sum(votes.values()) < expect:
                 return False
         begin = Decided(decided)
-        await self._call_all(servers, lambda _: begin, peer)
+        await self._call_all_servers(servers, lambda _: begin, peer)
         return True
 
-    async def _call_all(
+    async def _call_all_servers(
         self,
         servers: Sequence[ServerInfo],
         make_request: Callable[[str], ServerRequest[Result]],
@@ -255,7 +259,7 @@ class Bootstrapper:
     ) -> dict[str, Result]:
         """Send a request to each server, and return the responses by server id. Failed calls are left out."""
 
-        async def call(server: ServerInfo) -> tuple[str, Result] | None:
+        async def call_one_server(server: ServerInfo) -> tuple[str, Result] | None:
             inquiry = make_request(server.id)
             if server.id == self._server:
                 return server.id, await inquiry.answer(peer)
@@ -266,7 +270,7 @@ class Bootstrapper:
                 log.debug("asking %s: %s", server.name, error)
                 return None
 
-        answers = await asyncio.gather(*(call(server) for server in servers))
+        answers = await asyncio.gather(*(call_one_server(server) for server in servers))
         return dict(answer for answer in answers if answer is not None)
 
 

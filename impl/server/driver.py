@@ -2,8 +2,8 @@
 
 Rules
 -----
-1. Only this module changes the core. Every input schedules `_process`, at most once per turn of the event
-   loop, so inputs that arrive together are handled as a batch.
+1. Only this module changes the core. Every input schedules `_process_core`, at most once per turn of the
+   event loop, so inputs that arrive together are handled as a batch.
 2. Effects that depend on the disk wait for the writer. The writer is one task that appends, in order,
    everything queued while it was busy, and then syncs once (group commit).
 3. A proposal completes when it is applied here, or with an unknown outcome when leadership is lost. Entries
@@ -187,7 +187,7 @@ class Driver:
         self._refused: set[str] = set()
         """The servers of another era (see `OtherEra`) that have been logged already."""
         self._writer = self._loop.create_task(self._run_writer())
-        self._schedule_processing()
+        self._schedule_core_processing()
 
     # --- Inputs
 
@@ -210,7 +210,7 @@ class Driver:
             log.debug("%s", error)
         except Exception as error:  # see `fail`
             self.fail(error)
-        self._schedule_processing()
+        self._schedule_core_processing()
 
     async def propose(self, command: bytes) -> Any:
         """Replicate a command and apply it. Returns its result.
@@ -221,7 +221,7 @@ class Driver:
             raise NotLeader(self.core.leader)
         future: asyncio.Future[Any] = self._loop.create_future()
         self._waiting_proposals.append(_Proposal(command, future))
-        self._schedule_processing()
+        self._schedule_core_processing()
         return await future
 
     async def read_barrier(self) -> None:
@@ -235,7 +235,7 @@ class Driver:
         number = self._read_number
         self.core.read_index(number, self._clock.monotonic_ns())
         self._reads[number] = future
-        self._schedule_processing()
+        self._schedule_core_processing()
         try:
             await future
         finally:
@@ -254,12 +254,12 @@ class Driver:
 
     def has_lease(self) -> bool:
         """Return whether the leader lease is valid, so that `default` reads need no round trip."""
-        return self.core.lease_is_valid(self._clock.monotonic_ns())
+        return self.core.is_lease_valid(self._clock.monotonic_ns())
 
     def change_configuration(self, change: ConfigurationChange) -> int:
         """Propose a configuration change, and return its log index. Raises ProposalRefused."""
         index = self.core.propose_configuration(change, self._clock.monotonic_ns())
-        self._schedule_processing()
+        self._schedule_core_processing()
         return index
 
     async def commit_configuration(self, change: ConfigurationChange) -> None:
@@ -273,13 +273,13 @@ class Driver:
     def replicate_forced_configuration(self) -> None:
         """Replicate the configuration that an operator forced with `peers.json`. Raises ProposalRefused."""
         self.core.propose_current_configuration(self._clock.monotonic_ns())
-        self._schedule_processing()
+        self._schedule_core_processing()
 
     def transfer_leadership(self, target: str | None = None) -> None:
         """Start a leadership transfer to `target`, or to the most up-to-date voter. Raises
         ProposalRefused."""
         self.core.transfer_leadership(target, self._clock.monotonic_ns())
-        self._schedule_processing()
+        self._schedule_core_processing()
 
     async def wait_for_transfer(self) -> None:
         """Wait until this server has stepped down or has abandoned the leadership transfer."""
@@ -289,41 +289,41 @@ class Driver:
     def bootstrap(self, configuration: Configuration) -> None:
         """Start a new cluster. Raises ConfigurationChangeRefused if this server already has one."""
         self.core.bootstrap(configuration)
-        self._schedule_processing()
+        self._schedule_core_processing()
 
     # --- The core's effects
 
-    def _schedule_processing(self) -> None:
+    def _schedule_core_processing(self) -> None:
         if not self._is_scheduled and not self.failed.done():
             self._is_scheduled = True
-            self._loop.call_soon(self._process)
+            self._loop.call_soon(self._process_core)
 
-    def _tick(self) -> None:
+    def _on_timer(self) -> None:
         self._timer = None
         self._timer_ns = NEVER_NS
-        self._process()
+        self._process_core()
 
-    def _process(self) -> None:
+    def _process_core(self) -> None:
         self._is_scheduled = False
         if self.failed.done():
             return
         try:
-            self._step_core()
+            self._run_core_once()
             self._notify_observers()
         except Exception as error:  # see `fail`
             self.fail(error)
             return
         self._set_timer()
 
-    def _step_core(self) -> None:
+    def _run_core_once(self) -> None:
         now_ns = self._clock.monotonic_ns()
         if now_ns >= self.core.deadline_ns:
             self.core.tick(now_ns)
         if self._waiting_proposals and (
             not self._writing or now_ns - self._writing_since_ns >= PROPOSAL_DELAY_NS_MAX
         ):
-            self._propose_waiting(now_ns)
-        effects = self.core.take()
+            self._submit_waiting_proposals(now_ns)
+        effects = self.core.take_effects()
         if effects:
             self._execute_effects(effects)
 
@@ -332,8 +332,8 @@ class Driver:
             self._send(message)
         self.counts.messages_sent += len(effects.send_now)
         if effects.must_sync or effects.send_after_sync:
-            self._hand_to_writer(_WriteJob(effects))
-        self._apply(effects)
+            self._enqueue_write(_WriteJob(effects))
+        self._apply_to_state_machine(effects)
         for number in effects.reads_failed:
             self._fail_read(number)
         for number, index in effects.reads:
@@ -348,7 +348,7 @@ class Driver:
             if future is not None and not future.done():
                 future.set_result(index)
 
-    def _propose_waiting(self, now_ns: int) -> None:
+    def _submit_waiting_proposals(self, now_ns: int) -> None:
         while self._waiting_proposals:
             proposal = self._waiting_proposals.popleft()
             if proposal.future.done():
@@ -361,13 +361,13 @@ class Driver:
             self.counts.proposals += 1
             self._proposed[index] = (self.core.term, now_ns, proposal.future)
 
-    def _apply(self, effects: Effects) -> None:
+    def _apply_to_state_machine(self, effects: Effects) -> None:
         if effects.snapshot is not None:
             log.info("restoring a snapshot at index %d", effects.snapshot.index)
             if self._catching_up is not None:
                 self._catching_up.cancel()
                 self._backlog.clear()  # the snapshot covers these entries
-            self._catching_up = self._loop.create_task(self._restore(effects.snapshot))
+            self._catching_up = self._loop.create_task(self._restore_snapshot(effects.snapshot))
         if self._catching_up is not None:
             self._backlog.extend(effects.apply)
         elif effects.apply:
@@ -378,7 +378,7 @@ class Driver:
         at_once = size = 0
         if len(entries) <= APPLIED_AT_ONCE:
             for entry in entries:
-                if size >= APPLIED_BYTES_AT_ONCE or self._preparation_steps(entry) is not None:
+                if size >= APPLIED_BYTES_AT_ONCE or self._prepare_entry_in_steps(entry) is not None:
                     break
                 self._apply_entry(entry)
                 at_once += 1
@@ -387,12 +387,12 @@ class Driver:
             self.core.on_applied(entries[at_once - 1].index)
         if at_once < len(entries):
             self._backlog.extend(entries[at_once:])
-            self._catching_up = self._loop.create_task(self._catch_up())
+            self._catching_up = self._loop.create_task(self._apply_backlog())
 
-    def _preparation_steps(self, entry: Entry) -> Iterator[None] | None:
+    def _prepare_entry_in_steps(self, entry: Entry) -> Iterator[None] | None:
         return self.machine.prepare(entry.index, entry.data) if entry.kind == EntryKind.COMMAND else None
 
-    async def _restore(self, snapshot: Snapshot) -> None:
+    async def _restore_snapshot(self, snapshot: Snapshot) -> None:
         """Restore the leader's snapshot, then apply the entries after it. Yields to the event loop
         regularly."""
         try:
@@ -404,14 +404,14 @@ class Driver:
         except Exception as error:  # see `fail`
             self.fail(error)
             return
-        await self._catch_up()
+        await self._apply_backlog()
 
-    async def _catch_up(self) -> None:
+    async def _apply_backlog(self) -> None:
         """Apply the backlog of committed entries. Yields to the event loop regularly."""
         entries = size = 0
         try:
             while self._backlog:
-                for _ in self._preparation_steps(self._backlog[0]) or ():
+                for _ in self._prepare_entry_in_steps(self._backlog[0]) or ():
                     await asyncio.sleep(0)
                 if self.failed.done():
                     return
@@ -425,8 +425,8 @@ class Driver:
                     await asyncio.sleep(0)
             self._catching_up = None
             self._complete_reads()
-            self._schedule_processing()
-            for _ in self.machine.store.free_outdated():
+            self._schedule_core_processing()
+            for _ in self.machine.store.free_replaced_rows():
                 await asyncio.sleep(0)
         except Exception as error:  # see `fail`
             self.fail(error)
@@ -510,13 +510,13 @@ class Driver:
         if self._timer is not None:
             self._timer.cancel()
         self._timer_ns = deadline_ns
-        self._timer = self._clock.call_at(deadline_ns, self._tick)
+        self._timer = self._clock.call_at(deadline_ns, self._on_timer)
 
     # --- The disk
 
-    def _hand_to_writer(self, write: _WriteJob) -> None:
+    def _enqueue_write(self, write: _WriteJob) -> None:
         if not self._writing and not write.effects.must_sync and write.passed is None:
-            self._send_synced(write.effects)  # nothing to wait for
+            self._send_messages_after_sync(write.effects)  # nothing to wait for
             return
         self._writes.append(write)
         if not self._writing:
@@ -530,20 +530,20 @@ class Driver:
                 await self._writer_woken.wait()
                 self._writer_woken.clear()
                 while self._writes:
-                    batch = self._take_batch()
+                    batch = self._dequeue_write_batch()
                     self._writing_since_ns = self._clock.monotonic_ns()
-                    await self._persist(batch)
+                    await self._persist_batch(batch)
                     for write in batch:
-                        self._send_synced(write.effects)
+                        self._send_messages_after_sync(write.effects)
                         if write.passed is not None and not write.passed.done():
                             write.passed.set_result(None)
                     self.core.on_synced(max(w.effects.batch for w in batch), self._clock.monotonic_ns())
                 self._writing = False
-                self._schedule_processing()
+                self._schedule_core_processing()
         except Exception as error:  # see `fail`
             self.fail(error)
 
-    def _take_batch(self) -> list[_WriteJob]:
+    def _dequeue_write_batch(self) -> list[_WriteJob]:
         """Dequeue the next batch of writes. A received snapshot replaces the log, so it is a batch of its
         own."""
         batch = [self._writes.popleft()]
@@ -551,7 +551,7 @@ class Driver:
             batch.append(self._writes.popleft())
         return batch
 
-    async def _persist(self, batch: list[_WriteJob]) -> None:
+    async def _persist_batch(self, batch: list[_WriteJob]) -> None:
         snapshot = batch[0].effects.snapshot
         if snapshot is not None:
             self._storage.append(batch[0].effects.hard_state, ())
@@ -563,7 +563,7 @@ class Driver:
         self.counts.syncs += 1
         await self._storage.sync()
 
-    def _send_synced(self, effects: Effects) -> None:
+    def _send_messages_after_sync(self, effects: Effects) -> None:
         for message in effects.send_after_sync:
             self._send(message)
         self.counts.messages_sent += len(effects.send_after_sync)
@@ -599,7 +599,7 @@ class Driver:
         self._applied_bytes = 0
         # Applied entries may not be on this disk yet, and the snapshot must not get ahead of the log.
         passed: asyncio.Future[None] = self._loop.create_future()
-        self._hand_to_writer(_WriteJob(Effects(0), passed))
+        self._enqueue_write(_WriteJob(Effects(0), passed))
         await passed
         pieces = []
         for piece in view.encode_chunks():

@@ -35,7 +35,7 @@ class FramedConnection(asyncio.Protocol):
         """Pass the protocol byte as `kind` for an outgoing connection, and None for an incoming one."""
         self.kind = kind
         self.peer = "?"
-        self.received: Callable[[bytes], None] = _discard
+        self.received: Callable[[bytes], None] = _discard_frame
         self.lost: Callable[[], None] = _do_nothing
         self.writable: Callable[[], None] = _do_nothing
         """Called when the peer has read enough for more to be sent."""
@@ -125,7 +125,7 @@ class FramedConnection(asyncio.Protocol):
         self.lost()
 
 
-def _discard(frame: bytes) -> None:
+def _discard_frame(frame: bytes) -> None:
     """Drop a frame. This is the default for `FramedConnection.received`."""
 
 

@@ -47,7 +47,7 @@ from splitbrain.impl.features.acl.rows import (
     TOKENS,
     Policy,
     Token,
-    token_by_secret,
+    find_token_by_secret,
 )
 from splitbrain.impl.features.acl.visibility import AclContext
 from splitbrain.impl.features.feature import Leader
@@ -131,13 +131,13 @@ class AclGuard:
             changed = msgspec.structs.replace(management, rules=MANAGEMENT_RULES)
             await leader.apply(PutPolicy(changed))
         first = self._acl.tokens.initial_management
-        if first and token_by_secret(self._store, first) is None:
+        if first and find_token_by_secret(self._store, first) is None:
             accessor = str(UUID(int=self._ports.random.getrandbits(128), version=4))
             token = Token(accessor, first, "Initial Management Token", created_ns=now_ns)
             # If the ACL system is already bootstrapped, add this as another management token.
             if isinstance(await leader.apply(PutFirstToken(token)), str):
                 await leader.apply(PutToken(token, (Link(MANAGEMENT_ID),), is_new=True))
-        if token_by_secret(self._store, ANONYMOUS_SECRET) is None:
+        if find_token_by_secret(self._store, ANONYMOUS_SECRET) is None:
             anonymous = Token(ANONYMOUS_ID, ANONYMOUS_SECRET, "Anonymous Token", created_ns=now_ns)
             await leader.apply(PutToken(anonymous, is_new=True))
         while True:
@@ -150,7 +150,7 @@ class AclGuard:
 
     # --- Resolving tokens
 
-    async def authority(self, secret: str) -> Authorizer:
+    async def resolve_token(self, secret: str) -> Authorizer:
         """Return the permissions of a token. Raises RequestFailed if the token is unknown."""
         return (await self._make_resolver(secret))()
 
@@ -170,22 +170,22 @@ class AclGuard:
             store = self._store
             return lambda: self._resolve_locally(store, secret)
         identity = await self._resolve_remotely(secret)
-        return lambda: self._authority_of(identity)
+        return lambda: self._get_authorizer(identity)
 
     def _resolve_locally(self, store: Store, secret: str) -> Authorizer:
         identity = resolve_identity(store, secret, self._config.datacenter)
         if identity is None or 0 < identity.expires_ns < self._ports.clock.wall_ns():
             missing = "" if is_bootstrapped(store) else f"{NOT_BOOTSTRAPPED}: "
             raise RequestFailed(missing + NOT_FOUND, Code.DENIED)
-        return self._authority_of(identity)
+        return self._get_authorizer(identity)
 
-    def _authority_of(self, identity: Identity | None) -> Authorizer:
+    def _get_authorizer(self, identity: Identity | None) -> Authorizer:
         """Return the permissions of a resolved token. If no server could resolve it (None), `down_policy`
         decides."""
         if identity is None:
             allows = {"allow": True, "deny": False}.get(self._acl.down_policy, self._acl.default_allows)
             return Authorizer((), allows, "primary-dc-down")
-        return _compile_authority(identity.rules, self._acl.default_allows, identity.accessor)
+        return _compile_authorizer(identity.rules, self._acl.default_allows, identity.accessor)
 
     async def _resolve_remotely(self, secret: str) -> Identity | None:
         """Resolve a token from the cache or from a server. Returns None if the down policy must decide.
@@ -251,7 +251,7 @@ class AclGuard:
         """
         if type(request) in self._open_to_all:
             return None
-        context = self._make_context(await self.authority(options.token), store)
+        context = self._make_context(await self.resolve_token(options.token), store)
         _authorize(request, context)
         return context
 
@@ -262,7 +262,7 @@ class AclGuard:
             return FilteredQuery(abroad, lambda: self._make_context(UNCHECKED, store))
         if type(query) in self._open_to_all:
             return FilteredQuery(query, lambda: self._make_context(UNCHECKED, store))
-        resolver = await self._make_resolver(_prepared_query_token(query, store) or options.token)
+        resolver = await self._make_resolver(_find_prepared_query_token(query, store) or options.token)
         return FilteredQuery(query, lambda: self._make_context(resolver(), store))
 
     async def propose(
@@ -276,10 +276,10 @@ class AclGuard:
         context = await self.authorize(command, options, store)
         if not isinstance(command, txn.Transaction) or context is None:
             return Reply(await propose(command))
-        denied = tuple(permissions.denied_operations(command.operations, context))
+        denied = tuple(permissions.find_denied_operations(command.operations, context))
         if denied:
             return Reply(txn.Outcome(failures=denied))
-        result, filtered = visibility.filter_outcome(await propose(command), context)  # type: ignore[arg-type]
+        result, filtered = visibility.filter_transaction_outcome(await propose(command), context)  # type: ignore[arg-type]
         return Reply(result, filtered=filtered)
 
 
@@ -306,7 +306,7 @@ class FilteredQuery:
         context = self._context()
         _authorize(self._query, context)
         if isinstance(self._query, txn.Read):
-            denied = tuple(permissions.denied_operations(self._query.operations, context))
+            denied = tuple(permissions.find_denied_operations(self._query.operations, context))
             if denied:
                 return 0, txn.Outcome(failures=denied)
         try:
@@ -325,7 +325,7 @@ def _authorize(request: Request[Any], context: AclContext) -> None:
         raise RequestFailed(str(error), Code.DENIED) from None
 
 
-def _prepared_query_token(query: Query[Any], store: Store) -> str:
+def _find_prepared_query_token(query: Query[Any], store: Store) -> str:
     """Return the token stored with a prepared query, which overrides the caller's, or "" if there is none."""
     if not isinstance(query, ExecuteLocal):
         return ""
@@ -337,5 +337,5 @@ def _prepared_query_token(query: Query[Any], store: Store) -> str:
 
 
 @lru_cache(AUTHORITIES_MAX)
-def _compile_authority(policies: tuple[str, ...], default_allows: bool, accessor: str) -> Authorizer:
+def _compile_authorizer(policies: tuple[str, ...], default_allows: bool, accessor: str) -> Authorizer:
     return Authorizer([rule for text in policies for rule in parse(text)], default_allows, accessor)

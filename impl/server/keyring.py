@@ -57,7 +57,7 @@ class PoolKeys:
         Raises BrokenConfig if the file is invalid.
         """
         given = b64decode(self._config.encrypt)
-        kept = [] if self._config.disable_keyring_file else self._read()
+        kept = [] if self._config.disable_keyring_file else self._read_keyring_file()
         if given and kept and given not in kept:
             self._log.warning(
                 "%s does not have the configured key: the file overrides the configuration", self._file
@@ -66,13 +66,13 @@ class PoolKeys:
             try:
                 keyring = Keyring(kept or [given], self._ports.random)
             except KeyRefused as error:
-                raise self._file_error(str(error)) from None
+                raise self._make_file_error(str(error)) from None
             if not kept:
-                await self._write(keyring)
+                await self._write_keyring_file(keyring)
             self._keyring = keyring
         return self._keyring is not None
 
-    def _read(self) -> list[bytes]:
+    def _read_keyring_file(self) -> list[bytes]:
         try:
             data = self._ports.disk.read(self._file)
         except FileNotFoundError:
@@ -82,14 +82,14 @@ class PoolKeys:
         except (msgspec.MsgspecError, ValueError):
             kept = []
         if not kept:
-            raise self._file_error("is not a list of keys in base64")
+            raise self._make_file_error("is not a list of keys in base64")
         return kept
 
-    def _file_error(self, why: str) -> BrokenConfig:
+    def _make_file_error(self, why: str) -> BrokenConfig:
         where = f"{self._config.data_dir}/{self._file}"
         return BrokenConfig(f"{where}: {why}. Put another agent's file in its place, or remove it")
 
-    async def _write(self, keyring: Keyring) -> None:
+    async def _write_keyring_file(self, keyring: Keyring) -> None:
         if not self._config.disable_keyring_file:
             encoded = [b64encode(key).decode() for key in keyring.keys]
             await self._ports.disk.replace(self._file, msgspec.json.format(msgspec.json.encode(encoded)))
@@ -117,7 +117,7 @@ class PoolKeys:
             return message
         return self._keyring.encrypt_stream(message)
 
-    def stream_reader(self) -> StreamReader | EncryptedStreamReader:
+    def make_stream_reader(self) -> StreamReader | EncryptedStreamReader:
         if self._keyring is None:
             return StreamReader()
         return EncryptedStreamReader(lambda: self.keyring, required=self._config.encrypt_verify_incoming)
@@ -134,7 +134,7 @@ class PoolKeys:
             self._log.info("asked to %s", question.removeprefix("_serf_").replace("-", " "))
             try:
                 changed = keys.CHANGES[question](self._keyring, keys.decode_request(payload))
-                await self._write(changed)
+                await self._write_keyring_file(changed)
             except (KeyRefused, Malformed, OSError) as error:
                 self._log.error("the keyring was not changed: %s", error)
                 return KeyReport(False, str(error))

@@ -81,7 +81,7 @@ class _RaftLink:
 
     async def _connect(self) -> None:
         frames = FramedConnection(RAFT)
-        frames.lost = self._on_lost
+        frames.lost = self._on_connection_lost
         try:
             async with asyncio.timeout(CONNECT_TIMEOUT_NS / 1e9):
                 await self._ports.network.connect(lambda: frames, self.address)
@@ -104,7 +104,7 @@ class _RaftLink:
         for payload in waiting:
             frames.send(payload)
 
-    def _on_lost(self) -> None:
+    def _on_connection_lost(self) -> None:
         self._frames = None
 
     def close(self) -> None:

@@ -29,7 +29,7 @@ from splitbrain.impl.formats.durations import format_duration
 from splitbrain.impl.formats.versions import add_version
 from splitbrain.impl.gossip import Member
 from splitbrain.impl.ports import Ports
-from splitbrain.impl.records import CheckSpec, definition_key
+from splitbrain.impl.records import CheckSpec, make_definition_key
 from splitbrain.impl.requests import Code, Options, Reply, Request, RequestFailed
 from splitbrain.impl.server.agent_tokens import AgentTokens
 from splitbrain.impl.server.probes import StatusHandler, run_probe
@@ -61,7 +61,7 @@ class _SavedRegistrations(msgspec.Struct, frozen=True):
     services: tuple[Service, ...] = ()
     probes: tuple[CheckSpec, ...] = ()
     tokens: dict[str, str] = {}
-    """The token of each registration, by `definition_key`."""
+    """The token of each registration, by `make_definition_key`."""
 
 
 class LocalState:
@@ -91,7 +91,7 @@ class LocalState:
         self._members = members
         self._tokens = tokens
         self._registration_tokens: dict[str, str] = {}
-        """The token of each registration, by `definition_key`."""
+        """The token of each registration, by `make_definition_key`."""
         self._changed = asyncio.Event()
         self.next_change = asyncio.Event()
         """An event that each change sets and replaces. A waiter must take it before it reads the state."""
@@ -102,7 +102,7 @@ class LocalState:
         self._sync_finished = asyncio.Event()
         """An event that each sync attempt sets and replaces."""
         self._writing = asyncio.Lock()
-        self._restore()
+        self._restore_registrations()
 
     # --- Registration
 
@@ -112,13 +112,15 @@ class LocalState:
         """Register a service and its checks. With `alone`, remove its other checks. Raises OSError."""
         wanted = {probe.id: probe for probe in probes}
         async with self._writing:
-            others = self._checks_of(service.id) - wanted.keys() if alone else set()
+            others = self._find_check_ids(service.id) - wanted.keys() if alone else set()
             services = {**self.services, service.id: service}
             registrars = {
-                definition_key(service): token,
-                **{definition_key(probe): token for probe in wanted.values()},
+                make_definition_key(service): token,
+                **{make_definition_key(probe): token for probe in wanted.values()},
             }
-            await self._persist(services, {**self._probes, **wanted}, others, registrars=registrars)
+            await self._persist_registrations(
+                services, {**self._probes, **wanted}, others, registrars=registrars
+            )
             self.services[service.id] = service
             for id_ in sorted(others):
                 self._uninstall_check(id_)
@@ -133,8 +135,8 @@ class LocalState:
             if id_ not in self.services:
                 return False
             services = {other: one for other, one in self.services.items() if other != id_}
-            gone = self._checks_of(id_)
-            await self._persist(services, self._probes, gone)
+            gone = self._find_check_ids(id_)
+            await self._persist_registrations(services, self._probes, gone)
             del self.services[id_]
             for check in sorted(gone):
                 self._uninstall_check(check)
@@ -145,7 +147,9 @@ class LocalState:
         """Register a check and start it. Raises OSError if it cannot be persisted."""
         async with self._writing:
             probes = {**self._probes, probe.id: probe}
-            await self._persist(self.services, probes, registrars={definition_key(probe): token})
+            await self._persist_registrations(
+                self.services, probes, registrars={make_definition_key(probe): token}
+            )
             self._install_check(probe)
         self._mark_changed()
 
@@ -154,7 +158,7 @@ class LocalState:
         async with self._writing:
             if id_ not in self._probes:
                 return False
-            await self._persist(self.services, self._probes, {id_})
+            await self._persist_registrations(self.services, self._probes, {id_})
             self._uninstall_check(id_)
         self._mark_changed()
         return True
@@ -169,9 +173,9 @@ class LocalState:
             probes = {one.id: one for one in config.checks}
             services = {one.id for one in self._config.services} - wanted.keys()
             checks = {one.id for one in self._config.checks} - probes.keys()
-            checks = (checks & self._probes.keys()).union(*map(self._checks_of, services))
+            checks = (checks & self._probes.keys()).union(*map(self._find_check_ids, services))
             left = {id_: one for id_, one in self.services.items() if id_ not in services}
-            await self._persist({**left, **wanted}, {**self._probes, **probes}, checks, config)
+            await self._persist_registrations({**left, **wanted}, {**self._probes, **probes}, checks, config)
             self._config = config
             for id_ in services & self.services.keys():
                 del self.services[id_]
@@ -186,12 +190,12 @@ class LocalState:
                 self._copy_service_into_checks(service)
         self._mark_changed()
 
-    def _checks_of(self, service: str) -> set[str]:
+    def _find_check_ids(self, service: str) -> set[str]:
         return {id_ for id_, probe in self._probes.items() if probe.service_id == service}
 
     def _copy_service_into_checks(self, service: Service) -> None:
         """Copy a service's name and tags into its checks."""
-        for id_ in self._checks_of(service.id):
+        for id_ in self._find_check_ids(service.id):
             self.checks[id_] = msgspec.structs.replace(
                 self.checks[id_], service_name=service.name, service_tags=service.tags
             )
@@ -205,7 +209,7 @@ class LocalState:
         self._start_check(probe)
         return True
 
-    async def _persist(
+    async def _persist_registrations(
         self,
         services: Mapping[str, Service],
         probes: Mapping[str, CheckSpec],
@@ -223,7 +227,7 @@ class LocalState:
             tuple(one for id_, one in services.items() if id_ not in defined[0]),
             tuple(one for id_, one in probes.items() if id_ not in defined[1] and id_ not in gone),
         )
-        known = {*map(definition_key, kept.services), *map(definition_key, kept.probes)}
+        known = {*map(make_definition_key, kept.services), *map(make_definition_key, kept.probes)}
         merged = {**self._registration_tokens, **(registrars or {})}
         tokens = {name: token for name, token in merged.items() if token and name in known}
         kept = msgspec.structs.replace(kept, tokens=tokens)
@@ -343,7 +347,7 @@ class LocalState:
 
     # --- Syncing to the catalog
 
-    def _restore(self) -> None:
+    def _restore_registrations(self) -> None:
         kept = _SavedRegistrations()
         if FILE in self._ports.disk.names():
             try:
@@ -369,7 +373,7 @@ class LocalState:
                 1 + max(0, math.ceil(math.log2(max(1, len(self._members())) / SMALL_CLUSTER_MEMBERS)))
             )
             try:
-                refusals = 0 if await self._sync() else refusals + 1
+                refusals = 0 if await self._sync_to_catalog() else refusals + 1
                 if refusals:  # retry: the catalog may still hold an earlier node of this name
                     pause_ns = min(pause_ns, RETRY_NS << refusals)
             except RequestFailed as error:
@@ -386,7 +390,7 @@ class LocalState:
             finally:
                 timer.cancel()
 
-    async def _request(self, request: Request[Result], token: str | None = None) -> Reply[Result]:
+    async def _send_request(self, request: Request[Result], token: str | None = None) -> Reply[Result]:
         """Send a request with `token`, or with the agent's token, and retry if it is rate-limited.
 
         Raises RequestFailed.
@@ -405,20 +409,26 @@ class LocalState:
                 log.warning("the catalog sync is rate-limited: %s", error)
             await self._ports.clock.sleep(SECOND_NS)
 
-    def _token_of(self, row: Service | Check) -> str:
-        defined = {*map(definition_key, self._config.services), *map(definition_key, self._config.checks)}
-        if definition_key(row) in defined:
-            return self._config.definition_tokens.get(definition_key(row)) or self._tokens.registration_token
-        return self._registration_tokens.get(definition_key(row), "") or self._tokens.default
+    def _get_registration_token(self, row: Service | Check) -> str:
+        defined = {
+            *map(make_definition_key, self._config.services),
+            *map(make_definition_key, self._config.checks),
+        }
+        if make_definition_key(row) in defined:
+            return (
+                self._config.definition_tokens.get(make_definition_key(row))
+                or self._tokens.registration_token
+            )
+        return self._registration_tokens.get(make_definition_key(row), "") or self._tokens.default
 
-    async def _sync(self) -> bool:
+    async def _sync_to_catalog(self) -> bool:
         """Make the catalog match the local state, and return whether it accepted everything.
 
         Raises RequestFailed.
         """
         name = self._config.node_name
-        there = (await self._request(catalog.GetNodeContents(name))).result
-        node = catalog.agent_node(
+        there = (await self._send_request(catalog.GetNodeContents(name))).result
+        node = catalog.make_agent_node(
             self._config.advertise_addr, name, self._config.node_id, self._config.node_meta
         )
         services = (
@@ -430,11 +440,11 @@ class LocalState:
             return True  # the leader registers the bare node
         for id_ in services:
             if id_ not in self.services:  # it may have been registered again during this loop
-                await self._request(catalog.Deregister(name, id_))
+                await self._send_request(catalog.Deregister(name, id_))
         for id_, check in checks.items():
             # A check of a removed service was deregistered with that service.
             if id_ not in self.checks and check.service_id in ("", *self.services):
-                await self._request(catalog.Deregister(name, "", id_))
+                await self._send_request(catalog.Deregister(name, "", id_))
         self._adopt_catalog_tags(services)
         changed = catalog.Register(
             node,
@@ -446,12 +456,12 @@ class LocalState:
         )
         if not (changed.services or changed.checks) and changed.skip_node_update:
             return True
-        if not self._config.acl.enabled and not (await self._request(changed)).result:
+        if not self._config.acl.enabled and not (await self._send_request(changed)).result:
             log.info("synced %s to the catalog", _describe_registration(changed))
             return True
-        return await self._register_each(changed) and self._config.acl.enabled
+        return await self._register_separately(changed) and self._config.acl.enabled
 
-    async def _register_each(self, changed: catalog.Register) -> bool:
+    async def _register_separately(self, changed: catalog.Register) -> bool:
         """Register each service and check separately, and return whether the catalog accepted them all.
 
         Each may need its own token, and one invalid entry must not block the others.
@@ -468,9 +478,9 @@ class LocalState:
         failures = 0
         for part in parts:
             registered: list[Service | Check] = [*part.services, *part.checks]
-            token = self._token_of(registered[0]) if registered else None
+            token = self._get_registration_token(registered[0]) if registered else None
             try:
-                failure = (await self._request(part, token)).result
+                failure = (await self._send_request(part, token)).result
             except RequestFailed as error:
                 if error.code is not Code.DENIED:
                     raise

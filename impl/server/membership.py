@@ -103,16 +103,18 @@ class Membership:
         driver.observers.configuration.append(self._changed.set)
 
     def on_members_changed(self) -> None:
-        shown = {info.id for member in self._members() if (info := self._server_info(member)) is not None}
+        shown = {
+            info.id for member in self._members() if (info := self._parse_server_info(member)) is not None
+        }
         self._forgotten = (self._forgotten | self._known) - shown
         self._known = shown
         self._changed.set()
 
-    def _server_info(self, member: Member) -> ServerInfo | None:
+    def _parse_server_info(self, member: Member) -> ServerInfo | None:
         return server_info(member, self._config.datacenter)
 
-    def _servers_with_status(self, status: str) -> list[ServerInfo]:
-        found = [self._server_info(member) for member in self._members() if member.status == status]
+    def _list_servers_with_status(self, status: str) -> list[ServerInfo]:
+        found = [self._parse_server_info(member) for member in self._members() if member.status == status]
         return [server for server in found if server is not None]
 
     async def _wait_for_change(self, timeout_ns: int) -> None:
@@ -135,7 +137,7 @@ class Membership:
         while expect and not self._bootstrapper.has_cluster and not self._bootstrapper.is_waiting_to_be_added:
             # Servers without `bootstrap_expect` wait to be added.
             servers = sorted(
-                (one for one in self._servers_with_status("alive") if one.expect), key=_id_sort_key
+                (one for one in self._list_servers_with_status("alive") if one.expect), key=_get_server_id
             )
             if len(servers) < expect:
                 await self._wait_for_change(RECONCILE_INTERVAL_NS)
@@ -166,7 +168,7 @@ class Membership:
         self._stability = StabilityTracker(
             self._ports.clock.monotonic_ns(), 2 * HEARTBEAT_NS * self._config.raft_multiplier
         )
-        forced = core.configuration_is_forced
+        forced = core.is_configuration_forced
         if not get_cluster(leader.store).id:
             autopilot = Autopilot(*(getattr(self._config, name) for name in Autopilot.__struct_fields__))
             # `AssignClusterId` sets the stabilization time.
@@ -179,7 +181,7 @@ class Membership:
         if forced:
             self._driver.replicate_forced_configuration()
         while True:
-            change = await self._choose_change(leader)
+            change = await self._choose_configuration_change(leader)
             if change is not None:
                 try:
                     self._driver.change_configuration(change)
@@ -189,7 +191,7 @@ class Membership:
             members = core.configuration.servers
             if change is not None or len(core.configuration.voters) < len(members):
                 pause_ns = RETRY_NS
-            elif {(one.id, one.address_text) for one in self._servers_with_status("alive")} != {
+            elif {(one.id, one.address_text) for one in self._list_servers_with_status("alive")} != {
                 (one.id, one.address) for one in members
             }:
                 pause_ns = RECHECK_INTERVAL_NS
@@ -197,13 +199,13 @@ class Membership:
                 pause_ns = RECONCILE_INTERVAL_NS
             await self._wait_for_change(pause_ns)
 
-    async def _choose_change(self, leader: Leader) -> ConfigurationChange | None:
+    async def _choose_configuration_change(self, leader: Leader) -> ConfigurationChange | None:
         row = get_cluster(leader.store)
         configuration = self._driver.core.configuration
-        alive = self._servers_with_status("alive")
+        alive = self._list_servers_with_status("alive")
         change = choose_change(
             configuration,
-            self._build_view(alive, row.autopilot),
+            self._build_cluster_view(alive, row.autopilot),
             cleans_up=row.autopilot.cleanup_dead_servers,
             voters_min=row.autopilot.min_quorum,
         )
@@ -222,7 +224,7 @@ class Membership:
             None,
         )
 
-    def _build_view(self, alive: Sequence[ServerInfo], autopilot: Autopilot) -> ClusterView:
+    def _build_cluster_view(self, alive: Sequence[ServerInfo], autopilot: Autopilot) -> ClusterView:
         core, now_ns = self._driver.core, self._ports.clock.monotonic_ns()
         here = frozenset(server.id for server in alive)  # perhaps under another name
         heard = {id_ for id_, one in core.progress.items() if now_ns - one.contact_ns <= SILENT_NS}
@@ -231,9 +233,11 @@ class Membership:
             alive=here,
             heard=frozenset({core.id, *heard}),
             answering=frozenset({core.id, *answering}),
-            failed=frozenset(server.id for server in self._servers_with_status("failed")) - here,
-            gone=frozenset({server.id for server in self._servers_with_status("left")} | self._forgotten),
-            steady=self._stability.find_promotable(self._non_voter_health(here, now_ns), autopilot, now_ns),
+            failed=frozenset(server.id for server in self._list_servers_with_status("failed")) - here,
+            gone=frozenset(
+                {server.id for server in self._list_servers_with_status("left")} | self._forgotten
+            ),
+            steady=self._stability.find_promotable(self._assess_non_voters(here, now_ns), autopilot, now_ns),
         )
 
     async def _can_join(self, server: ServerInfo, own_cluster: str) -> bool:
@@ -247,9 +251,9 @@ class Membership:
                 )
         except (Unreachable, ConnectionLost, RequestFailed, TimeoutError) as error:
             why = f"it cannot be reached at {server.address_text}: {str(error) or 'no answer'}"
-            return self._refuse(server, "unreachable", why)
+            return self._refuse_server(server, "unreachable", why)
         if (identity.id, identity.datacenter) != (server.id, self._config.datacenter):
-            return self._refuse(
+            return self._refuse_server(
                 server, "mistaken", f"{server.address_text} is {identity.id} of {identity.datacenter}"
             )
         core = self._driver.core
@@ -261,17 +265,17 @@ class Membership:
             ours = identity.era == core.era and not known.isdisjoint(identity.peers)
         if identity.peers and not ours:
             why = f"it belongs to another cluster ({identity.cluster}): empty its data directory to add it"
-            return self._refuse(server, "foreign", why)
+            return self._refuse_server(server, "foreign", why)
         self._refused.pop(server.id, None)
         return True
 
-    def _refuse(self, server: ServerInfo, obstacle: RefusalReason, why: str) -> bool:
+    def _refuse_server(self, server: ServerInfo, obstacle: RefusalReason, why: str) -> bool:
         if self._refused.get(server.id) != obstacle:
             self._refused[server.id] = obstacle
             log.error("server %s (%s) is not added: %s", server.name, server.id, why)
         return False
 
-    def _non_voter_health(self, alive: frozenset[str], now_ns: int) -> Iterator[NonVoterHealth]:
+    def _assess_non_voters(self, alive: frozenset[str], now_ns: int) -> Iterator[NonVoterHealth]:
         core = self._driver.core
         for server in core.configuration.servers:
             progress = core.progress.get(server.id)
@@ -320,7 +324,7 @@ class Membership:
         removes.
         """
         own_id = self._config.node_id
-        others = [server for server in self._servers_with_status("alive") if server.id != own_id]
+        others = [server for server in self._list_servers_with_status("alive") if server.id != own_id]
         answers = await asyncio.gather(*(self._fetch_peers(server) for server in others))
         return any(peers and own_id not in peers for peers in answers)
 
@@ -334,7 +338,7 @@ class Membership:
             return ()
 
 
-def _id_sort_key(server: ServerInfo) -> str:
+def _get_server_id(server: ServerInfo) -> str:
     return server.id
 
 

@@ -129,7 +129,7 @@ class Pool:
         """Wait until this agent's leave has been broadcast."""
         await asyncio.shield(self._left)
 
-    def fire(self, name: str, payload: bytes) -> None:
+    def fire_event(self, name: str, payload: bytes) -> None:
         """Send a user event to all members, this one included. Raises TooLarge."""
         self.gossip.fire(name, payload, False, self.now_ns())
         self.process_effects()
@@ -173,10 +173,10 @@ class Pool:
         if self._closed:
             return
         members_changed = False
-        for effect in self.gossip.take():
+        for effect in self.gossip.take_effects():
             match effect:
                 case SendDatagram():
-                    self._send(effect)
+                    self._send_datagram(effect)
                 case OpenStream():
                     self._open_stream(effect)
                 case MemberChanged():
@@ -211,14 +211,14 @@ class Pool:
         if self._timer is not None:
             self._timer.cancel()
         self._timer_ns = deadline_ns
-        self._timer = self._ports.clock.call_at(deadline_ns, self._tick)
+        self._timer = self._ports.clock.call_at(deadline_ns, self._on_timer)
 
-    def _tick(self) -> None:
+    def _on_timer(self) -> None:
         self._timer, self._timer_ns = None, 0
         self.gossip.tick(self.now_ns())
         self.process_effects()
 
-    def _send(self, effect: SendDatagram) -> None:
+    def _send_datagram(self, effect: SendDatagram) -> None:
         if self._datagrams is None or self._datagrams.is_closing():
             return
         try:
@@ -241,9 +241,9 @@ class Pool:
     def _open_stream(self, effect: OpenStream) -> None:
         exchange = _StreamExchange(self, effect)
         self._exchanges[exchange] = None
-        exchange.task = asyncio.get_running_loop().create_task(self._run_exchange(exchange, effect))
+        exchange.task = asyncio.get_running_loop().create_task(self._run_outgoing_exchange(exchange, effect))
 
-    async def _run_exchange(self, exchange: _StreamExchange, effect: OpenStream) -> None:
+    async def _run_outgoing_exchange(self, exchange: _StreamExchange, effect: OpenStream) -> None:
         try:
             async with asyncio.timeout(effect.timeout_ns / 1e9):
                 await self._ports.network.connect(lambda: exchange, effect.to)
@@ -303,7 +303,7 @@ class _StreamExchange(asyncio.Protocol):
         self.task: asyncio.Task[None] | None = None
         self._pool = pool
         self._effect = effect
-        self._reader = pool.keys.stream_reader()
+        self._reader = pool.keys.make_stream_reader()
         self._transport: asyncio.Transport | None = None
         self._deadline: Timer | None = None
         self.source: Address = ("?", 0)

@@ -86,7 +86,7 @@ async def _send_http_request(probe: CheckSpec, ports: Ports) -> tuple[int, str, 
     answer = _HttpClientProtocol(_encode_request(probe, url))
     tls = None
     if secure:
-        context = _tls_context(verify=not probe.tls_skip_verify)
+        context = _make_tls_context(verify=not probe.tls_skip_verify)
         session = Session(context, server_side=False, server_name=probe.tls_server_name or host)
         tls = TlsProtocol(answer, session, greeting=b"")
     transport = await ports.network.connect(lambda: tls or answer, await _resolve_address(host, port))
@@ -100,7 +100,7 @@ async def _send_http_request(probe: CheckSpec, ports: Ports) -> tuple[int, str, 
 
 
 @cache
-def _tls_context(*, verify: bool) -> ssl.SSLContext:
+def _make_tls_context(*, verify: bool) -> ssl.SSLContext:
     """Return a client TLS context that trusts the system's certificate authorities."""
     context = ssl.create_default_context()
     if not verify:
@@ -208,7 +208,7 @@ async def run_program(arguments: Sequence[str], stdin: bytes = b"", **variables:
         transport, run = await asyncio.shield(starting)
     except asyncio.CancelledError:
         with contextlib.suppress(OSError, ValueError):
-            await _kill(*await starting)
+            await _kill_process_group(*await starting)
         raise
     try:
         pipe = cast(asyncio.WriteTransport | None, transport.get_pipe_transport(0))
@@ -218,12 +218,12 @@ async def run_program(arguments: Sequence[str], stdin: bytes = b"", **variables:
         await asyncio.shield(run.over)
     finally:
         if not run.over.done():
-            await _kill(transport, run)
+            await _kill_process_group(transport, run)
     transport.close()
     return transport.get_returncode() or 0, run.output.decode(errors="replace")
 
 
-async def _kill(transport: asyncio.SubprocessTransport, run: _OutputCollector) -> None:
+async def _kill_process_group(transport: asyncio.SubprocessTransport, run: _OutputCollector) -> None:
     """Kill a program and all processes that it has started."""
     with contextlib.suppress(ProcessLookupError):
         os.killpg(transport.get_pid(), signal.SIGKILL)

@@ -38,7 +38,7 @@ def wait_ns_max(request: Request[Any], options: Options) -> int:
     return longest_ns + longest_ns // JITTER_FRACTION
 
 
-def deduct_wait(options: Options, waited_ns: int) -> Options:
+def deduct_time_waited(options: Options, waited_ns: int) -> Options:
     """Return the options for a retry: a blocking query waits only for its remaining time."""
     if options.min_index == 0:
         return options

@@ -38,7 +38,7 @@ class TokenBucket:
         self._tokens = burst
         self._filled_ns = 0
 
-    def take(self) -> bool:
+    def try_acquire(self) -> bool:
         if self._rate < 0:
             return True
         now_ns = self._clock.monotonic_ns()
@@ -67,9 +67,13 @@ class RateLimits:
             for rate in (config.read_rate, config.write_rate)
         )
 
-    def admit_own(self, request: Request[Any]) -> None:
+    def admit_outgoing(self, request: Request[Any]) -> None:
         """Count a request that this agent makes. Raises RequestFailed."""
-        if self._config.rpc_rate < 0 or _request_name(request) in NEVER_LIMITED or self._own.take():
+        if (
+            self._config.rpc_rate < 0
+            or _get_request_name(request) in NEVER_LIMITED
+            or self._own.try_acquire()
+        ):
             return
         self.counters["consul.client.rpc.exceeded"] += 1
         raise RequestFailed(TOO_MANY_CALLS, Code.RETRY_ELSEWHERE)
@@ -77,10 +81,10 @@ class RateLimits:
     def admit(self, request: Request[Any], role: Role) -> None:
         """Count a request that reaches this server. Raises RequestFailed."""
         mode = self._config.mode
-        if mode == "disabled" or (name := _request_name(request)).startswith(EXEMPT):
+        if mode == "disabled" or (name := _get_request_name(request)).startswith(EXEMPT):
             return
         writes = (isinstance(request, CHANGES) and name != "Snapshot.Save") or name == "Internal.EventFire"
-        if (self._writes if writes else self._reads).take():
+        if (self._writes if writes else self._reads).try_acquire():
             return
         self.counters["consul.rpc.rate_limit.exceeded"] += 1
         log.debug("RPC exceeded allowed rate limit: %s (%s)", name, mode)
@@ -91,5 +95,5 @@ class RateLimits:
         raise RequestFailed(RETRY_ELSEWHERE, Code.RETRY_ELSEWHERE)
 
 
-def _request_name(request: Request[Any]) -> str:
+def _get_request_name(request: Request[Any]) -> str:
     return str(request.__struct_config__.tag)

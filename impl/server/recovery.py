@@ -22,7 +22,7 @@ from splitbrain.impl.config import is_ip, parse_address
 from splitbrain.impl.formats.versions import add_version
 from splitbrain.impl.ports import Disk
 from splitbrain.impl.raft import Configuration, EntryKind, Restored, Server
-from splitbrain.impl.raft.membership import Recovery, first_term_of_era
+from splitbrain.impl.raft.membership import Recovery, compute_first_term_of_era
 from splitbrain.impl.state import StateError
 
 FILE = "peers.json"
@@ -75,7 +75,7 @@ async def recover(disk: Disk, restored: Restored) -> Recovery | None:
     """
     if FILE in disk.names():
         configuration = _parse_peers(disk.read(FILE))
-        recovery = Recovery(first_term_of_era(configuration, restored.hard_state.term), configuration)
+        recovery = Recovery(compute_first_term_of_era(configuration, restored.hard_state.term), configuration)
         if SAVED_FILE in disk.names():
             before = msgspec.msgpack.decode(disk.read(SAVED_FILE), type=Recovery)
             if before.configuration == configuration and _last_configuration_term(restored) <= before.term:

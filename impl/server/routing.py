@@ -37,7 +37,7 @@ import msgspec
 from splitbrain.impl.config import AgentConfig
 from splitbrain.impl.features import kv, txn
 from splitbrain.impl.features.cluster import get_cluster
-from splitbrain.impl.features.distances import datacenters_by_distance
+from splitbrain.impl.features.distances import list_datacenters_by_distance
 from splitbrain.impl.features.server_tags import ServerInfo
 from splitbrain.impl.gossip import Gossip
 from splitbrain.impl.ports import Address, Disk, Ports
@@ -57,7 +57,7 @@ from splitbrain.impl.server.bootstrap import Bootstrapper
 from splitbrain.impl.server.driver import Driver, LeadershipLost
 from splitbrain.impl.server.guard import AclGuard
 from splitbrain.impl.server.pool import Pool
-from splitbrain.impl.server.queries import QueryExecutor, deduct_wait, wait_ns_max
+from splitbrain.impl.server.queries import QueryExecutor, deduct_time_waited, wait_ns_max
 from splitbrain.impl.server.rpc import ConnectionLost, RpcClientPool, Unreachable
 from splitbrain.impl.server.servers import ServerList
 from splitbrain.impl.server.wan import WanPool
@@ -139,7 +139,7 @@ class Router:
         self._bootstrapper = bootstrapper
         self._queries = QueryExecutor(driver, self._ports)
         driver.observers.leadership.append(self._on_leadership_changed)
-        self._wake_retries()
+        self._wake_waiting_retries()
 
     def on_members_changed(self, alive: set[Address], failed: set[Address]) -> None:
         """Update the addresses of live and failed servers from gossip, and abandon calls to the failed
@@ -148,7 +148,7 @@ class Router:
             self._clients.abandon(address, 0, f"{address[0]}:{address[1]} has failed and not answered")
         if alive != self._alive:
             self._alive = alive
-            self._wake_retries()
+            self._wake_waiting_retries()
 
     def close(self) -> None:
         self._clients.close()
@@ -213,9 +213,9 @@ class Router:
                     await changed.wait()  # already set if the change came during the attempt
             except TimeoutError:
                 pass
-            left = deduct_wait(options, clock.monotonic_ns() - began_ns)
+            left = deduct_time_waited(options, clock.monotonic_ns() - began_ns)
 
-    def _wake_retries(self) -> None:
+    def _wake_waiting_retries(self) -> None:
         """Wake all requests that are waiting to retry."""
         self._changed.set()
         self._changed = asyncio.Event()
@@ -251,9 +251,9 @@ class Router:
     def disk(self) -> Disk:
         return self._ports.disk
 
-    def fire(self, name: str, payload: bytes) -> None:
+    def fire_event(self, name: str, payload: bytes) -> None:
         assert self._pool is not None
-        self._pool.fire(name, payload)
+        self._pool.fire_event(name, payload)
 
     @property
     def pools(self) -> Sequence[Pool]:
@@ -265,7 +265,7 @@ class Router:
         return self.pools[-1].gossip
 
     def datacenters(self) -> Sequence[str]:
-        return datacenters_by_distance(self.gossip, self._config.datacenter)
+        return list_datacenters_by_distance(self.gossip, self._config.datacenter)
 
     def identity(self) -> Identity:
         """Return this server's id, datacenter, cluster id, Raft peers and era (see `impl.raft.terms`)."""
@@ -335,14 +335,14 @@ class Router:
         if self._forwarding_to != (leader, term, address):
             self._abandon_leader_calls()
             self._forwarding_to = (leader, term, address)
-        return await self._call(address, request, options, forwarded=True, term=term)
+        return await self._attempt_rpc(address, request, options, forwarded=True, term=term)
 
     def _on_leadership_changed(self) -> None:
         assert self._driver is not None
         core = self._driver.core
         if self._forwarding_to is not None and self._forwarding_to[:2] != (core.leader, core.term):
             self._abandon_leader_calls()
-        self._wake_retries()
+        self._wake_waiting_retries()
 
     def _abandon_leader_calls(self) -> None:
         """Abandon the calls to the previous leader, which was deposed or has a new address."""
@@ -367,7 +367,7 @@ class Router:
             if server not in servers:
                 continue
             try:
-                return await self._call_listed_server(server, servers, request, crossing)
+                return await self._call_and_demote_on_failure(server, servers, request, crossing)
             except _NoResponse as error:
                 why = str(error)
             except _RetryableError as error:
@@ -392,18 +392,18 @@ class Router:
         server = servers.first()
         if server is None:
             raise RequestFailed(NO_SERVERS)
-        return await self._call_listed_server(server, servers, request, options)
+        return await self._call_and_demote_on_failure(server, servers, request, options)
 
-    async def _call_listed_server(
+    async def _call_and_demote_on_failure(
         self, server: ServerInfo, servers: ServerList, request: Request[Result], options: Options
     ) -> Reply[Result]:
         try:
-            return await self._call(server.address, request, options, forwarded=False)
+            return await self._attempt_rpc(server.address, request, options, forwarded=False)
         except (_RetryableError, RequestFailed):
             servers.mark_failed(server)
             raise
 
-    async def _call(
+    async def _attempt_rpc(
         self, address: Address, request: Request[Result], options: Options, forwarded: bool, term: int = 0
     ) -> Reply[Result]:
         """Make one RPC attempt, and classify its failure. A nonzero `term` addresses the leader of that

@@ -139,11 +139,11 @@ class RpcServer:
         self._frames = frames
         self._decode = decode
         self._answer = answer
-        self._outbox = _Outbox(frames)
+        self._outbox = _ResponseQueue(frames)
         self._tasks: dict[int, asyncio.Task[None]] = {}
         """The task of each call in progress, by call id."""
         frames.received = self._on_frame
-        frames.lost = self._on_lost
+        frames.lost = self._on_connection_lost
 
     def _on_frame(self, frame: bytes) -> None:
         try:
@@ -201,13 +201,13 @@ class RpcServer:
             encoded = _encode(Failure(call.id, Code.UNKNOWN if done else Code.BUSY, why))
         self._outbox.send(call.id, encoded)
 
-    def _on_lost(self) -> None:
+    def _on_connection_lost(self) -> None:
         # The callers are gone. A proposed command may still be committed, as they must assume.
         for task in self._tasks.values():
             task.cancel()
 
 
-class _Outbox:
+class _ResponseQueue:
     """The send queue for responses. Long responses take turns, and wait for the peer to read."""
 
     def __init__(self, frames: FramedConnection) -> None:
@@ -284,9 +284,9 @@ class RpcClientPool:
         client.abandon(why)
         clock = self._ports.clock
         end_ns = clock.monotonic_ns() + WRITE_GRACE_NS
-        self._abandoned[client] = clock.call_at(end_ns, lambda: self._close_abandoned(client))
+        self._abandoned[client] = clock.call_at(end_ns, lambda: self._close_abandoned_client(client))
 
-    def _close_abandoned(self, client: _RpcClient) -> None:
+    def _close_abandoned_client(self, client: _RpcClient) -> None:
         del self._abandoned[client]
         client.close()
 
@@ -354,7 +354,7 @@ class _RpcClient:
     async def _connect(self, opening: asyncio.Future[FramedConnection]) -> None:
         frames = FramedConnection(RPC)
         frames.received = self._on_frame
-        frames.lost = self._on_lost
+        frames.lost = self._on_connection_lost
         error = "closed at once"
         try:
             async with asyncio.timeout(CONNECT_TIMEOUT_NS / 1e9):
@@ -378,7 +378,7 @@ class _RpcClient:
         try:
             message = _decode_answer(frame)
             if isinstance(message, ResponsePart):
-                whole = self._reassemble(message)
+                whole = self._reassemble_response(message)
                 if whole is None:
                     return
                 message = _decode_answer(whole)
@@ -408,7 +408,7 @@ class _RpcClient:
         came = bytes(data)
         return self._result_cache.get(_encode(request), came, lambda: decode_result(request, came))
 
-    def _reassemble(self, part: ResponsePart) -> bytearray | None:
+    def _reassemble_response(self, part: ResponsePart) -> bytearray | None:
         """Buffer one part of a long response, and return the whole response after the last part."""
         if part.id not in self._waiting:
             return None
@@ -418,7 +418,7 @@ class _RpcClient:
             raise msgspec.ValidationError(f"it has more than {ANSWER_BYTES_MAX} bytes")
         return self._parts.pop(part.id) if part.is_last else None
 
-    def _on_lost(self) -> None:
+    def _on_connection_lost(self) -> None:
         self._frames = None
         self._fail_calls(lambda request: True, self._end or "EOF")
 
@@ -430,20 +430,20 @@ class _RpcClient:
     def abandon(self, why: str) -> None:
         """Stop sending, and fail all pending calls except the writes, which cannot be retried."""
         self._end = why
-        self._stop_opening()
+        self._cancel_connect_attempt()
         self._fail_calls(lambda request: not has_effect(request), why)
 
-    def _stop_opening(self) -> None:
+    def _cancel_connect_attempt(self) -> None:
         opening, self._opening = self._opening, None
         if opening is not None and self._connecting is not None:
             self._connecting.cancel()
             opening.set_exception(Unreachable(f"{self._name}: {self._end or 'closed'}"))
 
     def close(self) -> None:
-        self._stop_opening()
+        self._cancel_connect_attempt()
         if self._frames is not None:
             self._frames.abort()
-        self._on_lost()
+        self._on_connection_lost()
 
 
 def _retrieve_exception(opening: asyncio.Future[FramedConnection]) -> None:

@@ -28,7 +28,7 @@ def is_server(session: Session, datacenter: str, domain: str) -> bool:
     """Return whether the peer's certificate is that of a server of this datacenter."""
     name = server_name(datacenter, domain).lower()
     accepted = (name, f"*.{name.partition('.')[2]}")
-    return any(one.lower() in accepted for one in session.names())
+    return any(one.lower() in accepted for one in session.get_peer_dns_names())
 
 
 class RpcNetwork:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from splitbrain.impl.features.catalog import NODES
 from splitbrain.impl.features.kv import PAIRS
-from splitbrain.impl.features.operator import failure_tolerance, servers_health
+from splitbrain.impl.features.operator import assess_server_health, compute_failure_tolerance
 from splitbrain.impl.features.usage import count_usage
 from splitbrain.impl.http.backend import Agent
 from splitbrain.impl.raft import Role
@@ -84,12 +84,12 @@ def gauges(agent: Agent, router: Router, driver: Driver | None) -> dict[str, flo
             "consul.session_ttl.active": float(len(driver.session_renewals)),
         }
         if leads:
-            servers = servers_health(router)
+            servers = assess_server_health(router)
             gauges["consul.raft.leader.lastContact"] = (
                 max((one.silent_ns for one in servers), default=0) / 1e6
             )
             gauges["consul.autopilot.healthy"] = float(all(one.healthy for one in servers))
-            gauges["consul.autopilot.failure_tolerance"] = float(failure_tolerance(servers))
+            gauges["consul.autopilot.failure_tolerance"] = float(compute_failure_tolerance(servers))
     return gauges | {alias: gauges[name] for alias, name in GAUGE_ALIASES.items() if name in gauges}
 
 

@@ -24,7 +24,7 @@ from splitbrain.impl.ports import Address, Ports
 from splitbrain.impl.server.joining import join_configured_addresses
 from splitbrain.impl.server.keyring import PoolKeys
 from splitbrain.impl.server.pool import Pool
-from splitbrain.impl.server.servers import FLAVOR, ServerList, common_tags, describe_incompatibility
+from splitbrain.impl.server.servers import FLAVOR, ServerList, describe_incompatibility, make_common_tags
 
 SECOND_NS = 1_000_000_000
 FLOOD_INTERVAL_NS = 60 * SECOND_NS
@@ -64,7 +64,7 @@ class WanPool:
             gossip(
                 f"{config.node_name}.{config.datacenter}",
                 (config.advertise_addr_wan or config.advertise_addr, port),
-                self._tags(),
+                self._make_tags(),
                 config.gossip_wan,
                 ports.random,
                 ports.clock.monotonic_ns(),
@@ -76,10 +76,10 @@ class WanPool:
             "wan",
             PoolKeys(config, ports, "wan"),
         )
-        self.pool.gossip.reject_members = self._rejection_reasons
+        self.pool.gossip.reject_members = self._find_rejection_reasons
 
-    def _tags(self) -> dict[str, str]:
-        return {**common_tags(self._config), "pool": "wan", "cluster": self._cluster()}
+    def _make_tags(self) -> dict[str, str]:
+        return {**make_common_tags(self._config), "pool": "wan", "cluster": self._cluster()}
 
     def members(self) -> list[Member]:
         return self.pool.gossip.members()
@@ -90,7 +90,7 @@ class WanPool:
         """Return a datacenter's live servers, possibly none, or None if the datacenter is unknown."""
         return self._servers.get(datacenter)
 
-    def datacenter_of(self, server: Address) -> str | None:
+    def find_datacenter(self, server: Address) -> str | None:
         """Return the datacenter of the live remote server at this address, or None."""
         for datacenter, servers in self._servers.items():
             if any(one.address == server for one in servers):
@@ -126,7 +126,7 @@ class WanPool:
             self._servers.setdefault(datacenter, ServerList(self._ports.random)).update(servers)
         self._changed()
 
-    def _rejection_reasons(self, candidates: Mapping[str, Mapping[str, str]]) -> Mapping[str, str]:
+    def _find_rejection_reasons(self, candidates: Mapping[str, Mapping[str, str]]) -> Mapping[str, str]:
         """Return the candidates that may not join the WAN pool, as a map from name to reason.
 
         `candidates` maps each name to its gossip tags.
@@ -172,7 +172,7 @@ class WanPool:
         """Wake `run_flood_join`, because the LAN members or the cluster id may have changed."""
         self._flood_requested.set()
 
-    async def join_configured(self) -> None:
+    async def join_configured_wan_addresses(self) -> None:
         config = self._config
         await join_configured_addresses(
             self.pool,
@@ -191,7 +191,7 @@ class WanPool:
         while True:
             before = self.pool.tags.get("cluster")
             if self._cluster() != before:
-                self.pool.set_tags(self._tags())
+                self.pool.set_tags(self._make_tags())
                 if not before:
                     self._log_foreign_members()
             missing = self._find_missing_servers()

@@ -49,7 +49,7 @@ class WatchRunner:
                 kept.append((watch, task))
             else:
                 task.cancel()
-        self._running = kept + [(watch, asyncio.create_task(self._run(watch))) for watch in new]
+        self._running = kept + [(watch, asyncio.create_task(self._run_watch(watch))) for watch in new]
 
     async def close(self) -> None:
         """Stop all watches, and kill their handlers."""
@@ -58,21 +58,21 @@ class WatchRunner:
         if tasks:
             await asyncio.wait(tasks)
 
-    async def _run(self, watch: Watch) -> None:
+    async def _run_watch(self, watch: Watch) -> None:
         cursor = WatchCursor(watch)
         while True:
             try:
-                index, body = await self._get(watch, *cursor.request())
+                index, body = await self._send_get_request(watch, *cursor.request())
                 if cursor.advance(index, body):
                     await self._run_handler(
                         watch, str(index), json.dumps(cursor.result, separators=(",", ":")) + "\n"
                     )
             except Exception as error:  # even a bug must not end the watch silently
-                seconds, is_bug = cursor.backoff_seconds(), not isinstance(error, RequestFailed)
+                seconds, is_bug = cursor.record_failure(), not isinstance(error, RequestFailed)
                 log.error("%s failed, retrying in %d s: %s", watch, seconds, error, exc_info=is_bug)
                 await self._ports.clock.sleep(seconds * SECOND_NS)
 
-    async def _get(self, watch: Watch, path: str, query: dict[str, Any]) -> tuple[int, bytes]:
+    async def _send_get_request(self, watch: Watch, path: str, query: dict[str, Any]) -> tuple[int, bytes]:
         """Send a watch's GET request, and return the response's index and body. Raises RequestFailed."""
         if watch.datacenter:
             query["dc"] = watch.datacenter

@@ -20,7 +20,7 @@ import msgspec
 from splitbrain.impl.config import BrokenConfig
 from splitbrain.impl.formats import hcl
 from splitbrain.impl.formats.durations import parse_duration
-from splitbrain.impl.settings.keys import KEYS, SECTIONS, KeyDefinition, Kind, unknown_key_error
+from splitbrain.impl.settings.keys import KEYS, SECTIONS, KeyDefinition, Kind, describe_unknown_key
 
 Settings = dict[str, Any]
 
@@ -58,7 +58,7 @@ def read(path: Path, form: str, warnings: list[str]) -> Iterator[Settings]:
 
 def parse(data: bytes, source: str, form: str, warnings: list[str]) -> Settings:
     """Parse configuration text in the format `form`. Raises BrokenConfig, which names `source`."""
-    text = _decode(data, source)
+    text = _decode_text(data, source)
     if not text.strip():
         return {}
     objects = _parse_objects(text, source, form)
@@ -66,7 +66,7 @@ def parse(data: bytes, source: str, form: str, warnings: list[str]) -> Settings:
     return validate(objects, source, warnings)
 
 
-def _decode(data: bytes, source: str) -> str:
+def _decode_text(data: bytes, source: str) -> str:
     """Decode UTF-8 or UTF-16, with or without a byte-order mark."""
     encoding = "utf-8-sig"
     if data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
@@ -124,9 +124,9 @@ def validate(given: dict[str, Any], source: str, warnings: list[str]) -> Setting
     old: Settings = {}
     """The values of deprecated keys, under their new names. A new key that is given overrides them."""
     wrong: list[str] = []
-    for name, value in _flatten(given, "", wrong):
+    for name, value in _flatten_keys(given, "", wrong):
         key = KEYS[name]
-        problem = _type_error(key.kind, value)
+        problem = _describe_type_mismatch(key.kind, value)
         if problem and (key.secret or "provider=" in str(value)):  # cloud auto-join has credentials
             problem = f"it is {key.kind.value}"
         if problem:
@@ -144,7 +144,7 @@ def validate(given: dict[str, Any], source: str, warnings: list[str]) -> Setting
     return {**old, **settings}
 
 
-def _flatten(given: dict[str, Any], prefix: str, wrong: list[str]) -> Iterator[tuple[str, Any]]:
+def _flatten_keys(given: dict[str, Any], prefix: str, wrong: list[str]) -> Iterator[tuple[str, Any]]:
     """Yield each known key of nested objects with its value, and append errors for the rest to `wrong`."""
     for name, value in given.items():
         path = prefix + name
@@ -154,35 +154,35 @@ def _flatten(given: dict[str, Any], prefix: str, wrong: list[str]) -> Iterator[t
         if value is None or len(wrong) >= _PROBLEMS_MAX:
             continue
         if key is None and path not in SECTIONS:
-            wrong.append(unknown_key_error((prefix + name)[:100]))
+            wrong.append(describe_unknown_key((prefix + name)[:100]))
         elif key is None:
-            inner = _unwrap_single(value)
+            inner = _unwrap_single_element(value)
             if isinstance(inner, dict):
-                yield from _flatten(inner, f"{path}.", wrong)
+                yield from _flatten_keys(inner, f"{path}.", wrong)
             else:
-                shown = "it" if path.startswith("acl") else _short_repr(value)  # it may be a token
+                shown = "it" if path.startswith("acl") else _format_short_repr(value)  # it may be a token
                 wrong.append(f"{path}: {shown} is not one object")
         else:
-            yield path, _coerce(key, value)
+            yield path, _coerce_value(key, value)
 
 
-def _unwrap_single(value: Any) -> Any:
+def _unwrap_single_element(value: Any) -> Any:
     """Unwrap a list of one element. HCL wraps every block in a list, and JSON may do the same."""
     return value[0] if isinstance(value, list) and len(value) == 1 else value
 
 
-def _coerce(key: KeyDefinition, value: Any) -> Any:
+def _coerce_value(key: KeyDefinition, value: Any) -> Any:
     """Coerce a value to the form that its key expects, where that is possible."""
     if key.kind is Kind.OBJECTS:
         return hcl.unwrap_blocks(list(value) if isinstance(value, list) else [value])
     if key.kind in (Kind.OBJECT, Kind.NAMED):
-        return hcl.unwrap_blocks(_unwrap_single(value))
+        return hcl.unwrap_blocks(_unwrap_single_element(value))
     if key.kind is Kind.NUMBER and isinstance(value, float) and value.is_integer() and abs(value) < 2**63:
         return int(value)  # Go accepts this too
     return value
 
 
-def _type_error(kind: Kind, value: Any) -> str:
+def _describe_type_mismatch(kind: Kind, value: Any) -> str:
     """Return why a value does not have the type `kind`, or "" if it does."""
     match kind:
         case Kind.SWITCH:
@@ -206,10 +206,10 @@ def _type_error(kind: Kind, value: Any) -> str:
             right = isinstance(value, dict)
         case Kind.OBJECTS:
             right = all(isinstance(one, dict) for one in value)
-    return "" if right else f"{_short_repr(value)} is {kind.value}"
+    return "" if right else f"{_format_short_repr(value)} is {kind.value}"
 
 
-def _short_repr(value: Any) -> str:
+def _format_short_repr(value: Any) -> str:
     text = repr(value)
     return text if len(text) <= 60 else f"{text[:57]}..."
 

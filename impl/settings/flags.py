@@ -93,14 +93,14 @@ def _split_flags(arguments: Sequence[str]) -> Iterator[tuple[str, str]]:
     try:
         yield from pop_flags(rest, names=_ALL_FLAGS, switches=_SWITCHES)
     except UnknownFlag as error:
-        raise _unknown_flag_error(error.argument) from None
+        raise _make_unknown_flag_error(error.argument) from None
     except MissingValue as error:
         raise UsageError(f"flag -{error.name} needs a value") from None
     if rest:
-        raise _unknown_flag_error(rest[0])
+        raise _make_unknown_flag_error(rest[0])
 
 
-def _unknown_flag_error(argument: str) -> UsageError:
+def _make_unknown_flag_error(argument: str) -> UsageError:
     return UsageError(f"unknown flag {argument!r}: `proconsul agent -help` lists all flags")
 
 

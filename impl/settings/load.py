@@ -202,14 +202,14 @@ def _build_config(
     if expect and not server:
         raise BrokenConfig("bootstrap_expect: only a server can bootstrap (-server)")
     bind = read.get_address("bind_addr", "127.0.0.1" if dev else "0.0.0.0")
-    advertise = read.get_address("advertise_addr", _default_advertise_address(bind))
+    advertise = read.get_address("advertise_addr", _choose_advertise_address(bind))
     if ipaddress.ip_address(advertise).is_unspecified:
         raise BrokenConfig(f"advertise_addr: other agents cannot reach {advertise}")
     clients = read.get_listen_addresses("client_addr", ("127.0.0.1",))
     lan_port = read.get_port("ports.serf_lan", 8301)
     node_name = read.get_text("node_name") or socket.gethostname()
     datacenter = _read_datacenter(read)
-    acl = _read_acl(read)
+    acl = _read_acl_config(read)
     wan_port = read.get_port("ports.serf_wan", 8302)
     join_wan = (
         read.get_join_addresses("start_join_wan", 8302),
@@ -241,8 +241,8 @@ def _build_config(
         advertise_addr=advertise,
         serf_lan_addr=read.get_address("serf_lan", bind),
         serf_wan_addr=read.get_address("serf_wan", bind),
-        http=_read_http(read, clients),
-        dns=_read_dns(read, clients),
+        http=_read_http_config(read, clients),
+        dns=_read_dns_config(read, clients),
         server_port=read.get_port("ports.server", 8300),
         serf_lan_port=lan_port,
         serf_wan_port=None if wan_port < 0 else wan_port,
@@ -307,13 +307,13 @@ def _build_config(
             "limits.rpc_client_timeout", AgentConfig.rpc_client_timeout_ns
         ),
         watches=_read_watches(read),
-        gossip_lan=_read_gossip(read, "gossip_lan", LAN),
-        gossip_wan=_read_gossip(read, "gossip_wan", WAN),
+        gossip_lan=_read_gossip_config(read, "gossip_lan", LAN),
+        gossip_wan=_read_gossip_config(read, "gossip_wan", WAN),
         encrypt=_read_gossip_key(read),
         encrypt_verify_incoming=read.get_bool("encrypt_verify_incoming", True),
         encrypt_verify_outgoing=read.get_bool("encrypt_verify_outgoing", True),
         disable_keyring_file=read.get_bool("disable_keyring_file"),
-        tls=_read_tls(read),
+        tls=_read_tls_config(read),
         https_port=read.get_port("ports.https", -1) or -1,
         connect=read.get_bool("connect.enabled"),
         connect_cluster_id=str(read.get("connect.ca_config", {}).get("cluster_id", "")),
@@ -321,7 +321,7 @@ def _build_config(
         leave_on_terminate=read.get_bool("leave_on_terminate", not server),
         leave_on_interrupt=not read.get_bool("skip_leave_on_interrupt", server),
         log_level=_read_log_level(read),
-        log=_read_log(read),
+        log=_read_log_config(read),
         pid_file=read.get_text("pid_file"),
         dev=dev,
     )
@@ -349,17 +349,17 @@ def _read_log_level(read: _SettingsReader) -> str:
     return _read_choice(read, "log_level", "info", LOG_LEVELS)
 
 
-def _default_advertise_address(bind: str) -> str:
+def _choose_advertise_address(bind: str) -> str:
     """Return the default advertise address: `bind`, or the default route's address if `bind` is a
     wildcard."""
     if bind == "0.0.0.0":
-        return addresses.default_route_address() or "127.0.0.1"
+        return addresses.find_default_route_address() or "127.0.0.1"
     if bind == "::":
-        return addresses.default_route_address(socket.AF_INET6) or "::1"
+        return addresses.find_default_route_address(socket.AF_INET6) or "::1"
     return bind
 
 
-def _read_acl(read: _SettingsReader) -> AclConfig:
+def _read_acl_config(read: _SettingsReader) -> AclConfig:
     down = ("allow", "deny", "extend-cache", "async-cache")
     return AclConfig(
         enabled=read.get_bool("acl.enabled"),
@@ -414,14 +414,14 @@ def _read_gossip_key(read: _SettingsReader) -> str:
     )
 
 
-def _read_tls(read: _SettingsReader) -> TlsConfig:
+def _read_tls_config(read: _SettingsReader) -> TlsConfig:
     try:
         return read_tls(read.get)
     except BrokenTls as error:
         raise BrokenConfig(str(error)) from None
 
 
-def _read_http(read: _SettingsReader, clients: tuple[str, ...]) -> HttpConfig:
+def _read_http_config(read: _SettingsReader, clients: tuple[str, ...]) -> HttpConfig:
     modes = read.get_text("unix_sockets.mode")
     if not re.fullmatch("[0-7]*", modes):
         raise BrokenConfig(f"unix_sockets.mode: {modes!r} is not a mode like 0660")
@@ -460,7 +460,7 @@ def _read_numeric_id(read: _SettingsReader, key: str) -> int:
     return int(text) if text else -1
 
 
-def _read_log(read: _SettingsReader) -> LogConfig:
+def _read_log_config(read: _SettingsReader) -> LogConfig:
     syslog = read.get_bool("enable_syslog")
     facility = _read_choice(read, "syslog_facility", "local0", SYSLOG_FACILITIES)
     return LogConfig(
@@ -473,7 +473,7 @@ def _read_log(read: _SettingsReader) -> LogConfig:
     )
 
 
-def _read_dns(read: _SettingsReader, clients: tuple[str, ...]) -> DnsConfig:
+def _read_dns_config(read: _SettingsReader, clients: tuple[str, ...]) -> DnsConfig:
     listening = read.get_listen_addresses("addresses.dns", clients)
     if any(one.startswith(addresses.UNIX) for one in listening):
         raise BrokenConfig("addresses.dns: DNS cannot be on a unix socket")
@@ -499,7 +499,7 @@ def _read_domain(read: _SettingsReader, key: str, default: str) -> str:
     return domain or default
 
 
-def _read_gossip(read: _SettingsReader, key: str, defaults: GossipConfig) -> GossipConfig:
+def _read_gossip_config(read: _SettingsReader, key: str, defaults: GossipConfig) -> GossipConfig:
     """Read a pool's gossip settings: Consul's keys, and some more under memberlist's and Serf's names."""
     durations = {
         "probe_interval": "probe_interval_ns",

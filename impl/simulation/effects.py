@@ -47,20 +47,20 @@ class EffectReporter:
     def wrap_agent(self, make: Callable[..., Agent], node: str) -> Callable[..., Agent]:
         """Wrap the agent factory `make` so that its agents report their requests and effects."""
 
-        def make_observed(*arguments: Any) -> Agent:
+        def make_observed_agent(*arguments: Any) -> Agent:
             agent = make(*arguments, leadership=self._wrap_leadership(node))
             self._observe_requests(agent)
             self._observe_events(agent, node)
             self._observe_services(agent, node)
             return agent
 
-        return make_observed
+        return make_observed_agent
 
     def wrap_state(self, state: type[StateMachine], datacenter: str, node: str) -> type[StateMachine]:
         """Return a subclass of `state` that reports each log entry that changes a key."""
         ledger = self._ledger
 
-        class Observed(state):  # type: ignore[valid-type,misc]
+        class ObservedStateMachine(state):  # type: ignore[valid-type,misc]
             def apply(self, index: int, data: bytes) -> Any:
                 store = self.store
                 before = store[kv.PAIRS].index, store.generation
@@ -69,7 +69,7 @@ class EffectReporter:
                     ledger.note_effect(data, (datacenter, index), f"{node} applied it as log entry {index}")
                 return result
 
-        return Observed
+        return ObservedStateMachine
 
     def _wrap_leadership(self, node: str) -> type[Leadership]:
         ledger, numbers = self._ledger, self._numbers
@@ -77,7 +77,7 @@ class EffectReporter:
         def on_renewal(id_: str) -> None:
             ledger.note_effect(sessions.Renew(id_), next(numbers), f"{node} renewed the session {id_}")
 
-        class Observed(Leadership):
+        class ObservedLeadership(Leadership):
             def __init__(self, driver: Driver, *others: Any) -> None:
                 super().__init__(driver, *others)
                 driver.observers.renewal.append(on_renewal)
@@ -87,12 +87,12 @@ class EffectReporter:
                 ledger.note_own_request(encode_command(command))
                 return await super().apply(command)
 
-        return Observed
+        return ObservedLeadership
 
     def _observe_requests(self, agent: Agent) -> None:
         request = agent.request
 
-        async def observed_request(asked: Request[Any], options: Options = DEFAULT) -> Reply[Any]:
+        async def record_and_request(asked: Request[Any], options: Options = DEFAULT) -> Reply[Any]:
             if isinstance(asked, Fire):
                 self._ledger.note_request(asked.event)
             elif isinstance(asked, sessions.Renew):
@@ -102,31 +102,31 @@ class EffectReporter:
                 self._ledger.note_request(encode_command(asked))
             return await request(asked, options)
 
-        agent.request = observed_request  # type: ignore[method-assign,assignment]
+        agent.request = record_and_request  # type: ignore[method-assign,assignment]
 
     def _observe_events(self, agent: Agent, node: str) -> None:
         receive = agent.events.receive
 
-        def observed_receive(received: gossip.UserEvent) -> None:
+        def record_and_receive(received: gossip.UserEvent) -> None:
             self._ledger.note_effect(received.payload, "delivery", f"{node} delivered the event")
             receive(received)
 
-        agent.events.receive = observed_receive  # type: ignore[method-assign]
+        agent.events.receive = record_and_receive  # type: ignore[method-assign]
 
     def _observe_services(self, agent: Agent, node: str) -> None:
         local, ledger = agent.local, self._ledger
         register, deregister = local.register, local.deregister
 
-        async def observed_register(service: catalog.Service, *others: Any, **options: Any) -> None:
+        async def record_and_register(service: catalog.Service, *others: Any, **options: Any) -> None:
             ledger.note_request(change := next(self._numbers))
             await register(service, *others, **options)
             ledger.note_effect(change, change, f"{node} registered {service.id}")
 
-        async def observed_deregister(id_: str) -> bool:
+        async def record_and_deregister(id_: str) -> bool:
             ledger.note_request(change := next(self._numbers))
             if existed := await deregister(id_):
                 ledger.note_effect(change, change, f"{node} deregistered {id_}")
             return existed
 
-        local.register = observed_register  # type: ignore[method-assign]
-        local.deregister = observed_deregister  # type: ignore[method-assign]
+        local.register = record_and_register  # type: ignore[method-assign]
+        local.deregister = record_and_deregister  # type: ignore[method-assign]

@@ -73,9 +73,9 @@ class StepRecorder:
 
     def record_stop(self, node: str) -> None:
         """Record that the node's agent has stopped."""
-        self._add(node, ended=True)
+        self._add_step(node, ended=True)
 
-    def _add(self, node: str, **fields: Any) -> Step:
+    def _add_step(self, node: str, **fields: Any) -> Step:
         step = {"at": self._now(), "node": node, **fields}
         self._steps.append(step)
         self._count += 1
@@ -94,7 +94,7 @@ class StepRecorder:
         """Record a server's current role, term, vote and log."""
         log = core.log
         first = max(log.base_index, log.last_index - ENTRIES_SHOWN) + 1
-        self._add(
+        self._add_step(
             node,
             role=core.role.value,
             term=core.term,
@@ -109,7 +109,7 @@ class StepRecorder:
         description = self._describe_raft_message(message)
         if description:
             about, says = description
-            step = self._add(node, to=message.target, about=about, says=says)
+            step = self._add_step(node, to=message.target, about=about, says=says)
             self._in_flight[message.source, message.target].append((message, step))
 
     def _describe_raft_message(self, message: Message) -> tuple[str, str] | None:
@@ -181,35 +181,35 @@ class StepRecorder:
     def record_effects(self, core: Gossip, node: str, effects: Sequence[Effect]) -> None:
         for effect in effects:
             if isinstance(effect, MemberChanged) and effect.member.name != core.name:
-                self._add(node, member=effect.member.name, believes=effect.change)
+                self._add_step(node, member=effect.member.name, believes=effect.change)
             elif isinstance(effect, SendDatagram):
                 says = " ".join(
                     filter(None, map(self._describe_gossip_message, wire.decode_packet(effect.data)))
                 )
                 if says:
-                    step = self._add(node, to=effect.to, about="gossip", says=says)
+                    step = self._add_step(node, to=effect.to, about="gossip", says=says)
                     self._in_flight[core._me.address, effect.to].append((effect.data, step))
 
     def _describe_gossip_message(self, message: wire.PacketMessage) -> str:
-        def node_name(name: str) -> str:
+        def to_node_name(name: str) -> str:
             return self._nodes.get(name, name)
 
         match message:
             case wire.Ping():
                 return "Are you there?"
             case wire.IndirectPing():
-                return f"{node_name(message.node)} does not answer me: does it answer you?"
+                return f"{to_node_name(message.node)} does not answer me: does it answer you?"
             case wire.Ack():
                 return "Yes."
             case wire.Nack():
                 return "It does not answer me either."
             case wire.Suspect():
-                return f"{node_name(message.accuser)} suspects {node_name(message.node)}."
+                return f"{to_node_name(message.accuser)} suspects {to_node_name(message.node)}."
             case wire.Alive():
-                return f"{node_name(message.node)} is alive (incarnation {message.incarnation})."
+                return f"{to_node_name(message.node)} is alive (incarnation {message.incarnation})."
             case wire.Dead():
                 left = message.accuser == message.node
-                return f"{node_name(message.node)} {'has left' if left else 'is dead'}."
+                return f"{to_node_name(message.node)} {'has left' if left else 'is dead'}."
             case wire.User():
                 return ""
             case _:
@@ -239,18 +239,18 @@ class _TracedRaft(WatchedRaft):
         self._steps.record_received(message)
         super().receive(message, now_ns)
 
-    def take(self) -> Effects:
+    def take_effects(self) -> Effects:
         try:
-            return super().take()
+            return super().take_effects()
         finally:  # Also record a state that violates an invariant.
-            self._record_if_changed()
+            self._record_state_if_changed()
 
     def _report_sent(self, message: Message) -> None:
-        self._record_if_changed()
+        self._record_state_if_changed()
         self._steps.record_sent(message, self._node)  # Record first: this message may violate an invariant.
         super()._report_sent(message)
 
-    def _record_if_changed(self) -> None:
+    def _record_state_if_changed(self) -> None:
         """Record the server's state if it has changed. It must precede the resulting messages in the
         trace."""
         log = self.log
@@ -275,8 +275,8 @@ class _TracedGossip(WatchedGossip):
             self._steps.record_datagram(self, data, source)
         super().on_datagram(data, source, now_ns)
 
-    def take(self) -> list[Effect]:
-        effects = super().take()
+    def take_effects(self) -> list[Effect]:
+        effects = super().take_effects()
         if self.name == self._traced_name:
             self._steps.record_effects(self, self._node, effects)
         return effects

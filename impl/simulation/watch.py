@@ -23,7 +23,7 @@ from splitbrain.impl.simulation.gossip.invariants import GossipInvariants
 from splitbrain.impl.simulation.raft.invariants import RaftInvariants
 from splitbrain.impl.simulation.steps import StepRecorder
 from splitbrain.impl.state import StateMachine
-from splitbrain.impl.storage.format import record_kinds_in
+from splitbrain.impl.storage.format import find_record_kinds
 from splitbrain.impl.storage.replay import SNAPSHOT_FILE
 
 DIGEST_INTERVAL = 16
@@ -78,11 +78,11 @@ class Watch:
 
         A server that has lost its id from its disk counts as a new server, which no earlier vote binds.
         """
-        self._watch_cores(node, program)
+        self._instrument_cores(node, program)
         if self._effects is not None:
             program.make = self._effects.wrap_agent(program.make, node)
 
-    def _watch_cores(self, node: str, program: ObservedRunner) -> None:
+    def _instrument_cores(self, node: str, program: ObservedRunner) -> None:
         parts: dict[str, Any] = getattr(program.make, "keywords", {})
         raft, gossip = parts.get("raft", Raft), parts.get("gossip", Gossip)
         state = parts.get("state", StateMachine)
@@ -139,7 +139,7 @@ class Watch:
             return frozenset({file})
         program = self._programs.get(node)
         agent = None if program is None else program.agent
-        return record_kinds_in(data, "" if agent is None else agent.config.node_id) | {"log"}
+        return find_record_kinds(data, "" if agent is None else agent.config.node_id) | {"log"}
 
     def _check_digest(self, datacenter: str, node: str, machine: StateMachine) -> None:
         """Check a state machine's digest against those of other servers at the same index."""
@@ -149,7 +149,7 @@ class Watch:
 def _instrument_state(state: type[StateMachine]) -> Any:
     """Return a subclass of `state` that reports itself every `DIGEST_INTERVAL` entries."""
 
-    class Watched(state):  # type: ignore[valid-type,misc]
+    class DigestReportingStateMachine(state):  # type: ignore[valid-type,misc]
         def __init__(self, report: Any, datacenter: str, node: str, *content: Any) -> None:
             super().__init__(*content)
             self._report = partial(report, datacenter, node)
@@ -167,4 +167,4 @@ def _instrument_state(state: type[StateMachine]) -> Any:
             if index % DIGEST_INTERVAL == 0:
                 self._report(self)
 
-    return Watched
+    return DigestReportingStateMachine

@@ -28,7 +28,7 @@ from sortedcontainers import SortedDict
 
 from splitbrain.impl.formats.versions import USE_NEWER, describe_newer_version, read_version
 from splitbrain.impl.state.errors import GarbledCommand, GarbledSnapshot, IndexOutOfOrder
-from splitbrain.impl.state.requests import AnyCommand, LongCommand, encoded_prefix, make_union_decoder
+from splitbrain.impl.state.requests import AnyCommand, LongCommand, compute_encoded_prefix, make_union_decoder
 from splitbrain.impl.state.store import Schema, Store
 
 SNAPSHOT_VERSION = 2
@@ -102,7 +102,7 @@ class StateMachine:
         self.store = Store(schemas)
         self.last_applied = 0
         self._decoder = make_union_decoder(commands)
-        self._long = tuple(encoded_prefix(kind) for kind in commands if issubclass(kind, LongCommand))
+        self._long = tuple(compute_encoded_prefix(kind) for kind in commands if issubclass(kind, LongCommand))
 
     def decode(self, data: bytes) -> AnyCommand:
         """Decode the command in a log entry. Raises msgspec.MsgspecError."""
@@ -129,7 +129,7 @@ class StateMachine:
         Raises GarbledCommand or IndexOutOfOrder, with the state unchanged. Indexes may be skipped, because
         not every entry is a command.
         """
-        self._check_order(index)
+        self._check_index_order(index)
         try:
             command = self.decode(data)
         except msgspec.MsgspecError as error:
@@ -141,7 +141,7 @@ class StateMachine:
 
     def advance(self, index: int) -> None:
         """Advance `last_applied` past a no-op or configuration entry. Raises IndexOutOfOrder."""
-        self._check_order(index)
+        self._check_index_order(index)
         self.last_applied = index
 
     def view(self) -> View:
@@ -162,14 +162,14 @@ class StateMachine:
 
         Raises GarbledSnapshot, with the state unchanged.
         """
-        for _ in itertools.chain(self.restore_in_steps(data), self.store.free_outdated()):
+        for _ in itertools.chain(self.restore_in_steps(data), self.store.free_replaced_rows()):
             pass
 
     def restore_in_steps(self, data: bytes) -> Iterator[None]:
         """Restore a snapshot in short steps, so that the caller can do other work in between.
 
-        Only the last step changes the state, so the caller may abandon the iterator. `Store.free_outdated`
-        frees the old rows.
+        Only the last step changes the state, so the caller may abandon the iterator.
+        `Store.free_replaced_rows` frees the old rows.
         """
         last_applied, chunks = read_snapshot([table.schema for table in self.store.tables], data)
         keys = {table.schema.name: table.schema.key for table in self.store.tables}
@@ -192,7 +192,7 @@ class StateMachine:
         """Return a hash of the whole state, including `last_applied`. It costs as much as a snapshot."""
         return hashlib.blake2b(self.snapshot(), digest_size=16).hexdigest()
 
-    def _check_order(self, index: int) -> None:
+    def _check_index_order(self, index: int) -> None:
         if index <= self.last_applied:
             raise IndexOutOfOrder(index, self.last_applied)
 

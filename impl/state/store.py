@@ -89,7 +89,7 @@ class Table(Generic[Row]):
         """Return the rows whose keys begin with `prefix`, sorted by key."""
         if self._store.seen is not None:
             self._record_read(self.watches.on_prefix, prefix)
-        return list(map(self._rows.__getitem__, self._keys_under(prefix)))
+        return list(map(self._rows.__getitem__, self._iter_keys_with_prefix(prefix)))
 
     def keys(self) -> list[str]:
         """Return all keys, sorted. For a large table this is much faster than reading the rows."""
@@ -101,10 +101,10 @@ class Table(Generic[Row]):
         if self._store.seen is not None and self.schema.watched:
             self._store.seen.append((register, name))
 
-    def _keys_under(self, prefix: str) -> Iterable[str]:
+    def _iter_keys_with_prefix(self, prefix: str) -> Iterable[str]:
         keys: Iterable[str] = self._rows
         return (
-            self._rows.irange(prefix, _prefix_upper_bound(prefix), inclusive=(True, False))
+            self._rows.irange(prefix, _compute_prefix_upper_bound(prefix), inclusive=(True, False))
             if prefix
             else keys
         )
@@ -114,19 +114,19 @@ class Table(Generic[Row]):
     def put(self, index: int, row: Row) -> None:
         """Insert or replace a row, as part of the log entry at `index`."""
         key = self._key_of(row)
-        self._replace(key, row)
+        self._set_or_delete_row(key, row)
         self.index = index
         self.watches.touch(key)
 
     def remove(self, index: int, key: str) -> None:
         """Remove the row with this key. Raises KeyError if there is none."""
-        self._replace(key, None)
+        self._set_or_delete_row(key, None)
         self.index = index
         self.watches.touch(key)
 
     def remove_under(self, index: int, prefix: str) -> int:
         """Remove the rows whose keys begin with `prefix`; returns how many."""
-        keys = list(self._keys_under(prefix))
+        keys = list(self._iter_keys_with_prefix(prefix))
         if not keys:
             return 0
         if self._store.undo is not None:
@@ -137,7 +137,7 @@ class Table(Generic[Row]):
         self.watches.touch_sorted(keys)
         return len(keys)
 
-    def _replace(self, key: str, row: Row | None) -> None:
+    def _set_or_delete_row(self, key: str, row: Row | None) -> None:
         undo = self._store.undo
         if undo is not None:
             undo.append((self, key, self._rows.get(key)))
@@ -174,7 +174,7 @@ class Store:
         self.prepared: Any = None
         """The intermediate result that `LongCommand.prepare` leaves for `apply`."""
         self.outdated: list[dict[str, Any]] = []
-        """The rows of replaced tables. Freeing a million rows is slow, so `free_outdated` does it in
+        """The rows of replaced tables. Freeing a million rows is slow, so `free_replaced_rows` does it in
         steps."""
         self.generation = 0
         """The number of times that a command has replaced the whole state."""
@@ -202,7 +202,7 @@ class Store:
         if keep:
             return
         for table, key, before in reversed(undo):
-            table._replace(key, before)
+            table._set_or_delete_row(key, before)
         for table, index in zip(self.tables, self._indexes_before, strict=True):
             table.index = index
         self.touched.clear()
@@ -228,10 +228,10 @@ class Store:
 
     def wake_all(self) -> None:
         """Wake all watches, because the whole state or the leader may have changed."""
-        self._touch_all()
+        self._invalidate_cache_and_watches()
         self.wake()
 
-    def free_outdated(self) -> Iterator[None]:
+    def free_replaced_rows(self) -> Iterator[None]:
         """Free the rows that a restore has replaced, a few per step, so that the caller can do other work."""
         while self.outdated:
             rows = self.outdated.pop()
@@ -244,15 +244,15 @@ class Store:
         """Record that a command has replaced every table, which invalidates all cached results and
         watches."""
         self.generation += 1
-        self._touch_all()
+        self._invalidate_cache_and_watches()
 
-    def _touch_all(self) -> None:
+    def _invalidate_cache_and_watches(self) -> None:
         self.result_cache.clear()
         for table in self.tables:
             table.watches.touch_all()
 
 
-def _prefix_upper_bound(prefix: str) -> str | None:
+def _compute_prefix_upper_bound(prefix: str) -> str | None:
     """Return the smallest string above all strings that begin with `prefix`, or None if there is none."""
     for end in range(len(prefix), 0, -1):
         if prefix[end - 1] != "\U0010ffff":

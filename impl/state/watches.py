@@ -83,7 +83,7 @@ class Watches:
         if self._on_key:
             self._touched.update(self._on_key.get(key, {}))
         if self._on_prefix:
-            for prefix in self._prefixes_of(key):
+            for prefix in self._list_candidate_prefixes(key):
                 self._touched.update(self._on_prefix.get(prefix, {}))
 
     def touch_sorted(self, keys: Sequence[str]) -> None:
@@ -108,7 +108,7 @@ class Watches:
         for _, waiting in sorted(found, key=itemgetter(0)):
             self._touched.update(waiting)
 
-    def _prefixes_of(self, key: str) -> Iterable[str]:
+    def _list_candidate_prefixes(self, key: str) -> Iterable[str]:
         """Return the prefixes of `key` that may be watched, shortest first."""
         if len(key) > LONG_KEY:
             return sorted(filter(key.startswith, self._on_prefix), key=len)

@@ -191,7 +191,7 @@ def decode_snapshot(file: str, content: bytes) -> Snapshot:
     return Snapshot(description.index, description.term, description.configuration, content[data_offset:])
 
 
-def record_kinds_in(data: bytes, server: str) -> frozenset[str]:
+def find_record_kinds(data: bytes, server: str) -> frozenset[str]:
     """Return which of "term", "vote", "entries" and "restart" occur in the encoded batches.
 
     `data` may start with a segment header. A vote of `server` for itself counts as "term", not as "vote".

@@ -126,14 +126,16 @@ class _Log:
 def replay(disk: Disk, trailing_entries: int) -> ReplayResult:
     """Read and validate the snapshot and all log segments. Raises Corrupt or DiskFailed."""
     names = _list_files(disk)
-    snapshot = decode_snapshot(SNAPSHOT_FILE, _read(disk, SNAPSHOT_FILE)) if SNAPSHOT_FILE in names else None
+    snapshot = (
+        decode_snapshot(SNAPSHOT_FILE, _read_file(disk, SNAPSHOT_FILE)) if SNAPSHOT_FILE in names else None
+    )
     numbers = [int(match[1], 16) for name in names if (match := _SEGMENT_FILE.fullmatch(name))]
     if not numbers:
         if snapshot is not None:
             raise Corrupt(SNAPSHOT_FILE, 0, "there is a snapshot, but the log with term and vote is gone")
         return ReplayResult(Restored(), LogTerms(), [], 1, b"", None, [], None)
 
-    newest_data = _read(disk, segment_file(numbers[-1]))
+    newest_data = _read_file(disk, segment_file(numbers[-1]))
     oldest = decode_segment_header(segment_file(numbers[-1]), newest_data, numbers[-1]).oldest
     log = _Log()
     segments: list[SegmentInUse] = []
@@ -143,7 +145,7 @@ def replay(disk: Disk, trailing_entries: int) -> ReplayResult:
         file = segment_file(number)
         if number not in numbers:
             raise Corrupt(file, 0, "the file is missing")
-        data = newest_data if number == numbers[-1] else _read(disk, file)
+        data = newest_data if number == numbers[-1] else _read_file(disk, file)
         header = decode_segment_header(file, data, number)
         if next_batch is not None and header.first_batch != next_batch:
             why = f"the next batch here is {next_batch}, but {file} begins with batch {header.first_batch}"
@@ -156,7 +158,7 @@ def replay(disk: Disk, trailing_entries: int) -> ReplayResult:
         segments.append(segment)
     assert next_batch is not None, "the header's checksum covers that oldest <= number"
 
-    terms, restart = _reconcile(log, snapshot)
+    terms, restart = _reconcile_log_with_snapshot(log, snapshot)
     if restart is not None:
         log.entries.clear()
     if snapshot is not None:
@@ -174,7 +176,9 @@ def replay(disk: Disk, trailing_entries: int) -> ReplayResult:
     )
 
 
-def _reconcile(log: _Log, snapshot: Snapshot | None) -> tuple[LogTerms, tuple[int, int] | None]:
+def _reconcile_log_with_snapshot(
+    log: _Log, snapshot: Snapshot | None
+) -> tuple[LogTerms, tuple[int, int] | None]:
     """Return the log's terms, and the snapshot's (index, term) if the log conflicts with the snapshot."""
     terms = LogTerms()
     index = snapshot.index if snapshot else 0
@@ -199,7 +203,7 @@ def _list_files(disk: Disk) -> list[str]:
         raise DiskFailed("the directory", error.errno, error.strerror or str(error)) from error
 
 
-def _read(disk: Disk, file: str) -> bytes:
+def _read_file(disk: Disk, file: str) -> bytes:
     try:
         return disk.read(file)
     except OSError as error:

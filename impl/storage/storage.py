@@ -102,8 +102,8 @@ class Storage:
         if found.restart is not None or not found.segments:
             await storage._begin_segment([], found.restart)
         else:
-            await storage._replace(segment_file(found.segments[-1].number), found.newest)
-        storage._remove(found.leftovers)
+            await storage._replace_file(segment_file(found.segments[-1].number), found.newest)
+        storage._remove_segments(found.leftovers)
         return storage, found.restored
 
     def append(self, hard_state: HardState | None, entries: Sequence[Entry]) -> None:
@@ -125,7 +125,7 @@ class Storage:
     async def sync(self) -> None:
         """Make everything that was appended before this call durable."""
         async with self._writing:
-            await self._write_pending()
+            await self._write_pending_records()
 
     async def install(self, snapshot: Snapshot) -> None:
         """Persist a local or received snapshot, and drop the log that it covers.
@@ -140,7 +140,7 @@ class Storage:
                 return
             self._is_discarding_log = self._terms.term_at(snapshot.index) != snapshot.term
             await self.sync()
-            await self._replace(SNAPSHOT_FILE, encode_snapshot(snapshot))
+            await self._replace_file(SNAPSHOT_FILE, encode_snapshot(snapshot))
             self._snapshot_index = snapshot.index
             async with self._writing:
                 await self._drop_covered_segments(snapshot)
@@ -155,9 +155,9 @@ class Storage:
         dropped = self._segments[: len(self._segments) - len(kept)]
         await self._begin_segment(kept, restart)
         self._is_discarding_log = False
-        self._remove([segment.number for segment in dropped])
+        self._remove_segments([segment.number for segment in dropped])
 
-    async def _write_pending(self) -> None:
+    async def _write_pending_records(self) -> None:
         self._check_not_failed()
         if not self._pending_hard_state and not self._pending_entries:
             return
@@ -165,7 +165,9 @@ class Storage:
         if newest.size >= self._segment_bytes:
             await self._begin_segment(self._segments, None)
             return
-        batch = Batch(self._hard_state if self._pending_hard_state else None, None, self._take_pending())
+        batch = Batch(
+            self._hard_state if self._pending_hard_state else None, None, self._take_pending_entries()
+        )
         data = encode_batch(batch, newest.number, self._next_batch)
         file = segment_file(newest.number)
         with self._fail_on_error(file):
@@ -178,24 +180,24 @@ class Storage:
         """Write the pending records to a new segment. The log then consists of `kept` and that segment."""
         number = self._segments[-1].number + 1 if self._segments else 1
         header = SegmentHeader(number, kept[0].number if kept else number, self._next_batch)
-        batch = Batch(self._hard_state, restart, self._take_pending())
+        batch = Batch(self._hard_state, restart, self._take_pending_entries())
         data = encode_segment_header(header) + encode_batch(batch, number, self._next_batch)
-        await self._replace(segment_file(number), data)
+        await self._replace_file(segment_file(number), data)
         self._next_batch += 1
         segment = SegmentInUse(number)
         segment.add(len(data), batch.entries)
         self._segments = [*kept, segment]
 
-    def _take_pending(self) -> list[Entry]:
+    def _take_pending_entries(self) -> list[Entry]:
         entries, self._pending_entries = self._pending_entries, []
         self._pending_hard_state = False
         return entries
 
-    async def _replace(self, file: str, data: bytes) -> None:
+    async def _replace_file(self, file: str, data: bytes) -> None:
         with self._fail_on_error(file):
             await self._disk.replace(file, data)
 
-    def _remove(self, segments: Sequence[int]) -> None:
+    def _remove_segments(self, segments: Sequence[int]) -> None:
         for number in segments:
             with self._fail_on_error(segment_file(number)):
                 self._disk.remove(segment_file(number))

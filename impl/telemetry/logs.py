@@ -73,7 +73,7 @@ class TextFormatter(logging.Formatter):
 
     def format(self, record: logging.LogRecord) -> str:
         text = _format_message(record).translate(_UNPRINTABLE)
-        line = f"{_format_time(record)} {f'[{_level_name(record)}]':<7} {record.name}: {text}"
+        line = f"{_format_time(record)} {f'[{_get_level_name(record)}]':<7} {record.name}: {text}"
         return f"{line}\n{self.formatException(record.exc_info)}" if record.exc_info else line
 
 
@@ -82,7 +82,7 @@ class JsonFormatter(logging.Formatter):
 
     def format(self, record: logging.LogRecord) -> str:
         fields = {
-            "@level": _level_name(record).lower(),
+            "@level": _get_level_name(record).lower(),
             "@message": _format_message(record),
             "@module": record.name,
             "@timestamp": _format_time(record),
@@ -101,7 +101,7 @@ def _format_time(record: logging.LogRecord) -> str:
     return f"{at}.{int(record.msecs):03d}Z"
 
 
-def _level_name(record: logging.LogRecord) -> str:
+def _get_level_name(record: logging.LogRecord) -> str:
     return _LEVEL_NAMES.get(record.levelname, record.levelname)
 
 
@@ -129,7 +129,7 @@ class RotatingFile(logging.Handler):
         if too_old or 0 < self._config.rotate_bytes <= self._written:
             try:
                 self._file.close()
-                self._remove_old()
+                self._remove_old_files()
                 self._file = self._open_new_file()
             except OSError:  # This error cannot be written to the log.
                 self.handleError(record)
@@ -151,7 +151,7 @@ class RotatingFile(logging.Handler):
         path.touch(0o640)
         return path.open("w", encoding="utf-8", errors="backslashreplace")
 
-    def _remove_old(self) -> None:
+    def _remove_old_files(self) -> None:
         if self._config.files_max:
             old = sorted(self._directory.glob(f"{self._stem}-*{self._suffix}"))
             for path in old[: len(old) - max(self._config.files_max, 0)]:

@@ -88,7 +88,7 @@ def read(take: Callable[[str, Any], Any]) -> TlsConfig:
         made = ProtocolConfig(**given)
         if made.tls_min_version not in VERSIONS:
             raise BrokenTls(f"tls.{section}.tls_min_version: {made.tls_min_version!r} is none of {_VERSIONS}")
-        for suite in _cipher_suites(made):
+        for suite in _list_cipher_suites(made):
             if suite not in CIPHERS:
                 raise BrokenTls(f"tls.{section}.tls_cipher_suites: {suite!r} is none of {', '.join(CIPHERS)}")
         return made
@@ -104,7 +104,7 @@ def read(take: Callable[[str, Any], Any]) -> TlsConfig:
 _VERSIONS = ", ".join(name for name in VERSIONS if name.startswith("TLS"))
 
 
-def _cipher_suites(settings: ProtocolConfig) -> list[str]:
+def _list_cipher_suites(settings: ProtocolConfig) -> list[str]:
     return [suite.strip() for suite in settings.tls_cipher_suites.split(",") if suite.strip()]
 
 
@@ -167,20 +167,20 @@ def _make_context(settings: ProtocolConfig, section: str, protocol: int) -> ssl.
     context = ssl.SSLContext(protocol)
     context.minimum_version = VERSIONS[settings.tls_min_version]
     context.hostname_checks_common_name = False
-    suites = _cipher_suites(settings)
+    suites = _list_cipher_suites(settings)
     if suites:
         context.set_ciphers(":".join(CIPHERS[suite] for suite in suites))
     for path in _list_ca_files(settings, section):
         try:
             context.load_verify_locations(path)
         except OSError as error:  # This includes ssl.SSLError.
-            raise _file_error(f"tls.{section}.ca_file", path, error) from None
+            raise _make_file_error(f"tls.{section}.ca_file", path, error) from None
     if settings.cert_file and settings.key_file:
         try:
             context.load_cert_chain(settings.cert_file, settings.key_file, password=_refuse_passphrase)
         except OSError as error:
             files = f"{settings.cert_file}, {settings.key_file}"
-            raise _file_error(f"tls.{section}.cert_file, key_file", files, error) from None
+            raise _make_file_error(f"tls.{section}.cert_file, key_file", files, error) from None
     return context
 
 
@@ -194,7 +194,7 @@ def _list_ca_files(settings: ProtocolConfig, section: str) -> Iterator[str]:
         yield from files
 
 
-def _file_error(key: str, files: str, error: OSError) -> BrokenTls:
+def _make_file_error(key: str, files: str, error: OSError) -> BrokenTls:
     why = (
         (error.reason or "").lower().replace("_", " ") if isinstance(error, ssl.SSLError) else error.strerror
     )

@@ -45,11 +45,11 @@ class Session:
                 unsent, self._unsent = self._unsent, []
                 for text in unsent:
                     self.send(text)
-            return self._read()
+            return self._read_plaintext()
         except ssl.SSLWantReadError:
             return b""
 
-    def _read(self) -> bytes:
+    def _read_plaintext(self) -> bytes:
         pieces = []
         try:
             while piece := self._ssl.read(READ_BYTES):
@@ -67,18 +67,18 @@ class Session:
         while left:
             left = left[self._ssl.write(left) :]
 
-    def end(self) -> None:
+    def send_close_notify(self) -> None:
         """Send close_notify."""
         try:
             self._ssl.unwrap()
         except ssl.SSLError:
             pass  # Do not wait for the peer's close_notify. The peer may also be gone.
 
-    def take(self) -> bytes:
+    def take_outgoing(self) -> bytes:
         """Return the encrypted bytes that must be sent to the peer."""
         return self._outgoing.read()
 
-    def names(self) -> list[str]:
+    def get_peer_dns_names(self) -> list[str]:
         """Return the DNS names in the peer's certificate, or [] if no certificate was required."""
         certificate: dict[str, Any] = dict(self._ssl.getpeercert() or {})
         return [name for kind, name in certificate.get("subjectAltName", ()) if kind == "DNS"]
@@ -93,7 +93,7 @@ class TlsTransport(asyncio.Transport):
         self._session = session
 
     def flush(self) -> None:
-        data = self._session.take()
+        data = self._session.take_outgoing()
         if data and not self.underlying.is_closing():
             self.underlying.write(data)
 
@@ -104,7 +104,7 @@ class TlsTransport(asyncio.Transport):
 
     def close(self) -> None:
         if not self.underlying.is_closing():
-            self._session.end()
+            self._session.send_close_notify()
             self.flush()
             self.underlying.close()
 
@@ -157,13 +157,13 @@ class TlsProtocol(asyncio.Protocol):
         if peer:
             self._peer = f"{peer[0]}:{peer[1]}"
         if self._greeting is None:
-            self._connect_inner()
+            self._connect_inner_protocol()
         else:
             beneath.write(self._greeting)
             self._session.receive(b"")
             self._transport.flush()
 
-    def _connect_inner(self) -> None:
+    def _connect_inner_protocol(self) -> None:
         self._is_inner_connected = True
         self._inner.connection_made(self._transport)
 
@@ -179,7 +179,7 @@ class TlsProtocol(asyncio.Protocol):
         self._transport.flush()
         if self._session.is_open and not self.opened.done():
             if not self._is_inner_connected:
-                self._connect_inner()
+                self._connect_inner_protocol()
             self.opened.set_result(None)
         if text:
             self._inner.data_received(text)

@@ -87,7 +87,7 @@ class WatchCursor:
         path, query = self._plan.request()
         return path, query | ({"index": self._index, "wait": f"{WAIT_SECONDS}s"} if self._index else {})
 
-    def backoff_seconds(self) -> int:
+    def record_failure(self) -> int:
         """Count a failed query, and return the delay before the next one."""
         self._failures += 1
         return min(RETRY_SECONDS * self._failures**2, RETRY_SECONDS_MAX)
@@ -100,19 +100,22 @@ class WatchCursor:
             return False
         if index < known and self._plan.type != "event":  # an event's index is a hash
             self._index = 0
-        before, self.result = self.result, self._handler_input(json.loads(body) if body else None, known)
+        before, self.result = (
+            self.result,
+            self._build_handler_input(json.loads(body) if body else None, known),
+        )
         return not known or self.result != before
 
-    def _handler_input(self, found: Any, known: int) -> Any:
+    def _build_handler_input(self, found: Any, known: int) -> Any:
         if found and self._plan.type in ("key", "keyprefix"):
             pairs = [{"Session": "", **pair} for pair in found]
             return pairs[0] if self._plan.type == "key" else pairs
         if self._plan.type == "event":
-            indexes = [_event_index(event["ID"]) for event in found]
+            indexes = [_compute_event_index(event["ID"]) for event in found]
             return found[indexes.index(known) + 1 :] if known in indexes else found
         return found
 
 
-def _event_index(id_: str) -> int:
+def _compute_event_index(id_: str) -> int:
     digits = id_.replace("-", "")
     return int(digits[:16], 16) ^ int(digits[16:], 16)

@@ -16,10 +16,10 @@ import msgspec
 from splitbrain.impl.features.acl import leader_requests, queries
 from splitbrain.impl.features.acl.request_bodies import BootstrapBody, PolicyBody, RoleBody, TokenBody
 from splitbrain.impl.features.acl.responses import (
+    make_synthetic_policy,
     policy_json,
     policy_stub_json,
     role_json,
-    synthetic_policy,
     token_json,
 )
 from splitbrain.impl.features.acl.rows import (
@@ -34,7 +34,7 @@ from splitbrain.impl.features.acl.rows import (
 )
 from splitbrain.impl.formats.timestamps import NEVER
 from splitbrain.impl.http import body
-from splitbrain.impl.http.exchange import Exchange, Route, query_headers
+from splitbrain.impl.http.exchange import Exchange, Route, make_query_headers
 from splitbrain.impl.http.parameters import parse_key
 from splitbrain.impl.http.response import HttpError, Response
 from splitbrain.impl.requests import Code, RequestFailed
@@ -55,7 +55,7 @@ async def _read_body(exchange: Exchange, kind: type[Kind], what: str) -> Kind:
 # --- Tokens
 
 
-async def _bootstrap(exchange: Exchange) -> Response:
+async def _bootstrap_acls(exchange: Exchange) -> Response:
     given = BootstrapBody()
     if exchange.content_length():
         given = await _read_body(exchange, BootstrapBody, "Request")
@@ -77,7 +77,7 @@ async def _list_tokens(exchange: Exchange) -> Response:
         raise RequestFailed("can only filter by one of policy, role, or methodName at a time")
     reply = await exchange.request(queries.ListTokens(*filters[:2]))
     found = [] if filters[2] else reply.result
-    return await exchange.json_list(found, token_json, *query_headers(reply))
+    return await exchange.respond_with_list(found, token_json, *make_query_headers(reply))
 
 
 async def _create_token(exchange: Exchange) -> Response:
@@ -96,7 +96,7 @@ async def _set_token(exchange: Exchange, given: TokenBody, accessor: str, *, is_
     return exchange.json(token_json((await exchange.request(order, at_once=True)).result))
 
 
-async def _handle_token(exchange: Exchange) -> Response:
+async def _handle_token_request(exchange: Exchange) -> Response:
     accessor = parse_key(exchange.path)
     if exchange.method == "PUT":
         if accessor.endswith("/clone"):
@@ -115,7 +115,7 @@ async def _handle_token(exchange: Exchange) -> Response:
     shown = token_json(reply.result)
     if "expanded" in exchange.parameters:
         shown |= await _expand_token(exchange, reply.result)
-    return exchange.json(shown, *query_headers(reply))
+    return exchange.json(shown, *make_query_headers(reply))
 
 
 def _raise_token_not_found() -> NoReturn:
@@ -136,7 +136,7 @@ async def _read_own_token(exchange: Exchange) -> Response:
     reply = await exchange.request(queries.ReadOwnToken(exchange.token))
     if reply.result is None:
         _raise_token_not_found()
-    return exchange.json(token_json(reply.result), *query_headers(reply))
+    return exchange.json(token_json(reply.result), *make_query_headers(reply))
 
 
 async def _expand_token(exchange: Exchange, view: TokenView) -> dict[str, Any]:
@@ -155,7 +155,7 @@ async def _expand_token(exchange: Exchange, view: TokenView) -> dict[str, Any]:
     for holder in holders:
         identities |= dict.fromkeys(holder.services)
         identities |= dict.fromkeys(holder.nodes)
-    policies += [synthetic_policy(one) for one in identities]
+    policies += [make_synthetic_policy(one) for one in identities]
     config = exchange.agent.config
     return {
         "ExpandedPolicies": list(map(policy_json, policies)) or None,
@@ -174,7 +174,7 @@ async def _delete_acl_object(exchange: Exchange, order: Any, what: str) -> Respo
     return exchange.json(True)
 
 
-def _not_found_error(what: str, id_: str = "") -> HttpError:
+def _make_not_found_error(what: str, id_: str = "") -> HttpError:
     """Return Consul's error for a policy or role that was not found. Pass `id_` if the lookup was by id."""
     if id_ and len(id_) != 36:
         return HttpError(500, f"failed acl {what} lookup: index error: UUID must be 36 characters")
@@ -186,7 +186,7 @@ def _not_found_error(what: str, id_: str = "") -> HttpError:
 
 async def _list_policies(exchange: Exchange) -> Response:
     reply = await exchange.request(queries.ListPolicies())
-    return await exchange.json_list(reply.result, policy_stub_json, *query_headers(reply))
+    return await exchange.respond_with_list(reply.result, policy_stub_json, *make_query_headers(reply))
 
 
 async def _create_policy(exchange: Exchange) -> Response:
@@ -202,7 +202,7 @@ async def _set_policy(exchange: Exchange, given: PolicyBody, id_: str) -> Respon
     return exchange.json(policy_json(made))
 
 
-async def _handle_policy(exchange: Exchange) -> Response:
+async def _handle_policy_request(exchange: Exchange) -> Response:
     id_ = parse_key(exchange.path)
     if exchange.method == "PUT":
         given = await _read_body(exchange, PolicyBody, "Policy")
@@ -213,21 +213,21 @@ async def _handle_policy(exchange: Exchange) -> Response:
         raise HttpError(400, "Missing policy ID")
     if exchange.method == "DELETE":
         return await _delete_acl_object(exchange, leader_requests.DeletePolicy(id_), "policy")
-    return await _show_policy(exchange, queries.ReadPolicy(id_))
+    return await _respond_with_policy(exchange, queries.ReadPolicy(id_))
 
 
 async def _read_policy_by_name(exchange: Exchange) -> Response:
     name = parse_key(exchange.path)
     if not name:
         raise HttpError(400, "Missing policy Name")
-    return await _show_policy(exchange, queries.ReadPolicy(name=name))
+    return await _respond_with_policy(exchange, queries.ReadPolicy(name=name))
 
 
-async def _show_policy(exchange: Exchange, query: queries.ReadPolicy) -> Response:
+async def _respond_with_policy(exchange: Exchange, query: queries.ReadPolicy) -> Response:
     reply = await exchange.request(query)
     if reply.result is None:
-        raise _not_found_error("policy", query.id)
-    return exchange.json(policy_json(reply.result), *query_headers(reply))
+        raise _make_not_found_error("policy", query.id)
+    return exchange.json(policy_json(reply.result), *make_query_headers(reply))
 
 
 # --- Roles
@@ -235,7 +235,7 @@ async def _show_policy(exchange: Exchange, query: queries.ReadPolicy) -> Respons
 
 async def _list_roles(exchange: Exchange) -> Response:
     reply = await exchange.request(queries.ListRoles(exchange.parameters.get("policy", "")))
-    return await exchange.json_list(reply.result, role_json, *query_headers(reply))
+    return await exchange.respond_with_list(reply.result, role_json, *make_query_headers(reply))
 
 
 async def _create_role(exchange: Exchange) -> Response:
@@ -253,7 +253,7 @@ async def _set_role(exchange: Exchange, id_: str) -> Response:
     return exchange.json(role_json(made))
 
 
-async def _handle_role(exchange: Exchange) -> Response:
+async def _handle_role_request(exchange: Exchange) -> Response:
     id_ = parse_key(exchange.path)
     if exchange.method == "PUT":
         return await _set_role(exchange, id_)
@@ -261,21 +261,21 @@ async def _handle_role(exchange: Exchange) -> Response:
         raise HttpError(400, "Missing role ID")
     if exchange.method == "DELETE":
         return await _delete_acl_object(exchange, leader_requests.DeleteRole(id_), "role")
-    return await _show_role(exchange, queries.ReadRole(id_))
+    return await _respond_with_role(exchange, queries.ReadRole(id_))
 
 
 async def _read_role_by_name(exchange: Exchange) -> Response:
     name = parse_key(exchange.path)
     if not name:
         raise HttpError(400, "Missing role Name")
-    return await _show_role(exchange, queries.ReadRole(name=name))
+    return await _respond_with_role(exchange, queries.ReadRole(name=name))
 
 
-async def _show_role(exchange: Exchange, query: queries.ReadRole) -> Response:
+async def _respond_with_role(exchange: Exchange, query: queries.ReadRole) -> Response:
     reply = await exchange.request(query)
     if reply.result is None:
-        raise _not_found_error("role", query.id)
-    return exchange.json(role_json(reply.result), *query_headers(reply))
+        raise _make_not_found_error("role", query.id)
+    return exchange.json(role_json(reply.result), *make_query_headers(reply))
 
 
 # --- Agent tokens
@@ -322,19 +322,19 @@ async def _get_replication_status(exchange: Exchange) -> Response:
 async def _respond_with_empty_list(exchange: Exchange) -> Response:
     """Return an empty list of auth methods or binding rules. The caller still needs `acl:read`."""
     reply = await exchange.request(queries.ListPolicies())
-    return exchange.json([], *query_headers(reply))
+    return exchange.json([], *make_query_headers(reply))
 
 
-def _unsupported_handler(what: str) -> Callable[[Exchange], Awaitable[Response]]:
-    async def handle(exchange: Exchange) -> Response:
+def _make_unsupported_handler(what: str) -> Callable[[Exchange], Awaitable[Response]]:
+    async def handle_request(exchange: Exchange) -> Response:
         await exchange.request(queries.ListPolicies(), at_once=True)
         if exchange.method == "PUT":
             raise HttpError(400, "there are no auth methods here: make tokens instead (/v1/acl/token)")
         if exchange.method == "DELETE":
             raise HttpError(404, f"Cannot find {what} to delete")
-        raise _not_found_error(what)
+        raise _make_not_found_error(what)
 
-    return handle
+    return handle_request
 
 
 async def _login(exchange: Exchange) -> Response:
@@ -347,41 +347,41 @@ async def _logout(exchange: Exchange) -> Response:
     raise RequestFailed("Permission denied: token wasn't created via login", Code.DENIED)
 
 
-def _acl_route(*methods: str, to: Callable[[Exchange], Awaitable[Response]]) -> Route:
+def _make_acl_route(*methods: str, to: Callable[[Exchange], Awaitable[Response]]) -> Route:
     """Return a route that responds with 401 if ACLs are disabled."""
 
-    async def handle(exchange: Exchange) -> Response:
+    async def handle_request(exchange: Exchange) -> Response:
         if not exchange.agent.config.acl.enabled:
             raise HttpError(401, "ACL support disabled")
         return await to(exchange)
 
-    return Route(methods, handle)
+    return Route(methods, handle_request)
 
 
 _ALL = ("GET", "PUT", "DELETE")
 
 ROUTES = {
-    "/v1/acl/bootstrap": _acl_route("PUT", to=_bootstrap),
-    "/v1/acl/replication": _acl_route("GET", to=_get_replication_status),
-    "/v1/acl/tokens": _acl_route("GET", to=_list_tokens),
-    "/v1/acl/token": _acl_route("PUT", to=_create_token),
-    "/v1/acl/token/self": _acl_route("GET", to=_read_own_token),
-    "/v1/acl/token/": _acl_route(*_ALL, to=_handle_token),
-    "/v1/acl/policies": _acl_route("GET", to=_list_policies),
-    "/v1/acl/policy": _acl_route("PUT", to=_create_policy),
-    "/v1/acl/policy/name/": _acl_route("GET", to=_read_policy_by_name),
-    "/v1/acl/policy/": _acl_route(*_ALL, to=_handle_policy),
-    "/v1/acl/roles": _acl_route("GET", to=_list_roles),
-    "/v1/acl/role": _acl_route("PUT", to=_create_role),
-    "/v1/acl/role/name/": _acl_route("GET", to=_read_role_by_name),
-    "/v1/acl/role/": _acl_route(*_ALL, to=_handle_role),
-    "/v1/acl/auth-methods": _acl_route("GET", to=_respond_with_empty_list),
-    "/v1/acl/auth-method": _acl_route("PUT", to=_unsupported_handler("auth method")),
-    "/v1/acl/auth-method/": _acl_route(*_ALL, to=_unsupported_handler("auth method")),
-    "/v1/acl/binding-rules": _acl_route("GET", to=_respond_with_empty_list),
-    "/v1/acl/binding-rule": _acl_route("PUT", to=_unsupported_handler("binding rule")),
-    "/v1/acl/binding-rule/": _acl_route(*_ALL, to=_unsupported_handler("binding rule")),
-    "/v1/agent/token/": _acl_route("PUT", to=_set_agent_token),
-    "/v1/acl/login": _acl_route("POST", to=_login),
-    "/v1/acl/logout": _acl_route("POST", to=_logout),
+    "/v1/acl/bootstrap": _make_acl_route("PUT", to=_bootstrap_acls),
+    "/v1/acl/replication": _make_acl_route("GET", to=_get_replication_status),
+    "/v1/acl/tokens": _make_acl_route("GET", to=_list_tokens),
+    "/v1/acl/token": _make_acl_route("PUT", to=_create_token),
+    "/v1/acl/token/self": _make_acl_route("GET", to=_read_own_token),
+    "/v1/acl/token/": _make_acl_route(*_ALL, to=_handle_token_request),
+    "/v1/acl/policies": _make_acl_route("GET", to=_list_policies),
+    "/v1/acl/policy": _make_acl_route("PUT", to=_create_policy),
+    "/v1/acl/policy/name/": _make_acl_route("GET", to=_read_policy_by_name),
+    "/v1/acl/policy/": _make_acl_route(*_ALL, to=_handle_policy_request),
+    "/v1/acl/roles": _make_acl_route("GET", to=_list_roles),
+    "/v1/acl/role": _make_acl_route("PUT", to=_create_role),
+    "/v1/acl/role/name/": _make_acl_route("GET", to=_read_role_by_name),
+    "/v1/acl/role/": _make_acl_route(*_ALL, to=_handle_role_request),
+    "/v1/acl/auth-methods": _make_acl_route("GET", to=_respond_with_empty_list),
+    "/v1/acl/auth-method": _make_acl_route("PUT", to=_make_unsupported_handler("auth method")),
+    "/v1/acl/auth-method/": _make_acl_route(*_ALL, to=_make_unsupported_handler("auth method")),
+    "/v1/acl/binding-rules": _make_acl_route("GET", to=_respond_with_empty_list),
+    "/v1/acl/binding-rule": _make_acl_route("PUT", to=_make_unsupported_handler("binding rule")),
+    "/v1/acl/binding-rule/": _make_acl_route(*_ALL, to=_make_unsupported_handler("binding rule")),
+    "/v1/agent/token/": _make_acl_route("PUT", to=_set_agent_token),
+    "/v1/acl/login": _make_acl_route("POST", to=_login),
+    "/v1/acl/logout": _make_acl_route("POST", to=_logout),
 }

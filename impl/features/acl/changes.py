@@ -25,9 +25,9 @@ from splitbrain.impl.features.acl.rows import (
     RoleView,
     Token,
     TokenView,
+    find_policy_by_name,
+    find_role_by_name,
     name_key,
-    policy_by_name,
-    role_by_name,
     view_role,
     view_token,
 )
@@ -66,11 +66,11 @@ class PutToken(Command[TokenView | str], frozen=True, tag="acl-token"):
 
     def apply(self, store: Store, index: int) -> TokenView | str:
         try:
-            return view_token(store, self._put(store, index))
+            return view_token(store, self._store_token(store, index))
         except InvalidChange as error:
             return str(error)
 
-    def _put(self, store: Store, index: int) -> Token:
+    def _store_token(self, store: Store, index: int) -> Token:
         token, old = self.token, store[TOKENS].get(self.token.accessor)
         if self.is_new:
             for name, id_ in (("AccessorID", token.accessor), ("SecretID", token.secret)):
@@ -82,8 +82,8 @@ class PutToken(Command[TokenView | str], frozen=True, tag="acl-token"):
             token = _merge_token_update(old, token)
         token = msgspec.structs.replace(
             token,
-            policies=_resolve_links(self.policies, "policy", POLICIES, store, policy_by_name),
-            roles=_resolve_links(self.roles, "role", ROLES, store, role_by_name),
+            policies=_resolve_links(self.policies, "policy", POLICIES, store, find_policy_by_name),
+            roles=_resolve_links(self.roles, "role", ROLES, store, find_role_by_name),
             create_index=index if old is None else old.create_index,
             modify_index=index,
         )
@@ -131,14 +131,14 @@ class PutFirstToken(Command[TokenView | str], frozen=True, tag="acl-bootstrap"):
     def apply(self, store: Store, index: int) -> TokenView | str:
         last = store[BOOTSTRAP].get("")
         if last is not None and self.reset_index != last.index:
-            return already_bootstrapped_error(last, self.reset_index)
+            return format_already_bootstrapped_error(last, self.reset_index)
         put = PutToken(self.token, (Link(MANAGEMENT_ID),), is_new=True).apply(store, index)
         if not isinstance(put, str):
             store[BOOTSTRAP].put(index, Bootstrap(index))
         return put
 
 
-def already_bootstrapped_error(last: Bootstrap, reset_index: int) -> str:
+def format_already_bootstrapped_error(last: Bootstrap, reset_index: int) -> str:
     """Return Consul's error message for a repeated ACL bootstrap."""
     if not reset_index:
         return f"ACL bootstrap no longer allowed (reset index: {last.index})"
@@ -195,7 +195,7 @@ class PutRole(Command[RoleView | str], frozen=True, tag="acl-role"):
             return f"cannot find role {role.id}"
         taken = f'Invalid Role: A {"Role with N" if self.is_new else "role with n"}ame "{role.name}"'
         try:
-            linked = _resolve_links(self.policies, "policy", POLICIES, store, policy_by_name)
+            linked = _resolve_links(self.policies, "policy", POLICIES, store, find_policy_by_name)
             old_name = None if old is None else old.name
             _update_name_index(store, index, "role", role.id, old_name, role.name, f"{taken} already exists")
         except InvalidChange as error:

@@ -80,9 +80,9 @@ def guard_route(path: str, route: Route) -> Route:
     async def require(exchange: Exchange) -> None:
         """Raise Denied or RequestFailed unless the request's token has the permission."""
         name = "" if need.resource == "operator" else exchange.agent.config.node_name
-        (await exchange.authority()).require(need.access, need.resource, name)
+        (await exchange.resolve_token()).require(need.access, need.resource, name)
 
-    async def handle(exchange: Exchange) -> Response:
+    async def handle_if_authorized(exchange: Exchange) -> Response:
         if not exchange.agent.config.acl.enabled:
             return await route.handler(exchange)
         await require(exchange)
@@ -93,7 +93,7 @@ def guard_route(path: str, route: Route) -> Route:
             stream=_stream_while_authorized(lambda: require(exchange), exchange, response.stream)
         )
 
-    return Route(route.methods, handle)
+    return Route(route.methods, handle_if_authorized)
 
 
 async def _stream_while_authorized(

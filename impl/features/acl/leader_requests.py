@@ -27,7 +27,7 @@ from splitbrain.impl.features.acl.changes import (
     RemovePolicy,
     RemoveRole,
     RemoveTokens,
-    already_bootstrapped_error,
+    format_already_bootstrapped_error,
 )
 from splitbrain.impl.features.acl.rows import (
     BOOTSTRAP,
@@ -43,7 +43,7 @@ from splitbrain.impl.features.acl.rows import (
     ServiceIdentity,
     Token,
     TokenView,
-    token_by_secret,
+    find_token_by_secret,
 )
 from splitbrain.impl.formats.durations import format_duration
 from splitbrain.impl.requests import LeaderRequest, RequestFailed, ServerContext
@@ -209,7 +209,7 @@ class BootstrapTokens(LeaderRequest[TokenView], frozen=True, tag="ACL.BootstrapT
             wrong = "string is wrong length" if len(self.secret) != 36 else "is improperly formatted"
             raise RequestFailed(f"uuid {wrong}")
         store = server.driver.machine.store
-        if token_by_secret(store, self.secret) is not None:
+        if find_token_by_secret(store, self.secret) is not None:
             why = "a token with that secret already exists."
             raise RequestFailed(f"Provided token cannot be used because {why}")
         last, reset_index = store[BOOTSTRAP].get(""), 0
@@ -219,7 +219,7 @@ class BootstrapTokens(LeaderRequest[TokenView], frozen=True, tag="ACL.BootstrapT
             if not reset_index:
                 log.error("%s in the data directory has no index", RESET_FILE)
         if last is not None and reset_index != last.index:
-            raise RequestFailed(already_bootstrapped_error(last, reset_index))
+            raise RequestFailed(format_already_bootstrapped_error(last, reset_index))
         if reset_index:  # Remove the file before using it: a snapshot restored later may have the same index.
             server.disk.remove(RESET_FILE)
         token = Token(

@@ -51,7 +51,7 @@ Permission = Callable[[Any, AclContext], None]
 first."""
 
 
-def _deny_all(request: Any, context: AclContext) -> None:
+def _deny_leader_only_command(request: Any, context: AclContext) -> None:
     """Refuse a command that only the leader may propose. The leader's own proposals bypass this table."""
     raise Denied("Permission denied: only the leader does that, by itself")
 
@@ -59,13 +59,13 @@ def _deny_all(request: Any, context: AclContext) -> None:
 def _make_permission_check(
     access: Any, resource: Resource, name: Callable[[Any], str] = lambda request: ""
 ) -> Permission:
-    def permit(request: Any, context: AclContext) -> None:
+    def check_permission(request: Any, context: AclContext) -> None:
         context.authority.require(access, resource, name(request))
 
-    return permit
+    return check_permission
 
 
-def _key_of(request: Any) -> str:
+def _get_request_key(request: Any) -> str:
     key: str = request.key
     return key
 
@@ -79,14 +79,14 @@ def _authorize_key_list(request: kv.List | kv.ListKeys, context: AclContext) -> 
 
 
 def _authorize_tree_write(request: kv.DeleteTree, context: AclContext) -> None:
-    if not context.authority.may_write_tree(request.prefix):
+    if not context.authority.can_write_tree(request.prefix):
         raise context.authority.make_denial(WRITE, "key", request.prefix)
 
 
 # --- Transactions
 
 
-def denied_operations(operations: txn.Operations, context: AclContext) -> Iterator[txn.OperationError]:
+def find_denied_operations(operations: txn.Operations, context: AclContext) -> Iterator[txn.OperationError]:
     """Yield an error for each operation of a transaction that the caller may not perform.
 
     A forbidden `get` is no error: its result is removed from the response later.
@@ -243,7 +243,7 @@ _READS_OPERATOR, _WRITES_OPERATOR = (
     _make_permission_check(WRITE, "operator"),
 )
 _READS_ACL, _WRITES_ACL = _make_permission_check(READ, "acl"), _make_permission_check(WRITE, "acl")
-_WRITES_KEY = _make_permission_check(WRITE, "key", _key_of)
+_WRITES_KEY = _make_permission_check(WRITE, "key", _get_request_key)
 
 
 def _authorize_keyring(request: keyring.KeyringOperation, context: AclContext) -> None:
@@ -270,7 +270,7 @@ OPEN = frozenset(
 """The requests that need no permission, and not even a valid token."""
 
 PERMISSIONS: Mapping[type[Any], Permission] = {
-    kv.Get: _make_permission_check(READ, "key", _key_of),
+    kv.Get: _make_permission_check(READ, "key", _get_request_key),
     kv.List: _authorize_key_list,
     kv.ListKeys: _authorize_key_list,
     kv.Set: _WRITES_KEY,
@@ -280,8 +280,8 @@ PERMISSIONS: Mapping[type[Any], Permission] = {
     kv.Acquire: _WRITES_KEY,
     kv.Release: _WRITES_KEY,
     kv.DeleteTree: _authorize_tree_write,
-    kv.ReapTombstones: _deny_all,
-    txn.Read: lambda request, context: None,  # `denied_operations` authorizes each operation
+    kv.ReapTombstones: _deny_leader_only_command,
+    txn.Read: lambda request, context: None,  # `find_denied_operations` authorizes each operation
     txn.Transaction: lambda request, context: None,
     catalog.Register: _authorize_register,
     catalog.Deregister: _authorize_deregister,
@@ -289,16 +289,16 @@ PERMISSIONS: Mapping[type[Any], Permission] = {
     coordinate.UpdateCoordinate: _make_permission_check(
         WRITE, "node", lambda request: str(request.place.node)
     ),
-    coordinate.WriteCoordinates: _deny_all,
+    coordinate.WriteCoordinates: _deny_leader_only_command,
     sessions.Create: _make_permission_check(WRITE, "session", lambda request: str(request.session.node)),
     sessions.Destroy: _authorize_session_write,
     sessions.Renew: _authorize_session_write,
-    sessions.EndLockDelays: _deny_all,
+    sessions.EndLockDelays: _deny_leader_only_command,
     prepared.Put: _authorize_query_put,
     prepared.Remove: lambda request, context: _authorize_query_change(request.id, context),
     events.Fire: _make_permission_check(WRITE, "event", lambda request: str(request.name)),
-    mesh.PutRoot: _deny_all,
-    cluster.AssignClusterId: _deny_all,
+    mesh.PutRoot: _deny_leader_only_command,
+    cluster.AssignClusterId: _deny_leader_only_command,
     cluster.GetCluster: _READS_OPERATOR,
     cluster.ConfigureAutopilot: _WRITES_OPERATOR,
     operator.ListPeers: _READS_OPERATOR,
@@ -322,7 +322,7 @@ PERMISSIONS: Mapping[type[Any], Permission] = {
     acl.ListRoles: _READS_ACL,
     **dict.fromkeys(leader_requests.ORDERS, _WRITES_ACL),  # `OPEN` overrides BootstrapTokens
     leader_requests.DeleteToken: _authorize_token_delete,
-    **dict.fromkeys(changes.COMMANDS, _deny_all),
+    **dict.fromkeys(changes.COMMANDS, _deny_leader_only_command),
 }
 
 

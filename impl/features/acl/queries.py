@@ -16,11 +16,11 @@ from splitbrain.impl.features.acl.rows import (
     RoleView,
     Token,
     TokenView,
-    policies_by_ids,
-    policy_by_name,
-    role_by_name,
-    roles_by_ids,
-    token_by_secret,
+    find_policies_by_ids,
+    find_policy_by_name,
+    find_role_by_name,
+    find_roles_by_ids,
+    find_token_by_secret,
     view_role,
     view_token,
 )
@@ -49,7 +49,7 @@ class ResolveToken(Query[Identity | None], frozen=True, tag="ACL.TokenResolve"):
         return f"ResolveToken({self.datacenter!r})"
 
     def answer(self, store: Store) -> tuple[int, Identity | None]:
-        token = token_by_secret(store, self.secret)
+        token = find_token_by_secret(store, self.secret)
         if self.global_only and token is not None and token.local:
             return store[TOKENS].index, None
         return store[TOKENS].index, resolve_identity(store, self.secret, self.datacenter)
@@ -57,11 +57,13 @@ class ResolveToken(Query[Identity | None], frozen=True, tag="ACL.TokenResolve"):
 
 def resolve_identity(store: Store, secret: str, datacenter: str) -> Identity | None:
     """Resolve a token's secret to the rules that apply in `datacenter`, or return None if it is unknown."""
-    token = token_by_secret(store, secret)
+    token = find_token_by_secret(store, secret)
     if token is None:
         return Identity(ANONYMOUS_ID) if secret == ANONYMOUS_SECRET else None
-    roles = roles_by_ids(store, token.roles)
-    policies = policies_by_ids(store, (*token.policies, *(id_ for role in roles for id_ in role.policies)))
+    roles = find_roles_by_ids(store, token.roles)
+    policies = find_policies_by_ids(
+        store, (*token.policies, *(id_ for role in roles for id_ in role.policies))
+    )
     rules = [policy.rules for policy in policies if datacenter in (policy.datacenters or (datacenter,))]
     holders: list[Token | Role] = [token, *roles]
     for holder in holders:
@@ -91,7 +93,7 @@ class ReadOwnToken(Query[TokenView | None], frozen=True, tag="ACL.TokenReadSelf"
         return "ReadOwnToken()"
 
     def answer(self, store: Store) -> tuple[int, TokenView | None]:
-        token = token_by_secret(store, self.secret)
+        token = find_token_by_secret(store, self.secret)
         return store[TOKENS].index, None if token is None else view_token(store, token)
 
 
@@ -103,10 +105,10 @@ class ListTokens(Query[list[TokenView]], frozen=True, tag="ACL.TokenList"):
 
     def answer(self, store: Store) -> tuple[int, list[TokenView]]:
         return store[TOKENS].index, [
-            view_token(store, token) for token in store[TOKENS].rows_under("") if self._matches(token)
+            view_token(store, token) for token in store[TOKENS].rows_under("") if self._matches_filters(token)
         ]
 
-    def _matches(self, token: Token) -> bool:
+    def _matches_filters(self, token: Token) -> bool:
         return (not self.policy or self.policy in token.policies) and (
             not self.role or self.role in token.roles
         )
@@ -119,7 +121,7 @@ class ReadPolicy(Query[Policy | None], frozen=True, tag="ACL.PolicyRead"):
     name: str = ""
 
     def answer(self, store: Store) -> tuple[int, Policy | None]:
-        found = store[POLICIES].get(self.id) if self.id else policy_by_name(store, self.name)
+        found = store[POLICIES].get(self.id) if self.id else find_policy_by_name(store, self.name)
         return store[POLICIES].index, found
 
 
@@ -135,8 +137,8 @@ class ReadRole(Query[RoleView | None], frozen=True, tag="ACL.RoleRead"):
     name: str = ""
 
     def answer(self, store: Store) -> tuple[int, RoleView | None]:
-        found = store[ROLES].get(self.id) if self.id else role_by_name(store, self.name)
-        return _roles_index(store), None if found is None else view_role(store, found)
+        found = store[ROLES].get(self.id) if self.id else find_role_by_name(store, self.name)
+        return _get_roles_query_index(store), None if found is None else view_role(store, found)
 
 
 class ListRoles(Query[list[RoleView]], frozen=True, tag="ACL.RoleList"):
@@ -147,10 +149,10 @@ class ListRoles(Query[list[RoleView]], frozen=True, tag="ACL.RoleList"):
     def answer(self, store: Store) -> tuple[int, list[RoleView]]:
         found: list[Role] = store[ROLES].rows_under("")
         wanted = [role for role in found if self.policy in ("", *role.policies)]
-        return _roles_index(store), [view_role(store, role) for role in wanted]
+        return _get_roles_query_index(store), [view_role(store, role) for role in wanted]
 
 
-def _roles_index(store: Store) -> int:
+def _get_roles_query_index(store: Store) -> int:
     """Return the index for role queries. It covers policies too, because the results include their names."""
     return max(store[ROLES].index, store[POLICIES].index)
 

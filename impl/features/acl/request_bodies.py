@@ -61,10 +61,10 @@ class TokenBody(msgspec.Struct, frozen=True, rename="pascal"):
             services=tuple(one.to_row() for one in self.service_identities),
             nodes=tuple(one.to_row() for one in self.node_identities),
             local=self.local,
-            expires_ns=self._expires_ns(),
+            expires_ns=self._parse_expiration_ns(),
         )
 
-    def _expires_ns(self) -> int:
+    def _parse_expiration_ns(self) -> int:
         try:
             return parse_time(self.expiration_time) if self.expiration_time else 0
         except ValueError as error:

@@ -26,24 +26,24 @@ def _compute_hash_field(*parts: str) -> bytes:
     return blake2b("".join(parts).encode(), digest_size=32).digest()
 
 
-def _links_json(ids: Iterable[str], names: Mapping[str, str]) -> list[dict[str, str]]:
+def _links_to_json(ids: Iterable[str], names: Mapping[str, str]) -> list[dict[str, str]]:
     return [{"ID": id_, "Name": names[id_]} for id_ in ids if id_ in names]
 
 
-def _identities_json(holder: Token | Role) -> dict[str, Any]:
+def _identities_to_json(holder: Token | Role) -> dict[str, Any]:
     services = [
         {"ServiceName": one.service, **({"Datacenters": one.datacenters} if one.datacenters else {})}
         for one in holder.services
     ]
     nodes = [{"NodeName": one.node, "Datacenter": one.datacenter} for one in holder.nodes]
-    return _omit_empty({"ServiceIdentities": services, "NodeIdentities": nodes})
+    return _omit_empty_fields({"ServiceIdentities": services, "NodeIdentities": nodes})
 
 
-def _omit_empty(shown: dict[str, Any]) -> dict[str, Any]:
+def _omit_empty_fields(shown: dict[str, Any]) -> dict[str, Any]:
     return {name: value for name, value in shown.items() if value}
 
 
-def _identity_hash_input(holder: Token | Role) -> str:
+def _join_identities_for_hash(holder: Token | Role) -> str:
     services = "".join("".join((one.service, *one.datacenters)) for one in holder.services)
     return services + "".join(one.node + one.datacenter for one in holder.nodes)
 
@@ -52,20 +52,20 @@ def token_json(view: TokenView) -> dict[str, Any]:
     token = view.token
     where = "local" if token.local else "global"
     hashed = _compute_hash_field(
-        token.description, where, *token.policies, *token.roles, _identity_hash_input(token)
+        token.description, where, *token.policies, *token.roles, _join_identities_for_hash(token)
     )
     expires = {"ExpirationTime": format_time(token.expires_ns)} if token.expires_ns else {}
     return {
         "AccessorID": token.accessor,
         "SecretID": token.secret,
         "Description": token.description,
-        **_omit_empty(
+        **_omit_empty_fields(
             {
-                "Policies": _links_json(token.policies, view.policies),
-                "Roles": _links_json(token.roles, view.roles),
+                "Policies": _links_to_json(token.policies, view.policies),
+                "Roles": _links_to_json(token.roles, view.roles),
             }
         ),
-        **_identities_json(token),
+        **_identities_to_json(token),
         "Local": token.local,
         **expires,
         "CreateTime": format_time(token.created_ns),
@@ -101,15 +101,17 @@ def role_json(view: RoleView) -> dict[str, Any]:
         "ID": role.id,
         "Name": role.name,
         "Description": role.description,
-        **_omit_empty({"Policies": _links_json(role.policies, view.policies)}),
-        **_identities_json(role),
-        "Hash": _compute_hash_field(role.name, role.description, *role.policies, _identity_hash_input(role)),
+        **_omit_empty_fields({"Policies": _links_to_json(role.policies, view.policies)}),
+        **_identities_to_json(role),
+        "Hash": _compute_hash_field(
+            role.name, role.description, *role.policies, _join_identities_for_hash(role)
+        ),
         "CreateIndex": role.create_index,
         "ModifyIndex": role.modify_index,
     }
 
 
-def synthetic_policy(identity: ServiceIdentity | NodeIdentity) -> Policy:
+def make_synthetic_policy(identity: ServiceIdentity | NodeIdentity) -> Policy:
     """Return the synthetic policy of a service or node identity, with the id and name that Consul gives
     it."""
     if isinstance(identity, ServiceIdentity):

@@ -29,7 +29,7 @@ RESERVED = "00000000-0000-0000-0000-0000000000"
 UUID = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}", re.IGNORECASE)
 
 
-def _management_rules() -> str:
+def _format_management_rules() -> str:
     """Return the rules of the global-management policy, formatted as Consul's are."""
     names = ("acl", "agent", "event", "key", "keyring", "node", "operator", "mesh", "peering", "query")
     rules = []
@@ -42,7 +42,7 @@ def _management_rules() -> str:
     return "\n" + "\n".join(rules)
 
 
-MANAGEMENT_RULES = _management_rules()
+MANAGEMENT_RULES = _format_management_rules()
 
 
 class ServiceIdentity(msgspec.Struct, frozen=True, array_like=True):
@@ -147,27 +147,27 @@ def name_key(kind: str, name: str) -> str:
     return f"{kind}/{name.lower()}"
 
 
-def token_by_secret(store: Store, secret: str) -> Token | None:
+def find_token_by_secret(store: Store, secret: str) -> Token | None:
     named = store[SECRETS].get(secret)
     return None if named is None else store[TOKENS].get(named.name)
 
 
-def policy_by_name(store: Store, name: str) -> Policy | None:
+def find_policy_by_name(store: Store, name: str) -> Policy | None:
     named = store[NAMES].get(name_key("policy", name))
     return None if named is None else store[POLICIES].get(named.name)
 
 
-def role_by_name(store: Store, name: str) -> Role | None:
+def find_role_by_name(store: Store, name: str) -> Role | None:
     named = store[NAMES].get(name_key("role", name))
     return None if named is None else store[ROLES].get(named.name)
 
 
-def policies_by_ids(store: Store, ids: Iterable[str]) -> list[Policy]:
+def find_policies_by_ids(store: Store, ids: Iterable[str]) -> list[Policy]:
     """Return the policies with these ids, skipping deleted ones."""
     return [policy for id_ in ids if (policy := store[POLICIES].get(id_)) is not None]
 
 
-def roles_by_ids(store: Store, ids: Iterable[str]) -> list[Role]:
+def find_roles_by_ids(store: Store, ids: Iterable[str]) -> list[Role]:
     return [role for id_ in ids if (role := store[ROLES].get(id_)) is not None]
 
 
@@ -186,18 +186,18 @@ class RoleView(msgspec.Struct, frozen=True):
 
 
 def view_token(store: Store, token: Token) -> TokenView:
-    policies = {policy.id: policy.name for policy in policies_by_ids(store, token.policies)}
-    return TokenView(token, policies, {role.id: role.name for role in roles_by_ids(store, token.roles)})
+    policies = {policy.id: policy.name for policy in find_policies_by_ids(store, token.policies)}
+    return TokenView(token, policies, {role.id: role.name for role in find_roles_by_ids(store, token.roles)})
 
 
 def view_role(store: Store, role: Role) -> RoleView:
-    return RoleView(role, {policy.id: policy.name for policy in policies_by_ids(store, role.policies)})
+    return RoleView(role, {policy.id: policy.name for policy in find_policies_by_ids(store, role.policies)})
 
 
-def _expected_indexes(rows_of: integrity.RowsOf) -> integrity.ExpectedIndexes:
+def _compute_expected_indexes(rows_of: integrity.RowsOf) -> integrity.ExpectedIndexes:
     yield SECRETS, [IndexRow(one.secret, one.accessor) for one in rows_of(TOKENS).values()]
     policies = [IndexRow(name_key("policy", one.name), one.id) for one in rows_of(POLICIES).values()]
     yield NAMES, policies + [IndexRow(name_key("role", one.name), one.id) for one in rows_of(ROLES).values()]
 
 
-integrity.MORE_INDEXES.append(_expected_indexes)
+integrity.MORE_INDEXES.append(_compute_expected_indexes)

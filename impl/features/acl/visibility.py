@@ -141,7 +141,7 @@ def _filter_address_lookup(result: AddressOwner | None, context: AclContext) -> 
 # --- Transactions
 
 
-def filter_outcome(result: txn.Outcome, context: AclContext) -> Filtered:
+def filter_transaction_outcome(result: txn.Outcome, context: AclContext) -> Filtered:
     """Remove the pairs and rows that the caller may not read from a transaction's result."""
     is_seen = [_can_read_pair(context.authority, pair) for pair in result.pairs]
     rows = tuple(
@@ -216,14 +216,14 @@ def _filter_tokens(result: Sequence[TokenView], context: AclContext) -> Filtered
     return [one for one in shown if one is not None], False
 
 
-def _filter_nothing(result: Any, context: AclContext) -> Filtered:
+def _pass_unfiltered(result: Any, context: AclContext) -> Filtered:
     return result, False
 
 
 FILTERS: Mapping[type[Query[Any]], Callable[[Any, AclContext], Filtered]] = {
-    kv.Get: _filter_nothing,
+    kv.Get: _pass_unfiltered,
     kv.List: _make_list_filter(_can_read_pair),
-    txn.Read: filter_outcome,
+    txn.Read: filter_transaction_outcome,
     ListNodes: _make_list_filter(_can_read_node),
     ListServices: _filter_services,
     catalog.ListInstances: _make_list_filter(_can_read_instance),
@@ -231,26 +231,26 @@ FILTERS: Mapping[type[Query[Any]], Callable[[Any, AclContext], Filtered]] = {
     catalog.GetNodeContents: _filter_node_services,
     catalog.FindByAddress: _filter_address_lookup,
     health.ListChecksInState: _make_list_filter(_can_read_check),
-    coordinate.GetCoordinate: _filter_nothing,
+    coordinate.GetCoordinate: _pass_unfiltered,
     coordinate.ListCoordinates: _make_list_filter(_can_read_coordinate),
-    near.GetDistances: _filter_nothing,
+    near.GetDistances: _pass_unfiltered,
     sessions.Get: _make_item_filter(_can_read_session),
     sessions.List: _make_list_filter(_can_read_session),
     prepared.Get: _filter_prepared_query,
     prepared.List: _filter_prepared_queries,
     ResolvePreparedQuery: _filter_prepared_query,
-    GetAutopilot: _filter_nothing,
-    acl.ResolveToken: _filter_nothing,
+    GetAutopilot: _pass_unfiltered,
+    acl.ResolveToken: _pass_unfiltered,
     acl.ReadToken: _filter_token,
     acl.ReadOwnToken: _filter_own_token,
     acl.ListTokens: _filter_tokens,
-    acl.ReadPolicy: _filter_nothing,
-    acl.ListPolicies: _filter_nothing,
-    acl.ReadRole: _filter_nothing,
-    acl.ListRoles: _filter_nothing,
-    mesh.ConfigEntries: _filter_nothing,
-    mesh.GetRootCertificate: _filter_nothing,
-    usage.CountLocalUsage: _filter_nothing,
+    acl.ReadPolicy: _pass_unfiltered,
+    acl.ListPolicies: _pass_unfiltered,
+    acl.ReadRole: _pass_unfiltered,
+    acl.ListRoles: _pass_unfiltered,
+    mesh.ConfigEntries: _pass_unfiltered,
+    mesh.GetRootCertificate: _pass_unfiltered,
+    usage.CountLocalUsage: _pass_unfiltered,
 }
 
 
@@ -263,7 +263,9 @@ def _list_visible_keys(asked: kv.ListKeys, context: AclContext) -> tuple[int, li
     return index, kv.truncate_keys([pair.key for pair in left], asked.prefix, asked.separator), filtered
 
 
-def _find_visible_locally(asked: ExecuteLocal, context: AclContext) -> tuple[int, ExecuteResult | None, bool]:
+def _execute_local_query_filtered(
+    asked: ExecuteLocal, context: AclContext
+) -> tuple[int, ExecuteResult | None, bool]:
     all_of_them = msgspec.structs.replace(asked, asked=msgspec.structs.replace(asked.asked, limit=0))
     index, found = all_of_them.answer(context.store)
     if found is None:
@@ -272,7 +274,7 @@ def _find_visible_locally(asked: ExecuteLocal, context: AclContext) -> tuple[int
     return index, msgspec.structs.replace(found, instances=left), filtered
 
 
-def _find_visible_for_failover(
+def _execute_remote_query_filtered(
     asked: ExecuteRemote, context: AclContext
 ) -> tuple[int, tuple[Instance, ...], bool]:
     index, found = msgspec.structs.replace(asked, limit=0).answer(context.store)
@@ -288,8 +290,8 @@ def _filter_instances(
 
 EVALUATORS: Mapping[type[Query[Any]], Callable[[Any, AclContext], tuple[int, Any, bool]]] = {
     kv.ListKeys: _list_visible_keys,
-    ExecuteLocal: _find_visible_locally,
-    ExecuteRemote: _find_visible_for_failover,
+    ExecuteLocal: _execute_local_query_filtered,
+    ExecuteRemote: _execute_remote_query_filtered,
 }
 
 
@@ -304,6 +306,6 @@ def answer_filtered(asked: Query[Any], context: AclContext) -> tuple[int, Any, b
     filter_result = FILTERS.get(type(asked))
     if filter_result is None:  # a query that no table lists
         context.authority.require(WRITE, "acl")
-        filter_result = _filter_nothing
+        filter_result = _pass_unfiltered
     index, result = asked.answer(context.store)
     return index, *filter_result(result, context)

@@ -33,7 +33,7 @@ from splitbrain.impl.features.catalog.changes import (
     remove_node,
     remove_service,
 )
-from splitbrain.impl.features.catalog.members import SERVERS, agent_node, register_members
+from splitbrain.impl.features.catalog.members import SERVERS, make_agent_node, register_members
 from splitbrain.impl.features.catalog.queries import (
     FindByAddress,
     GetNodeContents,
@@ -51,10 +51,10 @@ from splitbrain.impl.features.catalog.request_bodies import (
     WeightsBody,
 )
 from splitbrain.impl.features.catalog.responses import (
-    cached_encoder,
     check_json,
-    name_in_path,
+    make_cached_encoder,
     node_json,
+    parse_name_from_path,
     select_instances,
     service_json,
 )
@@ -112,8 +112,6 @@ __all__ = [
     "Service",
     "ServiceBody",
     "WeightsBody",
-    "agent_node",
-    "cached_encoder",
     "check_json",
     "check_names",
     "get_check",
@@ -121,8 +119,10 @@ __all__ = [
     "get_version",
     "is_nested_too_deeply",
     "is_same_row",
-    "name_in_path",
+    "make_agent_node",
+    "make_cached_encoder",
     "node_json",
+    "parse_name_from_path",
     "put_check",
     "put_node",
     "put_service",

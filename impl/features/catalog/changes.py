@@ -23,12 +23,12 @@ from splitbrain.impl.features.catalog.rows import (
     IndexRow,
     Node,
     Version,
-    checks_on_node,
     get_check,
     get_service,
     is_nested_too_deeply,
     join_key,
-    services_on_node,
+    list_node_checks,
+    list_node_services,
 )
 from splitbrain.impl.records import CRITICAL, Check, Service
 from splitbrain.impl.state import Command, Store
@@ -60,7 +60,7 @@ def _bump_node_versions(store: Store, index: int, node: str) -> None:
     whole = store[VERSIONS].get(f"all/{node.lower()}")
     if whole is not None and whole.index == index:
         return
-    names = {one.name.lower() for one in services_on_node(store, node)}
+    names = {one.name.lower() for one in list_node_services(store, node)}
     _bump_versions(
         store,
         index,
@@ -218,9 +218,9 @@ def remove_node(store: Store, index: int, name: str) -> None:
     old = store[NODES].get(name.lower())
     if old is None:
         return
-    for one in services_on_node(store, name):
+    for one in list_node_services(store, name):
         remove_service(store, index, name, one.id)
-    for left in checks_on_node(store, name):
+    for left in list_node_checks(store, name):
         remove_check(store, index, name, left.id)
     store[NODES].remove(index, name.lower())
     if old.id:

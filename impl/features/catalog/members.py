@@ -116,21 +116,21 @@ def reconcile_member(store: Store, member: Member) -> Command[Any] | None:
         # A new node id means a wiped disk: a different node has taken the name.
         return Deregister(member.name, only_id=node.id)
     else:
-        change = _member_registration(node, member)
+        change = _make_member_registration(node, member)
     return None if _is_registered(store, change) else change
 
 
-def agent_node(address: str, name: str, id_: str, meta: dict[str, str]) -> Node:
+def make_agent_node(address: str, name: str, id_: str, meta: dict[str, str]) -> Node:
     """Return the catalog row of an agent's node. The agent and the leader both build it here, so they
     agree."""
     tagged = dict.fromkeys(("lan", "lan_ipv4", "wan", "wan_ipv4"), address)
     return Node(name, id_, address, tagged, {SEGMENT: "", **meta})
 
 
-def _member_registration(node: Node | None, member: Member) -> Register:
+def _make_member_registration(node: Node | None, member: Member) -> Register:
     """Return the registration of a live member, preserving the node metadata that its agent has set."""
     meta = {} if node is None else node.meta
-    new = agent_node(member.address[0], member.name, member.tags.get("id", ""), meta)
+    new = make_agent_node(member.address[0], member.name, member.tags.get("id", ""), meta)
     alive = Check(member.name, MEMBER_CHECK, MEMBER_CHECK_NAME, PASSING, "", ALIVE_OUTPUT)
     services: tuple[Service, ...] = ()
     server = server_info(member, member.tags.get("dc", ""))

@@ -16,10 +16,10 @@ from splitbrain.impl.features.catalog.rows import (
     NODES,
     SERVICES,
     Node,
-    checks_on_node,
     get_version,
     join_key,
-    services_on_node,
+    list_node_checks,
+    list_node_services,
 )
 from splitbrain.impl.records import Check, Service
 from splitbrain.impl.state import Query, Store
@@ -34,7 +34,7 @@ class Instance(msgspec.Struct, frozen=True, dict=True):
 
     @cached_property
     def json_cache(self) -> dict[Any, msgspec.Raw]:
-        """The cache of this instance's JSON encodings (see `catalog.cached_encoder`)."""
+        """The cache of this instance's JSON encodings (see `catalog.make_cached_encoder`)."""
         return {}
 
 
@@ -58,11 +58,13 @@ class ListServices(Query[dict[str, list[str]]], frozen=True, tag="Catalog.ListSe
 
     def answer(self, store: Store) -> tuple[int, dict[str, list[str]]]:
         if self.node_meta:
-            return max(get_version(store, ALL_SERVICES), get_version(store, ALL_NODES)), self._find(store)
+            return max(get_version(store, ALL_SERVICES), get_version(store, ALL_NODES)), self._find_uncached(
+                store
+            )
         index = get_version(store, ALL_SERVICES)
-        return index, store.result_cache.get(ALL_SERVICES, index, lambda: self._find(store))
+        return index, store.result_cache.get(ALL_SERVICES, index, lambda: self._find_uncached(store))
 
-    def _find(self, store: Store) -> dict[str, list[str]]:
+    def _find_uncached(self, store: Store) -> dict[str, list[str]]:
         found: dict[str, dict[str, None]] = {}
         for one in store[SERVICES]:
             if not self.node_meta or _has_meta(store[NODES].get(one.node.lower()), self.node_meta):
@@ -82,9 +84,9 @@ class ListInstances(Query[tuple[Instance, ...]], frozen=True, tag="Health.Servic
     def answer(self, store: Store) -> tuple[int, tuple[Instance, ...]]:
         name = f"service/{self.name.lower()}"
         index = get_version(store, name)
-        return index, store.result_cache.get(name, index, lambda: self._find(store))
+        return index, store.result_cache.get(name, index, lambda: self._find_uncached(store))
 
-    def _find(self, store: Store) -> tuple[Instance, ...]:
+    def _find_uncached(self, store: Store) -> tuple[Instance, ...]:
         found = store[SERVICES].rows_under(join_key(self.name.lower(), ""))
         return tuple(_build_instance(store, one) for one in found)  # immutable, so it can be cached
 
@@ -126,8 +128,8 @@ class GetNodeContents(Query[NodeContents | None], frozen=True, tag="Catalog.Node
         node = store[NODES].get(self.name.lower())
         if node is None:
             return index, None
-        on_it = tuple(services_on_node(store, self.name))
-        return index, NodeContents(node, on_it, tuple(checks_on_node(store, self.name)))
+        on_it = tuple(list_node_services(store, self.name))
+        return index, NodeContents(node, on_it, tuple(list_node_checks(store, self.name)))
 
 
 class AddressOwner(msgspec.Struct, frozen=True):

@@ -198,7 +198,7 @@ def _is_uuid(text: str) -> bool:
         return False
 
 
-async def _register(exchange: Exchange) -> Response:
+async def _handle_register(exchange: Exchange) -> Response:
     given = await body.read(exchange, RegistrationBody)
     try:
         failure = await exchange.apply(given.to_command(), given.datacenter)
@@ -209,7 +209,7 @@ async def _register(exchange: Exchange) -> Response:
     return exchange.json(True)
 
 
-async def _deregister(exchange: Exchange) -> Response:
+async def _handle_deregister(exchange: Exchange) -> Response:
     given = await body.read(exchange, DeregistrationBody)
     if not given.node:
         raise RequestFailed("Must provide node")
@@ -218,6 +218,6 @@ async def _deregister(exchange: Exchange) -> Response:
 
 
 ROUTES = {
-    "/v1/catalog/register": Route(("PUT",), _register),
-    "/v1/catalog/deregister": Route(("PUT",), _deregister),
+    "/v1/catalog/register": Route(("PUT",), _handle_register),
+    "/v1/catalog/deregister": Route(("PUT",), _handle_deregister),
 }

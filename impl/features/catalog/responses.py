@@ -18,7 +18,7 @@ from splitbrain.impl.features.catalog.queries import (
 )
 from splitbrain.impl.features.catalog.rows import Node
 from splitbrain.impl.features.near import sort_by_distance
-from splitbrain.impl.http.exchange import Exchange, Route, query_headers
+from splitbrain.impl.http.exchange import Exchange, Route, make_query_headers
 from splitbrain.impl.http.parameters import parse_key
 from splitbrain.impl.http.response import HttpError, Response
 from splitbrain.impl.records import Check, Service
@@ -45,7 +45,7 @@ def service_json(one: Service) -> dict[str, Any]:
         "Service": one.name,
         "Tags": one.tags,
         "Address": one.address,
-        **_tagged_addresses_json("TaggedAddresses", one),
+        **_tagged_addresses_to_json("TaggedAddresses", one),
         "Meta": one.meta or None,
         "Port": one.port,
         "Weights": {"Passing": one.weight_passing, "Warning": one.weight_warning},
@@ -59,7 +59,7 @@ def service_json(one: Service) -> dict[str, Any]:
     }
 
 
-def _tagged_addresses_json(name: str, one: Service) -> dict[str, Any]:
+def _tagged_addresses_to_json(name: str, one: Service) -> dict[str, Any]:
     tagged = one.tagged_addresses.items()
     return {name: {tag: {"Address": at.address, "Port": at.port} for tag, at in tagged}} if tagged else {}
 
@@ -85,7 +85,7 @@ def check_json(one: Check) -> dict[str, Any]:
     }
 
 
-def cached_encoder(
+def make_cached_encoder(
     exchange: Exchange, show: Callable[[Exchange, Instance], Mapping[str, Any]]
 ) -> Callable[[Instance], msgspec.Raw]:
     """Return a function that converts a service instance with `show`, and encodes the result as JSON.
@@ -103,7 +103,7 @@ def cached_encoder(
     return encode
 
 
-def _flat_instance_json(exchange: Exchange, instance: Instance) -> dict[str, Any]:
+def _instance_to_flat_json(exchange: Exchange, instance: Instance) -> dict[str, Any]:
     """Return an instance in the format of /v1/catalog/service/: the node and the service in one object."""
     node, one = instance.node, instance.service
     return {
@@ -118,7 +118,7 @@ def _flat_instance_json(exchange: Exchange, instance: Instance) -> dict[str, Any
         "ServiceName": one.name,
         "ServiceTags": one.tags,
         "ServiceAddress": one.address,
-        **_tagged_addresses_json("ServiceTaggedAddresses", one),
+        **_tagged_addresses_to_json("ServiceTaggedAddresses", one),
         "ServiceWeights": {"Passing": one.weight_passing, "Warning": one.weight_warning},
         "ServiceMeta": one.meta,
         "ServicePort": one.port,
@@ -133,13 +133,13 @@ def _flat_instance_json(exchange: Exchange, instance: Instance) -> dict[str, Any
 
 def parse_node_meta(exchange: Exchange) -> dict[str, str]:
     """Parse the `?node-meta=key:value` parameters."""
-    wanted = (encode.partition(":") for encode in exchange.parameter_values("node-meta"))
+    wanted = (encode.partition(":") for encode in exchange.get_parameter_values("node-meta"))
     return {name: value for name, _, value in wanted}
 
 
 async def select_instances(exchange: Exchange, instances: Sequence[Instance]) -> Sequence[Instance]:
     """Filter instances by `?tag` and `?node-meta`, and sort them by `?near`."""
-    meta, tags = parse_node_meta(exchange), {tag.lower() for tag in exchange.parameter_values("tag")}
+    meta, tags = parse_node_meta(exchange), {tag.lower() for tag in exchange.get_parameter_values("tag")}
     if meta or tags:
         instances = [
             one
@@ -154,59 +154,59 @@ async def _list_nodes(exchange: Exchange) -> Response:
     meta = parse_node_meta(exchange)
     wanted = [node for node in reply.result if node.meta.items() >= meta.items()]
     chosen = await sort_by_distance(exchange, wanted, attrgetter("name"))
-    return await exchange.json_filtered_list(
-        chosen, lambda node: node_json(exchange, node), *query_headers(reply)
+    return await exchange.respond_with_filtered_list(
+        chosen, lambda node: node_json(exchange, node), *make_query_headers(reply)
     )
 
 
 async def _list_services(exchange: Exchange) -> Response:
     reply = await exchange.request(ListServices(parse_node_meta(exchange)))
-    return exchange.json(reply.result, *query_headers(reply))
+    return exchange.json(reply.result, *make_query_headers(reply))
 
 
 async def _list_instances(exchange: Exchange) -> Response:
-    return await _instances_response(
-        exchange, await exchange.request(ListInstances(name_in_path(exchange, "service")))
+    return await _respond_with_instances(
+        exchange, await exchange.request(ListInstances(parse_name_from_path(exchange, "service")))
     )
 
 
 async def _list_proxies(exchange: Exchange) -> Response:
-    return await _instances_response(
-        exchange, await exchange.request(ListMeshEndpoints(name_in_path(exchange, "service")))
+    return await _respond_with_instances(
+        exchange, await exchange.request(ListMeshEndpoints(parse_name_from_path(exchange, "service")))
     )
 
 
-async def _instances_response(exchange: Exchange, reply: Reply[tuple[Instance, ...]]) -> Response:
+async def _respond_with_instances(exchange: Exchange, reply: Reply[tuple[Instance, ...]]) -> Response:
     chosen = await select_instances(exchange, reply.result)
-    return await exchange.json_filtered_list(
-        chosen, cached_encoder(exchange, _flat_instance_json), *query_headers(reply)
+    return await exchange.respond_with_filtered_list(
+        chosen, make_cached_encoder(exchange, _instance_to_flat_json), *make_query_headers(reply)
     )
 
 
 async def _get_node(exchange: Exchange) -> Response:
-    reply = await exchange.request(GetNodeContents(name_in_path(exchange, "node")))
+    reply = await exchange.request(GetNodeContents(parse_name_from_path(exchange, "node")))
     found = reply.result
     if found is None:
-        return exchange.json(None, *query_headers(reply))
+        return exchange.json(None, *make_query_headers(reply))
     services = {
         one["ID"]: one for one in filter(exchange.compile_filter(), map(service_json, found.services))
     }
     return exchange.json(
-        {"Node": node_json(exchange, found.node), "Services": services}, *query_headers(reply)
+        {"Node": node_json(exchange, found.node), "Services": services}, *make_query_headers(reply)
     )
 
 
 async def _list_node_services(exchange: Exchange) -> Response:
-    reply = await exchange.request(GetNodeContents(name_in_path(exchange, "node")))
+    reply = await exchange.request(GetNodeContents(parse_name_from_path(exchange, "node")))
     found = reply.result
     if found is None:
-        return exchange.json({"Node": None, "Services": None}, *query_headers(reply))
+        return exchange.json({"Node": None, "Services": None}, *make_query_headers(reply))
     services = list(filter(exchange.compile_filter(), map(service_json, found.services)))
     shown = {"Node": node_json(exchange, found.node), "Services": services or None}
-    return exchange.json(shown, *query_headers(reply))
+    return exchange.json(shown, *make_query_headers(reply))
 
 
-def name_in_path(exchange: Exchange, what: str) -> str:
+def parse_name_from_path(exchange: Exchange, what: str) -> str:
     """Return the node or service name in the request's path. Raises HttpError 400 if it is missing or
     invalid."""
     name = parse_key(exchange.path)

@@ -93,12 +93,12 @@ def get_service(store: Store, node: str, id_: str) -> Service | None:
     return None if named is None else store[SERVICES].get(join_key(named.name, node.lower(), id_.lower()))
 
 
-def services_on_node(store: Store, node: str) -> list[Service]:
+def list_node_services(store: Store, node: str) -> list[Service]:
     ids = [row.key.partition("\0")[2] for row in store[SERVICE_IDS].rows_under(join_key(node.lower(), ""))]
     return [one for id_ in ids if (one := get_service(store, node, id_)) is not None]
 
 
-def checks_on_node(store: Store, node: str) -> list[Check]:
+def list_node_checks(store: Store, node: str) -> list[Check]:
     """Return a node's own checks and those of its services."""
     return store[CHECKS].rows_under(join_key(node.lower(), ""))
 
@@ -110,9 +110,9 @@ def get_check(store: Store, node: str, id_: str) -> Check | None:
 
 def is_same_row(old: Any, new: Any) -> bool:
     """Return whether `old` exists and equals `new`, ignoring their Raft indexes."""
-    return old is not None and _without_indexes(old) == _without_indexes(new)
+    return old is not None and _clear_raft_indexes(old) == _clear_raft_indexes(new)
 
 
-def _without_indexes(row: Any) -> Any:
+def _clear_raft_indexes(row: Any) -> Any:
     """Return a copy of a row with its Raft indexes set to 0."""
     return msgspec.structs.replace(row, create_index=0, modify_index=0)

@@ -15,9 +15,9 @@ from splitbrain.impl.features.query.execution import (
     ExecuteResult,
     ResolvePreparedQuery,
 )
-from splitbrain.impl.features.query.rows import Get, List, PreparedQuery, Put, Remove, validation_error
+from splitbrain.impl.features.query.rows import Get, List, PreparedQuery, Put, Remove, find_validation_error
 from splitbrain.impl.http import body
-from splitbrain.impl.http.exchange import Exchange, Route, query_headers
+from splitbrain.impl.http.exchange import Exchange, Route, make_query_headers
 from splitbrain.impl.http.parameters import parse_key
 from splitbrain.impl.http.response import HttpError, Response
 from splitbrain.impl.requests import RequestFailed
@@ -25,26 +25,26 @@ from splitbrain.impl.requests import RequestFailed
 NOT_FOUND = "Query not found"
 
 
-async def _list_or_create(exchange: Exchange) -> Response:
+async def _list_or_create_queries(exchange: Exchange) -> Response:
     if exchange.method == "GET":
         reply = await exchange.request(List())
-        return await exchange.json_list(reply.result, lambda query: query, *query_headers(reply))
+        return await exchange.respond_with_list(reply.result, lambda query: query, *make_query_headers(reply))
     query = await body.read(exchange, PreparedQuery)
     if query.id:
         raise RequestFailed("ID must be empty when creating a new prepared query")
     query = msgspec.structs.replace(query, id=exchange.agent.new_id())
-    await _put(exchange, query, is_new=True)
+    await _store_query(exchange, query, is_new=True)
     return exchange.json({"ID": query.id})
 
 
-async def _put(exchange: Exchange, query: PreparedQuery, *, is_new: bool) -> None:
-    failure = validation_error(query) or await exchange.apply(Put(query, is_new))
+async def _store_query(exchange: Exchange, query: PreparedQuery, *, is_new: bool) -> None:
+    failure = find_validation_error(query) or await exchange.apply(Put(query, is_new))
     if failure:
         raise RequestFailed(failure)
 
 
-async def _handle_query(exchange: Exchange) -> Response:
-    for ending, handler in ((b"/execute", _execute), (b"/explain", _explain)):
+async def _handle_query_request(exchange: Exchange) -> Response:
+    for ending, handler in ((b"/execute", _execute_query), (b"/explain", _explain_query)):
         if exchange.path.endswith(ending):
             if exchange.method != "GET":
                 raise HttpError(405, f"method {exchange.method} not allowed", (b"allow", b"GET"))
@@ -56,23 +56,23 @@ async def _handle_query(exchange: Exchange) -> Response:
         reply = await exchange.request(Get(id_))
         if reply.result is None:
             raise HttpError(404, NOT_FOUND)
-        return exchange.json([reply.result], *query_headers(reply))
+        return exchange.json([reply.result], *make_query_headers(reply))
     if exchange.method == "PUT":
         query = await body.read(exchange, PreparedQuery, optional=True)
-        await _put(exchange, msgspec.structs.replace(query, id=id_), is_new=False)
+        await _store_query(exchange, msgspec.structs.replace(query, id=id_), is_new=False)
     elif failure := await exchange.apply(Remove(id_)):
         raise RequestFailed(failure)
     return Response(200)
 
 
-async def _explain(exchange: Exchange, name: str) -> Response:
+async def _explain_query(exchange: Exchange, name: str) -> Response:
     reply = await exchange.request(ResolvePreparedQuery(name), at_once=True)
     if reply.result is None:
         raise HttpError(404, NOT_FOUND)
-    return exchange.json({"Query": reply.result}, *query_headers(reply))
+    return exchange.json({"Query": reply.result}, *make_query_headers(reply))
 
 
-async def _execute(exchange: Exchange, name: str) -> Response:
+async def _execute_query(exchange: Exchange, name: str) -> Response:
     agent, parameters = exchange.agent, exchange.parameters
     if parameters.get("connect", "false").lower() not in ("", "0", "f", "false"):
         raise HttpError(400, "?connect: there is no service mesh")
@@ -81,15 +81,15 @@ async def _execute(exchange: Exchange, name: str) -> Response:
         raise RequestFailed(f"Bad limit: {limit!r} is not a number")
     near = parameters.get("near", "")
     node = agent.config.node_name if exchange.datacenter == agent.config.datacenter else ""
-    asked = ExecuteParameters(name, node, _client_address(exchange), agent.new_id(), near, int(limit))
+    asked = ExecuteParameters(name, node, _get_client_address(exchange), agent.new_id(), near, int(limit))
     here = msgspec.structs.replace(exchange.options, datacenter="", min_index=0)
     reply = (await exchange.request(Execute(asked, here), at_once=True)).result
     if reply.result is None:
         raise HttpError(404, NOT_FOUND)
-    return exchange.json(_result_json(exchange, reply.result), *query_headers(reply))
+    return exchange.json(_result_to_json(exchange, reply.result), *make_query_headers(reply))
 
 
-def _client_address(exchange: Exchange) -> str:
+def _get_client_address(exchange: Exchange) -> str:
     """Return the client's IP address: the first in X-Forwarded-For, or else the connection's."""
     headers = dict(exchange.headers)
     forwarded = headers.get(b"x-forwarded-for", b"").decode(errors="replace").split(",")[0].strip()
@@ -99,8 +99,8 @@ def _client_address(exchange: Exchange) -> str:
         return exchange.client
 
 
-def _result_json(exchange: Exchange, found: ExecuteResult) -> dict[str, Any]:
-    def instance_json(one: Instance) -> dict[str, Any]:
+def _result_to_json(exchange: Exchange, found: ExecuteResult) -> dict[str, Any]:
+    def instance_to_json(one: Instance) -> dict[str, Any]:
         return {
             "Node": {**catalog.node_json(exchange, one.node), "Datacenter": found.datacenter},
             "Service": catalog.service_json(one.service),
@@ -109,7 +109,7 @@ def _result_json(exchange: Exchange, found: ExecuteResult) -> dict[str, Any]:
 
     return {
         "Service": found.query.service.service,
-        "Nodes": [instance_json(one) for one in found.instances],
+        "Nodes": [instance_to_json(one) for one in found.instances],
         "DNS": found.query.dns,
         "Datacenter": found.datacenter,
         "PeerName": "",
@@ -118,6 +118,6 @@ def _result_json(exchange: Exchange, found: ExecuteResult) -> dict[str, Any]:
 
 
 ROUTES = {
-    "/v1/query": Route(("GET", "POST"), _list_or_create),
-    "/v1/query/": Route(("GET", "PUT", "DELETE"), _handle_query),
+    "/v1/query": Route(("GET", "POST"), _list_or_create_queries),
+    "/v1/query/": Route(("GET", "PUT", "DELETE"), _handle_query_request),
 }

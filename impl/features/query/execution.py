@@ -20,7 +20,7 @@ import msgspec
 
 from splitbrain.impl.features import catalog
 from splitbrain.impl.features.catalog import Instance
-from splitbrain.impl.features.near import distances_from
+from splitbrain.impl.features.near import compute_distances_from
 from splitbrain.impl.features.query.rows import PreparedQuery, ServiceQuery, resolve
 from splitbrain.impl.requests import Options, Reply, RequestFailed, ServerContext, ServerRequest
 from splitbrain.impl.state import Query, Store
@@ -83,7 +83,7 @@ class ExecuteLocal(Query[ExecuteResult | None], frozen=True, tag="PreparedQuery.
         if query is None:
             return 0, None
         instances = find_instances(store, query.service, asked.chance)
-        near = _resolve_near(store, asked, query)
+        near = _resolve_near_node(store, asked, query)
         instances = _sort_by_distance(store, near, instances) if near else instances
         redacted = msgspec.structs.replace(query, token="")  # any peer on the server port may send this query
         return 0, ExecuteResult(redacted, tuple(instances[: asked.limit] if asked.limit > 0 else instances))
@@ -128,7 +128,7 @@ def _has_meta(meta: Mapping[str, str], wanted: Mapping[str, str] | None) -> bool
     return meta.items() >= (wanted or {}).items()
 
 
-def _resolve_near(store: Store, asked: ExecuteParameters, query: PreparedQuery) -> str:
+def _resolve_near_node(store: Store, asked: ExecuteParameters, query: PreparedQuery) -> str:
     near = asked.near or query.service.near
     if near == "_agent":
         return asked.agent
@@ -138,7 +138,7 @@ def _resolve_near(store: Store, asked: ExecuteParameters, query: PreparedQuery) 
 
 
 def _sort_by_distance(store: Store, near: str, instances: list[Instance]) -> list[Instance]:
-    away = distances_from(store, near, [one.node.name for one in instances])
+    away = compute_distances_from(store, near, [one.node.name for one in instances])
     if away:
         order = sorted(range(len(instances)), key=away.__getitem__)
         instances = [instances[place] for place in order]
@@ -181,7 +181,7 @@ async def fail_over(
     request = ExecuteRemote(found.query.service, asked.chance, asked.limit)
     for datacenter in set(failover.listed_datacenters) - {*known, found.datacenter}:
         log.warning("%s: unknown datacenter %s", found.query.name, datacenter)
-    for datacenter in _failover_order(known, failover.nearest_n, failover.listed_datacenters):
+    for datacenter in _order_failover_datacenters(known, failover.nearest_n, failover.listed_datacenters):
         tried = found.failovers + 1
         found = msgspec.structs.replace(found, failovers=tried)
         try:
@@ -197,5 +197,5 @@ async def fail_over(
     return found
 
 
-def _failover_order(known: Sequence[str], nearest: int, named: Sequence[str]) -> list[str]:
+def _order_failover_datacenters(known: Sequence[str], nearest: int, named: Sequence[str]) -> list[str]:
     return list(dict.fromkeys([*known[:nearest], *(one for one in named if one in known)]))

@@ -92,17 +92,17 @@ KEYS = Schema("prepared-query-keys", IndexRow, attrgetter("key"), watched=False)
 """The index of query ids by name, by template prefix, and by session."""
 
 
-def _name_key(name: str) -> str:
+def _make_name_key(name: str) -> str:
     return f"name/{name.lower()}"
 
 
-def _prefix_key(name: str) -> str:
+def _make_template_prefix_key(name: str) -> str:
     return f"template/{name.lower()}"
 
 
-def index_keys(query: PreparedQuery) -> list[str]:
-    keys = [_name_key(query.name)] if query.name else []
-    keys += [_prefix_key(query.name)] if query.template.type else []
+def list_index_keys(query: PreparedQuery) -> list[str]:
+    keys = [_make_name_key(query.name)] if query.name else []
+    keys += [_make_template_prefix_key(query.name)] if query.template.type else []
     return [*keys, *([f"session/{query.session}/{query.id}"] if query.session else [])]
 
 
@@ -117,13 +117,16 @@ def resolve(store: Store, name: str) -> PreparedQuery | None:
             raise ValueError("prepared query templates can only be resolved up by name, not by ID")
         return query
     longest = min(len(name), NAME_MAX)
-    keys = [_name_key(name), *(_prefix_key(name[:length]) for length in range(longest, -1, -1))]
+    keys = [
+        _make_name_key(name),
+        *(_make_template_prefix_key(name[:length]) for length in range(longest, -1, -1)),
+    ]
     found = next((row for key in keys if (row := store[KEYS].get(key)) is not None), None)
     query = None if found is None else store[QUERIES].get(found.name)
     return None if query is None else query.render(name)
 
 
-def validation_error(query: PreparedQuery) -> str:
+def find_validation_error(query: PreparedQuery) -> str:
     """Validate a query without using the state. Returns Consul's error message, or "" if it is valid."""
     service, failover = query.service, query.service.failover
     if not (query.name or query.template.type or query.session):
@@ -141,7 +144,7 @@ def validation_error(query: PreparedQuery) -> str:
         return "Invalid prepared query: Targets cannot be populated with NearestN or Datacenters"
     if service.connect or service.peer or any(target.peer for target in failover.targets or ()):
         return "Invalid prepared query: Connect, Peer: there is no service mesh, and there are no peers"
-    wrong = _meta_error(service.node_meta or {}) or _ttl_error(query.dns.ttl)
+    wrong = _find_meta_error(service.node_meta or {}) or _find_ttl_error(query.dns.ttl)
     if wrong:
         return f"Invalid prepared query: {wrong}"
     try:
@@ -151,7 +154,7 @@ def validation_error(query: PreparedQuery) -> str:
     return ""
 
 
-def _meta_error(meta: dict[str, str]) -> str:
+def _find_meta_error(meta: dict[str, str]) -> str:
     if len(meta) > META_PAIRS_MAX:
         return f"Node metadata cannot contain more than {META_PAIRS_MAX} key/value pairs"
     for key, value in meta.items():
@@ -167,7 +170,7 @@ def _meta_error(meta: dict[str, str]) -> str:
     return ""
 
 
-def _ttl_error(ttl: str) -> str:
+def _find_ttl_error(ttl: str) -> str:
     try:
         ttl_ns = parse_duration(ttl) if ttl else 0
     except ValueError as error:
@@ -185,33 +188,33 @@ class Put(Command[str], frozen=True, tag="put-query"):
         query = self.query
         old = store[QUERIES].get(query.id)
         if old is None and not self.is_new:
-            return not_found_error(query.id)
-        failure = _conflict_error(store, query)
+            return format_not_found_error(query.id)
+        failure = _find_conflict_error(store, query)
         if failure:
             return f"raft apply failed: {failure}"
         if old is not None:
-            _remove(store, index, old)
+            _remove_query(store, index, old)
         created = index if old is None else old.create_index
         store[QUERIES].put(index, msgspec.structs.replace(query, create_index=created, modify_index=index))
-        for key in index_keys(query):
+        for key in list_index_keys(query):
             store[KEYS].put(index, IndexRow(key, query.id))
         return ""
 
 
-def not_found_error(id_: str) -> str:
+def format_not_found_error(id_: str) -> str:
     return f"Cannot modify non-existent prepared query: '{id_}'"
 
 
-def _conflict_error(store: Store, query: PreparedQuery) -> str:
+def _find_conflict_error(store: Store, query: PreparedQuery) -> str:
     """Return an error message if the query's name is taken or its session has ended, and "" otherwise."""
 
     def is_taken(key: str) -> bool:
         other = store[KEYS].get(key)
         return other is not None and other.name != query.id
 
-    if query.name and is_taken(_name_key(query.name)):
+    if query.name and is_taken(_make_name_key(query.name)):
         return f"name '{query.name}' aliases an existing query name"
-    if not query.name and query.template.type and is_taken(_prefix_key("")):
+    if not query.name and query.template.type and is_taken(_make_template_prefix_key("")):
         return "a query template with an empty name already exists"
     if UUID.fullmatch(query.name) and store[QUERIES].get(query.name.lower()) is not None:
         return f"name '{query.name}' aliases an existing query ID"
@@ -220,9 +223,9 @@ def _conflict_error(store: Store, query: PreparedQuery) -> str:
     return ""
 
 
-def _remove(store: Store, index: int, query: PreparedQuery) -> None:
+def _remove_query(store: Store, index: int, query: PreparedQuery) -> None:
     store[QUERIES].remove(index, query.id)
-    for key in index_keys(query):
+    for key in list_index_keys(query):
         store[KEYS].remove(index, key)
 
 
@@ -234,20 +237,20 @@ class Remove(Command[str], frozen=True, tag="remove-query"):
     def apply(self, store: Store, index: int) -> str:
         query = store[QUERIES].get(self.id)
         if query is None:
-            return not_found_error(self.id)
-        _remove(store, index, query)
+            return format_not_found_error(self.id)
+        _remove_query(store, index, query)
         return ""
 
 
-def _remove_with_session(store: Store, index: int, session: Session) -> list[str]:
+def _remove_session_queries(store: Store, index: int, session: Session) -> list[str]:
     for bound in store[KEYS].rows_under(f"session/{session.id}/"):
         query = store[QUERIES].get(bound.name)
         if query is not None:
-            _remove(store, index, query)
+            _remove_query(store, index, query)
     return []
 
 
-sessions.INVALIDATED_HOOKS.append(_remove_with_session)
+sessions.INVALIDATED_HOOKS.append(_remove_session_queries)
 
 
 class Get(Query[PreparedQuery | None], frozen=True, tag="PreparedQuery.Get"):

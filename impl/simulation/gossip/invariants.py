@@ -28,7 +28,7 @@ Use
     invariants = GossipInvariants()
     core = invariants.instrument(Gossip)(name, address, tags, config, random, now_ns)
 
-The class that `instrument` returns reports its state at every `take`. To report manually instead:
+The class that `instrument` returns reports its state at every `take_effects`. To report manually instead:
 
     invariants.record_start(core)                 an agent started or restarted
     invariants.observe(core, effects)             its core handled an input and returned these effects
@@ -189,7 +189,7 @@ class GossipInvariants:
             if belief is not None and not self._may_be_forgotten(core, belief, core.now_ns):
                 self._check_incarnation(core, belief, member)
                 belief.incarnation = member.incarnation
-            self._check_not_invented(core, member)
+            self._check_incarnation_not_invented(core, member)
 
     # ---- Changes
 
@@ -206,7 +206,7 @@ class GossipInvariants:
         if change == "reaped":
             beliefs.pop(member.name, None)
             return
-        self._check_not_invented(core, member)
+        self._check_incarnation_not_invented(core, member)
         if before is not None:
             self._check_change(core, before, effect)
         elif change != "joined":
@@ -268,7 +268,7 @@ class GossipInvariants:
                 member.incarnation,
             )
 
-    def _check_not_invented(self, core: Gossip, member: Member) -> None:
+    def _check_incarnation_not_invented(self, core: Gossip, member: Member) -> None:
         highest = self._highest.get(member.name)
         if highest is not None and member.incarnation > highest:
             raise self._record_violation(
@@ -320,7 +320,7 @@ class WatchedGossip(Gossip):
         super()._handle_suspect(update)
         self._invariants.check_suspicion(self, update.node)
 
-    def take(self) -> list[Effect]:
-        effects = super().take()
+    def take_effects(self) -> list[Effect]:
+        effects = super().take_effects()
         self._invariants.observe(self, effects)
         return effects

@@ -168,7 +168,7 @@ class Pool:
 
     def run(self, duration_ns: int) -> None:
         """Advance virtual time by `duration_ns`."""
-        self._run_to(self.now_ns + duration_ns, lambda: False)
+        self._run_until_time_or_condition(self.now_ns + duration_ns, lambda: False)
 
     def run_until(self, condition: Callable[[], bool], limit_ns: int) -> int:
         """Advance time until `condition` holds, and return the elapsed nanoseconds.
@@ -176,11 +176,11 @@ class Pool:
         Raises AssertionError after `limit_ns`.
         """
         start_ns = self.now_ns
-        if not condition() and not self._run_to(start_ns + limit_ns, condition):
+        if not condition() and not self._run_until_time_or_condition(start_ns + limit_ns, condition):
             raise AssertionError(f"not within {limit_ns / SECOND:.1f} s:\n{self.describe()}")
         return self.now_ns - start_ns
 
-    def _run_to(self, end_ns: int, condition: Callable[[], bool]) -> bool:
+    def _run_until_time_or_condition(self, end_ns: int, condition: Callable[[], bool]) -> bool:
         seen = len(self.happened)
         while self._heap and self._heap[0][0] <= end_ns:
             self.now_ns, _, action = heapq.heappop(self._heap)
@@ -241,10 +241,10 @@ class Pool:
 
     def _run_effects(self, name: str, process: _Process) -> None:
         """Carry out a core's effects and schedule its next tick."""
-        for effect in process.core.take():
+        for effect in process.core.take_effects():
             match effect:
                 case SendDatagram():
-                    self._send(name, effect)
+                    self._send_datagram(name, effect)
                 case OpenStream():
                     self._open_stream(name, process, effect, self.now_ns)
                 case _:
@@ -260,23 +260,23 @@ class Pool:
             process.scheduled_ns = -1
             self._run_effects(name, process)
 
-    def _send(self, source: str, effect: SendDatagram) -> None:
+    def _send_datagram(self, source: str, effect: SendDatagram) -> None:
         self.datagrams += 1
         target = self._by_address.get(effect.to)
         if target is None or (source, target) in self._cut or self._random.random() < self.loss:
             return
         origin = self._processes[source].address
         self._schedule(
-            self.now_ns + self._draw_latency(), partial(self._deliver, target, effect.data, origin)
+            self.now_ns + self._draw_latency(), partial(self._deliver_datagram, target, effect.data, origin)
         )
 
-    def _deliver(self, name: str, data: bytes, origin: Address) -> None:
+    def _deliver_datagram(self, name: str, data: bytes, origin: Address) -> None:
         process = self._processes[name]
         if not process.alive:
             return
         if process.paused:
             if len(process.inbox) < _SOCKET_BUFFER_PACKETS:
-                process.inbox.append(partial(self._deliver, name, data, origin))
+                process.inbox.append(partial(self._deliver_datagram, name, data, origin))
             return
         process.core.on_datagram(data, origin, self.now_ns)
         self._run_effects(name, process)

@@ -3,7 +3,7 @@
     cluster = Cluster(seed, Setting(servers=3))
     cluster.advance(1000 * MILLISECOND_NS)
     leader = cluster.leader()
-    cluster.partition([leader.id], cluster.other_servers(leader.id))
+    cluster.partition([leader.id], cluster.list_other_servers(leader.id))
     cluster.advance(500 * MILLISECOND_NS)
     cluster.converge(within_ns=5000 * MILLISECOND_NS)
 
@@ -169,7 +169,7 @@ class Cluster:
         """How many entries are committed."""
         return self.invariants.committed_index
 
-    def running_servers(self) -> list[tuple[SimulatedServer, Raft]]:
+    def list_running_servers(self) -> list[tuple[SimulatedServer, Raft]]:
         """Return each running server with its core."""
         return [(server, server.core) for server in self.servers.values() if server.core is not None]
 
@@ -177,7 +177,7 @@ class Cluster:
         """Return each running, unpaused server that considers itself leader, with its core."""
         return [
             (server, core)
-            for server, core in self.running_servers()
+            for server, core in self.list_running_servers()
             if core.role is Role.LEADER and self.now_ns >= server.resume_ns
         ]
 
@@ -185,7 +185,7 @@ class Cluster:
         """Return the core of the leader with the highest term. There must be a leader."""
         return max((core for _, core in self.leaders()), key=lambda core: core.term)
 
-    def other_servers(self, *names: ServerId) -> list[ServerId]:
+    def list_other_servers(self, *names: ServerId) -> list[ServerId]:
         """Return the ids of all servers except `names`."""
         return [name for name in self.servers if name not in names]
 
@@ -251,7 +251,7 @@ class Cluster:
         states = [
             f"{core.id}: {core.role.value} term {core.term} last {core.last_index} "
             f"applied {core.applied_index}"
-            for _, core in self.running_servers()
+            for _, core in self.list_running_servers()
         ]
         raise PropertyViolated("Liveness", f"no convergence within {within_ns} ns after healing: {states}")
 
@@ -285,9 +285,9 @@ class Cluster:
 
     def restart_later(self, server: SimulatedServer, down_ns: int) -> None:
         """Restart a crashed server after `down_ns`, unless it has been restarted by then."""
-        self.schedule(self.now_ns + down_ns, self._restart, server, server.life)
+        self.schedule(self.now_ns + down_ns, self._restart_if_still_down, server, server.life)
 
-    def _restart(self, server: SimulatedServer, life: int) -> None:
+    def _restart_if_still_down(self, server: SimulatedServer, life: int) -> None:
         if server.core is None and server.life == life:
             self.start(server)
 
@@ -307,7 +307,7 @@ class Cluster:
 
     def run_effects(self, server: SimulatedServer, core: Raft) -> None:
         """Carry out the core's effects and schedule its next tick. Call this after every input."""
-        effects = core.take()
+        effects = core.take_effects()
         if effects:
             for message in effects.send_now:
                 self._send(message)
@@ -316,7 +316,7 @@ class Cluster:
                 if server.core is not core:
                     return
             if effects.apply or effects.snapshot is not None:
-                self._apply(server, effects)
+                self._queue_for_apply(server, effects)
             for request, index in effects.reads:
                 self.reached["reads"] += 1
                 self.invariants.check_read(server.id, server.reads.pop(request), index)
@@ -326,18 +326,18 @@ class Cluster:
             self._leaders = len(self.invariants.leaders)
             self.on_elected(server, core)
         if core.deadline_ns < server.wake_ns:
-            self._schedule_wake(server, core)
+            self._schedule_wakeup(server, core)
 
-    def _schedule_wake(self, server: SimulatedServer, core: Raft) -> None:
+    def _schedule_wakeup(self, server: SimulatedServer, core: Raft) -> None:
         """Schedule a wakeup at the core's current deadline. Often the deadline has moved later by then."""
         server.wake_ns = core.deadline_ns
-        self.schedule(max(self.now_ns, server.global_ns(server.wake_ns)), self._wake, server, core)
+        self.schedule(max(self.now_ns, server.global_ns(server.wake_ns)), self._on_wakeup, server, core)
 
-    def _wake(self, server: SimulatedServer, core: Raft) -> None:
+    def _on_wakeup(self, server: SimulatedServer, core: Raft) -> None:
         if server.core is not core:
             return
         if self.now_ns < server.resume_ns:
-            self.schedule(server.resume_ns, self._wake, server, core)
+            self.schedule(server.resume_ns, self._on_wakeup, server, core)
             return
         now_ns = server.local_ns(self.now_ns)
         if now_ns < server.wake_ns:
@@ -347,7 +347,7 @@ class Cluster:
             core.tick(now_ns)
             self.run_effects(server, core)
         elif core.deadline_ns != NEVER_NS:
-            self._schedule_wake(server, core)
+            self._schedule_wakeup(server, core)
 
     # ---- Disks
 
@@ -405,7 +405,7 @@ class Cluster:
         return False
 
     def _should_cut_power(self, server: SimulatedServer, write: Effects | Snapshot, when: Moment) -> bool:
-        kind = _record_kind(server, write)
+        kind = _classify_write(server, write)
         fails = any(
             cut.record == kind and cut.when == when and self._disks.random() < cut.probability
             for cut in self.faults.power_cuts
@@ -416,28 +416,28 @@ class Cluster:
 
     # ---- State machines
 
-    def _apply(self, server: SimulatedServer, effects: Effects) -> None:
+    def _queue_for_apply(self, server: SimulatedServer, effects: Effects) -> None:
         """Queue committed entries for the state machine, which may apply them after a delay."""
         server.applying.append(effects)
         if len(server.applying) > 1:
             return
         if self.faults.apply_ns_max:
-            self._apply_later(server)
+            self._schedule_apply(server)
         else:
-            self._apply_next(server)
+            self._apply_next_batch(server)
 
-    def _apply_later(self, server: SimulatedServer) -> None:
+    def _schedule_apply(self, server: SimulatedServer) -> None:
         when_ns = self.now_ns + int(self._disks.random() * self.faults.apply_ns_max)
         self.schedule(when_ns, self._on_apply_timer, server, server.core)
 
     def _on_apply_timer(self, server: SimulatedServer, core: Raft) -> None:
         if server.core is core:
-            self._apply_next(server)
+            self._apply_next_batch(server)
             if server.applying:
-                self._apply_later(server)
+                self._schedule_apply(server)
             self.run_effects(server, core)
 
-    def _apply_next(self, server: SimulatedServer) -> None:
+    def _apply_next_batch(self, server: SimulatedServer) -> None:
         effects = server.applying.popleft()
         machine, invariants = server.machine, self.invariants
         if effects.snapshot is not None:
@@ -477,12 +477,12 @@ class Cluster:
         if faults.loss and random() < faults.loss:
             self.reached["losses"] += 1
             return
-        self._transmit(message)
+        self._schedule_delivery(message)
         if faults.duplication and random() < faults.duplication:
             self.reached["duplicates"] += 1
-            self._transmit(message)
+            self._schedule_delivery(message)
 
-    def _transmit(self, message: Message) -> None:
+    def _schedule_delivery(self, message: Message) -> None:
         faults, random = self.faults, self._network.random
         delay_ns = faults.delay_ns_min + int(random() * (faults.delay_ns_max - faults.delay_ns_min))
         if faults.late and random() < faults.late:
@@ -505,7 +505,7 @@ def address_of(name: ServerId) -> str:
     return f"10.0.0.{name}:8300"
 
 
-def _record_kind(server: SimulatedServer, write: Effects | Snapshot) -> RecordKind | None:
+def _classify_write(server: SimulatedServer, write: Effects | Snapshot) -> RecordKind | None:
     """Return the kind of record that a write persists, for matching power cuts; None if it is empty."""
     if isinstance(write, Snapshot) or write.snapshot is not None:
         return "snapshot"

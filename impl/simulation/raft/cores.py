@@ -76,7 +76,7 @@ def make_leader(raft: Raft) -> int:
 def drain_messages(raft: Raft) -> list[Message]:
     """Take and sync effects until there are none, and return all messages in sending order."""
     messages: list[Message] = []
-    while effects := raft.take():
+    while effects := raft.take_effects():
         messages += effects.send_now
         raft.on_synced(effects.batch, raft._now_ns)
         messages += effects.send_after_sync

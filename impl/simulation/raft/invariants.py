@@ -35,7 +35,7 @@ Use
     core = invariants.instrument(Raft)(id, config, restored, random, now_ns)
 
 `instrument` returns a subclass of the core (or of a mutant) that reports its start, and its state at every
-`take`, which a shell calls after every input. To report manually instead:
+`take_effects`, which a shell calls after every input. To report manually instead:
 
     invariants.record_start(core)                 a server started or restarted
     invariants.observe(core)                      its core handled an input
@@ -209,7 +209,7 @@ class RaftInvariants:
         )
         self._servers[core.id] = server
         self.observe(core)
-        self._check_acknowledged(core)
+        self._check_acknowledged_entries(core)
         answered = self._answered.get(core.id, 0)
         if core.term < answered:
             raise self._record_violation(
@@ -333,7 +333,7 @@ class RaftInvariants:
             first = log.base_index + 1
             server.rewrites = log.rewrites
             server.configuration_entry = server.configuration = None
-            self._check_acknowledged(core)
+            self._check_acknowledged_entries(core)
         server.last_index = log.last_index
         previous_term = log.term_at(first - 1)
         for entry in log.slice(first, log.last_index):
@@ -356,16 +356,16 @@ class RaftInvariants:
                 server.configuration_entry = entry
                 server.configuration = None
 
-    def _check_acknowledged(self, core: Raft) -> None:
+    def _check_acknowledged_entries(self, core: Raft) -> None:
         """Check that a server's log still has the entries that it acknowledged, after a truncation or
         crash."""
         for other in self._servers.values():
             if other.leads_term:
                 progress = other.core.progress.get(core.id)
                 if progress is not None:
-                    self._check_match(other.core, progress, core)
+                    self._check_match_index(other.core, progress, core)
 
-    def _check_match(self, leader: Raft, progress: Progress, core: Raft) -> None:
+    def _check_match_index(self, leader: Raft, progress: Progress, core: Raft) -> None:
         """Check that the follower `core` really has the entry at the match index that `leader` records for
         it.
 
@@ -497,7 +497,7 @@ class RaftInvariants:
                 server.matches[progress.id] = progress.match_index
                 other = self._servers.get(progress.id)
                 if other is not None:
-                    self._check_match(core, progress, other.core)
+                    self._check_match_index(core, progress, other.core)
 
     def _check_election(self, server: _ObservedServer, core: Raft) -> None:
         term = core.term
@@ -514,7 +514,7 @@ class RaftInvariants:
                 expected=known,
                 found=core.id,
             )
-        inherited = self._committed_before(term)
+        inherited = self._find_commit_index_before_term(term)
         if inherited:
             self._check_leader_completeness(core, inherited)
         if term > self._latest_term:
@@ -523,7 +523,7 @@ class RaftInvariants:
                 if other.leads_term and other.leads_term < term:
                     self._check_lease(other.core)
 
-    def _committed_before(self, term: int) -> int:
+    def _find_commit_index_before_term(self, term: int) -> int:
         """Return the last index committed by a leader of a term before `term`, or 0."""
         return next((last for committed_in, last in reversed(self._committed_in) if committed_in < term), 0)
 
@@ -553,7 +553,7 @@ class RaftInvariants:
         """Check that the lease of a stale leader has expired."""
         if self._clock is None or core.term in self._given_up_transfers:
             return
-        if core.lease_is_valid(self._clock(core.id)):
+        if core.is_lease_valid(self._clock(core.id)):
             later = self.leaders[self._latest_term]
             raise self._record_violation(
                 "Leader Lease",
@@ -572,8 +572,8 @@ class RaftInvariants:
         Checking at the time of its last input is enough, because a lease cannot become valid without an
         input.
         """
-        inherited = self._committed_before(core.term)
-        if core.applied_index < inherited and core.lease_is_valid(core._now_ns):
+        inherited = self._find_commit_index_before_term(core.term)
+        if core.applied_index < inherited and core.is_lease_valid(core._now_ns):
             raise self._record_violation(
                 "Lease Reads",
                 f"{core.id} leads term {core.term} with a valid lease, but has applied entries up to "
@@ -602,8 +602,8 @@ class WatchedRaft(Raft):
         """The (batch, message) pairs that wait for their batch to be synced."""
         self._invariants.record_start(self)
 
-    def take(self) -> Effects:
-        effects = super().take()
+    def take_effects(self) -> Effects:
+        effects = super().take_effects()
         invariants = self._invariants
         invariants.observe(self)
         for message in effects.send_now:

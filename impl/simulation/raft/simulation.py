@@ -73,17 +73,17 @@ class Simulation(Cluster):
             (faults.snapshot_interval_ns, self._snapshot_one),
         ):
             if interval_ns:
-                self._repeat(interval_ns, self.now_ns + duration_ns, action)
+                self._schedule_repeatedly(interval_ns, self.now_ns + duration_ns, action)
         random = self.make_random("partitions")
         slot_ns = duration_ns // max(1, faults.partitions)
         for number in range(faults.partitions):
             cut_ns = self.now_ns + number * slot_ns + int(random.random() * slot_ns * 0.5)
             heal_ns = cut_ns + int((0.2 + 0.8 * random.random()) * slot_ns * 0.5)
-            self.schedule(cut_ns, _call, self._partition, random)
-            self.schedule(heal_ns, _call, self._heal, random)
+            self.schedule(cut_ns, _call_action, self._partition, random)
+            self.schedule(heal_ns, _call_action, self._heal, random)
         self.advance(duration_ns)
 
-    def _repeat(self, interval_ns: int, end_ns: int, action: Callable[[Random], None]) -> None:
+    def _schedule_repeatedly(self, interval_ns: int, end_ns: int, action: Callable[[Random], None]) -> None:
         """Schedule `action` at random intervals until `end_ns`.
 
         The action's name seeds its random generator, so renaming an action changes the runs of all seeds.
@@ -95,7 +95,9 @@ class Simulation(Cluster):
                 schedule_next()
 
         def schedule_next() -> None:
-            self.schedule(self.now_ns + 1 + int(random.random() * 2 * interval_ns), _call, run_action, random)
+            self.schedule(
+                self.now_ns + 1 + int(random.random() * 2 * interval_ns), _call_action, run_action, random
+            )
 
         random = self.make_random(action.__name__)
         schedule_next()
@@ -127,9 +129,9 @@ class Simulation(Cluster):
     def _read(self, random: Random) -> None:
         leader = self._pick_leader(random)
         if leader is not None:
-            self._read_at(*leader)
+            self._start_read_on_leader(*leader)
 
-    def _read_at(self, server: SimulatedServer, core: Raft) -> None:
+    def _start_read_on_leader(self, server: SimulatedServer, core: Raft) -> None:
         if server.core is core and core.role is Role.LEADER:
             self._requests += 1
             server.reads[self._requests] = self.committed
@@ -143,11 +145,11 @@ class Simulation(Cluster):
         faults, random = self.faults, self._leader_faults
         if faults.leader_life_ns_max:
             life_ns = int(random.random() * faults.leader_life_ns_max)
-            self.schedule(self.now_ns + life_ns, self._depose, server, server.life)
+            self.schedule(self.now_ns + life_ns, self._depose_leader, server, server.life)
         if random.random() < faults.membership_at_election:
-            self._change_members_at(server, core, random)
+            self._propose_membership_change(server, core, random)
 
-    def _depose(self, server: SimulatedServer, life: int) -> None:
+    def _depose_leader(self, server: SimulatedServer, life: int) -> None:
         """Cut a leader's power, its outgoing links, or all its links."""
         if server.core is None or server.life != life or server.core.role is not Role.LEADER:
             return
@@ -156,12 +158,12 @@ class Simulation(Cluster):
         if random() < 0.5:
             self.lose_power(server, int(random() * (len(server.disk.writing) + 1)))
             return
-        links = [(server.id, other) for other in self.other_servers(server.id)]
+        links = [(server.id, other) for other in self.list_other_servers(server.id)]
         if random() < 0.7:
-            links += [(other, server.id) for other in self.other_servers(server.id)]
+            links += [(other, server.id) for other in self.list_other_servers(server.id)]
         self.cut(links)
         duration_ns = int(random() * 4 * self.config.heartbeat_timeout_ns)
-        self.schedule(self.now_ns + duration_ns, _call, self.restore_links, links)
+        self.schedule(self.now_ns + duration_ns, _call_action, self.restore_links, links)
 
     def _crash_some(self, random: Random) -> None:
         """Cut the power of the leader, of one or two random servers, or of all servers."""
@@ -181,12 +183,12 @@ class Simulation(Cluster):
     def _pause_one(self, random: Random) -> None:
         """Pause the leader or a random server. Its first input after resuming is a client's read."""
         leader = self._pick_leader(random) if random.random() < 0.5 else None
-        server, core = leader or random.choice(self.running_servers() or [(None, None)])
+        server, core = leader or random.choice(self.list_running_servers() or [(None, None)])
         duration_ns = int(random.random() * 6 * self.config.heartbeat_timeout_ns)
         if server is not None:
             self.reached["pauses"] += 1
             server.resume_ns = self.now_ns + duration_ns
-            self.schedule(server.resume_ns, self._read_at, server, core)
+            self.schedule(server.resume_ns, self._start_read_on_leader, server, core)
 
     # ---- Faults of links
 
@@ -216,9 +218,9 @@ class Simulation(Cluster):
     def _change_membership(self, random: Random) -> None:
         leader = self._pick_leader(random)
         if leader is not None:
-            self._change_members_at(*leader, random)
+            self._propose_membership_change(*leader, random)
 
-    def _change_members_at(self, server: SimulatedServer, core: Raft, random: Random) -> None:
+    def _propose_membership_change(self, server: SimulatedServer, core: Raft, random: Random) -> None:
         """Propose a random membership change to a leader."""
         name = random.choice(list(self.servers))
         address = address_of(name)
@@ -245,7 +247,7 @@ class Simulation(Cluster):
 
     def _snapshot_one(self, random: Random) -> None:
         """Make a random server take a snapshot, unless it has or is writing one that is as recent."""
-        live = self.running_servers()
+        live = self.list_running_servers()
         if not live:
             return
         server, core = live[int(random.random() * len(live))]
@@ -259,5 +261,5 @@ class Simulation(Cluster):
             self.write(server, Snapshot(index, core.term_at(index), core.configuration_at(index), data))
 
 
-def _call(action: Callable[[Any], object], argument: Any) -> None:
+def _call_action(action: Callable[[Any], object], argument: Any) -> None:
     action(argument)

@@ -52,7 +52,7 @@ def test_a_tree_may_be_written_if_each_key_that_could_be_in_it_may(
 ) -> None:
     holder = Authorizer(rules, default_allows, "")
     below = [prefix + "".join(rest) for length in range(5) for rest in product("ab/.", repeat=length)]
-    assert holder.may_write_tree(prefix) == all(holder.may(Access.WRITE, "key", key) for key in below)
+    assert holder.can_write_tree(prefix) == all(holder.may(Access.WRITE, "key", key) for key in below)
 
 
 @pytest.mark.parametrize(("denied", "asked"), [("pay", "PAY"), ("Pay", "pay"), ("Pay", "paY")])

@@ -95,7 +95,7 @@ class SocketAgent(asyncio.DatagramProtocol):
                 writer.close()
 
     def settle(self) -> None:
-        for effect in self.core.take():
+        for effect in self.core.take_effects():
             match effect:
                 case SendDatagram():
                     self.transport.sendto(effect.data, effect.to)

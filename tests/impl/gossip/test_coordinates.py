@@ -228,7 +228,7 @@ def test_a_network_does_not_drift_away() -> None:
 
 def test_an_ack_tells_a_coordinate_as_serf_writes_it() -> None:
     """Read by the real one in test_real_serf.py."""
-    payload = CoordinateCache("a", random.Random(1)).payload()
+    payload = CoordinateCache("a", random.Random(1)).encode_ack_payload()
     vector = b"\xa3Vec\x98" + 8 * (b"\xcb" + bytes(8))
     assert payload.startswith(b"\x01\x84" + vector + b"\xa5Error\xcb")
 

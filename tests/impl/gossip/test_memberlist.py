@@ -61,7 +61,7 @@ class Play:
         self.collect()
 
     def collect(self) -> None:
-        for effect in self.core.take():
+        for effect in self.core.take_effects():
             match effect:
                 case SendDatagram():
                     self.packets.append(effect)
@@ -172,7 +172,7 @@ def test_a_round_trip_is_measured_only_where_no_helper_can_have_been_on_the_way(
     play = Play("bcde")
     _, ping = play.until_ping()
     play.run(waited_ns)
-    payload = CoordinateCache("other", random.Random(5)).payload()
+    payload = CoordinateCache("other", random.Random(5)).encode_ack_payload()
     play.receive(Ack(ping.sequence, payload), source=ping.node)
     assert (play.core.coordinate_of(ping.node) is not None) == counts
     assert (play.core.coordinate.distance_to(play.core.coordinate) > 0.001) == counts

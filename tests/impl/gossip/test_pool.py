@@ -180,7 +180,7 @@ def test_a_tick_does_not_cost_more_in_a_larger_pool() -> None:
         looked_at += 1
         return True
 
-    assert len(core._table.pick(3, wanted)) == 3
+    assert len(core._table.pick_random_nodes(3, wanted)) == 3
     assert looked_at <= 9
 
 
@@ -274,7 +274,7 @@ class NoIndirectProbes(Gossip):
 
 
 class PushPullBuries(Gossip):
-    def _merge_dead(self, state: NodeState) -> None:
+    def _merge_dead_state(self, state: NodeState) -> None:
         self._handle_dead(Dead(state.incarnation, state.name, self.name))
 
 

@@ -45,7 +45,7 @@ def agent() -> Gossip:
 def acks(core: Gossip, payload: bytes) -> int:
     """How many it sends when the query comes."""
     core.on_datagram(wire.encode_packet([wire.encode(wire.User(payload))], False), ASKER, 1)
-    return sum(isinstance(one, SendDatagram) and one.to == ASKER for one in core.take())
+    return sum(isinstance(one, SendDatagram) and one.to == ASKER for one in core.take_effects())
 
 
 def test_a_query_is_acked_once_and_passed_on_once() -> None:
@@ -94,7 +94,7 @@ class Pool:
             self.now_ns += 50_000_000
             for address, core in self.cores.items():
                 core.tick(self.now_ns)
-                for effect in core.take():
+                for effect in core.take_effects():
                     if isinstance(effect, SendDatagram):
                         there = self.cores[effect.to]
                         if (core.name, there.name) not in self.lost:

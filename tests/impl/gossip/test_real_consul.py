@@ -129,11 +129,11 @@ async def replay(tmp_path: Path, heard: Heard) -> None:
         for address, data in heard:
             if address == consul:
                 core.join([consul], 0)
-                [stream] = (effect for effect in core.take() if isinstance(effect, OpenStream))
-                core.on_stream_reply(stream.token, pool_keys.stream_reader().feed(data), 0)
+                [stream] = (effect for effect in core.take_effects() if isinstance(effect, OpenStream))
+                core.on_stream_reply(stream.token, pool_keys.make_stream_reader().feed(data), 0)
             else:
                 core.on_datagram(pool_keys.decrypt(data), consul, 0)
-            for effect in core.take():
+            for effect in core.take_effects():
                 if isinstance(effect, JoinFinished):
                     joins.append(effect.error)
                 elif isinstance(effect, Query):

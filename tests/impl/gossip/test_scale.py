@@ -77,11 +77,11 @@ def test_what_is_new_in_a_push_pull_is_taken_in_although_the_rest_is_not() -> No
     first, second = pool.core("n1"), pool.core("n2")
     first.set_tags({"role": "other"}, pool.now_ns)
     first.join([("10.0.0.2", 7946)], pool.now_ns)
-    request = next(each.request for each in first.take() if isinstance(each, OpenStream))
+    request = next(each.request for each in first.take_effects() if isinstance(each, OpenStream))
     message = StreamReader().feed(request)
     assert message is not None
     second.on_stream_request(message, ("10.0.0.1", 7946), pool.now_ns)
-    changes = [each for each in second.take() if isinstance(each, MemberChanged)]
+    changes = [each for each in second.take_effects() if isinstance(each, MemberChanged)]
     assert [(each.change, each.member.name, each.member.tags) for each in changes] == [
         ("updated", "n1", {"role": "other"})
     ]

@@ -242,9 +242,9 @@ def test_who_is_leaving_cannot_join() -> None:
     pool = Pool(1)
     core = pool.start("n1")
     core.leave(0)
-    core.take()
+    core.take_effects()
     core.join([("10.0.0.2", 7946)], 0)
-    assert core.take() == [JoinFinished(("10.0.0.2", 7946), "this agent is leaving")]
+    assert core.take_effects() == [JoinFinished(("10.0.0.2", 7946), "this agent is leaving")]
 
 
 # --- tags, names and events

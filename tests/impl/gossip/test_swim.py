@@ -61,7 +61,7 @@ def gossiped(core: Gossip, seconds: int = 3) -> list[wire.PacketMessage]:
     end_ns = core.deadline_ns + seconds * SECOND
     while core.deadline_ns < end_ns:
         core.tick(core.deadline_ns)
-        for effect in core.take():
+        for effect in core.take_effects():
             if isinstance(effect, SendDatagram):
                 messages += wire.decode_packet(effect.data)
     return messages
@@ -190,7 +190,7 @@ def test_a_refutation_in_time_saves_the_suspect() -> None:
     tell(core, alive(2), now_ns=3 * SECOND)
     core.tick(100 * SECOND)
     # Nobody answers pings here, so it may be suspect again, but not failed at the old time.
-    changes = [effect.change for effect in core.take() if isinstance(effect, MemberChanged)]
+    changes = [effect.change for effect in core.take_effects() if isinstance(effect, MemberChanged)]
     assert changes[:4] == ["joined", "joined", "suspected", "cleared"]
 
 
@@ -296,9 +296,9 @@ def test_we_can_refute_though_we_were_accused_at_the_last_incarnation() -> None:
 def test_who_probes_us_as_a_suspect_at_an_old_incarnation_is_told_the_refutation() -> None:
     core = agent()
     tell(core, alive(1), Suspect(1, "a", "c"))
-    core.take()
+    core.take_effects()
     tell(core, wire.Ping(9, "a", source_node="b"), Suspect(1, "a", "b"))
-    (*_, reminder) = [effect for effect in core.take() if isinstance(effect, SendDatagram)]
+    (*_, reminder) = [effect for effect in core.take_effects() if isinstance(effect, SendDatagram)]
     assert reminder.to == B
     message = wire.decode_packet(reminder.data)[0]
     assert isinstance(message, Alive)
@@ -345,7 +345,7 @@ def test_a_push_pull_with_members_that_we_could_not_understand_is_refused_whole(
 
 
 def _warning(core: Gossip) -> str:
-    return " ".join(effect.text for effect in core.take() if isinstance(effect, LogWarning))
+    return " ".join(effect.text for effect in core.take_effects() if isinstance(effect, LogWarning))
 
 
 def test_a_name_is_not_given_to_another_address_while_its_owner_lives() -> None:

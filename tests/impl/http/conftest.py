@@ -134,7 +134,7 @@ class FakeAgent:
     def wall_ns(self) -> int:
         return 0
 
-    async def authority(self, token: str) -> Authorizer:
+    async def resolve_token(self, token: str) -> Authorizer:
         return UNLIMITED
 
     def identity(self) -> Identity:
@@ -143,7 +143,7 @@ class FakeAgent:
     def address_of(self, server: str) -> Address | None:
         return ("10.0.0.1", 8300)
 
-    def fire(self, name: str, payload: bytes) -> None:
+    def fire_event(self, name: str, payload: bytes) -> None:
         raise NotImplementedError
 
     def datacenters(self) -> list[str]:

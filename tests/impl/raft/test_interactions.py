@@ -224,7 +224,7 @@ class Script:
     def _take(self, name: str) -> bool:
         core = self.cores[name]
         busy = False
-        while effects := core.take():
+        while effects := core.take_effects():
             busy = True
             self._record(name, effects)
             self.network += effects.send_now

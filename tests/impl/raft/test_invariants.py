@@ -47,7 +47,7 @@ def cluster() -> Cluster:
 
 
 def follower_of(cluster: Cluster) -> Raft:
-    core = cluster.servers[cluster.other_servers(cluster.leader().id)[0]].core
+    core = cluster.servers[cluster.list_other_servers(cluster.leader().id)[0]].core
     assert core is not None
     return core
 
@@ -188,7 +188,7 @@ def test_a_violation_names_servers_term_index_and_both_values(cluster: Cluster) 
 def test_an_observation_of_every_server_at_any_time_finds_nothing_in_a_good_cluster(cluster: Cluster) -> None:
     for _ in range(100):
         cluster.advance(MILLISECOND_NS)
-        for _, core in cluster.running_servers():
+        for _, core in cluster.list_running_servers():
             cluster.invariants.observe(core)
     assert cluster.invariants.violation is None
 
@@ -216,11 +216,11 @@ def test_a_vote_that_others_were_told_of_and_the_disk_was_not_is_seen_when_there
     invariants = RaftInvariants()
     core = voter(invariants)
     core.receive(RequestVote("2", "1", 2, 0, 0, False), 0)
-    core.on_synced(core.take().batch, 0)
+    core.on_synced(core.take_effects().batch, 0)
     invariants.record_stop("1")
     core = voter(invariants)
     core.receive(RequestVote("3", "1", 2, 0, 0, False), 0)
-    batch = core.take().batch
+    batch = core.take_effects().batch
     with pytest.raises(
         PropertyViolated, match="One Vote: 1 votes for 3 in term 2, but has already voted for 2"
     ):
@@ -231,11 +231,11 @@ def test_a_vote_that_nobody_was_told_of_may_be_forgotten() -> None:
     invariants = RaftInvariants()
     core = voter(invariants)
     core.receive(RequestVote("2", "1", 2, 0, 0, False), 0)
-    core.take()  # and the power fails before that is on disk
+    core.take_effects()  # and the power fails before that is on disk
     invariants.record_stop("1")
     core = voter(invariants)
     core.receive(RequestVote("3", "1", 2, 0, 0, False), 0)
-    core.on_synced(core.take().batch, 0)
+    core.on_synced(core.take_effects().batch, 0)
     assert invariants.violation is None
 
 
@@ -245,7 +245,7 @@ def test_a_server_that_has_answered_a_leader_and_forgotten_its_term_is_seen(is_s
     invariants = RaftInvariants()
     core = voter(invariants)
     core.receive(AppendEntries("2", "1", 2, 0, 0, (), 0, 1, 0), 0)
-    batch = core.take().batch
+    batch = core.take_effects().batch
     if is_synced:
         core.on_synced(batch, 0)
     invariants.record_stop("1")
@@ -308,7 +308,7 @@ def test_a_lease_that_outlives_its_leaders_time_is_seen() -> None:
     now_ns = 0
 
     class Sure(Raft):
-        def lease_is_valid(self, now_ns: int) -> bool:
+        def is_lease_valid(self, now_ns: int) -> bool:
             return self.role is Role.LEADER
 
     invariants = RaftInvariants(clock=lambda server: now_ns)
@@ -326,7 +326,7 @@ def test_a_lease_for_reads_of_a_leader_that_has_not_applied_what_was_acknowledge
     """It has the entry, but answers from a state before it: a healthy new leader forgot writes that way."""
 
     class Hasty(Raft):
-        def lease_is_valid(self, now_ns: int) -> bool:
+        def is_lease_valid(self, now_ns: int) -> bool:
             return self.role is Role.LEADER
 
     for core, seen in ((Raft, False), (Hasty, True)):

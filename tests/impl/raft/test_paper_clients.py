@@ -53,7 +53,7 @@ def apply_all(raft: Raft) -> None:
 
 
 def heartbeats(raft: Raft) -> list[AppendEntries]:
-    return [message for message in raft.take().send_now if isinstance(message, AppendEntries)]
+    return [message for message in raft.take_effects().send_now if isinstance(message, AppendEntries)]
 
 
 # ---- Section 8 and thesis section 6.4
@@ -64,7 +64,7 @@ def test_a_leader_commits_a_no_op_at_the_start_of_its_term() -> None:
     term." """
     raft = make_follower(log=(1,))
     make_leader(raft)
-    (entry,) = raft.take().entries
+    (entry,) = raft.take_effects().entries
     assert (entry.index, entry.term, entry.kind, entry.data) == (2, 2, EntryKind.NOOP, b"")
 
 
@@ -79,7 +79,7 @@ def test_a_read_waits_for_a_commit_of_the_leaders_own_term() -> None:
     acknowledge(raft, "2", 2)
     (first, _) = heartbeats(raft)
     acknowledge(raft, "2", 2, first.round)
-    assert raft.take().reads == ((1, 2),)
+    assert raft.take_effects().reads == ((1, 2),)
 
 
 def test_a_read_waits_for_a_round_of_heartbeats_from_a_majority() -> None:
@@ -91,9 +91,9 @@ def test_a_read_waits_for_a_round_of_heartbeats_from_a_majority() -> None:
     round_now = heartbeats(raft)[0].round
     acknowledge(raft, "2", 1, round_now)
     acknowledge(raft, "3", 1, round_now - 1)  # Of a round that began before the request.
-    assert raft.take().reads == ()
+    assert raft.take_effects().reads == ()
     acknowledge(raft, "4", 1, round_now)
-    assert raft.take().reads == ((7, 1),)
+    assert raft.take_effects().reads == ((7, 1),)
 
 
 def test_reads_share_a_round() -> None:
@@ -108,10 +108,10 @@ def test_reads_share_a_round() -> None:
     raft.read_index(100, now_ns)
     assert heartbeats(raft) == []
     acknowledge(raft, "2", 1, sent[0].round)
-    effects = raft.take()
+    effects = raft.take_effects()
     assert [request for request, _ in effects.reads] == list(range(100))
     acknowledge(raft, "2", 1, next(m.round for m in effects.send_now if isinstance(m, AppendEntries)))
-    assert raft.take().reads == ((100, 1),)
+    assert raft.take_effects().reads == ((100, 1),)
 
 
 def test_a_lost_round_is_made_good_by_the_next_heartbeat() -> None:
@@ -122,7 +122,7 @@ def test_a_lost_round_is_made_good_by_the_next_heartbeat() -> None:
     raft.tick(raft.deadline_ns)
     raft.tick(raft.deadline_ns)
     acknowledge(raft, "3", 1, heartbeats(raft)[-1].round)
-    assert raft.take().reads == ((1, 1),)
+    assert raft.take_effects().reads == ((1, 1),)
 
 
 def test_a_rejection_confirms_leadership_as_well_as_an_acceptance() -> None:
@@ -132,7 +132,7 @@ def test_a_rejection_confirms_leadership_as_well_as_an_acceptance() -> None:
     raft.read_index(1, now_ns)
     heartbeat = heartbeats(raft)[0]
     raft.receive(AppendReply("2", "1", raft.term, True, 1, heartbeat.round, heartbeat.sent_ns), now_ns)
-    assert raft.take().reads == ((1, 1),)
+    assert raft.take_effects().reads == ((1, 1),)
 
 
 def test_a_single_voter_confirms_its_reads_by_itself() -> None:
@@ -141,7 +141,7 @@ def test_a_single_voter_confirms_its_reads_by_itself() -> None:
     raft.tick(now_ns)
     drain_messages(raft)
     raft.read_index(1, now_ns)
-    assert raft.take().reads == ((1, 1),)
+    assert raft.take_effects().reads == ((1, 1),)
 
 
 def test_reads_fail_when_leadership_is_lost() -> None:
@@ -152,7 +152,7 @@ def test_reads_fail_when_leadership_is_lost() -> None:
     heartbeats(raft)
     raft.read_index(2, now_ns)
     raft.receive(AppendReply("2", "1", raft.term + 1, rejected=True, index=0), now_ns)
-    assert raft.take().reads_failed == (1, 2)
+    assert raft.take_effects().reads_failed == (1, 2)
     with pytest.raises(NotLeader):
         raft.read_index(3, now_ns)
 
@@ -163,15 +163,15 @@ def test_the_lease_runs_from_when_the_answered_message_was_sent() -> None:
     raft = make_follower(configuration=make_configuration("1", "2", "3", "4", "5"))
     now_ns = make_leader(raft)
     drain_messages(raft)
-    assert not raft.lease_is_valid(now_ns)
+    assert not raft.is_lease_valid(now_ns)
     acknowledge(raft, "2", 1, sent_ns=now_ns)
-    assert not raft.lease_is_valid(now_ns)
+    assert not raft.is_lease_valid(now_ns)
     acknowledge(raft, "3", 1, sent_ns=now_ns)
     apply_all(raft)
     acknowledge(raft, "2", 1, sent_ns=now_ns - 1)  # Late, and no news.
     lease_ns = CONFIG.leader_lease_timeout_ns
-    assert raft.lease_is_valid(now_ns + lease_ns - 1)
-    assert not raft.lease_is_valid(now_ns + lease_ns)
+    assert raft.is_lease_valid(now_ns + lease_ns - 1)
+    assert not raft.is_lease_valid(now_ns + lease_ns)
 
 
 def test_a_lease_is_good_for_reads_once_an_entry_of_the_own_term_is_applied() -> None:
@@ -181,12 +181,12 @@ def test_a_lease_is_good_for_reads_once_an_entry_of_the_own_term_is_applied() ->
     now_ns = make_leader(raft)
     drain_messages(raft)
     raft.receive(AppendReply("2", "1", raft.term, True, 2, 0, now_ns), now_ns)
-    assert not raft.lease_is_valid(now_ns), "it is the only leader, but knows of no commit"
+    assert not raft.is_lease_valid(now_ns), "it is the only leader, but knows of no commit"
     acknowledge(raft, "2", 3, sent_ns=now_ns)
-    assert raft.own_term_is_committed
-    assert not raft.lease_is_valid(now_ns), "what is committed is not applied"
+    assert raft.has_committed_in_own_term
+    assert not raft.is_lease_valid(now_ns), "what is committed is not applied"
     apply_all(raft)
-    assert raft.lease_is_valid(now_ns)
+    assert raft.is_lease_valid(now_ns)
 
 
 def test_who_refuses_entries_renews_the_lease_all_the_same() -> None:
@@ -196,16 +196,16 @@ def test_who_refuses_entries_renews_the_lease_all_the_same() -> None:
     established(raft)
     apply_all(raft)
     now_ns = raft.deadline_ns
-    assert not raft.lease_is_valid(now_ns + CONFIG.leader_lease_timeout_ns)
+    assert not raft.is_lease_valid(now_ns + CONFIG.leader_lease_timeout_ns)
     raft.tick(now_ns)
     heartbeat = next(message for message in heartbeats(raft) if message.target == "2")
     refusing = make_follower("2", term=raft.term)
     refusing.receive(msgspec.structs.replace(heartbeat, previous_index=9), now_ns)
-    (refusal,) = refusing.take().send_now
+    (refusal,) = refusing.take_effects().send_now
     assert isinstance(refusal, AppendReply)
     assert refusal.rejected
     raft.receive(refusal, now_ns)
-    assert raft.lease_is_valid(now_ns + CONFIG.leader_lease_timeout_ns - 1)
+    assert raft.is_lease_valid(now_ns + CONFIG.leader_lease_timeout_ns - 1)
     refusing.receive(
         RequestVote("3", "2", raft.term + 1, 9, raft.term), now_ns + CONFIG.heartbeat_timeout_ns - 1
     )
@@ -219,11 +219,11 @@ def test_a_lease_does_not_rest_on_non_voters() -> None:
     drain_messages(raft)
     acknowledge(raft, "4", 1, sent_ns=now_ns)
     acknowledge(raft, "5", 1, sent_ns=now_ns)
-    assert not raft.lease_is_valid(now_ns)
+    assert not raft.is_lease_valid(now_ns)
 
 
 def test_a_follower_has_no_lease() -> None:
-    assert not make_follower(configuration=make_configuration("1")).lease_is_valid(0)
+    assert not make_follower(configuration=make_configuration("1")).is_lease_valid(0)
 
 
 # ---- Thesis section 3.10
@@ -294,7 +294,7 @@ def test_a_stale_or_misplaced_timeout_now_is_ignored() -> None:
         make_follower("2", make_configuration("1", "3", nonvoters=("2",)), term=2),
     ):
         raft.receive(TimeoutNow("1", "2", 2), 1)
-        assert (raft.role, raft.take().send_after_sync) == (Role.FOLLOWER, ())
+        assert (raft.role, raft.take_effects().send_after_sync) == (Role.FOLLOWER, ())
 
 
 def test_a_transfer_that_does_not_finish_in_an_election_timeout_is_given_up() -> None:
@@ -317,9 +317,9 @@ def test_who_is_handing_over_has_no_lease() -> None:
     now_ns = established(raft)
     apply_all(raft)
     acknowledge(raft, "2", 1, sent_ns=now_ns)
-    assert raft.lease_is_valid(now_ns)
+    assert raft.is_lease_valid(now_ns)
     raft.transfer_leadership("2", now_ns)
-    assert not raft.lease_is_valid(now_ns)
+    assert not raft.is_lease_valid(now_ns)
 
 
 def test_without_a_target_the_most_up_to_date_voter_is_chosen() -> None:

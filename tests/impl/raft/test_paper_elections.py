@@ -56,7 +56,7 @@ def test_a_server_with_a_smaller_term_adopts_the_larger_one_and_becomes_follower
     assert raft.role is role
     raft.receive(AppendReply("2", "1", 9, rejected=True, index=0), now_ns)
     assert (raft.role, raft.term, raft.vote) == (Role.FOLLOWER, 9, None)
-    assert raft.take().hard_state == HardState(9, None)
+    assert raft.take_effects().hard_state == HardState(9, None)
 
 
 def test_a_request_with_a_stale_term_is_rejected() -> None:
@@ -65,7 +65,7 @@ def test_a_request_with_a_stale_term_is_rejected() -> None:
     raft.receive(heartbeat("2", "1", 4), LATER)
     raft.receive(RequestVote("2", "1", 4, 9, 4), LATER)
     raft.receive(RequestPreVote("2", "1", 5, 9, 4), LATER)
-    assert raft.take().send_now == (
+    assert raft.take_effects().send_now == (
         AppendReply("1", "2", 5, rejected=True, index=0),
         VoteReply("1", "2", 5, granted=False),
         PreVoteReply("1", "2", 5, granted=False),
@@ -81,7 +81,7 @@ def test_a_refusal_of_a_past_term_does_not_pass_for_an_answer_of_the_present_one
     before = raft.progress["2"].next_index
     raft.receive(AppendReply("2", "1", raft.term, rejected=True, index=0), now_ns)
     assert raft.progress["2"].next_index == before
-    assert not raft.lease_is_valid(now_ns)
+    assert not raft.is_lease_valid(now_ns)
 
 
 # ---- Section 5.2
@@ -117,7 +117,7 @@ def test_a_candidate_increments_its_term_votes_for_itself_and_asks_all_others() 
     It then votes for itself and issues RequestVote RPCs in parallel to each of the other servers." """
     raft = make_follower(term=1, log=(1,))
     make_candidate(raft)
-    effects = raft.take()
+    effects = raft.take_effects()
     assert (raft.role, raft.term, raft.vote) == (Role.CANDIDATE, 2, "1")
     assert effects.hard_state == HardState(2, "1")
     assert effects.send_after_sync == (RequestVote("1", "2", 2, 1, 1), RequestVote("1", "3", 2, 1, 1))
@@ -152,7 +152,7 @@ def test_a_candidate_counts_its_own_vote_only_once_it_is_on_disk() -> None:
     elected by one's own vote is no different."""
     raft = make_follower(configuration=make_configuration("1"))
     now_ns = make_candidate(raft)
-    effects = raft.take()
+    effects = raft.take_effects()
     assert raft.leader is None
     raft.on_synced(effects.batch, now_ns)
     assert raft.role is Role.LEADER
@@ -166,7 +166,7 @@ def test_each_server_votes_for_at_most_one_candidate_in_a_term_first_come_first_
     raft.receive(RequestVote("3", "1", 2, 0, 0), LATER)
     raft.receive(RequestVote("2", "1", 2, 0, 0), LATER)
     yes, no = VoteReply("1", "2", 2, granted=True), VoteReply("1", "3", 2, granted=False)
-    effects = raft.take()
+    effects = raft.take_effects()
     assert (effects.send_after_sync, effects.send_now) == ((yes, yes), (no,))
 
 
@@ -174,7 +174,7 @@ def test_a_vote_is_sent_only_after_it_is_on_disk() -> None:
     """Figure 2: votedFor is "updated on stable storage before responding to RPCs"."""
     raft = make_follower()
     raft.receive(RequestVote("2", "1", 2, 0, 0), LATER)
-    effects = raft.take()
+    effects = raft.take_effects()
     assert effects.hard_state == HardState(2, "2")
     assert effects.send_after_sync == (VoteReply("1", "2", 2, granted=True),)
     assert not effects.send_now
@@ -226,7 +226,7 @@ def test_a_candidate_without_a_result_times_out_and_starts_over() -> None:
 
 def test_election_timeouts_are_random_in_a_fixed_interval() -> None:
     """5.2: "election timeouts are chosen randomly from a fixed interval": ours is [T, 2T)."""
-    timeouts = [Raft("1", Config(), Restored(), Random(seed), 0)._random_timeout_ns(T) for seed in range(100)]
+    timeouts = [Raft("1", Config(), Restored(), Random(seed), 0)._draw_timeout_ns(T) for seed in range(100)]
     assert all(T <= timeout < 2 * T for timeout in timeouts)
     assert max(timeouts) - min(timeouts) > T * 9 // 10
 
@@ -398,7 +398,7 @@ def alone(raft: Raft, pause_ns: int, times: int = 1) -> int:
         times -= 1
         raft.tick(now_ns)
         drain_messages(raft)
-        assert not raft.lease_is_valid(now_ns) or now_ns - heard_ns < Config().leader_lease_timeout_ns
+        assert not raft.is_lease_valid(now_ns) or now_ns - heard_ns < Config().leader_lease_timeout_ns
     return now_ns - heard_ns
 
 

@@ -229,7 +229,7 @@ def test_bootstrapping_writes_the_same_first_entry_everywhere() -> None:
     for name in "12":
         raft = make_follower(name, Configuration(), term=0)
         raft.bootstrap(make_configuration("1", "2"))
-        effects = raft.take()
+        effects = raft.take_effects()
         assert effects.hard_state == HardState(1, None)
         batches.append(effects.entries)
     assert batches[0] == batches[1] == (configured(1, 1, make_configuration("1", "2")),)
@@ -240,7 +240,7 @@ def test_who_has_voted_before_it_was_bootstrapped_has_the_same_first_entry_and_k
     raft = make_follower("1", Configuration(), term=0)
     raft.receive(RequestVote("2", "1", 5, 1, 1), 0)
     raft.bootstrap(make_configuration("1", "2"))
-    effects = raft.take()
+    effects = raft.take_effects()
     assert effects.hard_state == HardState(5, "2")
     assert effects.entries == (configured(1, 1, make_configuration("1", "2")),)
 

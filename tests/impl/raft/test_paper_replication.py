@@ -65,7 +65,7 @@ def test_the_leader_appends_a_command_and_sends_it_in_parallel_to_all_others() -
     now_ns = make_leader(raft)
     drain_messages(raft)
     index = raft.propose(b"command", now_ns)
-    effects = raft.take()
+    effects = raft.take_effects()
     assert effects.entries == (Entry(index, 2, EntryKind.COMMAND, b"command"),)
     assert {(m.target, m.entries) for m in effects.send_now if isinstance(m, AppendEntries)} == {
         ("2", effects.entries),
@@ -80,7 +80,7 @@ def test_proposals_between_two_takes_share_a_message_and_a_sync() -> None:
     drain_messages(raft)
     for _ in range(64):
         raft.propose(b"command", now_ns)
-    effects = raft.take()
+    effects = raft.take_effects()
     assert (len(effects.entries), [len(m.entries) for m in effects.send_now]) == (64, [64, 64])  # type: ignore[union-attr]
 
 
@@ -123,7 +123,7 @@ def test_an_entry_is_committed_once_it_is_on_a_majority() -> None:
     assert raft.commit_index == 0
     acknowledge(raft, "3", 1)
     assert raft.commit_index == 1
-    assert [e.kind for e in raft.take().apply] == [EntryKind.NOOP]
+    assert [e.kind for e in raft.take_effects().apply] == [EntryKind.NOOP]
 
 
 def test_the_leader_counts_itself_only_for_what_it_has_on_disk() -> None:
@@ -131,7 +131,7 @@ def test_the_leader_counts_itself_only_for_what_it_has_on_disk() -> None:
     disk, if a majority of followers have written it to their disks - and not otherwise."""
     raft = make_follower()
     make_leader(raft)
-    effects = raft.take()
+    effects = raft.take_effects()
     acknowledge(raft, "2", 1)
     assert raft.commit_index == 0
     raft.on_synced(effects.batch, raft._now_ns)
@@ -139,7 +139,7 @@ def test_the_leader_counts_itself_only_for_what_it_has_on_disk() -> None:
 
     raft = make_follower()
     make_leader(raft)
-    raft.take()
+    raft.take_effects()
     acknowledge(raft, "2", 1)
     acknowledge(raft, "3", 1)
     assert raft.commit_index == 1
@@ -152,7 +152,7 @@ def test_committing_an_entry_commits_all_before_it() -> None:
     make_leader(raft)
     drain_messages(raft)
     acknowledge(raft, "3", 4)
-    assert [e.index for e in raft.take().apply] == [1, 2, 3, 4]
+    assert [e.index for e in raft.take_effects().apply] == [1, 2, 3, 4]
 
 
 def test_followers_learn_of_commits_from_the_next_message() -> None:
@@ -217,7 +217,7 @@ def test_conflicting_entries_are_replaced_by_the_leaders() -> None:
     Figure 2: "delete the existing entry and all that follow it"."""
     raft = make_follower(log=(1, 2, 2, 2), term=3)
     raft.receive(append(3, (1, 1), 3), LATER)
-    effects = raft.take()
+    effects = raft.take_effects()
     assert terms_of(raft) == [1, 3]
     assert [e.index for e in effects.entries] == [2]
 
@@ -267,7 +267,7 @@ def test_an_acknowledgement_waits_for_the_disk() -> None:
     """Figure 2: log[] is "updated on stable storage before responding to RPCs"."""
     raft = make_follower()
     raft.receive(append(1, (0, 0), 1, 1), LATER)
-    effects = raft.take()
+    effects = raft.take_effects()
     assert not effects.send_now
     assert [m.index for m in effects.send_after_sync if isinstance(m, AppendReply)] == [2]
 
@@ -279,11 +279,11 @@ def test_the_first_answer_to_a_leader_waits_until_its_term_is_on_disk(previous_i
     raft = make_follower(term=1)
     message = AppendEntries("2", "1", 2, previous_index, 1 if previous_index else 0, (), 0, 1, 0)
     raft.receive(message, 1)
-    first = raft.take()
+    first = raft.take_effects()
     assert (len(first.send_now), len(first.send_after_sync)) == (0, 1)
     raft.on_synced(first.batch, 1)
     raft.receive(message, 2)
-    second = raft.take()
+    second = raft.take_effects()
     assert (len(second.send_now), len(second.send_after_sync)) == (1, 0)
 
 
@@ -291,27 +291,27 @@ def test_a_heartbeat_is_answered_at_once_for_what_is_on_disk() -> None:
     """Reads and leases need not wait for a disk; what is claimed must still be true."""
     raft = make_follower()
     raft.receive(append(1, (0, 0), 1, 1), LATER)
-    first = raft.take()
+    first = raft.take_effects()
     raft.receive(append(1, (2, 1)), LATER)
-    assert [m.index for m in raft.take().send_now if isinstance(m, AppendReply)] == [0]
+    assert [m.index for m in raft.take_effects().send_now if isinstance(m, AppendReply)] == [0]
     raft.on_synced(first.batch, LATER)
     raft.receive(append(1, (2, 1)), LATER)
-    assert [m.index for m in raft.take().send_now if isinstance(m, AppendReply)] == [2]
+    assert [m.index for m in raft.take_effects().send_now if isinstance(m, AppendReply)] == [2]
 
 
 def test_what_was_truncated_is_not_on_disk_when_its_write_completes() -> None:
     """The write of a suffix that was replaced meanwhile says nothing about its replacement."""
     raft = make_follower(log=(1,))
     raft.receive(append(1, (1, 1), 1, 1), LATER)
-    old = raft.take()
+    old = raft.take_effects()
     raft.receive(append(3, (1, 1), 3, 3), LATER)
-    new = raft.take()
+    new = raft.take_effects()
     raft.on_synced(old.batch, LATER)
     raft.receive(append(3, (3, 3)), LATER)
-    assert not raft.take().send_now  # The new term is not on disk either.
+    assert not raft.take_effects().send_now  # The new term is not on disk either.
     raft.on_synced(new.batch, LATER)
     raft.receive(append(3, (3, 3)), LATER)
-    assert [m.index for m in raft.take().send_now if isinstance(m, AppendReply)] == [3]
+    assert [m.index for m in raft.take_effects().send_now if isinstance(m, AppendReply)] == [3]
 
 
 def test_a_follower_applies_what_it_learns_is_committed_and_has() -> None:
@@ -320,9 +320,9 @@ def test_a_follower_applies_what_it_learns_is_committed_and_has() -> None:
     """
     raft = make_follower(log=(1, 1, 2), term=2)
     raft.receive(append(2, (1, 1), commit=3), LATER)
-    assert [e.index for e in raft.take().apply] == [1]
+    assert [e.index for e in raft.take_effects().apply] == [1]
     raft.receive(append(2, (1, 1), 1, commit=3), LATER)
-    assert [e.index for e in raft.take().apply] == [2]
+    assert [e.index for e in raft.take_effects().apply] == [2]
 
 
 def test_a_committed_entry_is_never_replaced() -> None:

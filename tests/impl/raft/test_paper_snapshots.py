@@ -92,7 +92,7 @@ def test_the_leader_sends_a_snapshot_when_what_comes_next_is_dropped() -> None:
         for message in drain_messages(raft):
             if message.target == "3":
                 empty.receive(message, now_ns)
-        while effects := empty.take():
+        while effects := empty.take_effects():
             received += effects.snapshot.data if effects.snapshot is not None else b""
             empty.on_synced(effects.batch, now_ns)
             for message in (*effects.send_now, *effects.send_after_sync):
@@ -149,7 +149,7 @@ def test_steps_2_to_4_chunks_are_put_together_in_order() -> None:
         offsets.append(reply.offset)
     assert (offsets, raft.commit_index) == ([2, 2, 2, 4], 0)
     raft.receive(chunk(9, 4, 4, b"ef", done=True), LATER)
-    effects = raft.take()
+    effects = raft.take_effects()
     assert effects.snapshot == Snapshot(9, 4, THREE, b"abcdef")
     assert effects.send_after_sync == (AppendReply("1", "2", 5, rejected=False, index=9),)
 
@@ -169,7 +169,7 @@ def test_step_5_a_partial_snapshot_gives_way_to_a_later_one() -> None:
     raft.receive(chunk(9, 4, 3, b"old", done=True), LATER)
     assert drain_messages(raft) == []
     raft.receive(chunk(12, 4, 3, b"er", done=True), LATER)
-    assert raft.take().snapshot == Snapshot(12, 4, THREE, b"newer")
+    assert raft.take_effects().snapshot == Snapshot(12, 4, THREE, b"newer")
 
 
 def test_two_leaders_chunks_do_not_mix() -> None:
@@ -185,7 +185,7 @@ def test_step_6_what_follows_the_snapshot_is_retained_if_the_log_agrees() -> Non
     entries following it and reply": they may have been acknowledged and counted."""
     raft = make_follower(term=5, log=(1, 1, 4, 4, 5))
     raft.receive(chunk(3, 4, 0, b"state", done=True), LATER)
-    effects = raft.take()
+    effects = raft.take_effects()
     assert effects.snapshot is None
     assert (raft.commit_index, raft.last_index) == (3, 5)
     assert [entry.index for entry in effects.apply] == [1, 2, 3]
@@ -197,7 +197,7 @@ def test_steps_7_and_8_the_log_is_discarded_and_the_state_machine_reset() -> Non
     for log in ((), (1, 1), (1, 1, 2, 2)):
         raft = make_follower(configuration=make_configuration("1"), term=5, log=log)
         raft.receive(chunk(3, 4, 0, b"state", done=True), LATER)
-        effects = raft.take()
+        effects = raft.take_effects()
         assert effects.snapshot == Snapshot(3, 4, THREE, b"state")
         assert (raft.commit_index, raft.last_index, effects.apply) == (3, 3, ())
         assert raft.configuration == THREE
@@ -209,7 +209,7 @@ def test_a_snapshot_behind_the_commit_index_is_ignored() -> None:
     raft.receive(AppendEntries("2", "1", 5, 5, 5, (), 5, 0, 0), LATER)
     drain_messages(raft)
     raft.receive(chunk(3, 4, 0, b"state", done=True), LATER)
-    effects = raft.take()
+    effects = raft.take_effects()
     assert effects.snapshot is None
     assert effects.send_after_sync == (AppendReply("1", "2", 5, rejected=False, index=5),)
     assert (raft.commit_index, raft.last_index) == (5, 5)

@@ -61,7 +61,7 @@ def test_figure_8_loses_nothing_that_was_applied(core: type[Raft], is_lost: bool
     assert s1.term == 4
     acknowledge(s1, "2", 2)
     acknowledge(s1, "3", 2)
-    applied = {entry.index: entry.term for entry in s1.take().apply}
+    applied = {entry.index: entry.term for entry in s1.take_effects().apply}
 
     voters = [make_follower(name, five, term=4, log=(1, 2), core=core) for name in "23"]
     s5 = make_follower("5", five, term=3, log=(1, 3), core=core)
@@ -79,9 +79,9 @@ def test_a_power_cut_before_the_leaders_sync_loses_nothing_that_was_applied(
     drain_messages(s1)
     acknowledge(s1, "2", 1)
     index = s1.propose(b"command", now_ns)
-    s1.take()
+    s1.take_effects()
     acknowledge(s1, "2", index)
-    applied = [entry.index for entry in s1.take().apply]
+    applied = [entry.index for entry in s1.take_effects().apply]
 
     s1_again = make_follower("1", term=2, log=(2,), core=core)
     s3 = make_follower("3", term=2, log=(2,), core=core)
@@ -123,7 +123,7 @@ def test_no_lease_rests_on_a_new_server_that_forgets_its_leader_in_a_power_cut(
     deliver(s2, s1, start_ns)
     drain_messages(s1)
     s1.on_applied(s1.commit_index)
-    assert s1.lease_is_valid(start_ns)
+    assert s1.is_lease_valid(start_ns)
 
     met_ns = start_ns + config.leader_lease_timeout_ns + config.heartbeat_interval_ns - 1
     while s1.deadline_ns < met_ns:
@@ -132,7 +132,7 @@ def test_no_lease_rests_on_a_new_server_that_forgets_its_leader_in_a_power_cut(
     s1.propose(b"command", met_ns)
     s3 = core("3", config, Restored(), Random(3), met_ns)
     deliver(s1, s3, met_ns)
-    for message in s3.take().send_now:
+    for message in s3.take_effects().send_now:
         s1.receive(message, met_ns)
 
     election_ns = s2.deadline_ns
@@ -145,7 +145,7 @@ def test_no_lease_rests_on_a_new_server_that_forgets_its_leader_in_a_power_cut(
         deliver(s2, s3, election_ns)
         deliver(s3, s2, election_ns)
     assert s2.role is Role.LEADER
-    assert s1.lease_is_valid(election_ns) is two_lead
+    assert s1.is_lease_valid(election_ns) is two_lead
 
 
 def heartbeat(source: str, raft: Raft, term: int) -> AppendEntries:

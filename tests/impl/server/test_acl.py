@@ -49,7 +49,7 @@ async def test_nobody_gets_in_without_a_token_or_with_one_that_was_deleted(
         for node in (server, client):
             assert (await refused(node, kv.Get("a"), SECRET)).endswith("ACL not found")
             with pytest.raises(RequestFailed, match="ACL not found"):
-                await node.agent.authority(SECRET)
+                await node.agent.resolve_token(SECRET)
 
 
 async def test_an_expired_token_counts_no_more_and_goes(
@@ -171,7 +171,7 @@ async def test_a_lost_first_token_is_replaced_by_whoever_has_the_leaders_disk(
         file.write_text(str(caught.value).rpartition(" ")[2].rstrip(")"))
         server.agent._ports.disk._listed.add(RESET_FILE)  # type: ignore[attr-defined]
         await ask(server, BootstrapTokens(ACCESSOR, SECRET), "")
-        assert (await server.agent.authority(SECRET)).may(Access.WRITE, "acl")
+        assert (await server.agent.resolve_token(SECRET)).may(Access.WRITE, "acl")
         assert not file.exists()
 
 
@@ -182,10 +182,10 @@ async def test_an_agent_believes_the_last_word_while_the_servers_are_away(
         await ready(running, eventually)
         client = running["c1"]
         await make_token(running["s1"], 'agent_prefix "" { policy = "read" }')
-        assert (await client.agent.authority(SECRET)).may(Access.READ, "agent", "c1")
+        assert (await client.agent.resolve_token(SECRET)).may(Access.READ, "agent", "c1")
         await running["s1"].stop()
-        assert (await client.agent.authority(SECRET)).may(Access.READ, "agent", "c1")
-        assert not (await client.agent.authority(ACCESSOR)).may(Access.READ, "agent", "c1")
+        assert (await client.agent.resolve_token(SECRET)).may(Access.READ, "agent", "c1")
+        assert not (await client.agent.resolve_token(ACCESSOR)).may(Access.READ, "agent", "c1")
 
 
 async def test_a_service_is_in_the_catalog_if_its_registrar_may_write_it(

@@ -116,13 +116,13 @@ def test_whatever_gossip_brings_an_agent_keeps_what_makes_sense() -> None:
     hear(f"{PREFIX}a", b"\xc1")
     hear(f"{PREFIX}a", msgspec.msgpack.encode(Event("7", "a")))
     hear(f"{PREFIX}a", msgspec.msgpack.encode(Event("00000000-0000-4000-8000-000000000002", "a", node="(")))
-    assert heard.with_name("") == []
+    assert heard.list_by_name("") == []
     hear(f"{PREFIX}a", good)
     hear(f"{PREFIX}a", good)  # fired again, for want of an answer
-    assert len(heard.with_name("a")) == 1
+    assert len(heard.list_by_name("a")) == 1
     for number in range(EVENTS_MAX):
         hear(f"{PREFIX}b", msgspec.msgpack.encode(Event(f"00000000-0000-4000-8000-{100 + number:012}", "b")))
-    assert (len(heard.with_name("")), heard.with_name("a")) == (EVENTS_MAX, [])
+    assert (len(heard.list_by_name("")), heard.list_by_name("a")) == (EVENTS_MAX, [])
 
 
 async def test_who_waits_for_another_list_wakes_with_the_next_event() -> None:

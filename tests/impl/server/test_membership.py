@@ -20,7 +20,7 @@ from splitbrain.impl.features.operator import (
     Peer,
     RemovePeer,
     TransferLeader,
-    failure_tolerance,
+    compute_failure_tolerance,
 )
 from splitbrain.impl.gossip import serf_messages, wire
 from splitbrain.impl.raft import Raft, Role
@@ -247,7 +247,7 @@ def test_as_many_more_may_fail_as_leave_a_majority(voters: int, healthy: int, mo
         Health(Peer(f"s{n}", "", "", n == 0, n < voters, 1, True), 0, 1, n < healthy or n == voters)
         for n in range(voters + 1)
     ]
-    assert failure_tolerance(servers) == more, "and who does not vote does not count"
+    assert compute_failure_tolerance(servers) == more, "and who does not vote does not count"
 
 
 async def test_the_dead_are_kept_if_the_operator_says_so(cluster: Any, eventually: Any) -> None:

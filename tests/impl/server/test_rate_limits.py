@@ -82,7 +82,7 @@ async def test_limits_hold_for_client_agents_and_do_not_trigger_the_down_policy(
         assert refusal.value.code is Code.RETRY_LATER
         client.agent.limits.configure(RateLimitConfig(rpc_rate=0, rpc_max_burst=0))
         with pytest.raises(RequestFailed, match="ACL not found"):
-            await client.agent.authority("forged")
+            await client.agent.resolve_token("forged")
 
 
 def test_the_catalog_catches_up_under_the_smallest_burst(server: Sandbox) -> None:

@@ -441,10 +441,10 @@ async def test_tags_that_others_have_changed_are_changed_once(cluster: Any, even
         new = Service("c1", "web", "web", ("b",), enable_tag_override=True)
         there = (await agent.request(GetNodeContents("c1"))).result
         assert (await agent.request(Register(there.node, (new,), skip_node_update=True))).result == ""
-        await agent.local._sync()
+        await agent.local._sync_to_catalog()
         assert agent.local.checks["service:web"].service_tags == ("b",)
         before = c["s1"].raft("applied_index")
-        await agent.local._sync()
+        await agent.local._sync_to_catalog()
         assert c["s1"].raft("applied_index") == before, "nothing is left to be said"
 
 

@@ -137,7 +137,7 @@ async def test_an_event_whose_answer_is_lost_between_datacenters_is_not_sent_aga
         await dc1.switch.cut(there.host, here.host)
         event = msgspec.msgpack.encode(Event("00000000-0000-4000-8000-000000000001", "a"))
         firing = asyncio.ensure_future(here.agent.request(Fire("a", event), THERE))
-        await eventually(lambda: there.agent.events.with_name("a"), "it arrives")
+        await eventually(lambda: there.agent.events.list_by_name("a"), "it arrives")
         dc1.switch.reset(there.host, here.host)
         with pytest.raises(RequestFailed, match=r"^rpc error making call: EOF$") as told:
             await firing
@@ -226,7 +226,7 @@ async def test_each_server_of_a_datacenter_is_asked_whoever_else_asks_there(
                 servers.mark_failed(third)
             raise _NoResponse("no answer")
 
-        monkeypatch.setattr(here._router, "_call", call)
+        monkeypatch.setattr(here._router, "_attempt_rpc", call)
         await here.request(Get("key"), THERE)
         assert asked == [first.address, second.address, third.address]
 

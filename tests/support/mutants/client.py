@@ -15,21 +15,21 @@ class TakesTimeoutsForRefusals(Proconsul):
     """27. An operation with an unknown outcome is reported as failed."""
 
     async def kv(self, cluster: Cluster, options: Options, node: str) -> KV:
-        return _Certain(await super().kv(cluster, options, node))
+        return _TimeoutAsRefusalKV(await super().kv(cluster, options, node))
 
 
-class _Certain:
+class _TimeoutAsRefusalKV:
     def __init__(self, kv: KV) -> None:
         self._kv = kv
 
     def __getattr__(self, name: str) -> Any:
         method = getattr(self._kv, name)
 
-        async def call(*arguments: Any) -> Any:
+        async def call_with_timeout(*arguments: Any) -> Any:
             try:
                 async with asyncio.timeout(1.0):
                     return await method(*arguments)
             except (Indeterminate, TimeoutError) as error:
                 raise Refused(str(error)) from error
 
-        return call if name != "close" else method
+        return call_with_timeout if name != "close" else method

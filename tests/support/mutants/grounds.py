@@ -132,7 +132,7 @@ def many_snapshots(system: System, seed: int) -> None:
 
 def many_snapshots_of_a_store(system: System, seed: int) -> None:
     """The same, with the real state machine, whose keys come and go."""
-    simulate(system, seed, SNAPSHOTS, lambda: _Store(system.state))
+    simulate(system, seed, SNAPSHOTS, lambda: _KVMachine(system.state))
 
 
 SNAPSHOTS = Setting(
@@ -157,7 +157,7 @@ SNAPSHOTS = Setting(
 )
 
 
-class _Store:
+class _KVMachine:
     """The key/value store under clients that set and delete a few keys."""
 
     def __init__(self, state: type[StateMachine]) -> None:
@@ -237,10 +237,10 @@ def a_leader_fails(system: System, seed: int) -> None:
     """Five servers have equal link delays. A new leader must emerge within six election timeouts."""
     cluster = Cluster(seed, Setting(servers=5, faults=STEADY), core=system.raft)
     cluster.advance(1000 * MILLISECOND_NS)
-    _demand(cluster.leaders(), "Liveness", "nobody leads after ten election timeouts")
+    _require(cluster.leaders(), "Liveness", "nobody leads after ten election timeouts")
     cluster.crash(cluster.servers[cluster.leader().id])
     cluster.advance(6 * cluster.config.election_timeout_ns)
-    _demand(cluster.leaders(), "Liveness", "nobody leads six election timeouts after the leader failed")
+    _require(cluster.leaders(), "Liveness", "nobody leads six election timeouts after the leader failed")
 
 
 def leaders_that_leave(system: System, seed: int) -> None:
@@ -271,7 +271,7 @@ def a_quiet_failover(system: System, seed: int) -> None:
     leader.read_index(0, server.local_ns(cluster.now_ns))
     cluster.run_effects(server, leader)
     cluster.advance(cluster.config.election_timeout_ns)
-    _demand(0 not in server.reads, "Liveness", f"{leader.id} leads, and answers no read while nobody writes")
+    _require(0 not in server.reads, "Liveness", f"{leader.id} leads, and answers no read while nobody writes")
 
 
 def a_deaf_server_hears_again(system: System, seed: int) -> None:
@@ -279,13 +279,13 @@ def a_deaf_server_hears_again(system: System, seed: int) -> None:
     cluster = Cluster(seed, Setting(servers=3, faults=STEADY), core=system.raft)
     cluster.advance(1000 * MILLISECOND_NS)
     leader, term = cluster.leader(), cluster.leader().term
-    deaf = cluster.other_servers(leader.id)[0]
-    cluster.cut((other, deaf) for other in cluster.other_servers(deaf))
+    deaf = cluster.list_other_servers(leader.id)[0]
+    cluster.cut((other, deaf) for other in cluster.list_other_servers(deaf))
     cluster.advance(10 * cluster.config.election_timeout_ns)
     cluster.heal()
     cluster.advance(5 * cluster.config.election_timeout_ns)
     undisturbed = leader in [core for _, core in cluster.leaders()] and leader.term == term
-    _demand(undisturbed, "Undisturbed Leader", f"{deaf} came back, and term {term} of {leader.id} ended")
+    _require(undisturbed, "Undisturbed Leader", f"{deaf} came back, and term {term} of {leader.id} ended")
 
 
 def a_transfer_under_load(system: System, seed: int) -> None:
@@ -298,7 +298,7 @@ def a_transfer_under_load(system: System, seed: int) -> None:
     leader.transfer_leadership(None, server.local_ns(cluster.now_ns))
     cluster.run_effects(server, leader)
     cluster.run(cluster.config.election_timeout_ns)
-    _demand(cluster.leader() is not leader, "Liveness", f"{leader.id} could not hand over")
+    _require(cluster.leader() is not leader, "Liveness", f"{leader.id} could not hand over")
 
 
 def two_leaders_change_members(system: System, seed: int) -> None:
@@ -310,14 +310,14 @@ def two_leaders_change_members(system: System, seed: int) -> None:
     cluster = Cluster(seed, Setting(servers=4, spares=1, faults=STEADY), core=system.raft)
     cluster.advance(1000 * MILLISECOND_NS)
     one, five = cluster.leader().id, "5"
-    rest = cluster.other_servers(one, five)
+    rest = cluster.list_other_servers(one, five)
     cluster.partition([one, five], rest)
     _change_members(cluster, one, AddVoter(five, address_of(five)))
     while not any(server.id in rest for server, _ in cluster.leaders()):
         cluster.advance(MILLISECOND_NS // 10)
     two = cluster.leader().id
     _, four = (name for name in rest if name != two)
-    cluster.partition([four], cluster.other_servers(four))
+    cluster.partition([four], cluster.list_other_servers(four))
     try:
         _change_members(cluster, two, RemoveServer(one))
     except ConfigurationChangeRefused:
@@ -338,7 +338,7 @@ def _change_members(cluster: Cluster, name: str, change: AddVoter | RemoveServer
 # ---- Gossip
 
 
-def pool_of(system: System, seed: int, count: int, **options: Any) -> tuple[Pool, list[str], type[Gossip]]:
+def start_pool(system: System, seed: int, count: int, **options: Any) -> tuple[Pool, list[str], type[Gossip]]:
     """Agents n1 to n`count`, who know each other and are watched; and the class for more of them."""
     core = GossipInvariants().instrument(system.gossip)
     pool = Pool(seed, **options)
@@ -363,41 +363,45 @@ def news_in_any_order(system: System, seed: int) -> None:
     news.sort(key=lambda each: not isinstance(each, Alive) or each.incarnation > 1)
     for time_ns, each in enumerate([*news, random.choice(news)]):
         core.on_datagram(wire.encode_packet([wire.encode(each)], checksum=False), ("10.0.0.3", 7946), time_ns)
-        core.take()
+        core.take_effects()
     last = max(news, key=lambda each: (each.incarnation, isinstance(each, Dead)))
     member = core.member("n2")
     expected = "failed" if isinstance(last, Dead) else "alive"
-    _demand(member and member.status == expected, "Last Word", f"{last} was said last, believed is {member}")
+    _require(member and member.status == expected, "Last Word", f"{last} was said last, believed is {member}")
 
 
 def restart_after_many_lives(system: System, seed: int) -> None:
     """A member with a high incarnation fails and restarts with its first one. All members must soon see it
     alive, without having to forget it first."""
-    pool, _, core = pool_of(system, seed, 5)
+    pool, _, core = start_pool(system, seed, 5)
     for number in range(100):
         pool.input("n2", lambda agent, now_ns, number=number: agent.set_tags({"life": str(number)}, now_ns))  # type: ignore[misc]
     pool.run(3 * SECOND)
     pool.kill("n2")
-    _within(pool, lambda: pool.seen_by_all("n2", "failed"), formulas.detection_bound_ns(LAN, 5), "Detection")
+    _require_within(
+        pool, lambda: pool.seen_by_all("n2", "failed"), formulas.detection_bound_ns(LAN, 5), "Detection"
+    )
     pool.start("n2", core=core)
     pool.join("n2", "n1")
-    _within(pool, pool.all_agree, LAN.gossip_to_the_dead_ns // 3, "Convergence")
+    _require_within(pool, pool.all_agree, LAN.gossip_to_the_dead_ns // 3, "Convergence")
 
 
 def a_member_fails(system: System, seed: int) -> None:
     """The failure must be detected within the bound, and no suspicion may be withdrawn."""
-    pool, _, _ = pool_of(system, seed, 4)
+    pool, _, _ = start_pool(system, seed, 4)
     pool.kill("n2")
-    _within(pool, lambda: pool.seen_by_all("n2", "failed"), formulas.detection_bound_ns(LAN, 4), "Detection")
-    _demand(not pool.changes("cleared", "n2"), "No Doubt", "the suspicion of a dead member was taken back")
+    _require_within(
+        pool, lambda: pool.seen_by_all("n2", "failed"), formulas.detection_bound_ns(LAN, 4), "Detection"
+    )
+    _require(not pool.changes("cleared", "n2"), "No Doubt", "the suspicion of a dead member was taken back")
 
 
 def one_bad_link(system: System, seed: int) -> None:
     """Two members reach each other only indirectly. Neither may suspect the other."""
-    pool, names, _ = pool_of(system, seed, 5)
+    pool, names, _ = start_pool(system, seed, 5)
     pool.partition(names[:1], names[1:2])
     pool.run(60 * SECOND)
-    _demand(not pool.changes("suspected"), "No False Suspicion", "a member is suspected because of one link")
+    _require(not pool.changes("suspected"), "No False Suspicion", "a member is suspected because of one link")
 
 
 def late_acks(system: System, seed: int) -> None:
@@ -418,7 +422,7 @@ def late_acks(system: System, seed: int) -> None:
                 )
         acks = [each for each in acks if each[0] > now_ns]
         core.tick(now_ns)
-        for effect in core.take():
+        for effect in core.take_effects():
             if isinstance(effect, MemberChanged) and (effect.change, effect.member.name) == ("failed", "n2"):
                 return
             if isinstance(effect, SendDatagram) and effect.to != ("10.0.0.2", 7946):
@@ -430,61 +434,63 @@ def late_acks(system: System, seed: int) -> None:
 
 def a_deaf_member(system: System, seed: int) -> None:
     """A member receives nothing for forty seconds. It must slow down its accusations (Lifeguard)."""
-    pool, names, _ = pool_of(system, seed, 20)
+    pool, names, _ = start_pool(system, seed, 20)
     pool.cut(names[1:], names[:1])
     pool.run(40 * SECOND)
     accused = [each for each in pool.changes("suspected") if each.node == "n1"]
-    _demand(len(accused) <= 12, "Slow to Accuse", f"a deaf member accused {len(accused)} others in 40 s")
+    _require(len(accused) <= 12, "Slow to Accuse", f"a deaf member accused {len(accused)} others in 40 s")
 
 
 def a_healed_partition(system: System, seed: int) -> None:
     """Each side has declared the other failed. All must become alive again, with no new failures."""
-    pool, names, _ = pool_of(system, seed, 6)
+    pool, names, _ = start_pool(system, seed, 6)
     pool.partition(names[:3], names[3:])
-    _within(pool, lambda: len(pool.changes("failed")) == 18, formulas.detection_bound_ns(LAN, 6), "Detection")
+    _require_within(
+        pool, lambda: len(pool.changes("failed")) == 18, formulas.detection_bound_ns(LAN, 6), "Detection"
+    )
     pool.run(10 * SECOND)
     pool.heal()
     before = len(pool.changes("failed"))
-    _within(pool, pool.all_agree, formulas.convergence_bound_ns(LAN, 6, 30 * SECOND), "Convergence")
+    _require_within(pool, pool.all_agree, formulas.convergence_bound_ns(LAN, 6, 30 * SECOND), "Convergence")
     after = len(pool.changes("failed"))
-    _demand(before == after, "No False Failure", "who is up and connected was declared failed after a heal")
+    _require(before == after, "No False Failure", "who is up and connected was declared failed after a heal")
 
 
 def a_graceful_leave(system: System, seed: int) -> None:
     """A member announces that it leaves. All members must see it as left, not failed."""
-    pool, _, _ = pool_of(system, seed, 5)
+    pool, _, _ = start_pool(system, seed, 5)
     pool.input("n2", lambda agent, now_ns: agent.leave(now_ns))
     pool.run(3 * SECOND)
     pool.kill("n2")
-    _within(pool, lambda: pool.seen_by_all("n2", "left"), 30 * SECOND, "Leaving")
+    _require_within(pool, lambda: pool.seen_by_all("n2", "left"), 30 * SECOND, "Leaving")
 
 
 def an_event_under_loss(system: System, seed: int) -> None:
     """A user event reaches nearly everyone by gossip alone, though a fifth of the packets is lost."""
-    pool, names, _ = pool_of(system, seed, 30)
+    pool, names, _ = start_pool(system, seed, 30)
     pool.run(2 * SECOND)
     pool.loss = 0.2
     pool.input("n1", lambda agent, now_ns: agent.fire("deploy", b"", False, now_ns))
     pool.run(2 * formulas.gossip_spread_ns(LAN, 30))
     reached = [each.node for each in pool.happened if isinstance(each.effect, UserEvent)]
-    _demand(len(reached) >= 0.9 * len(names), "Spread", f"an event reached {len(reached)} of {len(names)}")
+    _require(len(reached) >= 0.9 * len(names), "Spread", f"an event reached {len(reached)} of {len(names)}")
 
 
 def a_storm_of_events(system: System, seed: int) -> None:
     """More short messages are queued than a packet can count, and they would all fit in one."""
-    pool, names, _ = pool_of(system, seed, 3, config=replace(LAN, packet_bytes_max=60_000))
+    pool, names, _ = start_pool(system, seed, 3, config=replace(LAN, packet_bytes_max=60_000))
     for number in range(400):
         pool.input("n1", lambda agent, now_ns, number=number: agent.fire(str(number), b"", False, now_ns))  # type: ignore[misc]
     pool.run(5 * SECOND)
     warnings = [each.effect.text for each in pool.happened if isinstance(each.effect, LogWarning)]
-    _demand(not warnings, "Well-Formed Packets", "; ".join(warnings[:1]))
+    _require(not warnings, "Well-Formed Packets", "; ".join(warnings[:1]))
     reached = len([each for each in pool.happened if isinstance(each.effect, UserEvent)])
-    _demand(reached >= 0.9 * 400 * len(names), "Spread", f"{reached} of {400 * len(names)} events arrived")
+    _require(reached >= 0.9 * 400 * len(names), "Spread", f"{reached} of {400 * len(names)} events arrived")
 
 
 def a_name_is_claimed(system: System, seed: int) -> None:
     """Another node claims a live member's name. No member may accept the claim."""
-    pool, _, _ = pool_of(system, seed, 4)
+    pool, _, _ = start_pool(system, seed, 4)
     claim = Alive(9, "n2", wire.address_bytes("10.9.9.9"), 7946, b"", VERSIONS)
     packet = wire.encode_packet([wire.encode(claim)], checksum=False)
     before = pool.core("n1").member("n2")
@@ -492,21 +498,21 @@ def a_name_is_claimed(system: System, seed: int) -> None:
     pool.run(2 * SECOND)
     after = pool.core("n1").member("n2")
     same = before and after and before.address == after.address
-    _demand(same, "Name Ownership", f"the living {before} was replaced by {after}")
+    _require(same, "Name Ownership", f"the living {before} was replaced by {after}")
 
 
 def a_name_moves(system: System, seed: int) -> None:
     """A member leaves, and comes back from another address. All see it there."""
-    pool, _, core = pool_of(system, seed, 4)
+    pool, _, core = start_pool(system, seed, 4)
     pool.input("n2", lambda agent, now_ns: agent.leave(now_ns))
     pool.run(10 * SECOND)
     pool.kill("n2")
     pool.start("n2", core=core, address=("10.9.9.9", 7946))
     pool.join("n2", "n1")
-    _within(pool, pool.all_agree, formulas.convergence_bound_ns(LAN, 4, 0), "Name Ownership")
+    _require_within(pool, pool.all_agree, formulas.convergence_bound_ns(LAN, 4, 0), "Name Ownership")
 
 
-def _within(pool: Pool, condition: Callable[[], bool], limit_ns: int, name: str) -> None:
+def _require_within(pool: Pool, condition: Callable[[], bool], limit_ns: int, name: str) -> None:
     try:
         pool.run_until(condition, limit_ns)
     except AssertionError as error:
@@ -515,6 +521,6 @@ def _within(pool: Pool, condition: Callable[[], bool], limit_ns: int, name: str)
         raise PromiseBroken(name, str(error)) from None
 
 
-def _demand(holds: object, name: str, text: str) -> None:
+def _require(holds: object, name: str, text: str) -> None:
     if not holds:
         raise PromiseBroken(name, text)

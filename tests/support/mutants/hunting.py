@@ -36,16 +36,16 @@ class Mutant:
 
     @property
     def name(self) -> str:
-        return self._broken.__name__
+        return self._buggy_class.__name__
 
     @property
     def bug(self) -> str:
         """In one sentence."""
-        text = " ".join((self._broken.__doc__ or "").split())
+        text = " ".join((self._buggy_class.__doc__ or "").split())
         return text.partition(". ")[2] if self.number else text
 
     @property
-    def _broken(self) -> type:
+    def _buggy_class(self) -> type:
         good = System()
         pairs = [
             (self.system.raft, good.raft),
@@ -74,7 +74,7 @@ def hunt(system: System, ground: Ground, seeds: Iterable[int], until: tuple[str,
     catch = Catch()
     start = process_time()
     for seed in seeds:
-        kind = trial(system, ground, seed)
+        kind = run_trial(system, ground, seed)
         catch.seeds += 1
         catch.seconds = process_time() - start
         if kind is None:
@@ -87,7 +87,7 @@ def hunt(system: System, ground: Ground, seeds: Iterable[int], until: tuple[str,
     return catch
 
 
-def trial(system: System, ground: Ground, seed: int) -> str | None:
+def run_trial(system: System, ground: Ground, seed: int) -> str | None:
     """The promise that is broken, if one is."""
     try:
         ground(system, seed)
@@ -98,28 +98,32 @@ def trial(system: System, ground: Ground, seed: int) -> str | None:
     return None
 
 
-def _raft(number: int, core: type[Raft], ground: Ground, seeds: int, *caught_by: str) -> Mutant:
+def _make_raft_mutant(number: int, core: type[Raft], ground: Ground, seeds: int, *caught_by: str) -> Mutant:
     return Mutant(number, System(raft=core), ground, caught_by, seeds)
 
 
-def _gossip(number: int, core: type[Gossip], ground: Ground, seeds: int, *caught_by: str) -> Mutant:
+def _make_gossip_mutant(
+    number: int, core: type[Gossip], ground: Ground, seeds: int, *caught_by: str
+) -> Mutant:
     return Mutant(number, System(gossip=core), ground, caught_by, seeds)
 
 
 MUTANTS = (
-    _raft(1, raft.RepliesToVotesBeforeSync, grounds.contested_elections, 100, "One Vote"),
-    _raft(2, raft.ForgetsVotes, grounds.contested_elections, 100, "One Vote"),
-    _raft(3, raft.VotesTwice, grounds.mixed_faults, 40, "One Vote"),
-    _raft(4, raft.SkipsLogFreshness, grounds.mixed_faults, 20, "Leader Completeness"),
-    _raft(6, raft.AcceptsStaleTerms, grounds.skewed_clocks, 60, "Log Matching", THE_CORE),
-    _raft(8, raft.CountsPreVotesAsVotes, grounds.mixed_faults, 40, "Election Safety"),
-    _raft(11, raft.CountsVotesOfNonvoters, grounds.idle_observers, 40, "Election Safety"),
-    _raft(12, raft.TimesOutAtOnce, grounds.a_leader_fails, 10, "Liveness"),
-    _raft(13, raft.CampaignsWithoutAsking, grounds.a_deaf_server_hears_again, 10, "Undisturbed Leader"),
-    _raft(15, raft.CommitsOldTermsByCounting, grounds.short_reigns, 80, "Leader Completeness"),
-    _raft(16, raft.AcknowledgesBeforeSync, grounds.slow_disks, 10, "Acknowledged Entries Stay"),
-    _raft(17, raft.CountsItselfUnsynced, grounds.slow_disks, 60, "Leader Completeness"),
-    _raft(
+    _make_raft_mutant(1, raft.RepliesToVotesBeforeSync, grounds.contested_elections, 100, "One Vote"),
+    _make_raft_mutant(2, raft.ForgetsVotes, grounds.contested_elections, 100, "One Vote"),
+    _make_raft_mutant(3, raft.VotesTwice, grounds.mixed_faults, 40, "One Vote"),
+    _make_raft_mutant(4, raft.SkipsLogFreshness, grounds.mixed_faults, 20, "Leader Completeness"),
+    _make_raft_mutant(6, raft.AcceptsStaleTerms, grounds.skewed_clocks, 60, "Log Matching", THE_CORE),
+    _make_raft_mutant(8, raft.CountsPreVotesAsVotes, grounds.mixed_faults, 40, "Election Safety"),
+    _make_raft_mutant(11, raft.CountsVotesOfNonvoters, grounds.idle_observers, 40, "Election Safety"),
+    _make_raft_mutant(12, raft.TimesOutAtOnce, grounds.a_leader_fails, 10, "Liveness"),
+    _make_raft_mutant(
+        13, raft.CampaignsWithoutAsking, grounds.a_deaf_server_hears_again, 10, "Undisturbed Leader"
+    ),
+    _make_raft_mutant(15, raft.CommitsOldTermsByCounting, grounds.short_reigns, 80, "Leader Completeness"),
+    _make_raft_mutant(16, raft.AcknowledgesBeforeSync, grounds.slow_disks, 10, "Acknowledged Entries Stay"),
+    _make_raft_mutant(17, raft.CountsItselfUnsynced, grounds.slow_disks, 60, "Leader Completeness"),
+    _make_raft_mutant(
         18,
         raft.KeepsConflictingEntries,
         grounds.mixed_faults,
@@ -127,13 +131,19 @@ MUTANTS = (
         "Acknowledged Entries Stay",
         "Log Matching",
     ),
-    _raft(20, raft.IgnoresPreviousTerm, grounds.mixed_faults, 10, "Log Matching"),
-    _raft(22, raft.MatchesOnSending, grounds.mixed_faults, 10, "Acknowledged Entries Stay"),
-    _raft(24, raft.AppliesBeforeCommit, grounds.mixed_faults, 10, "State Machine Safety"),
-    _raft(26, raft.SaysNothingWhenElected, grounds.a_quiet_failover, 10, "Liveness"),
-    _raft(29, raft.DropsAcknowledgedSuffix, grounds.many_snapshots, 60, "Acknowledged Entries Stay"),
-    _raft(30, raft.LabelsSnapshotsWithCommit, grounds.many_snapshots, 20, "Equal States", THE_CORE),
-    _raft(32, raft.OmitsMembershipFromSnapshots, grounds.many_snapshots, 20, "Latest Configuration"),
+    _make_raft_mutant(20, raft.IgnoresPreviousTerm, grounds.mixed_faults, 10, "Log Matching"),
+    _make_raft_mutant(22, raft.MatchesOnSending, grounds.mixed_faults, 10, "Acknowledged Entries Stay"),
+    _make_raft_mutant(24, raft.AppliesBeforeCommit, grounds.mixed_faults, 10, "State Machine Safety"),
+    _make_raft_mutant(26, raft.SaysNothingWhenElected, grounds.a_quiet_failover, 10, "Liveness"),
+    _make_raft_mutant(
+        29, raft.DropsAcknowledgedSuffix, grounds.many_snapshots, 60, "Acknowledged Entries Stay"
+    ),
+    _make_raft_mutant(
+        30, raft.LabelsSnapshotsWithCommit, grounds.many_snapshots, 20, "Equal States", THE_CORE
+    ),
+    _make_raft_mutant(
+        32, raft.OmitsMembershipFromSnapshots, grounds.many_snapshots, 20, "Latest Configuration"
+    ),
     Mutant(
         34,
         System(state=state.RestoresIntoOldState),
@@ -141,32 +151,44 @@ MUTANTS = (
         ("Equal States",),
         20,
     ),
-    _raft(37, raft.ChangesMembersAtOnce, grounds.two_leaders_change_members, 10, "Leader Completeness"),
-    _raft(40, raft.KeepsTruncatedConfiguration, grounds.changing_members, 20, "Latest Configuration"),
-    _raft(41, raft.CountsItselfOnceRemoved, grounds.leaders_that_leave, 20, "Leader Completeness"),
-    _raft(42, raft.CountsContactOfNonvoters, grounds.idle_observers, 40, "Leader Lease"),
-    _raft(43, raft.AcceptsWritesWhileHandingOver, grounds.a_transfer_under_load, 10, "Liveness"),
-    _raft(44, raft.ReadsWithoutQuorumRound, grounds.mixed_faults, 40, "Linearizable Read"),
-    _raft(46, raft.ReadsBeforeOwnTermCommit, grounds.mixed_faults, 20, "Linearizable Read"),
-    _raft(48, raft.LeasesWithoutMargin, grounds.skewed_clocks, 60, "Leader Lease"),
-    _raft(50, raft.KeepsLeaseWhileHandingOver, grounds.handing_over, 20, "Leader Lease"),
-    _gossip(63, gossip.RefutesFromItsOwnIncarnation, grounds.restart_after_many_lives, 2, "Convergence"),
-    _gossip(64, gossip.ForgetsLaterDeaths, grounds.news_in_any_order, 100, "Last Word"),
-    _gossip(65, gossip.BelievesOldLife, grounds.a_member_fails, 4, "Alive Overrides Only When Newer"),
-    _gossip(67, gossip.NoIndirectProbes, grounds.one_bad_link, 2, "No False Suspicion"),
-    _gossip(68, gossip.TakesAnyAck, grounds.late_acks, 10, "Detection"),
-    _gossip(69, gossip.NeverDoubtsItself, grounds.a_deaf_member, 2, "Slow to Accuse"),
-    _gossip(70, gossip.RestartsSuspicions, grounds.a_member_fails, 4, "Suspicions End"),
-    _gossip(71, gossip.BuriesByHearsay, grounds.a_healed_partition, 4, "No False Failure"),
-    _gossip(73, gossip.TakesLeavingForFailing, grounds.a_graceful_leave, 2, "Leaving"),
-    _gossip(74, gossip.SaysThingsOnce, grounds.an_event_under_loss, 2, "Spread"),
-    _gossip(75, gossip.WritesCountsInOneByte, grounds.a_storm_of_events, 4, "Well-Formed Packets"),
-    _gossip(76, gossip.ProbesAtRandom, grounds.one_bad_link, 2, "Probes in Turn"),
-    _gossip(77, gossip.LetsNamesBeTaken, grounds.a_name_is_claimed, 2, "No Invented Incarnation"),
-    _gossip(77, gossip.NeverLetsNamesMove, grounds.a_name_moves, 2, "Name Ownership"),
-    _gossip(0, gossip.NeverRefutes, grounds.a_healed_partition, 4, "Convergence"),
-    _raft(0, raft.RefusesBeforeSync, grounds.new_servers, 10, "Answered Terms Stay"),
-    _raft(0, raft.AcknowledgesBeforeReplication, grounds.mixed_faults, 20, "Leader Completeness"),
+    _make_raft_mutant(
+        37, raft.ChangesMembersAtOnce, grounds.two_leaders_change_members, 10, "Leader Completeness"
+    ),
+    _make_raft_mutant(
+        40, raft.KeepsTruncatedConfiguration, grounds.changing_members, 20, "Latest Configuration"
+    ),
+    _make_raft_mutant(
+        41, raft.CountsItselfOnceRemoved, grounds.leaders_that_leave, 20, "Leader Completeness"
+    ),
+    _make_raft_mutant(42, raft.CountsContactOfNonvoters, grounds.idle_observers, 40, "Leader Lease"),
+    _make_raft_mutant(43, raft.AcceptsWritesWhileHandingOver, grounds.a_transfer_under_load, 10, "Liveness"),
+    _make_raft_mutant(44, raft.ReadsWithoutQuorumRound, grounds.mixed_faults, 40, "Linearizable Read"),
+    _make_raft_mutant(46, raft.ReadsBeforeOwnTermCommit, grounds.mixed_faults, 20, "Linearizable Read"),
+    _make_raft_mutant(48, raft.LeasesWithoutMargin, grounds.skewed_clocks, 60, "Leader Lease"),
+    _make_raft_mutant(50, raft.KeepsLeaseWhileHandingOver, grounds.handing_over, 20, "Leader Lease"),
+    _make_gossip_mutant(
+        63, gossip.RefutesFromItsOwnIncarnation, grounds.restart_after_many_lives, 2, "Convergence"
+    ),
+    _make_gossip_mutant(64, gossip.ForgetsLaterDeaths, grounds.news_in_any_order, 100, "Last Word"),
+    _make_gossip_mutant(
+        65, gossip.BelievesOldLife, grounds.a_member_fails, 4, "Alive Overrides Only When Newer"
+    ),
+    _make_gossip_mutant(67, gossip.NoIndirectProbes, grounds.one_bad_link, 2, "No False Suspicion"),
+    _make_gossip_mutant(68, gossip.TakesAnyAck, grounds.late_acks, 10, "Detection"),
+    _make_gossip_mutant(69, gossip.NeverDoubtsItself, grounds.a_deaf_member, 2, "Slow to Accuse"),
+    _make_gossip_mutant(70, gossip.RestartsSuspicions, grounds.a_member_fails, 4, "Suspicions End"),
+    _make_gossip_mutant(71, gossip.BuriesByHearsay, grounds.a_healed_partition, 4, "No False Failure"),
+    _make_gossip_mutant(73, gossip.TakesLeavingForFailing, grounds.a_graceful_leave, 2, "Leaving"),
+    _make_gossip_mutant(74, gossip.SaysThingsOnce, grounds.an_event_under_loss, 2, "Spread"),
+    _make_gossip_mutant(
+        75, gossip.WritesCountsInOneByte, grounds.a_storm_of_events, 4, "Well-Formed Packets"
+    ),
+    _make_gossip_mutant(76, gossip.ProbesAtRandom, grounds.one_bad_link, 2, "Probes in Turn"),
+    _make_gossip_mutant(77, gossip.LetsNamesBeTaken, grounds.a_name_is_claimed, 2, "No Invented Incarnation"),
+    _make_gossip_mutant(77, gossip.NeverLetsNamesMove, grounds.a_name_moves, 2, "Name Ownership"),
+    _make_gossip_mutant(0, gossip.NeverRefutes, grounds.a_healed_partition, 4, "Convergence"),
+    _make_raft_mutant(0, raft.RefusesBeforeSync, grounds.new_servers, 10, "Answered Terms Stay"),
+    _make_raft_mutant(0, raft.AcknowledgesBeforeReplication, grounds.mixed_faults, 20, "Leader Completeness"),
 )
 
 DRILLS: tuple[Ground, ...] = (

@@ -13,7 +13,7 @@ from splitbrain.workloads.set import Set, SetClient
 PADDING = "x" * 2000
 
 
-class _Padded:
+class _PaddedKV:
     """What a `SetClient` asks of a store."""
 
     def __init__(self, kv: Any) -> None:
@@ -30,5 +30,5 @@ class LongSet(Set):
     """Durability of acknowledged writes, and of all that is in them."""
 
     async def open(self, test: Test, cluster: Cluster, node: str) -> Client:
-        padded: KV = _Padded(await test.kv(cluster, node, "write", "scan"))  # type: ignore[assignment]
+        padded: KV = _PaddedKV(await test.kv(cluster, node, "write", "scan"))  # type: ignore[assignment]
         return SetClient(padded)
