@@ -44,10 +44,11 @@ _MESSAGE_LENGTH_MAX = 1000
 
 
 class BrokenConfig(Exception):
-    """A configuration is wrong: the message names the file, and the line or the key."""
+    """The agent's configuration is invalid. The message names the file, and the line or the key."""
 
     def __init__(self, message: str) -> None:
-        """Keep the message to one short line, whatever the keys and values that it quotes."""
+        """Create the error. A long message is shortened and unprintable characters are escaped, because it
+        may quote arbitrary keys and values."""
         if len(message) > _MESSAGE_LENGTH_MAX:
             message = f"{message[: _MESSAGE_LENGTH_MAX - 200]} ... {message[-195:]}"
         super().__init__("".join(one if one.isprintable() else ascii(one)[1:-1] for one in message))

@@ -61,7 +61,8 @@ class Failed(Exception):
 
 @dataclass
 class AgentRunner:
-    """The lifecycle of one agent. `make` creates the agent; tests pass a factory with a known bug."""
+    """The program that starts one agent, runs it and shuts it down. `make` creates the agent; tests pass a
+    factory with a known bug."""
 
     config: AgentConfig
     warnings: list[str]

@@ -60,7 +60,8 @@ would wait forever for the response of a peer that lost power."""
 
 
 class DirectoryInUse(OSError):
-    """Another process holds the directory: stop that agent, or give this one a directory of its own."""
+    """Another process has locked the data directory. Stop that agent, or give this agent its own
+    directory."""
 
 
 _CLOCK = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
@@ -72,7 +73,8 @@ def _now_ns() -> int:
 
 
 class SystemClock:
-    """`ports.Clock` on CLOCK_BOOTTIME, CLOCK_REALTIME and the running loop's timers."""
+    """The real implementation of `ports.Clock`. It uses CLOCK_BOOTTIME, CLOCK_REALTIME and the running event
+    loop's timers."""
 
     def monotonic_ns(self) -> int:
         return _now_ns()
@@ -250,7 +252,8 @@ class SystemDisk:
 
 
 class SystemNetwork:
-    """`ports.Network` on the running event loop. Connections use TCP_NODELAY, and time out on dead peers."""
+    """The real implementation of `ports.Network`, on the running event loop. Connections use TCP_NODELAY, and
+    time out on dead peers."""
 
     async def listen(self, factory: Callable[[], asyncio.Protocol], address: Address) -> SystemListener:
         loop = asyncio.get_running_loop()
@@ -341,7 +344,8 @@ def _enable_keepalive(stream: socket.socket) -> None:
 
 
 def system_ports(disk: SystemDisk) -> Ports:
-    """Return the real ports for an open data directory."""
+    """Return the real clock, network and randomness of this machine, together with the open data directory
+    `disk`."""
     return Ports(clock=SystemClock(), disk=disk, network=SystemNetwork(), random=random.SystemRandom())
 
 

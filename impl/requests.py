@@ -73,7 +73,7 @@ class Identity(msgspec.Struct, frozen=True):
 
 
 class SessionObservers(Protocol):
-    """Callbacks that receive the id of a session."""
+    """The callbacks that a server calls with a session's id when the session is renewed."""
 
     renewal: list[Callable[[str], None]]
 

@@ -119,7 +119,7 @@ class Authorizer:
 
 
 class AllowAll(Authorizer):
-    """An authority that allows everything, for agents with ACLs disabled."""
+    """An `Authorizer` that allows everything, for agents with ACLs disabled."""
 
     def __init__(self) -> None:
         super().__init__((), True, "")

@@ -71,7 +71,7 @@ class Rule(NamedTuple):
 
 
 class PolicyError(ValueError):
-    """The text is not a policy."""
+    """The text of an ACL policy cannot be parsed or has an invalid rule."""
 
 
 @lru_cache(PARSED_MAX)

@@ -147,6 +147,8 @@ def parse_node_identities(texts: Sequence[str]) -> list[AclObject]:
 
 
 def link_flags(kind: str, prefix: str = "", about: str = "may be given several times") -> tuple[Flag, Flag]:
+    """Define the pair of flags that select a policy or role by id or by name, such as `-policy-id` and
+    `-policy-name`."""
     return (
         Flag(f"{prefix}{kind}-id", f"Id of a {kind}, or a prefix of it: {about}.", (), "id"),
         Flag(f"{prefix}{kind}-name", f"Name of a {kind}: {about}.", (), "name"),

@@ -103,7 +103,8 @@ class Record(NamedTuple):
 
 
 class AnswerRecords(NamedTuple):
-    """An answer record, and an optional record for the additional section with its target's address."""
+    """One DNS answer record, optionally with a record for the additional section that gives the address of
+    the answer's target."""
 
     answer: Record
     additional: Record | None = None

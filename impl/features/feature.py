@@ -20,7 +20,8 @@ BATCH_SIZE = 64
 
 
 class Leader(Protocol):
-    """The leader's interface for duties. A duty is cancelled, at any `await`, when leadership ends."""
+    """The interface that a leader duty uses. A duty is a background task that runs only on the leader, and is
+    cancelled at any `await` when leadership ends."""
 
     clock: Clock
 
@@ -51,8 +52,8 @@ class Leader(Protocol):
         ...
 
     async def apply(self, command: Command[Result]) -> Result:
-        """Replicate a command and return its result. If this raises, the duty restarts while leadership
-        lasts."""
+        """Replicate a command and return its result. If an error from this call ends the duty, the duty is
+        restarted as long as this server is the leader."""
         ...
 
 

@@ -357,7 +357,7 @@ RAW_HEADERS: tuple[Header, ...] = (
 
 
 class Entry(msgspec.Struct, frozen=True, rename="pascal", gc=False):
-    """A pair in Consul's JSON."""
+    """A key/value pair as Consul's HTTP API shows it in JSON."""
 
     lock_index: int
     key: str

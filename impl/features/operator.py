@@ -27,7 +27,7 @@ ALIVE_NS = 2 * SECOND_NS
 
 
 class Peer(msgspec.Struct, frozen=True, rename={"id": "ID"}):
-    """A member of the Raft cluster, in Consul's JSON."""
+    """A member of the Raft cluster, as Consul's HTTP API shows it in JSON."""
 
     id: str
     node: str = msgspec.field(name="Node")
@@ -140,6 +140,8 @@ def assess_server_health(server: ServerContext) -> list[Health]:
 
 
 class ServerHealth(LeaderRequest[list[Health]], frozen=True, tag="Operator.ServerHealth"):
+    """A request for the health of every Raft peer, as the leader sees it."""
+
     async def answer(self, server: ServerContext) -> list[Health]:
         return assess_server_health(server)
 

@@ -66,7 +66,8 @@ class Session(msgspec.Struct, frozen=True, array_like=True):
 
 
 class LockDelay(msgspec.Struct, frozen=True, array_like=True):
-    """A key under a lock delay, during which it cannot be locked."""
+    """The row that marks a key as temporarily unlockable, after the session that held its lock was
+    invalidated."""
 
     key: str
     delay_ns: Unsigned

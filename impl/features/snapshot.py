@@ -239,6 +239,8 @@ def _list_locks_with_delay(store: Store) -> list[tuple[kv.Lock, int]]:
 def _carry_over_lock_delays_and_indexes(
     store: Store, index: int, held: Sequence[tuple[kv.Lock, int]], lock_indexes: dict[str, int]
 ) -> None:
+    """Keep locks safe across a restore: start a lock delay for each lock in `held` that the restore took from
+    its session, and keep each key's LockIndex from decreasing."""
     for lock, delay_ns in held:
         pair = store[kv.PAIRS].get(lock.key)
         if pair is None or pair.session != lock.session:

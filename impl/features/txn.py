@@ -78,7 +78,7 @@ Operations = Annotated[tuple[Operation, ...], msgspec.Meta(max_length=OPERATIONS
 
 
 class OperationError(msgspec.Struct, frozen=True):
-    """An operation that failed."""
+    """The failure of one operation of a transaction."""
 
     operation: int
     """The operation's position in the transaction, from 0."""
@@ -276,7 +276,7 @@ def _run_catalog_operation(
     store: Store, index: int, operation: Operation, after: int
 ) -> Sequence[CatalogResult]:
     """Run one operation on a node, service or check, and return its results. Raises _OperationFailed or
-    Impossible."""
+    InvalidChange."""
     given = {"node": operation.node, "service": operation.service, "check": operation.check}
     kind, wanted = next((kind, row) for kind, row in given.items() if row is not None)
     rows, verb = _ROWS[kind], operation.verb
@@ -313,7 +313,7 @@ def _quote(text: str) -> str:
 
 
 class _KVOperation(msgspec.Struct, frozen=True, rename="pascal", forbid_unknown_fields=True):
-    """An operation on a key in Consul's JSON."""
+    """An operation on a key, as it appears in a transaction's JSON."""
 
     verb: str = ""
     key: str = ""
@@ -330,7 +330,7 @@ class _NodeOperation(msgspec.Struct, frozen=True):
     node: catalog.NodeBody = catalog.NodeBody()
 
     def to_row(self) -> Node:
-        """Return the `Node` that the operation refers to. Raises Impossible if it is invalid."""
+        """Return the `Node` that the operation refers to. Raises InvalidChange if it is invalid."""
         given = self.node
         row = Node(given.node, given.id.lower()) if self.verb == "get" else given.to_row()
         return msgspec.structs.replace(row, modify_index=given.modify_index)

@@ -54,7 +54,7 @@ def pop_flags(
 
 
 def parse_switch(text: str) -> bool:
-    """Return the value of a switch. Raises ValueError."""
+    """Parse the text of a boolean flag. Raises ValueError if it is not a boolean."""
     if text.lower() not in _SWITCH_VALUES:
         raise ValueError(f"{text!r} is neither true nor false")
     return _SWITCH_VALUES[text.lower()]

@@ -19,7 +19,8 @@ class _VersionField(msgspec.Struct):
 
 
 def describe_newer_version(found: int, known: int) -> str:
-    """Return the error message for data of format version `found`."""
+    """Return the error message for data whose format version, `found`, is newer than this release can
+    read."""
     return f"format version {found} is newer, and this program knows version {known}: {USE_NEWER}"
 
 
@@ -31,8 +32,8 @@ def add_version(content: msgspec.Struct, version: int) -> dict[str, Any]:
 def read_version(data: bytes | memoryview, decode: Callable[..., Any]) -> int:
     """Return the `version` field of an encoded map, ignoring its other fields.
 
-    Returns 1 if the data has no readable version. The reader of version 1 then accepts the data or reports
-    the damage.
+    Returns 1 if the data has no readable version. The decoder for version 1 then either accepts the data or
+    reports that it is damaged.
     """
     try:
         versioned: _VersionField = decode(data, type=_VersionField)

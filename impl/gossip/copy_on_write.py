@@ -19,7 +19,8 @@ T = TypeVar("T")
 
 
 class CopyOnWriteDict(Generic[T]):
-    """A dictionary by name in which private values override a shared, read-only mapping."""
+    """A dictionary with string keys that is layered over a shared, read-only mapping. Changes go to a private
+    layer, so the shared mapping is never modified."""
 
     def __init__(self, shared: Mapping[str, T]) -> None:
         self._shared = shared

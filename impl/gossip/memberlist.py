@@ -78,7 +78,8 @@ class _PendingStream:
 
 
 class Memberlist(Swim):
-    """The timers, packets and streams of the memberlist protocol. Agents use the subclass `Gossip`."""
+    """HashiCorp's memberlist protocol without I/O: it probes members, gossips updates and exchanges the full
+    state (push/pull). Agents use the subclass `Gossip`."""
 
     def __init__(
         self, name: str, address: Address, meta: bytes, config: Config, random: random.Random, now_ns: int
@@ -367,7 +368,8 @@ class Memberlist(Swim):
         )
 
     def _retire_replaced_member(self, update: wire.Alive | wire.NodeState) -> None:
-        """Declare a known member dead if a rejected update shows that its metadata changed.
+        """Declare a known member dead if a rejected alive update from the member's own address has different
+        metadata, which shows that a new node has replaced it.
 
         The old record is obsolete and may itself cause the conflict, for example when two nodes have swapped
         disks. An update from another address says nothing about the known member.

@@ -80,7 +80,7 @@ class LamportClock:
 
 @dataclass(slots=True, eq=False)
 class _MemberRecord:
-    """Serf's record of a member; it outlives memberlist's."""
+    """Serf's state for one member. It is kept for a while after memberlist has forgotten the member."""
 
     name: str
     address: Address
@@ -96,7 +96,7 @@ class _MemberRecord:
 
 @dataclass(frozen=True, slots=True)
 class _BufferedIntent:
-    """The newest buffered intent for a member that is not known yet."""
+    """A join or leave intent that arrived before its member was known. Only the newest is kept per member."""
 
     intent: JoinIntent | LeaveIntent
     received_ns: int
@@ -473,7 +473,8 @@ class Gossip(Memberlist):
             self._leave_timer = self._timers.call_at(timeout_ns, self._on_leave_broadcast_done)
 
     def _on_leave_broadcast_done(self) -> None:
-        """Stay up for the propagation delay, to ack probes from members that have not seen the leave yet."""
+        """Keep running for `leave_propagate_delay_ns` after this agent's leave was broadcast, to ack probes
+        from members that have not seen it yet."""
         if self._phase == "leaving":
             self._phase = "lingering"
             self._cancel_leave_timer()

@@ -53,7 +53,7 @@ class JoinIntent:
 
 @dataclass(frozen=True, slots=True)
 class EventMessage:
-    """A user event."""
+    """The wire message that broadcasts a user event."""
 
     lamport_time: int
     name: str
@@ -63,7 +63,7 @@ class EventMessage:
 
 @dataclass(frozen=True, slots=True)
 class EventBucket:
-    """The user events of one tick of the event clock, as name and payload."""
+    """The user events that share one Lamport time, as (name, payload) pairs."""
 
     lamport_time: int
     events: tuple[tuple[str, bytes], ...]

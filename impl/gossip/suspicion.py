@@ -9,7 +9,8 @@ from . import formulas
 
 
 class Suspicion:
-    """The timeout of one suspicion. It falls from `max_ns` to `min_ns` as `expected` members confirm it."""
+    """The timeout after which a suspected member is declared dead. It shrinks from `max_ns` to `min_ns` as up
+    to `expected` other members confirm the suspicion."""
 
     def __init__(self, accuser: str, expected: int, min_ns: int, max_ns: int, now_ns: int) -> None:
         self._accusers = {accuser: None}

@@ -148,8 +148,8 @@ class NodeTable:
         return None
 
     def pick_random_nodes(self, count: int, wanted: Callable[[Node], bool]) -> list[Node]:
-        """Return up to `count` distinct random nodes that satisfy `wanted`. It may miss some if few
-        qualify."""
+        """Return up to `count` distinct random nodes that satisfy `wanted`. The number of draws is limited,
+        so some may be missed if only a few nodes qualify."""
         picked: list[Node] = []
         size = len(self._order)
         for _ in range(3 * size):

@@ -55,7 +55,7 @@ Versions = tuple[int, int, int, int, int, int]
 
 
 class Kind(IntEnum):
-    """The type byte."""
+    """The type of a memberlist message, which is its first byte on the wire."""
 
     PING = 0
     INDIRECT_PING = 1

@@ -31,7 +31,7 @@ _STATUS = {Code.DENIED: 403, Code.RETRY_ELSEWHERE: 429, Code.RETRY_LATER: 503}
 
 
 class RoutedAgent(Agent, Protocol):
-    """An agent that supplies the handlers of its API."""
+    """An `Agent` that also provides the routing table of its HTTP API."""
 
     @property
     def routes(self) -> Mapping[str, Route]:

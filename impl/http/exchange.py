@@ -94,8 +94,10 @@ class Exchange(NamedTuple):
         return await self.agent.resolve_token(self.token)
 
     def make_acl_filtered_header(self, count: int) -> tuple[Header, ...]:
-        """Return the header that says that ACLs hid `count` results, or () if they hid none or there is no
-        token."""
+        """Return the response header that tells the client that ACLs hid some results.
+
+        Returns () if `count`, the number of hidden results, is 0, or if there is no token.
+        """
         return (FILTERED,) if count and self.token else ()
 
     def get_parameter_values(self, name: str) -> list[str]:

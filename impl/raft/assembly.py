@@ -6,9 +6,10 @@ from splitbrain.impl.raft.messages import InstallSnapshot
 
 
 class SnapshotAssembly:
-    """The chunks received so far of the newest snapshot, which its leader's term and its index identify.
+    """A follower's buffer that collects the chunks of the newest snapshot that it is receiving.
 
-    Two leaders' snapshots at the same index may differ in their bytes, so their chunks are never mixed.
+    A snapshot is identified by its leader's term and its index. Two leaders' snapshots at the same index may
+    differ in their bytes, so their chunks are never mixed.
     """
 
     def __init__(self) -> None:

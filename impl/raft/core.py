@@ -59,7 +59,8 @@ from splitbrain.impl.raft.types import (
 
 
 class Raft(ElectionMixin, HeartbeatMixin, ReconfigurationMixin):
-    """One server's part in a Raft cluster, without I/O."""
+    """The Raft consensus algorithm for one server. It does no I/O: the caller supplies the messages and the
+    time, and carries out the work that `take_effects` returns."""
 
     def __init__(
         self,
@@ -157,7 +158,8 @@ class Raft(ElectionMixin, HeartbeatMixin, ReconfigurationMixin):
     # ---- Output
 
     def take_effects(self) -> Effects:
-        """Return the effects since the last call. The result is falsy if there is nothing to do."""
+        """Return the work that has accumulated since the last call: messages to send, state to persist and
+        entries to apply. The result is falsy if there is nothing to do."""
         if self.role is LEADER:
             self._replicate_to_followers()
             if self._reads.waiting and not self._reads.in_flight and self.has_committed_in_own_term:

@@ -26,7 +26,7 @@ from splitbrain.impl.raft.types import CANDIDATE, FOLLOWER, LEADER, PRE_CANDIDAT
 
 
 class ElectionMixin(ReplicationMixin):
-    """The candidate's and the voter's side of an election."""
+    """The methods of `Raft` that run elections: requesting, granting and counting pre-votes and votes."""
 
     # ---- The candidate
 
@@ -62,7 +62,11 @@ class ElectionMixin(ReplicationMixin):
             self._start_election(transfer=True)
 
     def _start_election(self, transfer: bool = False) -> None:
-        """Become a candidate in a new term. With `transfer`, voters answer even if they hear a leader."""
+        """Become a candidate in a new term, and request votes.
+
+        `transfer` marks an election that a leadership transfer started. Voters answer its requests even if
+        they have recently heard from a leader.
+        """
         self.role = CANDIDATE
         self.term += 1
         self.vote = self.id
@@ -83,7 +87,8 @@ class ElectionMixin(ReplicationMixin):
             self._count_vote(message.source, message.granted)
 
     def _count_vote(self, source: ServerId, granted: bool) -> None:
-        """Record a vote or pre-vote, and advance on a quorum of the current configuration's voters."""
+        """Record a vote or pre-vote. Once a quorum of the current voters has granted theirs, a pre-candidate
+        starts the election and a candidate becomes the leader."""
         self._votes[source] = granted
         yes = [voter for voter in self.configuration.voters if self._votes.get(voter, False)]
         if len(yes) >= self._quorum:
@@ -93,7 +98,8 @@ class ElectionMixin(ReplicationMixin):
                 self._become_leader()
 
     def _become_leader(self) -> None:
-        """Take over as leader. The empty entry commits the entries of earlier terms (section 8)."""
+        """Become the leader, and append a no-op entry. Committing that entry also commits the entries of
+        earlier terms (section 8)."""
         self.role = LEADER
         self.leader = self.id
         self._rebuild_progress()
@@ -126,7 +132,8 @@ class ElectionMixin(ReplicationMixin):
             self._send_now.append(VoteReply(self.id, message.source, self.term, granted=False))
 
     def _should_grant_vote(self, message: RequestVote) -> bool:
-        """Return whether to vote for the candidate: the first of its term whose log is up to date."""
+        """Return whether to vote for the candidate. Its term must be current and its log up to date, and this
+        server must not have voted for another candidate or be following another leader in that term."""
         free = self.vote == message.source or (self.vote is None and self.leader is None)
         return message.term == self.term and free and self._is_log_up_to_date(message)
 

@@ -19,7 +19,8 @@ class MisdirectedMessage(RaftError):
 
 
 class OtherEra(MisdirectedMessage):
-    """A message from a server on the other side of a manual recovery. Drop it and warn the operator."""
+    """A message came from another era: its sender has been through different manual recoveries (`peers.json`)
+    than this server. Drop the message and warn the operator."""
 
 
 class ProposalRefused(RaftError):

@@ -16,7 +16,8 @@ from splitbrain.impl.raft.replication import ReplicationMixin
 
 
 class HeartbeatMixin(ReplicationMixin):
-    """The leader's periodic work."""
+    """The methods of `Raft` that run the leader's timers: sending heartbeats, and stepping down when no
+    quorum responds."""
 
     def _tick_leader(self) -> None:
         """Act on the leader's timers: transfer, check-quorum, heartbeat and commit notification."""
@@ -35,7 +36,8 @@ class HeartbeatMixin(ReplicationMixin):
             self._broadcast_commit()
 
     def _start_heartbeat_round(self) -> None:
-        """Send a heartbeat to every follower. A quorum of responses confirms the reads that wait now."""
+        """Send a heartbeat to every follower. When a quorum has responded, the linearizable reads that were
+        waiting at this call are confirmed."""
         self._round += 1
         if self.has_committed_in_own_term:
             self._reads.start(self._round, self.commit_index)
@@ -67,7 +69,8 @@ class HeartbeatMixin(ReplicationMixin):
         return late_ns if late_ns >= self._config.heartbeat_interval_ns else 0
 
     def _discount_pause(self, pause_ns: int) -> None:
-        """Exclude a pause of this leader, `pause_ns` long, from the time that its followers were silent.
+        """Avoid blaming followers for a pause of this leader's process: move the time of each follower's last
+        contact forward by `pause_ns`.
 
         This applies only while no other leader can have been elected, that is, while a quorum has answered a
         message sent within the heartbeat timeout. A partitioned leader therefore steps down by then, however

@@ -23,7 +23,7 @@ def _get_entry_term(entry: Entry) -> int:
 
 
 class Log:
-    """A contiguous run of entries after `base_index`."""
+    """The Raft log in memory: consecutive entries after `base_index`, the last index that was compacted."""
 
     def __init__(self, base_index: int, base_term: int, entries: Sequence[Entry]) -> None:
         """Create a log from entries read from disk, which count as synced.

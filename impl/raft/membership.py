@@ -93,7 +93,7 @@ def count_recoveries(term: int) -> int:
 
 
 class Recovery(msgspec.Struct, frozen=True):
-    """An operator's list of the surviving servers, after a quorum was lost permanently.
+    """A manual recovery from a permanent loss of quorum: the operator's list of the surviving servers.
 
     All survivors get the same list. Their logs are unchanged; the leader that they elect reconciles them.
 

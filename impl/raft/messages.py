@@ -62,7 +62,8 @@ class Configuration(msgspec.Struct, frozen=True):
 
 
 class Snapshot(msgspec.Struct, frozen=True):
-    """The state machine's state after the entry at `index`, with that entry's term and configuration."""
+    """A copy of the state machine's state after it applied the entry at `index`, together with that entry's
+    term and the cluster configuration at that index."""
 
     index: int
     term: int

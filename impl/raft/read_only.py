@@ -17,7 +17,8 @@ from splitbrain.impl.raft.types import LEADER
 
 
 class ReadOnlyQueryMixin(RaftState):
-    """The leader's two ways to serve a read without writing to the log."""
+    """The methods of `Raft` that let a leader serve reads without writing to the log: ReadIndex and the
+    leader lease."""
 
     def read_index(self, request: int, now_ns: int) -> None:
         """Request an index at which a linearizable read may be served.
@@ -31,12 +32,14 @@ class ReadOnlyQueryMixin(RaftState):
         self._reads.waiting.append(request)
 
     def _confirm_reads(self) -> None:
-        """Release the reads whose heartbeat round a quorum has answered."""
+        """Release the pending reads for which a quorum has confirmed this server's leadership, by answering a
+        later heartbeat."""
         if self._reads.in_flight:
             self._reads_confirmed += self._reads.confirm(self._find_confirmed_round())
 
     def _find_confirmed_round(self) -> int:
-        """Return the latest heartbeat round that a quorum has answered. This server led when it began."""
+        """Return the number of the latest heartbeat round that a quorum has answered, which proves that this
+        server was still the leader when that round began."""
         return self._compute_quorum_value(self._round, [progress.round for progress in self._voting_progress])
 
     def is_lease_valid(self, now_ns: int) -> bool:

@@ -14,7 +14,7 @@ from splitbrain.impl.raft.replication import ReplicationMixin
 
 
 class ReconfigurationMixin(ReplicationMixin):
-    """The operations that append a configuration to the log."""
+    """The methods of `Raft` that bootstrap a cluster and change its membership."""
 
     def bootstrap(self, configuration: Configuration) -> None:
         """Give a new cluster its first configuration, which must be equal on all servers that bootstrap.
@@ -63,7 +63,8 @@ class ReconfigurationMixin(ReplicationMixin):
         return self._append_configuration(self.configuration)
 
     def _check_may_change_configuration(self) -> None:
-        """Allow one change at a time, and none before the leader has committed an entry of its term.
+        """Raise ConfigurationChangeRefused if the previous membership change is not committed yet, or if the
+        leader has not committed an entry of its own term.
 
         The second condition corrects the published algorithm (Ongaro, raft-dev, 2015-07-10: "bug in
         single-server membership changes"). Without it, the changes of two leaders can have disjoint quorums.

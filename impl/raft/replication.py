@@ -20,7 +20,8 @@ from splitbrain.impl.raft.types import NEVER_NS
 
 
 class ReplicationMixin(SnapshotMixin, ReadOnlyQueryMixin, LeadershipTransferMixin):
-    """Both sides of AppendEntries, and the commit rule."""
+    """The methods of `Raft` that replicate the log: sending and receiving AppendEntries, and committing
+    entries."""
 
     # ---- The leader
 
@@ -157,9 +158,10 @@ class ReplicationMixin(SnapshotMixin, ReadOnlyQueryMixin, LeadershipTransferMixi
         return self._log.term_at(message.previous_index) == message.previous_term
 
     def _store_entries(self, entries: tuple[Entry, ...]) -> None:
-        """Append the entries that the log lacks.
+        """Append those of `entries` that are not in the log yet.
 
-        Only a conflict truncates the log, because the message may be a delayed one with fewer entries.
+        The log is truncated only at a conflicting entry. A delayed message may hold fewer entries than the
+        log, and must not shorten it.
         """
         log = self._log
         if entries[0].index <= log.last_index:
@@ -203,7 +205,8 @@ class ReplicationMixin(SnapshotMixin, ReadOnlyQueryMixin, LeadershipTransferMixi
         return AppendReply(self.id, message.source, self.term, False, index, message.round, message.sent_ns)
 
     def _reject_append(self, message: AppendEntries, hint_index: int) -> None:
-        """Tell the leader that the logs differ after `hint_index`, and may match at it.
+        """Reject an AppendEntries that does not match this server's log. `hint_index` tells the leader the
+        last index at which the two logs may match.
 
         The leader's lease also counts rejections, so the response waits until the term is on disk. A server
         that restarted without a term would consider itself new and vote at once.
@@ -244,7 +247,8 @@ class ReplicationMixin(SnapshotMixin, ReadOnlyQueryMixin, LeadershipTransferMixi
         return self._log.synced_index
 
     def _can_commit(self, index: int) -> bool:
-        """Return whether the entry is from the leader's term. Older ones are not committed by counting."""
+        """Return whether the entry at `index` is from the leader's current term. Entries of earlier terms are
+        never committed by counting their replicas."""
         return self._log.term_at(index) == self.term
 
     def _broadcast_commit(self) -> None:

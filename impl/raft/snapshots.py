@@ -13,7 +13,7 @@ from splitbrain.impl.raft.terms import TermMixin
 
 
 class SnapshotMixin(TermMixin):
-    """Log compaction, and both sides of InstallSnapshot."""
+    """The methods of `Raft` that compact the log, and that send and receive snapshots (InstallSnapshot)."""
 
     # ---- Compaction
 
@@ -63,7 +63,8 @@ class SnapshotMixin(TermMixin):
     # ---- The leader
 
     def _maybe_send_snapshot(self, progress: Progress) -> None:
-        """Start sending the snapshot to a follower whose next entry is compacted, unless it is silent."""
+        """Start sending the snapshot to a follower that needs entries which were compacted. Does nothing if
+        the follower has not responded recently."""
         if self._snapshot is None:
             raise self._make_violation(
                 f"the log is compacted to {self._log.base_index}, but there is no snapshot"

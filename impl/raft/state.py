@@ -137,7 +137,8 @@ class RaftState:
 
     @property
     def has_committed_in_own_term(self) -> bool:
-        """Whether this server leads and has committed an entry of its term, and so all earlier ones."""
+        """Whether this server is the leader and has committed an entry of its current term. All earlier
+        entries are then committed too."""
         return self.commit_index >= self._own_term_index
 
     @property

@@ -28,7 +28,8 @@ from splitbrain.impl.raft.types import FOLLOWER, LEADER, NEVER_NS
 
 
 class TermMixin(RaftState):
-    """The handling of term changes and of messages from the leader, which is the same in every role."""
+    """The methods of `Raft` that every role uses to handle higher terms, stale terms and contact from the
+    leader."""
 
     def _should_accept_from_other_era(self, message: Message) -> bool:
         """Return whether to accept a message whose sender has been through different manual recoveries.

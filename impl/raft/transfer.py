@@ -12,7 +12,7 @@ from splitbrain.impl.raft.terms import TermMixin
 
 
 class LeadershipTransferMixin(TermMixin):
-    """The leader's side of a leadership transfer."""
+    """The methods of `Raft` with which a leader transfers its leadership to another server."""
 
     def transfer_leadership(self, target: ServerId | None, now_ns: int) -> None:
         """Transfer leadership to `target`, or to the most up-to-date voter if it is None.

@@ -178,8 +178,8 @@ class Agent:
         """Open the WAN gossip pool. If its port is taken, the server may run without the pool.
 
         That is allowed if the WAN port is the default, the server port is not, and no WAN join is configured.
-        It keeps configurations for release ba1630d working, which put several servers on one address and set
-        no WAN port.
+        The exception keeps configurations of release ba1630d working, which put several servers on one
+        address and set no WAN port.
         """
         config = self.config
         try:

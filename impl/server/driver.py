@@ -96,11 +96,8 @@ class _Proposal:
 
 @dataclass(slots=True)
 class _WriteJob:
-    """A job for the task that writes to disk.
-
-    It holds either effects to persist, or a future, `passed`, that completes once all earlier writes are
-    durable.
-    """
+    """A job for the task that writes to disk. It is either effects to persist, or a barrier: a future,
+    `passed`, that completes once all earlier writes are durable."""
 
     effects: Effects
     passed: asyncio.Future[None] | None = None
@@ -619,9 +616,11 @@ class Driver:
     # --- Stopping
 
     def fail(self, error: Exception) -> None:
-        """Stop the driver permanently. Pending calls never complete, because the agent is about to exit.
+        """Stop the driver permanently because of `error`. Pending calls never complete, because the agent is
+        about to exit.
 
-        Unexpected errors end here too: a half-updated core or a dead writer is worse than a stopped server.
+        Unexpected exceptions are passed here too, because stopping is safer than running with a half-updated
+        core or without the task that writes to disk.
         """
         if not self.failed.done():
             log.error("stopped: %s", error)

@@ -29,10 +29,12 @@ log = logging.getLogger("agent.rpc")
 
 
 class FramedConnection(asyncio.Protocol):
-    """One end of a framed connection. It calls `received` for each frame, and `lost` once at the end."""
+    """One end of a TCP connection that carries length-prefixed messages (frames). It calls `received` for
+    each frame, and `lost` once when the connection closes."""
 
     def __init__(self, kind: int | None = None) -> None:
-        """Pass the protocol byte as `kind` for an outgoing connection, and None for an incoming one."""
+        """Create one end of a connection. For an outgoing connection, `kind` is the first byte to send, which
+        selects the protocol. For an incoming one it is None."""
         self.kind = kind
         self.peer = "?"
         self.received: Callable[[bytes], None] = _discard_frame
@@ -53,7 +55,8 @@ class FramedConnection(asyncio.Protocol):
             self._transport.write(bytes((self.kind,)))
 
     def on_protocol_byte(self, kind: int) -> None:
-        """Handle the peer's protocol byte. Subclasses set `received` and `lost`, or call `reject`."""
+        """Handle the first byte from the peer, which selects the protocol (RPC or Raft). Subclasses set the
+        `received` and `lost` callbacks, or call `reject`."""
 
     def data_received(self, data: bytes) -> None:
         buffer = self._buffer

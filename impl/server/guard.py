@@ -84,7 +84,7 @@ class _CachedIdentity(NamedTuple):
 
 
 class AclGuard:
-    """The ACL resolver and enforcer of one agent."""
+    """The part of an agent that resolves ACL tokens to permissions and enforces them on requests."""
 
     def __init__(
         self,

@@ -30,7 +30,7 @@ log = logging.getLogger("agent.leader")
 
 
 class Leadership:
-    """The supervisor of one server's leader duties."""
+    """The supervisor that runs the leader's background tasks (duties) while this server is the leader."""
 
     def __init__(
         self,

@@ -248,10 +248,8 @@ class _OutputCollector(asyncio.SubprocessProtocol):
 
 
 class StatusHandler:
-    """Damping for a flapping check: its status changes only after enough consecutive results.
-
-    (Consul: StatusHandler.)
-    """
+    """A filter that keeps a health check from flapping: its status changes only after enough consecutive
+    results (Consul: StatusHandler)."""
 
     def __init__(self, probe: CheckSpec) -> None:
         self._probe = probe

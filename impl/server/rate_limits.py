@@ -68,7 +68,8 @@ class RateLimits:
         )
 
     def admit_outgoing(self, request: Request[Any]) -> None:
-        """Count a request that this agent makes. Raises RequestFailed."""
+        """Count a request that this agent makes against its rate limit. Raises RequestFailed if the limit is
+        exceeded."""
         if (
             self._config.rpc_rate < 0
             or _get_request_name(request) in NEVER_LIMITED
@@ -79,7 +80,8 @@ class RateLimits:
         raise RequestFailed(TOO_MANY_CALLS, Code.RETRY_ELSEWHERE)
 
     def admit(self, request: Request[Any], role: Role) -> None:
-        """Count a request that reaches this server. Raises RequestFailed."""
+        """Count a request that this server receives against its read or write rate limit. Raises
+        RequestFailed if the limit is exceeded and enforced."""
         mode = self._config.mode
         if mode == "disabled" or (name := _get_request_name(request)).startswith(EXEMPT):
             return

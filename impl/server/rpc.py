@@ -208,7 +208,8 @@ class RpcServer:
 
 
 class _ResponseQueue:
-    """The send queue for responses. Long responses take turns, and wait for the peer to read."""
+    """The send queue for one connection's RPC responses. Long responses are split into parts, which are
+    interleaved and sent only as fast as the peer reads."""
 
     def __init__(self, frames: FramedConnection) -> None:
         self._frames = frames
@@ -276,8 +277,8 @@ class RpcClientPool:
         return await client.call(request, options, forwarded, timeout_ns)
 
     def abandon(self, address: Address, term: int, why: str) -> None:
-        """Abandon the connection to a server for a term. Reads fail at once, and writes after
-        `WRITE_GRACE_NS`."""
+        """Stop using the connection that was opened to `address` for `term`. Its pending reads fail at once.
+        Its pending writes fail if they get no response within `WRITE_GRACE_NS`."""
         client = self._clients.pop((address, term), None)
         if client is None:
             return
@@ -428,7 +429,8 @@ class _RpcClient:
                 future.set_exception(ConnectionLost(why))
 
     def abandon(self, why: str) -> None:
-        """Stop sending, and fail all pending calls except the writes, which cannot be retried."""
+        """Stop sending on this connection, and fail the pending reads. Pending writes keep waiting for their
+        responses, because they cannot be retried."""
         self._end = why
         self._cancel_connect_attempt()
         self._fail_calls(lambda request: not has_effect(request), why)

@@ -47,7 +47,10 @@ log = logging.getLogger("agent")
 
 
 class ServerPort:
-    """The listener and its connections. `tls` returns the current certificates, which a reload replaces."""
+    """The listener for a server's RPC and Raft port, with its open connections.
+
+    `tls` is a function that returns the current certificates, which a reload replaces.
+    """
 
     def __init__(
         self,

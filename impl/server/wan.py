@@ -169,7 +169,8 @@ class WanPool:
     # --- Local servers
 
     def request_flood_join(self) -> None:
-        """Wake `run_flood_join`, because the LAN members or the cluster id may have changed."""
+        """Wake `run_flood_join`, the task that joins the LAN pool's servers to the WAN pool. Call this when
+        the LAN members or the cluster id may have changed."""
         self._flood_requested.set()
 
     async def join_configured_wan_addresses(self) -> None:

@@ -36,10 +36,10 @@ class WatchRunner:
         self._running: list[tuple[Watch, asyncio.Task[None]]] = []
 
     def configure(self, watches: Sequence[Watch], default_token: str = "") -> None:
-        """Run exactly these watches. An unchanged watch keeps running, so its handler may reload the agent.
+        """Start and stop watches so that exactly those in `watches` are running.
 
-        A watch without a token restarts if the agent's default token has changed, because its rights have
-        too.
+        An unchanged watch keeps running, so its handler may reload the agent. A watch without its own token
+        restarts if the agent's default token has changed, because its permissions change with it.
         """
         same_rights, self._default_token = default_token == self._default_token, default_token
         new, kept = list(watches), []

@@ -106,7 +106,7 @@ def _parse_objects(text: str, source: str, form: str) -> dict[str, Any]:
 
 
 def _check_numbers(objects: dict[str, Any], source: str) -> None:
-    """Raise BrokenConfig for a number that Consul's 64 bits cannot hold."""
+    """Raise BrokenConfig if a number does not fit into 64 bits, which is Consul's limit."""
     left: list[tuple[str, Any]] = list(objects.items())
     while left:
         name, value = left.pop()

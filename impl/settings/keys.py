@@ -19,7 +19,8 @@ from typing import Any
 
 
 class Kind(enum.Enum):
-    """The type of a key's value. Each member's value is the error text for a mismatch."""
+    """The type that a configuration key's value must have. Each enum member's value is the error text for a
+    value of another type."""
 
     SWITCH = "neither true nor false"
     NUMBER = "not a whole number"
@@ -67,10 +68,12 @@ def _define_text_list_key(about: str, flag: str = "") -> KeyDefinition:
 
 
 def _define_ignored_key(why: str, kind: Kind, *fulfilled: Any, flag: str = "") -> KeyDefinition:
+    """Define a Consul key that this agent does not support and can safely ignore with a warning."""
     return KeyDefinition(kind, why, flag, without=why, fulfilled=fulfilled)
 
 
 def _define_refused_key(why: str, kind: Kind, *fulfilled: Any, flag: str = "") -> KeyDefinition:
+    """Define a Consul key that this agent does not support and that would be unsafe to ignore."""
     return KeyDefinition(kind, why, flag, without=why, protects=True, fulfilled=fulfilled)
 
 

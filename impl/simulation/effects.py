@@ -37,7 +37,8 @@ class Ledger(Protocol):
 
 
 class EffectReporter:
-    """Attaches observers to the agents of one cluster. The observers add no suspension points."""
+    """A wrapper of one simulated cluster's agents that reports their requests, and the changes that those
+    cause, to a `Ledger`. It adds no `await`, so it does not affect scheduling."""
 
     def __init__(self, ledger: Ledger) -> None:
         self._ledger = ledger

@@ -251,8 +251,8 @@ class _TracedRaft(WatchedRaft):
         super()._report_sent(message)
 
     def _record_state_if_changed(self) -> None:
-        """Record the server's state if it has changed. It must precede the resulting messages in the
-        trace."""
+        """Record the server's state if it has changed. Call this before recording the messages that result
+        from the change, so that the trace is in causal order."""
         log = self.log
         shown = self.role, self.term, self.vote, self.leader, self.commit_index, log.last_index, log.rewrites
         if shown != self._shown:

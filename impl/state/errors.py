@@ -10,7 +10,8 @@ class StateError(Exception):
 
 
 class GarbledCommand(StateError):
-    """A committed command cannot be decoded. Each replica must stop before it, or their states diverge.
+    """A committed command cannot be decoded. The server must stop without applying it, because skipping it
+    would make the replicas diverge.
 
     Checksums protect the log, so the likely cause is a command of a newer release.
     """
@@ -27,7 +28,7 @@ class GarbledSnapshot(StateError):
 
 
 class IndexOutOfOrder(StateError):
-    """An index was applied twice or late: the caller lost track of what it has applied."""
+    """A log index was applied twice or after a later one, which is a bug in the caller."""
 
     def __init__(self, index: int, last_applied: int) -> None:
         super().__init__(f"index {index} comes after {last_applied}")

@@ -47,7 +47,8 @@ class _TableSummary(msgspec.Struct, frozen=True):
 
 
 class _Header(msgspec.Struct, frozen=True):
-    """The first message of a snapshot. Any change but a new field with a default needs a new version."""
+    """The first message of an encoded snapshot. Changing its fields needs a new format version, except for
+    adding a field with a default."""
 
     version: int
     last_applied: int

@@ -219,7 +219,7 @@ class Store:
             self.seen = None
 
     def wake(self) -> None:
-        """Wake the watches that were touched since the last call."""
+        """Run the callbacks of the watches whose keys have changed since the last call."""
         if self.touched:
             touched = list(self.touched)
             self.touched.clear()

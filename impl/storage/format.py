@@ -81,7 +81,7 @@ class Batch(msgspec.Struct, frozen=True, array_like=True):
 
 
 class SnapshotDescription(msgspec.Struct, frozen=True, array_like=True):
-    """The metadata of a `Snapshot`."""
+    """The metadata that a snapshot file stores about its `Snapshot`."""
 
     index: int
     term: int
@@ -90,7 +90,8 @@ class SnapshotDescription(msgspec.Struct, frozen=True, array_like=True):
 
 @dataclass(frozen=True, slots=True)
 class TornTail:
-    """The location of a torn tail that was truncated. Its data had never been reported as durable."""
+    """The location of an incomplete last write (a torn tail) that was cut from the log. Its data had never
+    been reported as durable."""
 
     file: str
     offset: int

@@ -46,7 +46,8 @@ def set_level(level: str) -> None:
 
 
 class Throttle(logging.Filter):
-    """Limits how often one kind of warning is logged, because outsiders can provoke warnings at will."""
+    """A log filter that limits how often each kind of warning is logged, because outsiders can provoke
+    warnings at will."""
 
     LINES = 30
     SECONDS = 10

@@ -52,7 +52,8 @@ first."""
 
 
 def _deny_leader_only_command(request: Any, context: AclContext) -> None:
-    """Refuse a command that only the leader may propose. The leader's own proposals bypass this table."""
+    """Raise Denied, because only the leader may propose this command. The leader's own proposals skip the
+    permission checks."""
     raise Denied("Permission denied: only the leader does that, by itself")
 
 

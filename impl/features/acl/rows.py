@@ -125,7 +125,8 @@ class Role(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Bootstrap(msgspec.Struct, frozen=True, array_like=True):
-    """The record of the last ACL bootstrap. Its index is required to bootstrap again."""
+    """The row that records the log index of the last ACL bootstrap. An operator must supply that index to
+    bootstrap again."""
 
     index: int
 

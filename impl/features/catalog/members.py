@@ -89,7 +89,8 @@ async def register_members(leader: Leader) -> None:
 def _find_absent_nodes(
     store: Store, members: Mapping[str, Member], before_ns: Mapping[str, int], now_ns: int
 ) -> dict[str, int]:
-    """Return the agents that are in the catalog but not in the gossip pool, each with the time since when.
+    """Return the agents that are in the catalog but not in the gossip pool, each with the time at which it
+    was first found missing.
 
     An agent may be absent only briefly: after a restart of all servers, gossip knows no client agents for a
     while.

@@ -32,6 +32,9 @@ class IndexRow(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Version(msgspec.Struct, frozen=True, array_like=True):
+    """The log index at which a part of the catalog last changed. Blocking queries report it as their
+    index."""
+
     key: str
     index: int
 

@@ -134,7 +134,8 @@ class GossipInvariants:
                 self._observe_change(core, beliefs, effect)
 
     def check_probe(self, core: Gossip, name: str) -> None:
-        """Record that an agent started to probe the member `name`, and check that its turn is not overdue.
+        """Record that an agent started to probe the member `name`, and check that the member has not waited
+        too long for this probe.
 
         This is the invariant Probes in Turn.
         """

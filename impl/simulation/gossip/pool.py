@@ -43,7 +43,8 @@ class _Process:
 
 @dataclass(frozen=True, slots=True)
 class LoggedEffect:
-    """A logged notification of a core: any effect other than sending a datagram or opening a stream."""
+    """An entry in the simulated pool's log: an effect of a gossip core, such as a member change. Sending a
+    datagram and opening a stream are not logged."""
 
     time_ns: int
     node: str

@@ -40,7 +40,7 @@ QUEUE_MAX = 20_000
 
 
 class Machine(Protocol):
-    """A state machine to replicate."""
+    """The interface of the state machine that a simulated Raft cluster replicates."""
 
     def apply(self, entry: Entry) -> None:
         """Apply the next committed entry, of any kind."""
@@ -84,7 +84,8 @@ class ChecksumMachine:
 
 @dataclass(slots=True, eq=False)
 class SimulatedServer:
-    """One server: its disk, and while it runs, its core and its state machine."""
+    """One simulated Raft server. Its disk survives crashes; its core and state machine exist only while it
+    runs."""
 
     id: ServerId
     disk: Disk

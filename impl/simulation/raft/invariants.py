@@ -91,7 +91,8 @@ Core = TypeVar("Core", bound=Raft)
 
 
 class PropertyViolated(AssertionError):
-    """A violation of a Raft invariant by `servers`, near `index` in `term`.
+    """A violation of a Raft invariant, which involves `servers` and was found near log index `index` in
+    `term`.
 
     `expected` is the value known earlier (from the first of two servers), and `found` contradicts it.
     """
@@ -622,7 +623,8 @@ class WatchedRaft(Raft):
             self._report_sent(self._to_send.popleft()[1])
 
     def _report_sent(self, message: Message) -> None:
-        """Report a message as sent. Its vote or term binds the server from now on, even after a restart."""
+        """Report a sent message to the invariant checker. From now on the server must honor the vote or term
+        in the message, even after a restart."""
         if isinstance(message, AppendReply):
             if message.sent_ns is not None:
                 self._invariants.record_response(self.id, message.term)

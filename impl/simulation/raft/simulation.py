@@ -44,7 +44,7 @@ BACKLOG_MAX = 100
 
 
 class Simulation(Cluster):
-    """A cluster with clients and a nemesis."""
+    """A simulated Raft cluster with clients that send requests, and with randomly injected faults."""
 
     def __init__(
         self,
@@ -181,7 +181,7 @@ class Simulation(Cluster):
                 self.restart_later(server, down_ns)
 
     def _pause_one(self, random: Random) -> None:
-        """Pause the leader or a random server. Its first input after resuming is a client's read."""
+        """Pause the leader or a random server. When it resumes, it first receives a client's read."""
         leader = self._pick_leader(random) if random.random() < 0.5 else None
         server, core = leader or random.choice(self.list_running_servers() or [(None, None)])
         duration_ns = int(random.random() * 6 * self.config.heartbeat_timeout_ns)
@@ -193,7 +193,8 @@ class Simulation(Cluster):
     # ---- Faults of links
 
     def _partition(self, random: Random) -> None:
-        """Cut the cluster in two, or some links in one direction, or the leader off in one direction."""
+        """Inject a random partition: split the cluster in two, or cut some links or all of the leader's links
+        in one direction."""
         names = list(self.servers)
         self.reached["partitions"] += 1
         match random.randrange(4):
@@ -246,7 +247,8 @@ class Simulation(Cluster):
             self.run_effects(server, core)
 
     def _snapshot_one(self, random: Random) -> None:
-        """Make a random server take a snapshot, unless it has or is writing one that is as recent."""
+        """Make a random server take a snapshot, unless it already has, or is writing, an equally recent
+        one."""
         live = self.list_running_servers()
         if not live:
             return

@@ -1,4 +1,4 @@
-"""Which mutant the simulator must find in a whole agent: under what, and by what kind of check.
+"""The known bugs that the simulator must find in complete agents, each with its workload, nemesis and checks.
 
 The numbers start the bugs' docstrings. A mutant that only a core alone can show is not here, but in the
 tests of that core.
@@ -16,7 +16,7 @@ from splitbrain.impl import bugs
 
 @dataclass(frozen=True, slots=True)
 class Mutant:
-    """A bug, and what finds it."""
+    """A known bug, with the workload, nemesis and checks that must find it in a simulated agent."""
 
     number: int
     name: str
@@ -26,20 +26,20 @@ class Mutant:
     finds: tuple[str, ...]
     """How the failure may begin: an invariant of the cores, or a checker of the clients' history."""
     fields: dict[str, Any] = field(default_factory=dict)
-    """Others of `harness.simulation.sweep.Plan`."""
+    """Further fields of `harness.simulation.sweep.Plan`."""
     seeds: int = 50
-    """Within so many it must be found."""
+    """The bug must be found within this many seeds."""
 
     @property
     def bug(self) -> str:
-        """What is wrong, in a sentence or two: what the class says of itself."""
+        """The bug's description, from the docstring of its class."""
         module, _, name = self.name.rpartition(":")
         return bugs.describe(
             getattr(importlib.import_module(module), name) if module else bugs.list_bugs()[name]
         )
 
     def plan(self) -> Plan:
-        """The sweep that must find it, in the repository's root."""
+        """Return the plan of the sweep that must find the bug. Run it from the repository's root."""
         adapter = ":" in self.name
         fields = {"time_limit": 15.0, **self.fields}
         return Plan(

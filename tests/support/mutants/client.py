@@ -1,4 +1,4 @@
-"""A client that is wrong about outcomes: the bug is in the adapter, as it may be in anybody's."""
+"""A mutant whose bug is in the adapter: its client reports unknown outcomes as failures."""
 
 from __future__ import annotations
 
@@ -19,6 +19,8 @@ class TakesTimeoutsForRefusals(Proconsul):
 
 
 class _TimeoutAsRefusalKV:
+    """A wrapper of a KV client that wrongly reports timeouts and unknown outcomes as `Refused`."""
+
     def __init__(self, kv: KV) -> None:
         self._kv = kv
 

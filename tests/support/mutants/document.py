@@ -12,7 +12,8 @@ ON_REAL_PROCESSES = "On real processes"
 
 
 def replace_section(text: str, heading: str, body: str) -> str:
-    """The text with this body under the heading `## heading`: in place of what was there, or at the end."""
+    """Return `text` with `body` under the heading `## heading`. An existing section is replaced; otherwise
+    the section is appended."""
     section = f"## {heading}\n\n{body.strip()}\n"
     found = re.search(rf"^## {re.escape(heading)}\n.*?(?=^## |\Z)", text, re.MULTILINE | re.DOTALL)
     if found is None:
@@ -22,12 +23,12 @@ def replace_section(text: str, heading: str, body: str) -> str:
 
 
 def section(text: str, heading: str) -> str | None:
-    """What is under the heading, if there is such."""
+    """Return the body of the section `## heading`, or None if there is no such section."""
     found = re.search(rf"^## {re.escape(heading)}\n(.*?)(?=^## |\Z)", text, re.MULTILINE | re.DOTALL)
     return None if found is None else found[1].strip()
 
 
 def put(path: Path, heading: str, body: str) -> None:
-    """Write the section into the file, which need not be there."""
+    """Write the section `## heading` into the file at `path`, creating the file if necessary."""
     path.parent.mkdir(parents=True, exist_ok=True)
     path.write_text(replace_section(path.read_text() if path.exists() else "", heading, body))

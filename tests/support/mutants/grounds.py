@@ -1,9 +1,8 @@
-"""Where bugs are hunted: situations that the system must survive, each decided by a seed.
+"""Seeded scenarios, called grounds, that the Raft and gossip cores must survive.
 
-A ground is called with the classes of a system and a seed. If the system breaks a promise there, it raises
+A ground is a function of a system's classes and a seed. If the system misbehaves, the ground raises
 PropertyViolated (of Raft or gossip), PromiseBroken, or InvariantViolation, by which the Raft core stops
-itself. Most are mixtures of faults at random; a *drill* is one situation in which a certain step has to be
-right.
+itself. Most grounds inject random faults. A *drill* is a scripted ground that tests one step of a protocol.
 """
 
 from __future__ import annotations
@@ -52,7 +51,8 @@ from splitbrain.impl.state import StateMachine, encode_command
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class System:
-    """The classes that make up a server: as they should be, or one of them with a bug."""
+    """The classes that make up a server. All are correct by default; a mutant replaces one with a buggy
+    subclass."""
 
     raft: type[Raft] = Raft
     gossip: type[Gossip] = Gossip
@@ -63,7 +63,8 @@ Ground = Callable[[System, int], None]
 
 
 class PromiseBroken(AssertionError):
-    """What a ground demands besides the invariants is not so; `name` says what."""
+    """A scenario's own requirement, other than an invariant, was violated. `name` identifies the
+    requirement."""
 
     def __init__(self, name: str, text: str) -> None:
         super().__init__(f"{name}: {text}")
@@ -76,14 +77,15 @@ class PromiseBroken(AssertionError):
 def simulate(
     system: System, seed: int, setting: Setting, machine: Callable[[], Machine] = ChecksumMachine
 ) -> None:
-    """Two seconds of faults, which are twenty election timeouts, then at most five to converge."""
+    """Inject faults for two seconds (twenty election timeouts), then require convergence within five
+    seconds."""
     simulation = Simulation(seed, setting, core=system.raft, machine=machine)
     simulation.run(2000 * MILLISECOND_NS)
     simulation.converge(5000 * MILLISECOND_NS)
 
 
 def mixed_faults(system: System, seed: int) -> None:
-    """A random mix of faults from `swarm`."""
+    """Simulate a random mix of faults, drawn by `draw_swarm_setting`."""
     simulate(system, seed, draw_swarm_setting(Random(f"{seed} swarm")))
 
 
@@ -131,7 +133,7 @@ def many_snapshots(system: System, seed: int) -> None:
 
 
 def many_snapshots_of_a_store(system: System, seed: int) -> None:
-    """The same, with the real state machine, whose keys come and go."""
+    """Run the scenario of `many_snapshots` with the real state machine, whose keys are set and deleted."""
     simulate(system, seed, SNAPSHOTS, lambda: _KVMachine(system.state))
 
 
@@ -158,7 +160,7 @@ SNAPSHOTS = Setting(
 
 
 class _KVMachine:
-    """The key/value store under clients that set and delete a few keys."""
+    """The real key/value state machine, with commands that set and delete a few keys."""
 
     def __init__(self, state: type[StateMachine]) -> None:
         self._machine = state(TABLES, COMMANDS)
@@ -184,7 +186,7 @@ class _KVMachine:
 
 
 def idle_observers(system: System, seed: int) -> None:
-    """Non-voters on either side of partitions, and clients that read."""
+    """Simulate partitions with non-voters on both sides, while clients read."""
     load = Load(proposal_interval_ns=50 * MILLISECOND_NS, read_interval_ns=7 * MILLISECOND_NS)
     simulate(system, seed, Setting(servers=3, nonvoters=2, faults=Faults(partitions=8), load=load))
 
@@ -289,7 +291,8 @@ def a_deaf_server_hears_again(system: System, seed: int) -> None:
 
 
 def a_transfer_under_load(system: System, seed: int) -> None:
-    """Clients write faster than a round trip takes. The transfer is done within an election timeout."""
+    """Transfer leadership while clients write more often than once per round trip. The transfer must finish
+    within an election timeout."""
     load = Load(proposal_interval_ns=MILLISECOND_NS, read_interval_ns=0)
     cluster = Simulation(seed, Setting(servers=3, faults=STEADY, load=load), core=system.raft)
     cluster.run(1000 * MILLISECOND_NS)
@@ -302,10 +305,12 @@ def a_transfer_under_load(system: System, seed: int) -> None:
 
 
 def two_leaders_change_members(system: System, seed: int) -> None:
-    """The bug of the published algorithm (Ongaro, raft-dev, 2015-07-10): two changes, each safe alone.
+    """Reproduce the bug in the published membership algorithm (Ongaro, raft-dev, 2015-07-10): two changes
+    that are each safe alone.
 
-    1 of four adds 5 when only 5 hears it. 2 is elected by 3 and 4, at once removes 1, and commits that with 3
-    alone. Then 1 is elected by 4 and 5, to whom all of this is news.
+    In a cluster of four, leader 1 adds server 5, and only 5 receives the entry. Servers 3 and 4 elect 2,
+    which at once removes 1 and commits that with 3 alone. Then 4 and 5, which know nothing of that change,
+    elect 1.
     """
     cluster = Cluster(seed, Setting(servers=4, spares=1, faults=STEADY), core=system.raft)
     cluster.advance(1000 * MILLISECOND_NS)
@@ -339,7 +344,8 @@ def _change_members(cluster: Cluster, name: str, change: AddVoter | RemoveServer
 
 
 def start_pool(system: System, seed: int, count: int, **options: Any) -> tuple[Pool, list[str], type[Gossip]]:
-    """Agents n1 to n`count`, who know each other and are watched; and the class for more of them."""
+    """Start a converged pool of agents n1 to n`count` whose invariants are checked. Return the pool, the
+    names, and the instrumented class for starting more agents."""
     core = GossipInvariants().instrument(system.gossip)
     pool = Pool(seed, **options)
     return pool, pool.start_joined(count, core), core
@@ -477,7 +483,8 @@ def an_event_under_loss(system: System, seed: int) -> None:
 
 
 def a_storm_of_events(system: System, seed: int) -> None:
-    """More short messages are queued than a packet can count, and they would all fit in one."""
+    """Queue more than 255 short user events, the most that a packet's header can count, with packets large
+    enough to hold them all. The packets must stay well-formed."""
     pool, names, _ = start_pool(system, seed, 3, config=replace(LAN, packet_bytes_max=60_000))
     for number in range(400):
         pool.input("n1", lambda agent, now_ns, number=number: agent.fire(str(number), b"", False, now_ns))  # type: ignore[misc]

@@ -1,6 +1,6 @@
-"""Which bug of a core is to be found on what ground, by what check, and within how many seeds.
+"""The known bugs of the cores, each with the scenario, the checks and the number of seeds that must find it.
 
-`catalogue` has those that are to be found in whole agents.
+`catalogue` lists the bugs that must be found in complete agents.
 """
 
 from __future__ import annotations
@@ -19,12 +19,12 @@ from tests.support.mutants import grounds
 from tests.support.mutants.grounds import Ground, PromiseBroken, System
 
 THE_CORE = "the core's own check"
-"""What caught it if the core stopped itself, by InvariantViolation."""
+"""The name of the check that found a bug if the core stopped itself by raising InvariantViolation."""
 
 
 @dataclass(frozen=True, slots=True)
 class Mutant:
-    """A bug, where it is hunted, and what shall find it."""
+    """A known bug of a core, with the scenario and the checks that must find it."""
 
     number: int
     """The number at the start of the bug's docstring, or 0 if it has none."""
@@ -32,7 +32,7 @@ class Mutant:
     ground: Ground
     caught_by: tuple[str, ...]
     seeds: int
-    """It is found within so many, from 0 on."""
+    """The bug must be found within this many seeds, starting at 0."""
 
     @property
     def name(self) -> str:
@@ -40,7 +40,7 @@ class Mutant:
 
     @property
     def bug(self) -> str:
-        """In one sentence."""
+        """The bug's description, from the docstring of its class."""
         text = " ".join((self._buggy_class.__doc__ or "").split())
         return text.partition(". ")[2] if self.number else text
 
@@ -57,20 +57,23 @@ class Mutant:
 
 @dataclass(slots=True)
 class Catch:
-    """What a hunt came to."""
+    """The result of `hunt`: how many seeds were tried, and which of them first broke which property."""
 
     seeds: int = 0
-    """How many were tried,"""
+    """The number of seeds tried."""
     seconds: float = 0.0
-    """and how long that took the processor."""
+    """The processor time for all seeds tried."""
     first_seed: int | None = None
     first_seconds: float = 0.0
-    """Until the first was caught."""
+    """The processor time until the first violation."""
     kinds: Counter[str] = field(default_factory=Counter)
 
 
 def hunt(system: System, ground: Ground, seeds: Iterable[int], until: tuple[str, ...] | None = None) -> Catch:
-    """Try seeds until one of these promises is broken; of all by default; an empty tuple tries every seed."""
+    """Run the scenario `ground` with each seed until a property named in `until` is violated.
+
+    With `until=None`, any violation ends the search. With an empty tuple, every seed is tried.
+    """
     catch = Catch()
     start = process_time()
     for seed in seeds:
@@ -88,7 +91,7 @@ def hunt(system: System, ground: Ground, seeds: Iterable[int], until: tuple[str,
 
 
 def run_trial(system: System, ground: Ground, seed: int) -> str | None:
-    """The promise that is broken, if one is."""
+    """Run the scenario `ground` with one seed, and return the name of the violated property, or None."""
     try:
         ground(system, seed)
     except (RaftViolated, GossipViolated, PromiseBroken) as violation:
@@ -208,7 +211,7 @@ DRILLS: tuple[Ground, ...] = (
     grounds.a_name_is_claimed,
     grounds.a_name_moves,
 )
-"""Where all seeds tell nearly the same."""
+"""The scripted scenarios, in which all seeds give nearly the same run."""
 
 EQUIVALENT = (
     (

@@ -14,7 +14,8 @@ PADDING = "x" * 2000
 
 
 class _PaddedKV:
-    """What a `SetClient` asks of a store."""
+    """A wrapper of a KV client that pads each value that it writes. It has only the methods that `SetClient`
+    calls."""
 
     def __init__(self, kv: Any) -> None:
         self._kv, self.close = kv, kv.close
@@ -27,7 +28,8 @@ class _PaddedKV:
 
 
 class LongSet(Set):
-    """Durability of acknowledged writes, and of all that is in them."""
+    """The `set` workload with long values, which checks that acknowledged writes survive with all their
+    data."""
 
     async def open(self, test: Test, cluster: Cluster, node: str) -> Client:
         padded: KV = _PaddedKV(await test.kv(cluster, node, "write", "scan"))  # type: ignore[assignment]
