@@ -18,7 +18,8 @@ As in memberlist, a stream is a TCP connection that carries one request and one 
 nanoseconds of one monotonic clock. This package reads no clock and opens no socket, and all its randomness
 comes from the `random.Random` that the caller passes in.
 
-Read `swim.py` (member states) first, then `memberlist.py` (probes, gossip, push/pull), then `serf.py`.
+Read `swim.py` (member states) first, then `memberlist.py` (probes, gossip, push/pull), then
+`serf_membership.py` (joins and leaves), then `serf.py` (user events and queries).
 
 Sources: SWIM (Das, Gupta, Motivala 2002), Lifeguard (Dadgar, Phillips, Currey 2017, arXiv:1707.00788),
 hashicorp/memberlist and hashicorp/serf, whose wire protocol this package implements.
