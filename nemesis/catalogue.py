@@ -38,7 +38,8 @@ def registry() -> Mapping[str, Factory]:
 
 
 def unsurvivable_faults() -> Mapping[str, Factory]:
-    """Return the faults that no system promises to recover from, so that only safety is checked.
+    """Return, by name, the factories of the faults that no system promises to recover from. Runs with these
+    faults check only safety.
 
     `--nemesis=all` does not include them.
     """

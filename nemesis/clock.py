@@ -96,7 +96,8 @@ def _draw_skew(random: Random, kind: str | None, able: frozenset[str]) -> Skew:
 
 
 def _describe_skew(skew: Skew) -> dict[str, float]:
-    """Return a skew as the history records it: offset, rate, and any other field that is not zero."""
+    """Convert a clock skew to a dict for the history. It has `offset`, `rate`, and any other field that is
+    not zero."""
     return {name: value for name, value in asdict(skew).items() if value or name in ("offset", "rate")}
 
 

@@ -25,16 +25,21 @@ RUN_CAPABILITIES = {
 
 
 def draw(name: str, factory: Factory, nodes: int, timing: Timing, seed: int, able: frozenset[str]) -> Package:
-    """Build the nemesis `name`, with a random schedule from `seed`. Raises UnknownTarget."""
+    """Call `factory` to build the package of the nemesis `name`, with a random schedule that depends on
+    `seed`.
+
+    Raises UnknownTarget if `timing` names a target that the nemesis does not have.
+    """
     return with_spare_faults(
         lambda own, random: factory(nodes, own, random, able), timing, f"{seed}/nemesis/{name}"
     )
 
 
 def describe_missing_capabilities(lacking: frozenset[str], forbidden: Mapping[str, str]) -> str:
-    """Return a message that names the capabilities in `lacking`.
+    """Return a message that says what the world, the adapter or the run cannot do, given the missing
+    capabilities `lacking`.
 
-    `forbidden` has advice on how to enable some capabilities. The advice that applies is appended.
+    `forbidden` maps disabled capabilities to advice on how to enable them. The relevant advice is appended.
     """
     both = (("the world", CAPABILITIES), ("the system's adapter", ABILITIES), ("this run", RUN_CAPABILITIES))
     parts = [
@@ -48,7 +53,10 @@ def describe_missing_capabilities(lacking: frozenset[str], forbidden: Mapping[st
 def compose(
     packages: Sequence[Package], *, name: str, skipped: Mapping[str, str], moment: str = ""
 ) -> Package:
-    """Combine packages into one. Each keeps its own schedule, and they are healed in the given order."""
+    """Combine several packages (nemeses with their schedules) into one.
+
+    Each nemesis keeps its own schedule. At the end of the run, their faults are healed in the given order.
+    """
     cores = [package.core for package in packages if package.core is not None]
     whole = Package(
         name=name,
@@ -67,7 +75,8 @@ def compose(
 
 
 class Composed:
-    """A nemesis that passes each operation to the nemesis that handles its function."""
+    """A nemesis that combines several others. It dispatches each operation to the one that handles the
+    operation's `f`."""
 
     def __init__(self, nemeses: Sequence[Nemesis]) -> None:
         self._by_f = {f: nemesis for nemesis in nemeses for f in nemesis.fs}

@@ -137,9 +137,10 @@ class CrashPoint:
 
 
 async def _find_witnesses(environment: Environment, plan: Mapping[str, Any]) -> list[str]:
-    """Return the nodes that may be the only ones to know of a record that the crashed nodes have lost.
+    """Return the surviving nodes that may hold the only copy of a record that the crashed nodes have lost.
 
-    That is the current leader. If the plan's record is "any", it is every server that the plan does not hit.
+    Normally that is the current leader. If the plan crashes nodes at any kind of record, it is every server
+    that the plan does not affect.
     """
     away = [node for node in (*plan["nodes"], plan.get("leader")) if node is not None]
     home = environment.options.home(away[0]) if away else environment.options
@@ -150,10 +151,10 @@ async def _find_witnesses(environment: Environment, plan: Mapping[str, Any]) -> 
 
 
 async def _draw_plan(environment: Environment, given: Any) -> dict[str, Any]:
-    """Choose the nodes and delays of a crash point fault at random, and return them with its other
-    parameters.
+    """Return the plan of a crash-point fault: its target, step and record, with randomly chosen nodes and
+    restart delays.
 
-    `given` is [target, step, record], or a recorded plan, which is returned as it is.
+    `given` is [target, step, record]. In a replay it is a recorded plan, which is returned unchanged.
     """
     if isinstance(given, Mapping):
         return dict(given)

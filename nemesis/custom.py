@@ -49,8 +49,11 @@ class Nemesis(ABC):
 
     @abstractmethod
     async def stop(self, cluster: Cluster, nodes: Sequence[str]) -> None:
-        """Undo the fault on all nodes that it has hit. Some may be down. The final heal calls this once
-        more."""
+        """Undo the fault on `nodes`, which are all the nodes on which it was injected. Some of them may be
+        down.
+
+        The harness calls this once more at the end of the run, when it heals all faults.
+        """
 
 
 class _UserNemesisAdapter:
@@ -76,7 +79,8 @@ class _UserNemesisAdapter:
 
 
 class _PlaceholderNemesis(Nemesis):
-    """A placeholder for a user's nemesis in a stored run that is only checked."""
+    """A stand-in for a user's nemesis class. It is used when a stored run is checked again, so that the class
+    need not be imported."""
 
     async def start(self, cluster: Cluster, nodes: Sequence[str]) -> object:
         raise NotImplementedError
@@ -86,8 +90,11 @@ class _PlaceholderNemesis(Nemesis):
 
 
 def factory(name: str, from_record: bool) -> Factory:
-    """Return the factory for the class `name`. If `from_record`, the class is not imported. Raises
-    NemesisError."""
+    """Return a factory that builds the package for a user's nemesis class, given as "module:Class".
+
+    With `from_record`, a placeholder is used and the class is not imported. Raises NemesisError if the class
+    cannot be found.
+    """
     try:
         own: Nemesis = _PlaceholderNemesis() if from_record else registry.find("nemesis", name, {}, Nemesis)
     except registry.UnknownName as error:

@@ -92,8 +92,8 @@ class Disk:
 def broken_disk(nodes: int, timing: Timing, random: Random, able: frozenset[str]) -> Package:
     """Return the nemesis and schedule for disks that fill up, fail, become read-only or corrupt data.
 
-    An agent may stop serving, but must not serve wrong data. A full disk loses nothing, so it may hit all
-    nodes.
+    Under these faults a node may stop serving, but must not serve wrong data. Only a full disk may affect a
+    majority or all nodes, because it destroys no data.
     """
     conditions = [one for one in CONDITIONS if one in timing.targets] or CONDITIONS
     possible = [condition for condition in conditions if f"{condition} disk" in able] or conditions[:1]

@@ -16,4 +16,5 @@ If the world can do none of its faults, the package's `capabilities` say what is
 
 
 class NemesisError(Exception):
-    """The nemesis is unknown, or the world cannot do it. The message lists the alternatives."""
+    """The error for a nemesis that is unknown, or that the world does not support. The message lists the
+    alternatives."""

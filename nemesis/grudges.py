@@ -32,7 +32,7 @@ def split_one(nodes: Sequence[str], loner: str) -> tuple[tuple[str, ...], tuple[
 
 
 def complete_grudge(components: Iterable[Sequence[str]]) -> Grudge:
-    """Return the grudge that cuts every link between different components."""
+    """Return the links to cut (a grudge) so that no node can reach a node of another component."""
     return frozenset(
         (sender, receiver)
         for one, other in permutations(list(components), 2)
@@ -42,12 +42,14 @@ def complete_grudge(components: Iterable[Sequence[str]]) -> Grudge:
 
 
 def one_way(senders: Sequence[str], receivers: Sequence[str]) -> Grudge:
-    """Return the grudge that cuts the links from the senders to the receivers, but not the reverse links."""
+    """Return the links to cut (a grudge) so that the senders cannot reach the receivers. The reverse
+    direction still works."""
     return frozenset((sender, receiver) for sender in senders for receiver in receivers)
 
 
 def bridge(nodes: Sequence[str]) -> Grudge:
-    """Return the grudge that separates two halves, except for the middle node, which reaches both."""
+    """Return the links to cut (a grudge) to split the nodes into two halves, with one middle node that still
+    reaches both."""
     if len(nodes) < 3:
         raise ValueError("a bridge needs at least 3 nodes")
     smaller, larger = bisect(nodes)

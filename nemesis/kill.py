@@ -16,8 +16,11 @@ from splitbrain.nemesis.sequences import is_sequence, schedule_sequence
 
 
 class Kill:
-    """The nemesis for kills. The value of `start-kill` is a target, and `stop-kill` starts every dead
-    node."""
+    """The nemesis that kills nodes.
+
+    `start-kill` kills the target that its value names, such as "leader". `stop-kill` restarts every dead
+    node.
+    """
 
     fs = frozenset({"start-kill", "stop-kill"})
 
@@ -30,7 +33,8 @@ class Kill:
 
 
 async def restart_nodes(environment: Environment, nodes: Sequence[str] | None = None) -> Sequence[str]:
-    """Start these nodes, or by default all dead nodes, and return them. Raises InjectionError."""
+    """Start `nodes`, or by default all dead nodes, and return their names. Raises InjectionError if one fails
+    to start."""
     if nodes is None:
         nodes = [node for node in environment.cluster.nodes if not environment.cluster.running(node)]
     try:
@@ -55,7 +59,8 @@ def kill(nodes: int, timing: Timing, random: Random, able: frozenset[str]) -> Pa
 def schedule_kills(
     name: str, nodes: int, timing: Timing, random: Random, able: frozenset[str]
 ) -> list[Operation]:
-    """Return the operations of a fault that ends processes and starts them again."""
+    """Return the schedule of start and stop operations for a fault that takes nodes down and restarts them,
+    such as "kill" or "power"."""
     if is_sequence(timing):
         return schedule_sequence(name, nodes, timing, random)
     if timing.short_reigns:

@@ -90,9 +90,10 @@ class Membership:
         return {"target": target_name, "change": change, "nodes": nodes, "waited": waited, **note}
 
     def _choose_nodes(self, environment: Environment, nodes: list[str], change: str) -> list[str]:
-        """Return the nodes that `change` applies to, preferring the target's `nodes`.
+        """Choose the nodes that a membership change applies to, preferably from `nodes`.
 
-        A restart takes all of them. Any other change takes one node, or two if it is in `OF_TWO`.
+        A restart applies to all of `nodes`. A move or a clone applies to two nodes, and any other change to
+        one.
         """
         if change == "restart":
             return nodes
@@ -110,7 +111,8 @@ class Membership:
     async def _perform_change(
         self, environment: Environment, system: Any, change: str, nodes: Sequence[str]
     ) -> bool:
-        """Perform the change. Return False if it was a hand-over that did not succeed."""
+        """Apply a membership change to the nodes. Return False if it was a leadership hand-over that failed,
+        and otherwise True."""
         cluster = environment.cluster
         match change, nodes:
             case "hand-over", [node]:

@@ -74,7 +74,7 @@ def parse_moment(text: str) -> tuple[str, float]:
 
 
 def at_moment(moment: str, whole: Package, parts: Sequence[Package]) -> Package:
-    """Return the package `whole`, changed so that each fault waits for the event that `--moment` names.
+    """Return a copy of the package `whole` in which each fault waits for the event that `--moment` names.
 
     `parts` are the packages that `whole` was composed of.
     """
@@ -100,10 +100,11 @@ def at_moment(moment: str, whole: Package, parts: Sequence[Package]) -> Package:
 
 
 class ActionsAndFaults(msgspec.Struct, frozen=True):
-    """A generator that runs operators' actions on schedule, while each fault waits for the `--moment` event.
+    """A generator that merges the schedules of operator actions, such as maintenance, and of faults that wait
+    for the `--moment` event.
 
-    The nemesis does one operation at a time. So a fault waits in `await-moment` operations, each of which
-    ends before the next action is due.
+    The actions keep their planned times. The nemesis does one operation at a time, so a fault waits in a
+    series of short `await-moment` operations, each of which ends before the next action is due.
     """
 
     actions: Generator
@@ -284,14 +285,15 @@ async def _depose(environment: Environment, leader: str, heir: str | None) -> No
 
 
 class _LogFollower:
-    """A reader of the lines that the nodes log after it was created."""
+    """Follows the logs of all nodes, like `tail -f`. It sees only the lines that are written after its
+    creation."""
 
     def __init__(self, cluster: Cluster) -> None:
         self._paths = {node: cluster.log(node) for node in cluster.nodes}
         self._read = {node: _file_size(path) for node, path in self._paths.items()}
 
     async def await_line(self, text: str) -> str:
-        """Return the node in whose log the text appears next."""
+        """Wait until `text` appears in the log of any node, and return that node."""
         wanted = text.encode()
         while True:
             for node, path in self._paths.items():

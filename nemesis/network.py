@@ -142,7 +142,8 @@ def _make_alternator(
 
 
 async def _resolve_links(environment: Environment, specification: Any) -> tuple[list[Link], dict[str, Any]]:
-    """Return the links that a specification means, and any further fields for the history."""
+    """Convert a specification of links, such as "leader" or "half", to (sender, receiver) pairs. Also return
+    extra fields to record in the history."""
     nodes, random = environment.cluster.nodes, environment.random
     everything = list(permutations(nodes, 2))
     match specification:
@@ -173,9 +174,9 @@ async def _resolve_links(environment: Environment, specification: Any) -> tuple[
 def network(nodes: int, timing: Timing, random: Random, able: frozenset[str]) -> Package:
     """Return the nemesis and schedule for network faults.
 
-    With `timing.short_reigns`, the only fault is a constant delay on all links. Without that delay, every
-    leader would finish its work before it is hit. All links get the same delay, so that shrinking a failing
-    scenario has nothing to simplify in it.
+    With `timing.short_reigns`, other faults depose each leader soon after its election, and the only network
+    fault is a constant delay. Without that delay, every leader would finish its work before it is deposed.
+    All links get the same delay, so the shrinker has nothing to simplify in it.
     """
     mixtures = [
         {"links": "all", "lost": 0.05, "late": 0.1, "twice": 0.02},
@@ -207,9 +208,10 @@ def network(nodes: int, timing: Timing, random: Random, able: frozenset[str]) ->
 def _keep_supported_effects(
     specification: Mapping[str, Any], able: frozenset[str]
 ) -> Mapping[str, Any] | None:
-    """Remove the effects that this world cannot inject from a network fault. Return None if none remains.
+    """Return a network fault's specification without the effects that the world cannot inject, or None if no
+    effect remains.
 
-    A fault that has a `target` name is kept whole or not at all.
+    A named fault (one with a `target` field) is not reduced: it is returned unchanged, or the result is None.
     """
     if "target" in specification:
         return specification if values.network_needs(specification) <= able else None

@@ -47,10 +47,11 @@ _REIGN = 5 / 8
 
 
 class Partition:
-    """The nemesis for partitions. The value of `start-partition` is a target, or `{"cut": [[sender,
-    receiver], ...]}`.
+    """The nemesis that partitions the network.
 
-    Each run needs its own instance, which remembers the nodes that a succession has cut off.
+    The value of `start-partition` is a target such as "leader", or the links to cut: `{"cut": [[sender,
+    receiver], ...]}`. Each run needs its own instance, because the target `succession` isolates two leaders
+    in a row, and must remember the nodes that it cut off first.
     """
 
     fs = frozenset({"start-partition", "stop-partition"})
@@ -73,10 +74,11 @@ class Partition:
     async def _draw_succession(
         self, environment: Environment, *, first: bool
     ) -> tuple[Grudge, dict[str, Any]]:
-        """Return the links to cut to isolate the current leader with a minority, and fields for the history.
+        """Choose a partition that isolates the current leader with a minority. Return the links to cut, and
+        extra fields for the history.
 
-        Unless this is the `first` partition of the pair, the nodes that the previous one isolated join the
-        majority.
+        A `succession` fault consists of two such partitions. In the second (`first` is false), the nodes that
+        the first one isolated are on the majority's side.
         """
         environment = targets.fix_datacenter(
             environment if first else replace(environment, where=self._where)
@@ -98,7 +100,8 @@ class Partition:
 async def _draw_grudge(
     environment: Environment, target: str | Mapping[str, Any]
 ) -> tuple[Grudge, dict[str, Any]]:
-    """Return the links to cut for a target, and any further fields for the history."""
+    """Choose the links to cut for a partition target such as "leader" or "halves". Also return extra fields
+    to record in the history."""
     environment = targets.fix_datacenter(environment)
     nodes, random = environment.cluster.nodes, environment.random
     servers = targets.servers(environment)
@@ -137,7 +140,8 @@ async def _draw_grudge(
 
 
 def partition(nodes: int, timing: Timing, random: Random, able: frozenset[str]) -> Package:
-    """Return the nemesis and schedule for all partitions that this number of nodes allows."""
+    """Return the nemesis and schedule for network partitions, with every kind of partition that is possible
+    with this many nodes."""
     nodes = max(nodes, 2)  # a single node has no links, which the caller reports
     possible = [
         target

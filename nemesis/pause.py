@@ -15,10 +15,10 @@ from splitbrain.nemesis.sequences import LATEST, SUCCESSOR, is_sequence, schedul
 
 
 class Pause:
-    """The nemesis for pauses. The value of `start-pause` is a target, and `stop-pause` resumes all paused
-    nodes.
+    """The nemesis that pauses the processes of nodes.
 
-    Each run needs its own instance, which remembers the paused nodes.
+    `start-pause` pauses the target that its value names, such as "leader". `stop-pause` resumes all paused
+    nodes. Each run needs its own instance, which remembers those nodes.
     """
 
     fs = frozenset({"start-pause", "stop-pause"})

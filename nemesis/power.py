@@ -14,8 +14,11 @@ from splitbrain.nemesis.schedule import Timing
 
 
 class Power:
-    """The nemesis for power cuts. The value of `start-power` is a target, and `stop-power` starts every dead
-    node."""
+    """The nemesis that cuts the power of nodes.
+
+    `start-power` powers off the target that its value names, such as "leader". `stop-power` restarts every
+    dead node.
+    """
 
     fs = frozenset({"start-power", "stop-power"})
 

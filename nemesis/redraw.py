@@ -37,7 +37,11 @@ SPARE_TURN_SECONDS = 4.0
 
 
 class RetryAfterRestart(Wrapper, frozen=True):
-    """A schedule that pauses after a fault found no running node, and then repeats that fault."""
+    """A wrapper around a fault schedule that retries a fault which found all nodes down.
+
+    The schedule is suspended until a node has been restarted. Then the fault is repeated, and the schedule
+    continues.
+    """
 
     late: int = 0
     """Nanoseconds by which the rest of the schedule is postponed."""
@@ -84,10 +88,10 @@ def _has_started_nodes(completed: Op) -> bool:
 
 
 def with_spare_faults(make: Callable[[Timing, Random], Package], timing: Timing, stream: str) -> Package:
-    """Build a nemesis and its schedule with `make`, and add spare schedules.
+    """Build a package (a nemesis and its schedule) with `make`, and add spare fault schedules to it.
 
-    The run uses a spare schedule to retry a kind of fault that had no effect. `stream` is the seed of the
-    random choices.
+    If a kind of fault had no effect during the main phase, the run retries it with a spare schedule. `stream`
+    seeds the random choices.
     """
     package = make(timing, Random(stream))
     if timing.duration and isinstance(package.generator, list):

@@ -39,10 +39,10 @@ _SHORTAGE_MESSAGE = re.compile(
 
 
 class Resources:
-    """The nemesis for one resource limit. A stop lifts the limit, and restarts the nodes that exited under
-    it.
+    """The nemesis that limits one resource of nodes: processor time, memory or file descriptors.
 
-    Each run needs its own instance, which remembers the limited nodes.
+    Its stop operation lifts the limit, and restarts the nodes that exited meanwhile. Each run needs its own
+    instance, which remembers the limited nodes.
     """
 
     def __init__(self, name: str, limits: ResourceLimits) -> None:
@@ -87,7 +87,8 @@ async def _is_refusing_connections(cluster: Cluster, node: str) -> bool:
 
 
 def _has_logged_shortage(log: Path, since: int) -> bool:
-    """Return whether the log reports a shortage after the offset `since`."""
+    """Return whether the log mentions running out of memory or file descriptors after the byte offset
+    `since`."""
     with log.open("rb") as file:
         file.seek(node_logs.resume_at(log, since))
         return _SHORTAGE_MESSAGE.search(file.read()) is not None

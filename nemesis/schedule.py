@@ -80,7 +80,7 @@ class Timing:
 
 
 class UnknownTarget(Exception):
-    """A nemesis has no target of that name. The message lists its targets."""
+    """The error for a target name that a nemesis does not have. The message lists the valid targets."""
 
 
 class PostponedSchedule(Wrapper, frozen=True):
@@ -147,17 +147,17 @@ def postpone_step(source: Generator, context: Context, late: int) -> Step:
 
 
 def shortest_turn_seconds(fault_seconds: float) -> float:
-    """Return the least time, in seconds, to reserve for a fault of this length and the quiet period after
-    it."""
+    """Return the shortest time slot, in seconds, that fits a fault of `fault_seconds` and the quiet period
+    around it."""
     return fault_seconds / (_LATEST_STOP - _LATEST_START)
 
 
 def vary_timing(timing: Timing, random: Random) -> Timing:
-    """Return `timing` with a random time between faults, for the simulator.
+    """Return a copy of `timing` with a randomly chosen time between faults, to vary simulated runs.
 
-    One result in four sets `short_reigns`, which hits each leader soon after its election. Faults may also
-    end before an election does, because some bugs need that. The runs with longer periods cover the other
-    bugs.
+    About one result in four sets `short_reigns`, which injects a fault into each leader soon after its
+    election. Faults lose their minimum length, because some bugs need a fault that ends before an election
+    does. The runs with longer periods cover the other bugs.
     """
     period = random.choice(PERIODS)
     short_reigns = not timing.long_fault_seconds and random.random() < SHORT_REIGNS and not timing.interval
@@ -227,7 +227,8 @@ def select_targets(targets: Sequence[Any], names: Sequence[str]) -> Sequence[Any
 
 
 def _list_target_names(target: Any) -> Sequence[str]:
-    """Return the names by which `--nemesis` can select a target. ["leader", "full"] has both as its names."""
+    """Return the names by which `--nemesis` can select a target. For example, the target ["leader", "full"]
+    has the names "leader" and "full"."""
     if isinstance(target, Mapping):
         return [str(target.get("target", target["links"]))]
     return [target] if isinstance(target, str) else [*dict.fromkeys(map(str, target))]
@@ -236,7 +237,7 @@ def _list_target_names(target: Any) -> Sequence[str]:
 def schedule_short_reigns(
     name: str, timing: Timing, random: Random, *, starts_again: bool = False
 ) -> list[Operation]:
-    """Return a schedule that hits each new leader soon after its election.
+    """Return a schedule that injects the fault `name` into each new leader soon after its election.
 
     With `starts_again`, each fault is stopped before the next one starts.
     """

@@ -127,6 +127,7 @@ def _parse_targets(
 def _order_factories(
     names: Iterable[str], known: Mapping[str, Factory], from_record: bool
 ) -> Mapping[str, Factory]:
-    """Return the factories of these nemeses in the order of healing, which begins with the user's own."""
+    """Return the factories of the named nemeses, in the order in which their faults are healed. Users' own
+    nemeses come first."""
     others = {name: custom.factory(name, from_record) for name in names if name not in known}
     return {**others, **{name: known[name] for name in known if name in names}}

@@ -49,7 +49,8 @@ def is_sequence(timing: Timing) -> bool:
 
 
 def schedule_sequence(kind: str, nodes: int, timing: Timing, random: Random) -> list[Operation]:
-    """Return the operations of the sequence that `timing.targets` names, up to the time limit."""
+    """Return the start and stop operations of a fault sequence, such as `rolling`, up to the time limit.
+    `timing.targets` names the sequence."""
     steps = _SequenceSteps(kind, nodes, timing, random)
     draw = {ROLLING: steps.draw_rolling, RELAPSE: steps.draw_relapses, SUCCESSIVE: steps.draw_leaders}
     at = min(LEAD_IN, timing.time_limit / 10)
@@ -63,7 +64,11 @@ def schedule_sequence(kind: str, nodes: int, timing: Timing, random: Random) -> 
 
 
 class _SequenceSteps:
-    """A source of random, endless steps for the `rolling`, `relapse` and `successive` sequences."""
+    """Generates the endless, random steps of the fault sequences `rolling`, `relapse` and `successive`.
+
+    A step is a pair: the target of a fault to start (None to stop the fault), and the seconds until the next
+    step.
+    """
 
     def __init__(self, kind: str, nodes: int, timing: Timing, random: Random) -> None:
         self._kind = kind
@@ -74,13 +79,14 @@ class _SequenceSteps:
         self._quiet = interval - self._duration
 
     def draw_rolling(self) -> Iterator[_Step]:
-        """Yield steps that hit each node in turn, in a random order that repeats."""
+        """Yield steps that start and stop a fault on each node in turn, in a random order that repeats."""
         for position in cycle(self._random.sample(self._positions, len(self._positions))):
             yield position, self._draw_length()
             yield None, self._draw_gap()
 
     def draw_relapses(self) -> Iterator[_Step]:
-        """Yield pairs of faults. The first hits one node, and the second follows soon after it is healed."""
+        """Yield steps for pairs of faults: a fault on one node, and a brief second fault soon after the first
+        is healed."""
         everyone = "one-way" if self._kind == "partition" else "all"
         while True:
             position = self._random.choice(self._positions)
@@ -93,7 +99,7 @@ class _SequenceSteps:
             yield None, self._quiet
 
     def draw_leaders(self) -> Iterator[_Step]:
-        """Yield steps that hit one leader after another."""
+        """Yield steps that start and stop a fault on each successive leader."""
         for number in count():
             yield LEADER, self._draw_length()
             if self._kind == "pause" and number % 2 == 0:

@@ -38,10 +38,10 @@ def swarm(
     forbidden: Mapping[str, str],
     moment: str = "",
 ) -> Package:
-    """Return the nemeses and schedule for a random subset of the faults that the world supports, chosen by
-    `seed`.
+    """Return a package with a random subset of the faults that the world supports. `seed` determines the
+    subset and its schedule.
 
-    `forbidden` has advice on how to enable missing capabilities, for the error message.
+    `forbidden` maps disabled capabilities to advice on how to enable them, which is used in messages.
     """
     random = Random(f"{seed}/swarm")
     lacking = {

@@ -41,8 +41,8 @@ time that a message takes on fast and on slow links."""
 
 
 def choose_datacenter(environment: Environment) -> Options:
-    """Return the datacenter whose servers a fault hits: `environment.where` if it is set, else a random
-    one."""
+    """Choose the datacenter that a fault affects, and return its options. It is `environment.where` if that
+    is set, and otherwise random."""
     if environment.where is not None:
         return environment.where
     apart = environment.options.apart()
@@ -51,7 +51,8 @@ def choose_datacenter(environment: Environment) -> Options:
 
 
 def fix_datacenter(environment: Environment) -> Environment:
-    """Return the environment with its datacenter fixed, so that later calls of `choose_datacenter` agree."""
+    """Choose a datacenter, and return an environment that is pinned to it, so that `choose_datacenter` always
+    returns the same one."""
     return environment if environment.where else replace(environment, where=choose_datacenter(environment))
 
 
@@ -62,10 +63,10 @@ def servers(environment: Environment) -> Sequence[str]:
 
 
 async def choose_leader(environment: Environment, target: str = LEADER) -> tuple[str, dict[str, Any]]:
-    """Wait for a leader, and return it with further fields for the history.
+    """Wait for a leader. Return its name, and extra fields to record in the history.
 
-    If `target` is `next-leader`, return a leader soon after its election, or the current leader if it does
-    not step down.
+    If `target` is `next-leader`, first wait briefly for the current leader to step down, and return soon
+    after the next election. If it does not step down, return the current leader.
     """
     environment = fix_datacenter(environment)
     if target != LEADER:
@@ -86,7 +87,8 @@ def choose_one_node(environment: Environment) -> str:
 
 
 def find_server_at_position(environment: Environment, target: str) -> str:
-    """Return the server that a target such as `node-2` means: here, the second one.
+    """Return the server that a positional target names. For example, `node-2` is the datacenter's second
+    server.
 
     If `--moment` has chosen a node (`environment.one`), return that node instead.
     """
@@ -155,20 +157,24 @@ async def report_nodes_without_writes(environment: Environment, nodes: Sequence[
 
 
 def filter_possible_targets(nodes: int, *possible: str) -> list[str]:
-    """Return those of the targets that exist in this cluster. Fewer than three nodes have no minority."""
+    """Return the targets in `possible` that a cluster of `nodes` nodes allows. "minority" needs at least
+    three nodes."""
     return [target for target in possible if nodes >= 3 or target != "minority"]
 
 
 def target_name(target: Any) -> Any:
-    """Return a target's name for the history, whether the target is a name or a recorded value."""
+    """Return the name under which the history records a target. `target` is either that name, or the recorded
+    value of a fault that is replayed."""
     return target.get("target", "given") if isinstance(target, Mapping) else target
 
 
 async def choose_nodes(
     environment: Environment, target: str | Mapping[str, Any]
 ) -> tuple[list[str], dict[str, Any]]:
-    """Return the running nodes that a target means, in the cluster's order, and any further fields for the
-    history."""
+    """Resolve a target, such as "leader" or "minority", to running nodes.
+
+    Return the nodes in the cluster's order, and extra fields to record in the history.
+    """
     environment = fix_datacenter(environment)
     cluster, random = environment.cluster, environment.random
     possible = servers(environment)

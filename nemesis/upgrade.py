@@ -27,8 +27,11 @@ readiness, so after one timeout the remaining nodes do not wait. Otherwise all o
 
 
 class Upgrade:
-    """The nemesis for upgrades. The value of `start-upgrade` is a target, and `stop-upgrade` switches all
-    back."""
+    """The nemesis that restarts nodes with another version or configuration.
+
+    `start-upgrade` upgrades the target that its value names, such as "all". `stop-upgrade` downgrades all
+    upgraded nodes again.
+    """
 
     fs = frozenset({"start-upgrade", "stop-upgrade"})
 
@@ -81,8 +84,8 @@ class Upgrade:
 
 
 def upgrade(nodes: int, timing: Timing, random: Random, able: frozenset[str]) -> Package:
-    """Return the nemesis and schedule that upgrade all nodes, or only some, so that two versions run side by
-    side."""
+    """Return the nemesis and schedule for rolling upgrades. Some upgrades cover only part of the nodes, so
+    that two versions run side by side."""
     possible = targets.filter_possible_targets(nodes, "all", "minority", "one")
     return Package(
         name="upgrade",

@@ -30,7 +30,11 @@ Change = Callable[[Mapping[str, Any]], Mapping[str, Any]]
 
 
 class Atomic(Protocol):
-    """A client that executes transactions. Its methods raise `Refused` and `Indeterminate`."""
+    """The common interface through which workloads run transactions, whichever kind the system's client
+    supports.
+
+    Its methods raise `Refused` if a transaction had no effect, and `Indeterminate` if its outcome is unknown.
+    """
 
     async def read(self, keys: Sequence[str]) -> Mapping[str, Any]:
         """Return the value of each key, from one transaction."""
@@ -49,7 +53,8 @@ class Atomic(Protocol):
 
 
 async def open_atomic_client(test: Test, cluster: Cluster, node: str) -> Atomic:
-    """Open a client of the node. Raises SetupError if the system's clients have no transactions."""
+    """Open a client of the node, and wrap it in the matching `Atomic` adapter. Raises SetupError if the
+    client does not support transactions."""
     client = await test.kv(cluster, node)
     if hasattr(client, "perform"):
         return OneShotAtomic(client)
@@ -61,7 +66,8 @@ async def open_atomic_client(test: Test, cluster: Cluster, node: str) -> Atomic:
 
 
 class OneShotAtomic:
-    """An `Atomic` over a `OneShotTransactions` client. Its writes cannot depend on its reads."""
+    """The `Atomic` adapter for a client that sends each transaction as one request. Writes therefore cannot
+    depend on reads."""
 
     def __init__(self, client: Any) -> None:
         self._client: OneShotTransactions = client
@@ -77,7 +83,7 @@ class OneShotAtomic:
 
 
 class InteractiveAtomic:
-    """An `Atomic` over an `Interactive` client."""
+    """The `Atomic` adapter for a client with interactive transactions (begin, read, write, commit)."""
 
     def __init__(self, client: Any) -> None:
         self._client: Interactive = client
@@ -131,8 +137,10 @@ class InteractiveAtomic:
 
 
 class OptimisticAtomic:
-    """An `Atomic` over a `Transactional` client: it reads, and then writes if no key that it read has
-    changed."""
+    """The `Atomic` adapter for a `Transactional` client, using optimistic concurrency control.
+
+    It reads the keys, and then writes only if none of them has changed.
+    """
 
     def __init__(self, client: Any) -> None:
         self._client: Transactional = client

@@ -9,5 +9,6 @@ from splitbrain.harness.test import Checker, Test
 
 
 def common_checkers(test: Test) -> tuple[Checker, ...]:
-    """Return the checkers of recovery after the last fault, of operation counts and of latency."""
+    """Return the checkers that most workloads share: availability after the last fault, operation counts and
+    latency."""
     return Availability(test.system.recovery_bound(test.options)), Stats(), Performance()

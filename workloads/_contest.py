@@ -14,10 +14,11 @@ RELEASES = 0.2
 
 
 class LockContentionGenerator(msgspec.Struct, frozen=True):
-    """An endless generator: holders renew or release, other clients try to acquire, and all clients read.
+    """An endless generator of operations for clients that compete for one lock.
 
-    Only holders release. A release by another client sends no request, but would count as proof that the node
-    serves.
+    A holder renews or releases the lock, the other clients try to acquire it, and all clients also read. Only
+    holders release: another client's release would succeed without a request, and so wrongly suggest that its
+    node is available.
     """
 
     key: str

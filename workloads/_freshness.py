@@ -8,19 +8,22 @@ from splitbrain.harness.test import Test
 
 
 def has_fresh_reads(test: Test) -> bool:
-    """Whether every read must show all that was acknowledged before it began."""
+    """Return whether every read in this test must reflect all writes that were acknowledged before the read
+    began."""
     return test.fresh and test.options.reads != "stale"
 
 
 def has_ordered_servers(test: Test) -> bool:
-    """Return whether successive reads at one server must never show an older state.
+    """Return whether reads at any one server must be monotonic, so that a later read never shows an older
+    state.
 
-    They may show one if the server forwards them to a leader that may have been deposed.
+    They need not be if the server forwards reads to a leader that may have been deposed.
     """
     return test.fresh or test.options.reads != "default"
 
 
 def ordered_servers(test: Test) -> Sequence[str]:
-    """Return the servers at which reads must never go back to an older state, for a checker's `nodes`."""
+    """Return the servers whose reads must be monotonic, in the form that a checker takes as its `nodes`
+    argument."""
     # Checkers take an empty sequence for all nodes, so the empty name stands for none.
     return test.nodes[: test.options.servers] if has_ordered_servers(test) else ("",)

@@ -32,7 +32,7 @@ PROBE = Operation("txn", [["r", "probe", None]])
 
 
 class TransactionClient:
-    """The workload's client, which translates operations into calls of the system's client."""
+    """A workload client that executes each `txn` operation as one transaction."""
 
     def __init__(self, client: Atomic) -> None:
         self._client = client
@@ -107,8 +107,8 @@ class Operations(msgspec.Struct, frozen=True):
         return Operations(self.write, keys, self.made, self.retired)
 
     def _count_write(self, at: int) -> Operations:
-        """Return the generator after one more write to the active key at index `at`, which may retire the
-        key."""
+        """Return a copy of the generator that has counted one more write to `keys[at]`. A key that reaches
+        WRITES_PER_KEY is replaced by a new one."""
         one, made, retired = self.keys[at], self.made, self.retired
         one = _ActiveKey(one.key, one.writes + 1, one.acknowledged)
         if one.writes == WRITES_PER_KEY:

@@ -23,7 +23,8 @@ from splitbrain.workloads._transactions import PROBE, TransactionClient, Write, 
 
 
 class Append(Workload):
-    """Strict serializability of transactions over lists."""
+    """A workload of transactions that read and append to lists. It checks their isolation, by default for
+    strict serializability."""
 
     name = "append"
     models = frozenset({*consistency.MODELS, *consistency.SYNONYMS})

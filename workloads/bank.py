@@ -27,7 +27,7 @@ AMOUNT_MAX = 5
 
 
 class Bank(Workload):
-    """Transfers are atomic, so every read shows the same total."""
+    """A workload that transfers money between accounts, and checks that every read shows the same total."""
 
     name = "bank"
 
@@ -54,7 +54,8 @@ def _transfer(context: Context) -> Operation:
 
 
 class BankClient:
-    """The workload's client, which translates operations into calls of the system's client."""
+    """The client of the `bank` workload. It runs each transfer, and each read of all balances, as one
+    transaction."""
 
     def __init__(self, client: Atomic) -> None:
         self._client = client

@@ -21,7 +21,7 @@ LATENCY_MIN = 5.0
 
 
 class CoordinatesWorkload(Workload):
-    """The estimated round-trip times between datacenters are accurate."""
+    """A workload that checks the accuracy of the system's estimated round-trip times between datacenters."""
 
     name = "coordinates"
     time_limit = 90.0
@@ -57,7 +57,8 @@ class CoordinatesWorkload(Workload):
 
 
 class CoordinatesClient:
-    """The workload's client, which translates operations into calls of the system's client."""
+    """The client of the `coordinates` workload. It returns the system's estimate of each round-trip time with
+    the true value."""
 
     def __init__(self, kv: Any, node: str, away: Mapping[str, float]) -> None:
         """Wrap `kv`. `away` has the true round-trip seconds from `node` to each other node."""

@@ -23,7 +23,8 @@ KEY = "counter"
 
 
 class Counter(Workload):
-    """No addition is lost, and none counts twice."""
+    """A workload that increments and reads a counter, and checks that no increment is lost or applied
+    twice."""
 
     name = "counter"
 
@@ -54,7 +55,8 @@ class Counter(Workload):
 
 
 class CounterClient:
-    """The workload's client, which translates operations into calls of the system's client."""
+    """The client of the `counter` workload. It executes `add` and `read` operations with the system's
+    client."""
 
     def __init__(self, client: Any) -> None:
         self._client: Counting = client

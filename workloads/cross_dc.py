@@ -12,7 +12,8 @@ from splitbrain.workloads.register import Register, RegisterGenerator, first_key
 
 
 class CrossDc(Register):
-    """Linearizability of single keys, for clients in any datacenter."""
+    """A register workload in which clients use the keys of all datacenters. It checks that each key is
+    linearizable."""
 
     name = "cross-dc"
 

@@ -19,7 +19,8 @@ from splitbrain.workloads._checkers import common_checkers
 
 
 class DataType(Workload):
-    """Operations on one object, checked against its sequential model."""
+    """The base class of workloads that operate on one collection, such as a stack, and check that it is
+    linearizable."""
 
     model: str
     """A name in `checkers.linearizability.models`."""
@@ -36,7 +37,7 @@ class DataType(Workload):
 
 
 class Stack(DataType):
-    """A linearizable stack: a pop returns the newest element."""
+    """A workload that checks that a stack is linearizable: a pop must return the newest element."""
 
     name = model = "stack"
 
@@ -48,7 +49,8 @@ class Stack(DataType):
 
 
 class PriorityQueue(DataType):
-    """A linearizable priority queue: a removal returns the least element."""
+    """A workload that checks that a priority queue is linearizable: a removal must return the least
+    element."""
 
     name = model = "priority-queue"
 
@@ -60,7 +62,8 @@ class PriorityQueue(DataType):
 
 
 class Log(DataType):
-    """Each record keeps the offset that its append returned."""
+    """A workload that checks that an append-only log is linearizable: each record must stay at the offset
+    that its append returned."""
 
     name = model = "log"
 
@@ -78,7 +81,8 @@ class Log(DataType):
 
 
 class MutableSet(DataType):
-    """An element is a member from its addition to its removal."""
+    """A workload that checks that a set is linearizable: it must contain an element from its addition until
+    its removal."""
 
     name = "mutable-set"
     model = "set"
@@ -94,7 +98,11 @@ class MutableSet(DataType):
 
 
 def _fill_and_drain(key: str, put: str, take: str) -> Iterator[Operation]:
-    """Yield rounds of ten puts, in unsorted order, and eleven takes. The last take should find nothing."""
+    """Yield endless rounds of operations that insert ten unsorted elements, and then remove eleven. The last
+    removal should find nothing.
+
+    `put` and `take` are the names of the two operations, such as "push" and "pop".
+    """
     for first in itertools.count(0, 10):
         for offset in (4, 9, 0, 7, 2, 5, 8, 1, 6, 3):
             yield Operation(put, first + offset, key)
@@ -102,7 +110,8 @@ def _fill_and_drain(key: str, put: str, take: str) -> Iterator[Operation]:
 
 
 class CollectionClient:
-    """The workload's client, which translates operations into calls of the system's client."""
+    """The client of the collection workloads. It passes each operation to the `apply` method of the system's
+    client."""
 
     def __init__(self, client: Any) -> None:
         self._client: Collections = client

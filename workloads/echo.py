@@ -21,7 +21,7 @@ EVIDENCE_MAX = 5
 
 
 class Echo(Workload):
-    """A node returns the text that a client sends."""
+    """A workload that sends text to the nodes, and checks that they return it unchanged."""
 
     name = "echo"
 
@@ -43,7 +43,7 @@ def _generate_requests() -> Iterator[Operation]:
 
 
 class EchoClient:
-    """The workload's client, which translates operations into calls of the system's client."""
+    """The client of the `echo` workload. It executes each operation by calling the system's client."""
 
     def __init__(self, client: Any) -> None:
         self._client: Echoing = client
@@ -54,7 +54,7 @@ class EchoClient:
 
 
 class EchoChecker:
-    """The checker that each response equals its request."""
+    """Checks that each response equals its request."""
 
     name = "echo"
 

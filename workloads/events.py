@@ -23,7 +23,8 @@ PAUSE_SECONDS = 0.4
 
 
 class Events(Workload):
-    """Each event reaches every node exactly once."""
+    """A workload that broadcasts events through gossip, and checks that each reaches every node exactly
+    once."""
 
     name = "events"
     time_limit = 30.0
@@ -48,7 +49,7 @@ class Events(Workload):
 
 
 class EventsClient:
-    """The workload's client, which translates operations into calls of the system's client."""
+    """The client of the `events` workload. It executes each operation by calling the system's client."""
 
     def __init__(self, kv: Any) -> None:
         self._kv = kv

@@ -30,7 +30,10 @@ BACK_SECONDS = 1.0
 
 
 class FailoverWorkload(Workload):
-    """Queries for a lost service fail over to another datacenter, and back."""
+    """A workload that removes a service from one datacenter, and later restores it.
+
+    It checks that queries for the service fail over to another datacenter, and then come back.
+    """
 
     name = "failover"
     time_limit = 90.0
@@ -80,7 +83,8 @@ class FailoverWorkload(Workload):
 
 
 class FailoverClient(ServicesClient):
-    """The workload's client, which translates operations into calls of the system's client."""
+    """The client of the `failover` workload. It adds the `nearest` query to the operations of
+    `ServicesClient`."""
 
     async def invoke(self, operation: Operation) -> Any:
         if operation.f == "nearest":
@@ -101,9 +105,10 @@ def _find_owner_threads(test: Test) -> Iterator[tuple[str, int]]:
 
 
 def _register(datacenter: str, at_ns: int = 0) -> Generator:
-    """Return a generator that registers an instance until it succeeds.
+    """Return a generator that retries the registration of a service instance until it succeeds.
 
-    Each attempt uses a new name, because an attempt with an unknown outcome may have registered its own.
+    Each attempt uses a new instance name, because an earlier attempt with an unknown outcome may have taken
+    effect.
     """
 
     def attempt(context: Context) -> Operation:

@@ -19,7 +19,8 @@ from splitbrain.workloads._checkers import common_checkers
 
 
 class Gossip(Workload):
-    """Failure detection and convergence of membership."""
+    """A workload that samples each node's member list, and checks that failures are detected and the lists
+    converge in time."""
 
     name = "gossip"
     time_limit = 50.0
@@ -52,7 +53,7 @@ class Gossip(Workload):
 
 
 class GossipClient:
-    """The workload's client, which translates operations into calls of the system's client."""
+    """The client of the `gossip` workload. Each operation fetches the member list of one node."""
 
     def __init__(self, test: Test, cluster: Cluster, node: str) -> None:
         self._test = test

@@ -20,7 +20,7 @@ KEY = "ids"
 
 
 class Ids(Workload):
-    """Each generated ID is unique."""
+    """A workload that requests IDs from the system, and checks that they are unique."""
 
     name = "ids"
 
@@ -42,7 +42,7 @@ class Ids(Workload):
 
 
 class IdClient:
-    """The workload's client, which translates operations into calls of the system's client."""
+    """The client of the `ids` workload. It executes each operation by calling the system's client."""
 
     def __init__(self, client: Any) -> None:
         self._client: clients.UniqueIds = client

@@ -30,7 +30,8 @@ EMPTY_POLLS, EMPTY_SECONDS = 30, 2.0
 
 
 class Kafka(Workload):
-    """Each message has one offset, and consumers miss no message."""
+    """A workload that sends to and polls Kafka-style logs. It checks that each message has one offset, and
+    that consumers miss no message."""
 
     name = "kafka"
 
@@ -59,8 +60,10 @@ def _generate_operations(random: Random) -> Iterator[Operation]:
 
 
 class KafkaClient:
-    """The workload's client, which remembers its position in each log. See `checkers.offsets` for its
-    results."""
+    """The client of the `kafka` workload. It tracks its read position in each log.
+
+    `checkers.offsets` describes the values that its operations return.
+    """
 
     def __init__(self, client: Any) -> None:
         self._client: Streaming = client

@@ -31,7 +31,8 @@ follows."""
 
 
 class Leader(Workload):
-    """Leader election."""
+    """A workload in which clients elect a leader among themselves. It checks that there is never more than
+    one, and that terms increase."""
 
     name = "leader"
 
@@ -39,7 +40,8 @@ class Leader(Workload):
         return LockContentionGenerator("leader", Operation("observe", key="leader"))
 
     def final_generator(self, test: Test) -> Source:
-        """Return an observation and a resignation for each client, since a short run may have had none."""
+        """Make each client read the leader and then resign, because a short run may contain neither
+        operation."""
         return gen.each_thread([Operation(f, key="leader") for f in ("observe", "release")])
 
     def probe(self) -> Operation:
@@ -79,7 +81,7 @@ class _StaleTolerantLocks:
 
 
 class LeaderClient:
-    """The workload's client, which translates operations into calls of the system's client."""
+    """The client of the `leader` workload. It executes each operation by calling the system's client."""
 
     def __init__(self, kv: Any) -> None:
         self._kv = kv

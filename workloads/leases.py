@@ -41,7 +41,8 @@ FINAL_INTERVAL_SECONDS = 0.25
 
 
 class Leases(Workload):
-    """A lease's keys exist while it is kept alive, and are deleted together when it ends."""
+    """A workload that attaches keys to leases. It checks that the keys exist while their lease is renewed,
+    and are deleted together when it ends."""
 
     name = "leases"
 
@@ -67,9 +68,9 @@ class Leases(Workload):
 
 
 class LeasesClient:
-    """The workload's client, which translates operations into calls of the system's client.
+    """The client of the `leases` workload. It grants, renews and revokes leases, and reads their keys.
 
-    The value of a renewal and of a revocation is the lease's ID.
+    The value of a `renew` or `revoke` operation is the lease's ID.
     """
 
     def __init__(self, client: Any) -> None:
@@ -114,7 +115,8 @@ class HeldLease(msgspec.Struct, frozen=True):
 
 
 class Operations(msgspec.Struct, frozen=True):
-    """An endless generator: a thread renews or revokes a lease that is due, and otherwise grants or reads."""
+    """An endless generator of lease operations. A thread renews or revokes a lease if one is due, and
+    otherwise grants a new lease or reads the keys."""
 
     nodes: int
     held: tuple[HeldLease, ...] = ()

@@ -42,7 +42,8 @@ NEVER_LATE_SECONDS = 3600.0
 
 
 class Lock(Workload):
-    """Mutual exclusion with fencing."""
+    """A workload that checks locks with fencing tokens: tokens must increase, and a write with an outdated
+    token must be refused."""
 
     name = "lock"
 
@@ -50,7 +51,7 @@ class Lock(Workload):
         return LockGenerator()
 
     def final_generator(self, test: Test) -> Source:
-        """Return operations in which each client acquires and uses a lock of its own once.
+        """Make each client acquire, use and release a private lock once.
 
         Faults may have kept a client from doing so earlier in the run.
         """
@@ -72,10 +73,10 @@ class Lock(Workload):
 
 
 class Mutex(Lock):
-    """Mutual exclusion without fencing, which many users expect of a lock.
+    """A workload that checks strict mutual exclusion: two clients must never hold a lock at the same time.
 
-    A client that is cut off, or paused for longer than its lease, still believes that it holds the lock while
-    another client acquires it.
+    Many users expect this of a lock, even without fencing tokens. But a client that is cut off, or paused for
+    longer than its lease, still believes that it holds the lock while another client acquires it.
     """
 
     name = "mutex"
@@ -90,7 +91,7 @@ class Mutex(Lock):
 
 
 class LockClient:
-    """The workload's client, which translates operations into calls of the system's client."""
+    """The client of the `lock` workload. It executes each operation by calling the system's client."""
 
     def __init__(self, kv: Any) -> None:
         self._kv = kv

@@ -29,7 +29,8 @@ WRITES = 0.3
 
 
 class LongFork(Workload):
-    """All clients see writes in the same order."""
+    """A workload that checks that all clients see writes in the same order. A disagreement is called a long
+    fork."""
 
     name = "long-fork"
 

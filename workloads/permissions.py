@@ -39,7 +39,8 @@ PARTS = ("a/", "b/")
 
 
 class Permissions(Workload):
-    """Every node permits exactly the accesses that the current roles and permissions allow."""
+    """A workload that changes users, roles and permissions, and checks that every node allows exactly the
+    accesses that they permit."""
 
     name = "permissions"
 
@@ -70,7 +71,7 @@ class Permissions(Workload):
 
 
 class PermissionsClient:
-    """The workload's client, which translates operations into calls of the system's client."""
+    """The client of the `permissions` workload. It executes each operation by calling the system's client."""
 
     def __init__(self, client: Any) -> None:
         self._kv: KV = client

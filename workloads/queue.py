@@ -32,7 +32,7 @@ limit."""
 
 
 class Queue(Workload):
-    """No acknowledged element is lost."""
+    """A workload that enqueues and dequeues elements, and checks that no acknowledged element is lost."""
 
     name = "queue"
     models = frozenset(
@@ -93,7 +93,7 @@ class DrainGenerator(msgspec.Struct, frozen=True):
 
 
 class QueueClient:
-    """The workload's client, which translates operations into calls of the system's client."""
+    """The client of the `queue` workload. It executes each operation by calling the system's client."""
 
     def __init__(self, client: Any) -> None:
         self._client: Queueing = client

@@ -44,7 +44,8 @@ _NO_DELETE = f"{NOT_SENT}: its clients have no `delete`"
 
 
 class Register(Workload):
-    """Linearizability of single keys."""
+    """A workload that reads, writes and compare-and-sets single keys, and checks that each key is
+    linearizable."""
 
     name = "register"
     models = SINGLE_KEYS
@@ -80,7 +81,7 @@ class Register(Workload):
 
 
 class RegisterClient:
-    """The workload's client, which translates operations into calls of the system's client."""
+    """The client of the `register` workload. It executes each operation by calling the system's client."""
 
     def __init__(self, kv: KV) -> None:
         self._kv = kv
@@ -151,9 +152,9 @@ class _ActiveKey(msgspec.Struct, frozen=True):
 
 
 def first_keys(homes: Sequence[str] = ("",) * KEYS_AT_A_TIME) -> tuple[_ActiveKey, ...]:
-    """Return the keys that a run starts with, one for each prefix in `homes`.
+    """Return the keys that a run starts with, one for each key prefix in `homes`.
 
-    Clients may delete only the last of them, and the keys that later replace it.
+    Only the last key, and the keys that later replace it, may be deleted by clients.
     """
     last = len(homes) - 1
     return tuple(_ActiveKey(f"{home}r{n}", is_deletable=n == last, home=home) for n, home in enumerate(homes))

@@ -68,7 +68,11 @@ _T = TypeVar("_T")
 
 
 class Revisions(Workload):
-    """Watches deliver every change once and in order, and reads return the state at their revision."""
+    """A workload for stores with revisions, such as etcd.
+
+    It checks that watches deliver every change once and in order, and that reads return the state at their
+    revision.
+    """
 
     name = "revisions"
     rate = 300.0
@@ -108,7 +112,7 @@ class Revisions(Workload):
 
 
 class RevisionsClient:
-    """The workload's client, which translates operations into calls of the system's client."""
+    """The client of the `revisions` workload. It executes each operation by calling the system's client."""
 
     def __init__(self, client: Any) -> None:
         self._client: Revisioned = client
@@ -197,7 +201,8 @@ class Burst(msgspec.Struct, frozen=True):
 
 
 class Operations(msgspec.Struct, frozen=True):
-    """An endless generator. Half of the threads watch, and the others write, read and compact."""
+    """An endless generator in which half of the threads watch keys, and the others write, read and
+    compact."""
 
     watchers: tuple[Watcher, ...]
     """By thread."""
@@ -244,7 +249,8 @@ class Operations(msgspec.Struct, frozen=True):
         return replace(self, watchers=(*self.watchers[:thread], watcher, *self.watchers[thread + 1 :]))
 
     def _next_store_operation(self, context: Context, mix: OperationMix) -> tuple[Operation, Burst | None]:
-        """Return the next write, read or compaction, and the state of the bursts after it."""
+        """Return the next write, read or compaction, and the updated `Burst` state (None if the run does not
+        write in bursts)."""
         random, burst, now = context.random, self.burst, context.time
         if burst is not None and burst.compact_at is not None and now >= burst.compact_at:
             return Operation("compact", self.latest), replace(burst, compact_at=None)
@@ -319,8 +325,10 @@ def _draw_mix(random: Random) -> OperationMix:
 
 
 def _advance_watcher(watcher: Watcher, event: Op) -> Watcher:
-    """Return the watcher with its resume position and remaining polls updated for a completed watch or
-    poll."""
+    """Return a copy of `watcher` that is updated for `event`, the completion of a watch or poll operation.
+
+    This updates the revision from which to resume, and the number of polls left.
+    """
     if event.type != "ok":
         return watcher if event.error == NOTHING_ARRIVED else replace(watcher, polls_left=0)
     if event.f == "watch":

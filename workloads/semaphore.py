@@ -22,7 +22,8 @@ LEASE_SECONDS = 2.0
 
 
 class Semaphore(Workload):
-    """A semaphore never has more holders than slots."""
+    """A workload in which clients compete for a semaphore. It checks that there are never more holders than
+    slots."""
 
     name = "semaphore"
 
@@ -30,7 +31,7 @@ class Semaphore(Workload):
         return LockContentionGenerator("semaphore", self.probe())
 
     def final_generator(self, test: Test) -> Source:
-        """Return a release for each client, since a short run may have had none."""
+        """Make each client release the semaphore once, because a short run may contain no release."""
         return gen.each_thread(gen.once(Operation("release", key="semaphore")))
 
     def probe(self) -> Operation:
@@ -48,7 +49,7 @@ class Semaphore(Workload):
 
 
 class SemaphoreClient:
-    """The workload's client, which translates operations into calls of the system's client."""
+    """The client of the `semaphore` workload. It executes each operation by calling the system's client."""
 
     def __init__(self, kv: Any) -> None:
         self._kv = kv

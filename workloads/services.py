@@ -43,7 +43,8 @@ INSTANCES_MAX = 2
 
 
 class Services(Workload):
-    """Service discovery."""
+    """A workload that registers and deregisters service instances, and checks that queries soon return
+    exactly the running ones."""
 
     name = "services"
     time_limit = 60.0
@@ -89,7 +90,7 @@ class Services(Workload):
 
 
 class ServicesClient:
-    """The workload's client, which translates operations into calls of the system's client."""
+    """The client of the `services` workload. It executes each operation by calling the system's client."""
 
     def __init__(self, kv: Any) -> None:
         self._kv = kv
@@ -119,7 +120,8 @@ class Instance(msgspec.Struct, frozen=True):
 
 
 class ServiceGenerator(msgspec.Struct, frozen=True):
-    """An endless generator in which each client changes instances at its own node, and queries for all."""
+    """An endless generator in which each client registers and deregisters service instances at its own node,
+    and queries the instances of all nodes."""
 
     changing_ns: int
     """The time at which the changes stop."""

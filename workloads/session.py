@@ -34,7 +34,8 @@ WRITES = 0.35
 
 
 class Session(Workload):
-    """Session guarantees, and one log per server."""
+    """A workload that checks session guarantees, such as read-your-writes, and that each server's reads
+    follow one order of writes."""
 
     name = "session"
     models = SINGLE_KEYS
@@ -43,8 +44,8 @@ class Session(Workload):
         return SessionGenerator()
 
     def final_generator(self, test: Test) -> Source:
-        """Return two writes and reads for each client. Under faults, too few may succeed to test any
-        guarantee."""
+        """Make each client write and read a key twice. During faults, too few operations may have succeeded
+        to test any guarantee."""
         return gen.any_of(
             *(
                 gen.on_threads(partial(eq, thread), _generate_final_operations(thread))
@@ -73,7 +74,8 @@ class Session(Workload):
 
 
 def _generate_final_operations(thread: int) -> Iterator[Operation]:
-    """Yield a client's final operations. Their values are negative, so that they are unique."""
+    """Yield two writes for a client thread, each followed by a read. The values are negative, so they differ
+    from all earlier ones."""
     key = f"s{thread % KEYS}"
     for value in (-2 * thread - 1, -2 * thread - 2):
         yield Operation("write", value, key)
@@ -81,7 +83,7 @@ def _generate_final_operations(thread: int) -> Iterator[Operation]:
 
 
 class SessionClient:
-    """The workload's client, which translates operations into calls of the system's client."""
+    """The client of the `session` workload. It executes each operation by calling the system's client."""
 
     def __init__(self, kv: KV) -> None:
         self._kv = kv

@@ -26,7 +26,7 @@ ADDS_PER_READ = 15
 
 
 class Set(Workload):
-    """Durability of acknowledged writes."""
+    """A workload that adds elements to a set, and checks that no acknowledged element is lost."""
 
     name = "set"
     models = SINGLE_KEYS
@@ -67,7 +67,7 @@ def _generate_operations() -> Iterator[Operation]:
 
 
 class SetClient:
-    """The workload's client, which translates operations into calls of the system's client."""
+    """The client of the `set` workload. It executes each operation by calling the system's client."""
 
     def __init__(self, kv: KV) -> None:
         self._kv = kv

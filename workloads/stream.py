@@ -42,7 +42,8 @@ allowance: systems document no bound."""
 
 
 class Stream(Workload):
-    """Every replica has every acknowledged message, once and in order."""
+    """A workload that publishes messages to a replicated stream. It checks that every replica has every
+    acknowledged message, once and in order."""
 
     name = "stream"
     rate = 150.0
@@ -81,8 +82,9 @@ class Operations(msgspec.Struct, frozen=True):
     """An endless generator that publishes bursts of new messages, and sometimes asks whether the stream
     exists.
 
-    If a publish of one message gets no acknowledgement, its thread sends very little until it gets one. More
-    traffic could make the system repair a broken connection, and so hide the bug.
+    A thread backs off if a single-message publish is not acknowledged: it sends very little until an
+    acknowledgement arrives. More traffic could make the system repair a broken connection, and so hide the
+    bug.
     """
 
     backoffs: tuple[int, ...]
@@ -156,7 +158,7 @@ class FinalOperations(msgspec.Struct, frozen=True):
 
 
 class StreamClient:
-    """The workload's client, which translates operations into calls of a `Publishing` client.
+    """The client of the `stream` workload. It executes operations with the system's `Publishing` client.
 
     `connect` opens a second connection, to test whether the first one has stalled.
     """

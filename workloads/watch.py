@@ -33,7 +33,7 @@ PACES = (0.7, 0.28, 0.02)
 
 
 class Watch(Workload):
-    """A blocking query misses no change, and its index never goes back."""
+    """A workload that checks that blocking queries miss no change, and that their index never decreases."""
 
     name = "watch"
     rate = 60.0
@@ -65,7 +65,7 @@ class Watch(Workload):
 
 
 class WatchClient:
-    """The workload's client, which translates operations into calls of the system's client."""
+    """The client of the `watch` workload. It executes each operation by calling the system's client."""
 
     def __init__(self, kv: Any) -> None:
         self._kv: KV = kv

@@ -13,7 +13,8 @@ from splitbrain.workloads.append import Append
 
 
 class Wr(Append):
-    """Strict serializability of transactions over registers."""
+    """A workload of transactions that read and write registers. It checks their isolation, by default for
+    strict serializability."""
 
     name = "wr"
     model = "rw-register"

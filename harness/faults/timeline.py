@@ -102,7 +102,8 @@ def links_in(value: Any, field: str) -> frozenset[Link] | None:
 
 @dataclass(frozen=True, slots=True)
 class Condition:
-    """The cut links, dead nodes and paused nodes during one stretch of time."""
+    """The state of the cluster during one interval of a run: which links are cut, and which nodes are dead or
+    paused."""
 
     begin_ns: int
     """The completion of the operation that caused this condition; 0 for the first condition."""
@@ -315,7 +316,8 @@ def _read_leader_changes(value: Any) -> Iterator[tuple[int, str | None]]:
 
 
 def _with_fault_end(fault: Fault, begun: Op, stop_completion: Op | None) -> Fault:
-    """Return a copy of `fault` that ends at the invocation `begun`.
+    """Return a copy of `fault` that ends at the time of `begun`, the invocation of the operation that stopped
+    it.
 
     The fields named in STOP_FIELDS are copied from the value of `stop_completion` into the fault's value.
     """
@@ -379,8 +381,10 @@ def condition_after(current: Condition, completed: Op) -> Condition | None:
 
 
 def last_heal_ns(history: History) -> int | None:
-    """Return the time from which on no fault was active. Return None if one is active at the end, or may
-    be."""
+    """Return the time in nanoseconds at which the last fault was healed.
+
+    Return None if a fault is still active at the end of the history, or if that is unknown.
+    """
     known = conditions(history)
     faults = [pair for pair in history.nemesis if is_fault(pair[0].f)]
     if len(known) != len(faults) + 1 or not known[-1].whole:
@@ -442,9 +446,11 @@ class Restarts:
             self._replaced.setdefault(node, []).append(event)
 
     def life(self, node: str, event: int) -> int | None:
-        """Return the node's incarnation number at `event`, or None if the node may be restarting just then.
+        """Return a number that identifies the node's process at the event with index `event`. It grows when
+        the node restarts.
 
-        If two events have the same number, the node did not restart between them.
+        If two events have the same number, the node did not restart between them. Return None if the node may
+        be restarting at that event.
         """
         if any(begin <= event <= end for begin, end in self._unseen):
             return None

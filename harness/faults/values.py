@@ -143,7 +143,8 @@ def _find_invalid_fields(kind: Callable[..., object], values: Iterable[Mapping[s
 
 
 def shape_of(value: Mapping[str, Any]) -> Shape:
-    """Return the loss, delay and other link properties in a network fault's value. Raises ValueError."""
+    """Return the loss, delay and other link properties that a network fault's value specifies. Raises
+    ValueError for an invalid field."""
     fields = {name: item for name, item in value.items() if name not in _NO_SHAPE}
     if unknown := sorted(fields.keys() - NEEDS.keys()):
         known = ", ".join([*NEEDS, *Repeats.__struct_fields__])

@@ -277,7 +277,7 @@ class _WithOwnRandomStream(Wrapper, frozen=True):
 
 
 def keyed(name: str, source: Source) -> Generator:
-    """Emit the source, drawing its random numbers from a separate stream called `name`.
+    """Give the source its own stream of random numbers, called `name`.
 
     The numbers for its n-th operation depend only on the seed, `name` and n. Other generators cannot change
     them, and neither can operations that were generated but then discarded.

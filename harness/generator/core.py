@@ -23,7 +23,8 @@ Thread = int | str
 
 
 class Pending(enum.Enum):
-    """The type of `PENDING`."""
+    """The type of `PENDING`, which a generator returns when it has no operation now but may have one
+    later."""
 
     PENDING = "pending"
 
@@ -64,7 +65,7 @@ class _SplitMix64(Random):
     """
 
     def seek(self, position: int) -> None:
-        """Move to a position in the stream. Equal positions give equal draws."""
+        """Jump to a position in the random sequence. The same position always gives the same numbers."""
         self._x = position
         self.gauss_next = None  # discard the value that `gauss` has cached
 
@@ -137,7 +138,7 @@ class Context(msgspec.Struct, frozen=True, gc=False):
         )
 
     def narrow(self, mask: int) -> Context:
-        """Return a copy that is restricted to the threads in `mask`."""
+        """Return a copy of the context that is restricted to the threads in the bit mask `mask`."""
         return Context(
             self.time,
             self.concurrency,
@@ -149,29 +150,30 @@ class Context(msgspec.Struct, frozen=True, gc=False):
         )
 
     def using(self, stream: Random) -> Context:
-        """Return a copy that draws its randomness from `stream`."""
+        """Return a copy of the context that draws its random numbers from `stream`."""
         return Context(
             self.time, self.concurrency, self.threads, self.free, self.processes, stream, self.streams
         )
 
     def at(self, time: int) -> Context:
-        """Return a copy with the given time."""
+        """Return a copy of the context with its time set to `time`."""
         return Context(
             time, self.concurrency, self.threads, self.free, self.processes, self.random, self.streams
         )
 
     def busy(self, thread: Thread) -> Context:
-        """Return a copy in which the thread is busy."""
+        """Return a copy of the context in which the thread is busy."""
         return msgspec.structs.replace(self, free=self.free & ~self.bit(thread))
 
     def freed(self, thread: Thread) -> Context:
-        """Return a copy in which the thread is free."""
+        """Return a copy of the context in which the thread is free."""
         return msgspec.structs.replace(self, free=self.free | self.bit(thread))
 
     def crashed(self, thread: Thread) -> Context:
-        """Return a copy in which the thread has a new process number, as it needs after an `info` outcome.
+        """Return a copy of the context in which the thread runs a new process, as it must after an operation
+        with an unknown outcome (`info`).
 
-        The new number is the old one plus `concurrency`. The nemesis thread is left unchanged.
+        The new process number is the old one plus `concurrency`. The nemesis thread is left unchanged.
         """
         if isinstance(thread, str):
             return self
@@ -182,7 +184,7 @@ class Context(msgspec.Struct, frozen=True, gc=False):
         return msgspec.structs.replace(self, processes=tuple(processes))
 
     def bit(self, thread: Thread) -> int:
-        """Return the mask that contains only this thread."""
+        """Return the bit mask that contains only this thread."""
         return 1 << self.concurrency if isinstance(thread, str) else 1 << thread
 
     def thread(self, process: int | str) -> Thread:

@@ -72,7 +72,8 @@ class Options:
         return f"dc{self.nodes.index(node) * self.datacenters // len(self.nodes) + 1}"
 
     def home(self, node: str) -> Options:
-        """Return these options restricted to the node's datacenter."""
+        """Return a copy of these options that has only the nodes of the datacenter to which `node`
+        belongs."""
         return next(one for one in self.apart() if node in one.nodes)
 
     def apart(self) -> Sequence[Options]:
@@ -82,8 +83,8 @@ class Options:
         return [replace(self, nodes=part, datacenters=1) for part in parts]
 
     def upgraded(self) -> Options:
-        """Return the options of a node after an upgrade, with the command and the settings of
-        `--upgrade-to`."""
+        """Return the options with which a node runs after an upgrade: those of the run, with the command and
+        the settings of `--upgrade-to` applied."""
         settings = [one for one in self.upgrade_to if is_setting(one)]
         programs = [shlex.split(one) for one in self.upgrade_to if not is_setting(one)]
         extra = {**(self.extra or {}), **dict(one.split("=", 1) for one in settings)}
@@ -208,12 +209,13 @@ class Promise:
 
     @property
     def is_unconditional(self) -> bool:
-        """Whether the system gives this promise without exceptions, so that no violation can be `allowed`."""
+        """Whether the system gives this promise without exceptions. If so, a checker can never excuse a
+        violation with the verdict `allowed`."""
         return self.given and self.durable_reads and not self.unless
 
     @property
     def fresh(self) -> bool:
-        """Whether the model forbids stale reads of registers and sets."""
+        """Whether the promised consistency model forbids stale reads of registers and sets."""
         return self.model is None or self.model.partition(",")[0] == "linearizable"
 
     def __str__(self) -> str:
@@ -268,16 +270,19 @@ class System(Protocol):
         return None
 
     def knobs(self, random: Random) -> Mapping[str, str]:
-        """Return random settings for one simulated run of a sweep over many seeds. The default returns none.
+        """Return randomly chosen settings of the system, to vary it between simulated runs. The default
+        returns none.
 
-        Use it to make rare work frequent, for example with a small snapshot threshold.
+        A sweep over many seeds calls this for each run. Use it to make rare work frequent, for example with a
+        small snapshot threshold.
         """
         return {}
 
     def bugs(self) -> Mapping[str, str]:
-        """Return the bugs that `start` can plant (`options.bug`): a one-sentence description by name.
+        """Return the deliberate bugs that can be enabled in the system, as a one-sentence description for
+        each name.
 
-        The default has none.
+        `start` enables the bug that `options.bug` names. The default returns none.
         """
         return {}
 
@@ -374,7 +379,8 @@ class System(Protocol):
 
     @abstractmethod
     def recovery_bound(self, options: Options) -> float:
-        """Return the seconds after the last heal within which operations must succeed on every node again."""
+        """Return how many seconds the system may take to recover once the last fault is healed. After that
+        time, operations must succeed on every node."""
         ...
 
 
@@ -415,7 +421,8 @@ class Reconfigurable(Protocol):
         ...
 
     async def is_whole(self, cluster: Cluster, options: Options) -> bool:
-        """Return whether every server is a full member, including the most recent replacement.
+        """Return whether every server is a full member of the cluster, including the server that was replaced
+        last.
 
         The nemesis replaces a server only while this is true, so that at most one disk is missing at a time.
         """
@@ -494,9 +501,10 @@ LEADER_SECONDS = 2.0
 
 
 async def who_leads(system: System, cluster: Cluster, options: Options) -> str | None:
-    """Return the system's leader, or None if there is none or the lookup fails or times out.
+    """Ask the system for its current leader. Return None if there is none, or if the request fails or times
+    out.
 
-    Only an exception that indicates a bug in the adapter is passed on.
+    Any other exception indicates a bug in the adapter, and propagates.
     """
     try:
         async with asyncio.timeout(LEADER_SECONDS):

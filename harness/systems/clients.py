@@ -74,7 +74,7 @@ class KV(Protocol):
 
 @runtime_checkable
 class Deleting(Protocol):
-    """A `KV` client that can delete keys. The workload `register` then deletes, too."""
+    """A `KV` client that can delete keys. With such a client, the workload `register` also deletes keys."""
 
     async def delete(self, key: str) -> None:
         """Delete the key. Deleting a missing key succeeds."""
@@ -106,7 +106,7 @@ class Revisioned(Protocol):
     """
 
     async def change(self, values: Mapping[str, Any]) -> tuple[int, Sequence[str]]:
-        """Put `values` at one revision, and delete the keys whose value is None.
+        """Write several keys atomically, at one revision. A key whose value in `values` is None is deleted.
 
         Returns the revision and the keys that changed. Deleting a missing key is no change. If no key
         changed, the revision is the store's current one.
@@ -153,7 +153,8 @@ class Revisioned(Protocol):
 
 @runtime_checkable
 class Ranges(Protocol):
-    """A `Revisioned` client with range requests. The workload `revisions` then uses them, too."""
+    """A `Revisioned` client that can delete a range of keys and read one page of a range. The workload
+    `revisions` uses these methods if the client has them."""
 
     async def delete_prefix(self, prefix: str) -> tuple[int, Sequence[str]]:
         """Delete all keys under `prefix` at one revision. Return that revision and the deleted keys.
@@ -409,7 +410,8 @@ class Locking(Protocol):
         ...
 
     async def use(self, key: str, token: int) -> None:
-        """Make a write that the system accepts only while `token` holds the lock, or raise `Refused`."""
+        """Make a write that is guarded by the fencing token. Raises `Refused` if `token` no longer holds the
+        lock `key`."""
         ...
 
     async def release(self, key: str) -> None:

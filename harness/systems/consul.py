@@ -62,7 +62,8 @@ KNOWN: Sequence[Known] = (
 
 
 class _RealConsulKV(ConsulKV):
-    """A client that relies only on what Consul guarantees."""
+    """A client for HashiCorp's Consul, as opposed to proconsul. It relies only on behaviour that Consul
+    guarantees."""
 
     resends = True
 

@@ -186,7 +186,8 @@ class ConsulKV:
         return None if entry is None or not entry.get("Session") else int(entry["LockIndex"])
 
     async def enter(self, name: str, places: int, seconds: float) -> None:
-        """Take a slot as Consul's own client does (api/semaphore.go).
+        """Take or renew one of the semaphore's slots, with the algorithm of Consul's own client
+        (api/semaphore.go).
 
         Each contender creates a key that is deleted with its session, and one more key lists the holders.
         """
@@ -231,18 +232,19 @@ class ConsulKV:
         return term
 
     async def _create_leader_session(self, seconds: float) -> str:
-        """Create a session whose keys no other session can acquire for `seconds` after each renewal."""
+        """Create a session for a leader election, and return its ID. After each renewal, no other session can
+        acquire its keys for `seconds`."""
         # The session also ends if its node fails. The lock delay covers that case.
         return await self._create_session(
             {"TTL": _format_duration(seconds), "LockDelay": _format_duration(seconds)}
         )
 
     async def _create_timed_session(self, seconds: float, given: Mapping[str, Any]) -> str:
-        """Create a session that no node failure can end, and that expires after `seconds` unless it is
-        renewed.
+        """Create a session with a TTL of `seconds`, and return its ID. `given` has further fields of the
+        session.
 
-        It has no health check, and belongs to a dummy node without an agent. `given` has further session
-        fields.
+        The session has no health check and belongs to a dummy node without an agent, so a node failure cannot
+        end it.
         """
         node = {"Node": SESSIONS_NODE, "Address": "127.0.0.1", "SkipNodeUpdate": True}
         await self._send_preparation("/v1/catalog/register", node)
@@ -265,7 +267,7 @@ class ConsulKV:
             raise Refused(str(error)) from error
 
     async def _abandon_session(self, session: str) -> None:
-        """Try to destroy a session. If that fails, its TTL ends it."""
+        """Try to destroy a session, and ignore errors: the session expires anyway when its TTL runs out."""
         try:
             with auxiliary():
                 await self._client.request("PUT", f"/v1/session/destroy/{session}")

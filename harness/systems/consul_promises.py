@@ -186,9 +186,10 @@ def _describe_discovery(bounds: MembershipBounds, *, fresh: bool) -> str:
 
 
 def _build_blocking_query_promise(options: Options, sentence: str) -> Promise:
-    """Return a promise for blocking queries: `sentence`, followed by whether their index can decrease.
+    """Build the promise for a workload that uses blocking queries.
 
-    That depends on the read mode, `options.reads`.
+    Its text is `sentence`, plus a statement on whether the queries' index can decrease in the read mode
+    `options.reads`.
     """
     order = {
         "consistent": "The index does not go back.",

@@ -331,7 +331,10 @@ class Etcd(System):
                 await self._request(cluster, leader, "cluster/member/promote", {"ID": member["ID"]})
 
     async def _await_promotion(self, cluster: Cluster, options: Options) -> None:
-        """Promote the learners before the next fault comes. After a timeout, `settled` tries again."""
+        """Keep trying to promote the learners to voters, for at most CHANGE_SECONDS.
+
+        The aim is to finish before the next fault starts. After a timeout, `settled` tries again.
+        """
         with suppress(TimeoutError):
             async with asyncio.timeout(CHANGE_SECONDS):
                 while self._learners:
@@ -340,7 +343,11 @@ class Etcd(System):
                         await self._promote_learners(cluster, options)
 
     async def _has_joined(self, cluster: Cluster, node: str) -> bool:
-        """Return whether the member has a log. A power cut may discard a new member's files."""
+        """Return whether the node has joined the cluster, judging by whether it has a write-ahead log on
+        disk.
+
+        The disk is checked because a power cut may discard a new member's files.
+        """
         files = await cluster.run(node, ["ls", f"{cluster.home(node)}/data/member/wal"])
         return b".wal" in files.stdout
 
@@ -466,9 +473,9 @@ class Etcd(System):
 
 
 def _find_node(cluster: Cluster, member: Mapping[str, Any]) -> str:
-    """Return the node of an entry in etcd's member list.
+    """Return the name of the node that an entry of etcd's member list describes.
 
-    It compares addresses, because a member that has never run has no name.
+    The entry is matched by its address, because a member that has never run has no name.
     """
     nodes = {f"http://{cluster.address(node)}:{PEER_PORT}": node for node in cluster.nodes}
     return nodes[member["peerURLs"][0]]
@@ -488,7 +495,10 @@ def _is_fsync_disabled(options: Options) -> bool:
 
 
 def _find_flag_error(options: Options) -> str | None:
-    """Return etcd's error for these settings, if any. It parses its flags before it prints its version."""
+    """Return an error message if etcd rejects the settings as command-line flags, and otherwise None.
+
+    This runs `etcd --version` with the flags, which etcd parses before it prints its version.
+    """
     flags = [f"{name}={value}" for name, value in _format_flags(options).items()]
     if not flags:
         return None

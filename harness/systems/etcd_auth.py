@@ -69,7 +69,8 @@ class EtcdPermissions:
         return True
 
     async def _change_idempotently(self, method: str, request: dict[str, Any], already_done: str) -> None:
-        """Make a change, and accept the error by which etcd says that there was nothing to change."""
+        """Send a request to etcd's auth API. An error that contains the text `already_done` counts as
+        success."""
         try:
             await self._gateway.call(f"auth/{method}", request)
         except Indeterminate as error:

@@ -29,11 +29,11 @@ _DENIED = ("permission denied", "authentication failed")
 
 
 class Expired(Refused):
-    """The lease does not exist any more."""
+    """The error for a request that names a lease which no longer exists."""
 
 
 class Denied(Refused):
-    """The user lacks the permission, or does not exist."""
+    """The error for a request whose user lacks the permission, or does not exist."""
 
 
 class Gateway:
@@ -102,7 +102,8 @@ def _get_body(response: Answer) -> bytes:
 
 
 def prefix_range(prefix: str) -> dict[str, Any]:
-    """Return the fields of a request that select all keys with the prefix, which must not be empty."""
+    """Return the `key` and `range_end` fields that select all keys with this prefix. The prefix must not be
+    empty."""
     end = prefix[:-1] + chr(ord(prefix[-1]) + 1)
     return {"key": encode(prefix), "range_end": encode(end)}
 

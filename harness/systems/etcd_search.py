@@ -10,7 +10,8 @@ from splitbrain.harness.systems.search import SearchSpace, Setting
 
 
 def _build_experimental_setting(name: str, *values: str) -> Setting:
-    """Return a setting that is absent from some versions, and has the prefix `experimental-` in others."""
+    """Return an optional `Setting` for an etcd flag that some versions lack, and others call
+    `experimental-<name>`."""
     return Setting(name, values, optional=True, aliases=(f"experimental-{name}",))
 
 

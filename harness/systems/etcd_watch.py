@@ -20,7 +20,10 @@ _READ_BYTES = 1 << 20
 
 
 class WatchStream:
-    """The connection of one watch. A watch changes nothing, so every failure is `Refused`."""
+    """A streaming HTTP connection that carries one etcd watch.
+
+    Every failure raises `Refused`, because a watch changes nothing in the store.
+    """
 
     def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         self._reader = reader
@@ -42,7 +45,7 @@ class WatchStream:
         return b"\n" in self._body
 
     async def receive(self) -> dict[str, Any]:
-        """Return the next WatchResponse. Cancelling the call loses nothing."""
+        """Wait for the next WatchResponse, and return it. If the call is cancelled, no response is lost."""
         while not self.has_response():
             await self._read()
         end = self._body.index(b"\n") + 1
@@ -77,6 +80,6 @@ class WatchStream:
 
 
 class _Line(msgspec.Struct):
-    """A line of the response that is not an error."""
+    """One JSON line of the watch stream that holds a result, as opposed to an error."""
 
     result: dict[str, Any]

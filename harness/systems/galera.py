@@ -60,7 +60,7 @@ position in the replication stream."""
 
 
 class Galera(System):
-    """One Galera cluster."""
+    """The adapter for a MariaDB Galera cluster."""
 
     name = "galera"
     settings = tuple(SETTINGS)
@@ -139,9 +139,10 @@ class Galera(System):
 
 
 def _exemptions(options: Options) -> tuple[Exemption, ...]:
-    """Return the faults after which data may be lost.
+    """Return the faults after which Galera's documentation permits the loss of data.
 
-    A cluster survives one crash. After the loss of its quorum an operator may have to bootstrap it again.
+    A cluster of several nodes survives one crash. After a second one it may lose its quorum, and an operator
+    may have to bootstrap it again. For a single node, the result depends on when it flushes its log.
     """
     if len(options.nodes) > 1:
         return (Exemption("crash", ONE_CRASH, count=2, recovers=False),)

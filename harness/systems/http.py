@@ -104,7 +104,8 @@ class HttpClient:
 
 
 class _Connection(asyncio.Protocol):
-    """One connection, with the callbacks of its transport and of its parser."""
+    """The asyncio protocol for one HTTP connection. It also implements the callbacks of the response
+    parser."""
 
     def __init__(self, node: str) -> None:
         self._node = node
@@ -126,7 +127,7 @@ class _Connection(asyncio.Protocol):
         return self._transport is not None and not self._transport.is_closing()
 
     async def send_request(self, request: bytes) -> Answer:
-        """Send the request and wait for its response. Raises Indeterminate."""
+        """Send the request and return its response. Raises Indeterminate if no complete response arrives."""
         if self._answer is not None:
             raise RuntimeError("one request at a time")
         assert self._transport is not None

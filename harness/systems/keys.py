@@ -53,7 +53,8 @@ _MULTI_KEY_METHODS = ("scan", "read_all", "write_all", "perform", "events")
 
 
 class Below:
-    """A wrapper that adds a prefix to every key. It has the same methods as `client`."""
+    """A wrapper around a client that adds `prefix` to every key. It has the same methods as the wrapped
+    client."""
 
     def __init__(self, prefix: str, client: Any) -> None:
         self._client = client

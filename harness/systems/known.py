@@ -17,7 +17,7 @@ if TYPE_CHECKING:  # clients import adapters on hosts that have only the standar
 
 
 class _Results(Protocol):
-    """The fields of `harness.store.Results` that are compared with a known result."""
+    """The part of a run's results (`harness.store.Results`) that `Known.matches` reads."""
 
     @property
     def outcome(self) -> str: ...

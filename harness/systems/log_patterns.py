@@ -8,7 +8,10 @@ from dataclasses import dataclass
 
 @dataclass(frozen=True, slots=True)
 class LogPatterns:
-    """One regular expression for each kind of event; None if the system does not log that kind."""
+    """The regular expressions that recognize events, such as votes and role changes, in a system's log.
+
+    A pattern is None if the system does not log that kind of event.
+    """
 
     role: re.Pattern[str]
     """A server changes its role. The groups are the role and the term."""

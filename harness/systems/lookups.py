@@ -23,7 +23,8 @@ _OWN_INSTANT_SECONDS = 2e-9
 
 
 class Lookup(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
-    """One query of the nemesis for the current leader. It is stored as the JSON list [at, node, timeout]."""
+    """A record of one request in which the nemesis asked the system for its leader. It is stored as the JSON
+    list [at, node, timeout]."""
 
     at: Annotated[float, msgspec.Meta(ge=0)]
     node: str

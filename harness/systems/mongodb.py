@@ -67,7 +67,7 @@ class ReplicaSet:
 
 
 class MongoDB(System):
-    """One replica set, or one sharded cluster."""
+    """The adapter for MongoDB, as either one replica set or a sharded cluster."""
 
     name = "mongodb"
     settings = None
@@ -201,7 +201,8 @@ class MongoDB(System):
         return await cluster.client(MongoKV, uri, *concerns, options.reads == "stale", at=node)
 
     async def operate(self, cluster: Cluster, options: Options, node: str, operation: str) -> None:
-        """Perform the maintenance operation on the node, once for each replica set. One success is enough."""
+        """Perform the maintenance operation on the node's member of each replica set. It fails only if it
+        fails for all of them."""
 
         async def operate_on(one: ReplicaSet) -> None:
             match operation:
@@ -223,10 +224,11 @@ class MongoDB(System):
                 raise outcome
 
     async def forget(self, cluster: Cluster, options: Options, node: str) -> None:
-        """Wipe the node's disk, so that it makes an initial sync at its next start.
+        """Wipe the node's disk, so that the node copies all data from another member (an initial sync) at its
+        next start.
 
-        First wait until the latest writes have spread. Otherwise a write could lose its majority with this
-        disk.
+        First wait until the other members have the latest writes. Otherwise wiping this disk could leave an
+        acknowledged write on less than a majority.
         """
         async with asyncio.timeout(15):
             for one in _replica_sets(options):
@@ -301,7 +303,8 @@ def _read_concern(options: Options) -> str:
 
 
 def _replica_sets(options: Options) -> Sequence[ReplicaSet]:
-    """Return the only replica set, or the shards followed by the config servers."""
+    """Return the cluster's replica sets. A sharded cluster has one for each shard, and then one for the
+    config servers."""
     if not _is_sharded(options):
         return [ReplicaSet("rs", PORT)]
     count = int(setting(options, "shards"))
@@ -312,7 +315,11 @@ def _replica_sets(options: Options) -> Sequence[ReplicaSet]:
 async def _call_administrator(
     cluster: Cluster, node: str, port: int, method: str, *arguments: Any, timeout: float = 10.0
 ) -> Any:
-    """Call a method of an `Administrator` of one process. Raises one of `_FAILURES`."""
+    """Connect an `Administrator` to the MongoDB process at this node and port, call its `method`, and return
+    the result.
+
+    Raises one of the exceptions in `_FAILURES` if the call fails or times out.
+    """
     from splitbrain.harness.systems.mongodb_client import Administrator  # its library may be missing
 
     async with asyncio.timeout(timeout):
@@ -336,7 +343,7 @@ async def _run_command(
 
 
 async def _retry_setup_step(cluster: Cluster, step: Callable[[], Awaitable[Any]]) -> None:
-    """Repeat a step of the setup until it succeeds. Raises SetupError."""
+    """Call `step` until it succeeds. Raises SetupError if a node exits, or if FORM_SECONDS pass."""
     loop = asyncio.get_running_loop()
     deadline = loop.time() + FORM_SECONDS
     while True:

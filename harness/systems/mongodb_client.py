@@ -128,7 +128,8 @@ class Administrator:
         self._driver = _driver(f"{uri}&socketTimeoutMS=30000&readPreference=secondaryPreferred")
 
     def run(self, database: str, command: Mapping[str, Any]) -> Any:
-        """Return the reply to a command. Both are in Extended JSON."""
+        """Run a command on the database, and return the reply. The command and the reply are in MongoDB's
+        Extended JSON."""
         with _errors_as_indeterminate():
             reply = self._driver[database].command(json_util.loads(json.dumps(command)))
         if "writeConcernError" in reply:
@@ -142,13 +143,14 @@ class Administrator:
 
 @cache
 def _driver(uri: str) -> MongoClient[Document]:
-    """Return the cached MongoClient for a URI. It is shared, because each one starts threads for every
-    server."""
+    """Return the cached MongoClient for a URI. Callers share it, because each MongoClient starts threads for
+    every server."""
     return MongoClient(uri, connectTimeoutMS=1000)
 
 
 def _describe_error(error: PyMongoError) -> str:
-    """Return the error without the full reply or the topology, which differ every time."""
+    """Format a driver error as text. The server's full reply and the topology are left out, because they
+    differ every time."""
     text = re.split(r", (?:full error|Timeout):| \(configured timeouts", str(error))[0]
     return f"{type(error).__name__}: {text}"
 

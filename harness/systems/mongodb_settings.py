@@ -67,7 +67,7 @@ SEARCH_SPACE = SearchSpace(
 
 
 def setting(options: Options, name: str) -> str:
-    """Return the value of one of the adapter's own settings."""
+    """Return the lower-case value of a setting that the adapter interprets itself, or its default."""
     return (options.extra or {}).get(name, OWN[name][0]).lower()
 
 
@@ -103,7 +103,8 @@ def is_journaled(options: Options) -> bool:
 
 
 def find_mistake(options: Options) -> str | None:
-    """Return an error message if a setting that is not a flag of mongod is wrong."""
+    """Validate the settings that are not passed to mongod as flags. Return an error message, or None if all
+    are valid."""
     try:
         replica_set_fields(options)
     except (ValueError, TypeError, AttributeError) as error:
@@ -116,7 +117,10 @@ def find_mistake(options: Options) -> str | None:
 
 
 def find_rejected(program: Sequence[str], options: Options) -> str | None:
-    """Return an error message if mongod rejects a flag. It checks server parameters only when it starts."""
+    """Run `mongod --version` with the settings as flags, and return an error message if it rejects one.
+
+    A wrong server parameter is not detected, because mongod checks those only when it starts.
+    """
     try:
         done = subprocess.run([*program, *flags(options), "--version"], capture_output=True, check=False)
     except OSError as error:

@@ -70,7 +70,10 @@ KNOWN = (
 
 
 class Nats(System):
-    """A cluster of servers with a work queue, a stream and a bucket. `nats_settings` lists the settings."""
+    """The adapter for a NATS JetStream cluster with a work queue, a log stream and a key-value bucket.
+
+    The module `nats_settings` lists its settings.
+    """
 
     name = "nats"
     settings = None

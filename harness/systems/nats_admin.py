@@ -42,7 +42,7 @@ _FAILURES = (Refused, Indeterminate, OSError)
 
 
 async def monitor(cluster: Cluster, node: str, path: str) -> Any:
-    """Return a response of the server's monitoring endpoint."""
+    """Request `path` from the node's HTTP monitoring endpoint, and return the decoded JSON response."""
     client = HttpClient(cluster, node, MONITOR_PORT)
     try:
         async with asyncio.timeout(1):
@@ -66,7 +66,10 @@ class Replica:
 
 @dataclass(frozen=True, slots=True)
 class Admin:
-    """The operator of one cluster. Its methods raise `Refused`, `Indeterminate` and TimeoutError."""
+    """Monitors and maintains a NATS cluster, as an operator would.
+
+    Its methods raise `Refused`, `Indeterminate` or TimeoutError if a request fails.
+    """
 
     cluster: Cluster
     options: Options
@@ -133,7 +136,7 @@ class Admin:
     # --- Operations
 
     async def operate(self, node: str, operation: str) -> None:
-        """Do one of `OPERATIONS` through the node."""
+        """Perform a maintenance operation, one of `OPERATIONS`, by sending its requests to the node."""
         if operation in MOVES:
             await (self._remove_peer(node) if operation == "peer-removal" else self._scale_and_restore(node))
             return
@@ -153,7 +156,11 @@ class Admin:
                     await client.request(f"$SYS.REQ.SERVER.{server}.RELOAD")
 
     async def hand_over(self, node: str) -> bool:
-        """Make the stream's leader step down until the node leads. Older servers take no preference."""
+        """Try to make the node the leader of the stream in use, and return whether it is.
+
+        Older servers cannot be told which successor to prefer, so each leader is made to step down until the
+        node is elected.
+        """
 
         async def step_down() -> bool:
             views = await self._fetch_replicas()
@@ -167,7 +174,10 @@ class Admin:
         return await self.find_leader() == node
 
     async def _remove_peer(self, node: str) -> None:
-        """Move the node's replica to a spare server. Without a spare, scale the stream down and up."""
+        """Move the node's replica of the stream to a server that has none.
+
+        If there is no such server, lower the stream's number of replicas by one, and then restore it.
+        """
         leading = await self._require_redundancy()
         peers = [str(leading.leader), *leading.followers]
         spares = [one for one in self.options.nodes if one not in peers and self.cluster.running(one)]
@@ -267,7 +277,7 @@ class Admin:
 
 
 async def _retry_until_true(attempt: Callable[[], Awaitable[bool]], seconds: float) -> None:
-    """Repeat the attempt until it returns True. Raises TimeoutError."""
+    """Call `attempt` until it returns True. Raises TimeoutError after `seconds`."""
     async with asyncio.timeout(seconds):
         while True:
             with suppress(*_FAILURES):

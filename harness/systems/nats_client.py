@@ -29,11 +29,15 @@ SILENCE_SECONDS = 1.5
 
 
 async def connect(address: str, padding: int = 0, is_admin: bool = False) -> NatsClient:
-    """Connect to one server, without reconnecting. `padding`: the average size of the log's payloads."""
+    """Open a client of one NATS server. The client never reconnects.
+
+    `padding` is the average payload size of the messages that it publishes to the log stream.
+    """
     import nats
 
     async def ignore(_: Exception) -> None:
-        """Log nothing: the error also reaches the request that it affects."""
+        """Discard an error that the NATS library would log. The request that the error affects fails
+        anyway."""
 
     credentials = f"{ADMIN}:{ADMIN}@" if is_admin else ""
     try:
@@ -47,7 +51,7 @@ async def connect(address: str, padding: int = 0, is_admin: bool = False) -> Nat
 
 
 class NatsClient:
-    """One connection. Values are stored as JSON."""
+    """A workload's client with one connection to a NATS server. It stores values as JSON."""
 
     def __init__(self, connection: Any, padding: int = 0) -> None:
         self._connection = connection

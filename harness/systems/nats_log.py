@@ -107,7 +107,11 @@ class Log:
         return True
 
     async def _create_consumer(self) -> str:
-        """Return a new consumer, on this server if it has a replica. Servers place consumers at random."""
+        """Create a consumer of the log stream, and return its name.
+
+        If the connected server has a replica, the consumer should be on that server. NATS places consumers at
+        random, so this retries for a limited time until it is.
+        """
         from nats.js.api import AckPolicy, ConsumerConfig
 
         server = self._connection._server_info["server_name"]

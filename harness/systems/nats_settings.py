@@ -84,7 +84,8 @@ def log_configuration(options: Options) -> dict[str, Any]:
 
 
 def is_log_kept(options: Options) -> bool:
-    """Return False if a setting may let the log discard messages, or keep them only in memory."""
+    """Return whether the log stream keeps all messages on disk. It may not if a setting limits it, or stores
+    it in memory."""
     return log_configuration(options).keys() <= _HARMLESS_STREAM_FIELDS
 
 
@@ -93,7 +94,8 @@ def is_always_synced(options: Options) -> bool:
 
 
 def find_mistake(options: Options) -> str | None:
-    """Return an error message if a setting is wrong for every version of the server."""
+    """Return an error message if a setting is invalid regardless of the server's version, and otherwise
+    None."""
     extra = options.extra or {}
     if extra.get("replicas", "1") not in ("all", *REPLICAS[: (len(options.nodes) + 1) // 2]):
         return "replicas: 1, 3 or 5 of each stream, and no more than there are nodes; or all"

@@ -55,7 +55,7 @@ _REQUEST_SECONDS = 25.0
 
 
 class Patroni(postgres.Postgres):
-    """A PostgreSQL cluster with failover."""
+    """The adapter for a PostgreSQL cluster whose failover Patroni manages."""
 
     name = "patroni"
     choices: Mapping[str, Sequence[str]] = {**postgres.SETTINGS, **patroni_settings.CHOICES}

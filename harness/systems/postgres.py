@@ -94,7 +94,7 @@ _QUERY_SECONDS = 5.0
 
 
 class Postgres(System):
-    """One PostgreSQL server and its standbys."""
+    """The adapter for a PostgreSQL primary and its standbys."""
 
     name = "postgres"
     settings: Sequence[str] | None = None
@@ -190,7 +190,8 @@ def _build_path_assignment(options: Options) -> str:
 
 
 def _command(options: Options) -> list[str]:
-    """Return the server's command line, with the settings that are its parameters."""
+    """Return the command line that starts the server, including the settings that are PostgreSQL
+    parameters."""
     parameters = [f"--{name}={value}" for name, value in postgres_settings.parameters(options).items()]
     return [*(options.agent or ["postgres"]), *parameters]
 
@@ -257,7 +258,10 @@ async def query(
 
 
 async def ask(cluster: Cluster, node: str, statement: str) -> str:
-    """Return the first row of a statement as text, with "|" between columns; "" if the server gives none."""
+    """Run an SQL statement on the node, and return its first row as text, with "|" between columns.
+
+    Return "" if there is no row, or if the statement fails.
+    """
     try:
         rows = await query(cluster, node, statement)
     except (Refused, Indeterminate, TimeoutError):

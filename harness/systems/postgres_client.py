@@ -95,7 +95,8 @@ class PostgresClient:
             connection.close()
 
     def _put(self, key: str, value: Any, updated: LiteralString) -> None:
-        """Insert `value`, or set an existing row to the expression `updated`."""
+        """Insert a row for `key` with `value`. If the row exists, set its value to the SQL expression
+        `updated` instead."""
         arguments = {"key": key, "value": Jsonb(value)}
         if self._write == "savepoint" and self._has_begun:
             self._execute(self._primary, "SAVEPOINT before_write")
@@ -136,7 +137,8 @@ class PostgresClient:
 
 
 class Administrator:
-    """A session of the adapter, for status queries and maintenance. `parameters` is libpq's `options`."""
+    """A database session that the adapter uses for status queries and maintenance. `parameters` is passed to
+    libpq as `options`."""
 
     def __init__(self, address: str, parameters: str = "") -> None:
         self._connection = _connect(f"host={address}", parameters)

@@ -37,7 +37,8 @@ class Publishing(Protocol):
 
 
 class Acknowledgements:
-    """Collects the responses to pipelined publishes, each of which has a tag."""
+    """Tracks published messages until the server acknowledges them. Several may be in flight, and each is
+    identified by a tag."""
 
     def __init__(self) -> None:
         self.pending: dict[Any, Any] = {}
@@ -59,7 +60,8 @@ class Acknowledgements:
         self.reject([tag])
 
     def reject(self, tags: Iterable[Hashable]) -> None:
-        """Stop waiting for these messages. They may still have been stored."""
+        """Stop waiting for acknowledgements of the messages with these tags. The server may have stored them
+        nevertheless."""
         for tag in tags:
             self.pending.pop(tag, None)
             self._awaited.discard(tag)

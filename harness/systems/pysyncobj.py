@@ -62,7 +62,8 @@ SEARCH_SPACE = SearchSpace(
 
 
 class PySyncObj(System):
-    """One cluster, with a journal and a dump file on each node."""
+    """The adapter for a cluster that uses the Raft library PySyncObj. Each node has a journal and a dump
+    file."""
 
     name = "pysyncobj"
     settings = None
@@ -122,7 +123,8 @@ class PySyncObj(System):
         await _call(cluster, node, "compact")
 
     async def forget(self, cluster: Cluster, options: Options, node: str) -> None:
-        """Empty the node's disk. At its next start it has the others remove it and add it again."""
+        """Wipe the node's disk, and mark the node as replaced. At its next start, it asks its peers to remove
+        it and add it again."""
         await cluster.write(node, "replaced", b"")
         await cluster.wipe(node)
 

@@ -42,11 +42,13 @@ log = logging.getLogger("node")
 
 
 class Failure(Exception):
-    """A request did not succeed. The argument is the reason, mostly a name in `FAIL_REASON`."""
+    """The error for a request that did not succeed. Its message is the reason, usually a name from
+    PySyncObj's `FAIL_REASON`."""
 
 
 class Table(SyncObjConsumer):  # type: ignore[misc]
-    """The replicated state. Values are replaced and never changed in place, so a shallow copy is stable."""
+    """The replicated key-value table. Its values are never mutated in place, so a shallow copy is a
+    consistent snapshot."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -57,7 +59,8 @@ class Table(SyncObjConsumer):  # type: ignore[misc]
         return [self.apply(*step) for step in steps]
 
     def apply(self, function: str, key: str, argument: Any) -> Any:
-        """Apply one step to this node's state, and return its result."""
+        """Apply one operation, such as a read or a write of a key, to this node's copy of the table, and
+        return its result."""
         value = self.values.get(key)
         if function == "r":
             return value
@@ -84,7 +87,8 @@ class Table(SyncObjConsumer):  # type: ignore[misc]
 
 
 class Node:
-    """One member of the cluster. Each public method serves the request of its name, and raises Failure."""
+    """One member of the cluster. An HTTP request for `/NAME` calls the public method NAME, which raises
+    Failure if it does not succeed."""
 
     def __init__(self, settings: dict[str, Any], address: str, peers: list[str]) -> None:
         self._table = Table()
@@ -96,7 +100,8 @@ class Node:
         return _wait_for(lambda callback: self._table.commit(list(steps), callback=callback))
 
     def local(self, *steps: list[Any]) -> list[Any]:
-        """Apply reads to this node's state, which may be stale."""
+        """Execute reads on this node's copy of the table, without going through Raft. The results may be
+        stale."""
         if not self._raft.isReady():
             raise Failure("MISSING_LEADER")
         return [self._table.apply(*step) for step in steps]
@@ -136,7 +141,11 @@ def _id(address: str) -> str:
 
 
 def _wait_for(submit: Callable[[Callable[[Any, int], None]], None]) -> Any:
-    """Call `submit` with a callback of PySyncObj's, and return the result that the callback gets."""
+    """Start an asynchronous PySyncObj call with `submit(callback)`, wait for the callback, and return the
+    call's result.
+
+    Raises Failure if the call fails or times out.
+    """
     outcomes: queue.SimpleQueue[tuple[Any, int]] = queue.SimpleQueue()
     submit(lambda result, reason: outcomes.put((result, reason)))
     try:

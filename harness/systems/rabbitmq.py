@@ -122,7 +122,7 @@ KNOWN = (
 
 
 class RabbitMQ(System):
-    """A cluster of brokers. `rabbitmq_settings` lists the settings."""
+    """The adapter for a cluster of RabbitMQ brokers. The module `rabbitmq_settings` lists its settings."""
 
     name = "rabbitmq"
     settings = None

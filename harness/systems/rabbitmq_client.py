@@ -61,7 +61,8 @@ class RabbitClient:
 
 
 class _PublishingClient(RabbitClient):
-    """Adds `Publishing`, whose methods run on the event loop."""
+    """A `RabbitClient` that also implements the `Publishing` protocol. Those methods are asynchronous, and
+    run on the event loop."""
 
     def __init__(self, address: str, is_stream: bool) -> None:
         super().__init__(address)
@@ -88,7 +89,10 @@ class _PublishingClient(RabbitClient):
 
 
 def connect(address: str, is_stream: bool) -> RabbitClient:
-    """Open a client. As a plain function, this runs on the client's own thread, where it may block."""
+    """Open a client of the broker at `address`.
+
+    This function is not async, so the harness runs it on the client's own thread, where it may block.
+    """
     return _PublishingClient(address, is_stream)
 
 

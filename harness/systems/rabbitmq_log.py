@@ -127,7 +127,7 @@ class _Channel:
         self._sent = 0
 
     async def open(self) -> None:
-        """Connect, unless that has been done."""
+        """Open the connection and its channel, unless they are open already."""
         from pika.adapters.asyncio_connection import AsyncioConnection
 
         def connect(callback: Callable[[Any], None]) -> None:
@@ -181,10 +181,11 @@ class _Channel:
             self._confirms.reject(tags)
 
     def _on_close(self, _: Any, reason: object) -> None:
-        """Record the error, stop waiting for outstanding confirms, and fail the call in progress.
+        """Handle the loss of the channel: record the error, stop waiting for confirms, and fail the call in
+        progress.
 
-        This also applies when the broker returns a message: it would confirm that message, which is in no
-        queue.
+        A message that the broker returns as unroutable is handled in the same way. Otherwise the broker would
+        confirm that message, although no queue has it.
         """
         self._error = self._error or str(reason) or type(reason).__name__
         self._confirms.reject(list(self._confirms.pending))

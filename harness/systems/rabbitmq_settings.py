@@ -83,12 +83,13 @@ def queue_arguments(options: Options, kind: str) -> dict[str, Any]:
 
 
 def are_messages_kept(options: Options) -> bool:
-    """Return False if an argument may let a quorum queue discard messages."""
+    """Return whether a quorum queue keeps all messages. It may not if the settings give it an argument that
+    allows discarding them."""
     return _given_arguments(options).keys() <= _HARMLESS_ARGUMENTS
 
 
 def render(options: Options, members: Sequence[str], version: str) -> str:
-    """Return rabbitmq.conf."""
+    """Return the contents of a broker's configuration file, rabbitmq.conf."""
     lines = [f"cluster_formation.classic_config.nodes.{n} = {name}" for n, name in enumerate(members, 1)]
     # A broker closes its connection to a peer that has been silent this long; by default for a minute.
     # Mnesia needs more slack, because it restarts a broker that is wrongly suspected.
@@ -102,7 +103,8 @@ def render(options: Options, members: Sequence[str], version: str) -> str:
 
 
 def find_mistake(options: Options) -> str | None:
-    """Return an error message if a setting is wrong for every version."""
+    """Return an error message if a setting is invalid regardless of RabbitMQ's version, and otherwise
+    None."""
     for name, values in SETTINGS.items():
         if setting(options, name) not in values:
             return f"{name}={setting(options, name)}: there are {', '.join(values)}"

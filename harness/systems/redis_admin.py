@@ -36,7 +36,10 @@ _READS: Mapping[str, Sequence[Any]] = {
 async def call(
     cluster: Cluster, node: str, *command: Any, port: int = PORT, timeout: float = TIMEOUT_SECONDS
 ) -> Any:
-    """Send one command, and return its reply. Raises what `call_all` raises."""
+    """Send one command to the node, and return its reply.
+
+    Raises Refused if the node is down or replies with an error, and Indeterminate if no reply arrives.
+    """
     return (await call_all(cluster, node, [command], port=port, timeout=timeout))[0]
 
 
@@ -65,7 +68,8 @@ async def call_all(
 
 
 async def read_keys(cluster: Cluster, node: str, pattern: str, *, in_cluster: bool = False) -> dict[str, Any]:
-    """Return the node's own value of each key that matches the pattern, also if the node is a replica."""
+    """Return the keys that match `pattern` and their values, as stored on this node. This works on replicas
+    too."""
     # Without READONLY, a replica in a cluster redirects every read to its master.
     prelude = [("READONLY",)] * in_cluster
 
@@ -89,7 +93,10 @@ def format_arguments(settings: Mapping[str, str]) -> list[str]:
 
 @cache
 def find_rejection(program: tuple[str, ...], name: str, value: str) -> str | None:
-    """Return the server's reason for rejecting a setting; None if it has none, or defers it to its start."""
+    """Run the server program with one setting, and return an error message if it rejects the setting.
+
+    Return None if it accepts the setting, or would check it only later in its startup.
+    """
     # The server reads its arguments in order, so the invalid port at the end keeps it from starting.
     command = [*program, *format_arguments({name: value}), "--port", "none"]
     with tempfile.TemporaryDirectory() as directory:

@@ -32,9 +32,9 @@ return found"""
 
 
 class RedisKV:
-    """A client of the node that was the master when it connected. It stores values as JSON.
+    """A workload's client that stays connected to the node that was the master when the client was opened.
 
-    Each write waits until `replicas` replicas have confirmed it.
+    It stores values as JSON. Each write waits until `replicas` replicas have confirmed it.
     """
 
     def __init__(self, sentinels: Sequence[str], replicas: int = 0) -> None:

@@ -66,7 +66,8 @@ _REMOVAL_SECONDS = 15.0
 
 
 class RedisCluster(Redis):
-    """A cluster of three masters. The other nodes are their replicas, in equal numbers."""
+    """The adapter for a Redis Cluster with three masters. The other nodes are divided equally among them as
+    replicas."""
 
     name = "redis-cluster"
     search_space = CLUSTER_SEARCH_SPACE
@@ -219,7 +220,8 @@ class RedisCluster(Redis):
         return {one.id for one in members if one.slots} <= {one.master for one in members}
 
     async def hand_over(self, cluster: Cluster, options: Options, node: str) -> bool:
-        """Make the node the master of its own shard, and return whether it is."""
+        """Fail over to the node, so that it becomes the master of its shard. Return whether that
+        succeeded."""
         if (await call(cluster, node, "ROLE"))[0] != "master":
             await call(cluster, node, "CLUSTER", "FAILOVER")
         for _ in range(int(_FAILOVER_SECONDS / _POLL_SECONDS)):
@@ -265,13 +267,15 @@ class RedisCluster(Redis):
 
 @cache
 def _connect_shared(addresses: tuple[str, ...]) -> redis.RedisCluster:
-    """Return the library's client that all clients of a node share, because creating one is slow."""
+    """Return the cached redis-py cluster client for these addresses. The workload's clients share it, because
+    creating one is slow."""
     nodes = [ClusterNode(one, 6379) for one in addresses]
     return redis.RedisCluster(startup_nodes=nodes, retry=Retry(NoBackoff(), 0), socket_timeout=ANSWER_SECONDS)
 
 
 class ClusterKV(RedisKV):
-    """A client that the nodes redirect to the master of the keys."""
+    """A workload's client of a Redis Cluster. It follows the nodes' redirections to the master that owns a
+    key."""
 
     def __init__(self, addresses: tuple[str, ...], replicas: int = 0) -> None:
         self._replicas = replicas

@@ -35,7 +35,7 @@ _MIGRATE_TIMEOUT_MS = 300
 
 @dataclass(frozen=True, slots=True)
 class Member:
-    """One line of `CLUSTER NODES`."""
+    """One node of a Redis Cluster, as described by a line of the reply to `CLUSTER NODES`."""
 
     id: str
     address: str
@@ -70,7 +70,8 @@ class View:
 
 
 async def fetch_view(cluster: Cluster, node: str, timeout: float = TIMEOUT_SECONDS) -> View:
-    """Return the node's view. Raises Refused or Indeterminate."""
+    """Ask the node for its view of the cluster (`CLUSTER NODES`). Raises Refused or Indeterminate if the
+    request fails."""
     return View(await call(cluster, node, "CLUSTER", "NODES", timeout=timeout))
 
 
@@ -164,15 +165,16 @@ class Migrations:
             await _send_ignoring_errors(cluster, others, *setslot, "NODE", taker.id)
 
     def confirm(self, views: Sequence[View]) -> None:
-        """Mark each migration as confirmed whose new owner all nodes agree on. `views` must have every node's
-        view."""
+        """Mark a migration as confirmed if all nodes agree on the slot's new owner. `views` must have the
+        view of every node."""
         for slot in self._complete.keys() - self._confirmed:
             owners = [view.find_owner(one) for view in views for one in (slot, self._complete[slot])]
             if None not in owners and len({owner.id for owner in owners if owner}) == 1:
                 self._confirmed.add(slot)
 
     def abandon_unconfirmed(self) -> None:
-        """Stop checking the unconfirmed migrations, because a disk that may be their only record is lost."""
+        """Stop checking the migrations that are not confirmed yet. Call this when a disk is lost, because it
+        may have held their only record."""
         for slot in self._complete.keys() - self._confirmed:
             self._unchecked.add(slot)
             del self._complete[slot]
@@ -212,7 +214,7 @@ async def _send_ignoring_errors(cluster: Cluster, nodes: Sequence[str], *command
 
 
 def _generate_tags(used: set[int]) -> Iterator[tuple[int, int]]:
-    """Yield hash tags with their slots, each slot once and none that is in `used`."""
+    """Yield (hash tag, slot) pairs. No slot is yielded twice, and the slots in `used` are skipped."""
     for tag in count():
         slot = binascii.crc_hqx(str(tag).encode(), 0) % SLOTS
         if slot not in used:

@@ -12,9 +12,9 @@ allowance for systems that document eventual consistency without a bound."""
 
 
 def configurations(options: Options) -> Sequence[Options]:
-    """Return the options before an upgrade and, if the run has one, after it.
+    """Return the run's options and, if the run has an upgrade, also the options after the upgrade.
 
-    A promise holds only if it holds under each of them.
+    A promise holds only if it holds under both.
     """
     return (options, options.upgraded()) if options.upgrade_to else (options,)
 

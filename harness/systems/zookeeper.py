@@ -152,7 +152,8 @@ class ZooKeeper(System):
         return max(epochs, key=epochs.__getitem__, default=None)
 
     def recovery_bound(self, options: Options) -> float:
-        """Allow for detecting a dead leader, two elections that time out, and slow starts of the JVM."""
+        """Return the seconds that recovery may take: enough to detect a dead leader, for two elections to
+        time out, and for slow JVM starts."""
         entries = {**CONFIGURATION, **(options.extra or {})}
         tick, init, sync = (
             int(entries[name] if entries[name].isdecimal() else CONFIGURATION[name]) for name in _TIMING
@@ -229,9 +230,10 @@ async def _open_admin(cluster: Cluster, node: str) -> AsyncIterator[Any]:
 
 
 async def _demote_and_promote(cluster: Cluster, options: Options, node: str) -> None:
-    """Make the node an observer and then a voter again. If there is an observer already, only promote that.
+    """Demote the node to an observer, and then promote it to a voter again.
 
-    A fault may prevent the promotion. The ensemble is then still valid, with one voter less.
+    If the ensemble already has an observer, only promote that one. A fault may prevent the promotion. The
+    ensemble is then still valid, with one voter less.
     """
     async with _open_admin(cluster, node) as admin:
         roles, version = await admin.read_members()
@@ -249,9 +251,10 @@ async def _demote_and_promote(cluster: Cluster, options: Options, node: str) -> 
 async def _ensure_role(
     cluster: Cluster, options: Options, node: str, role: Role | None, *, may_add: bool = True
 ) -> None:
-    """Reconfigure until the node has this role, or is no member if `role` is None. There is no timeout.
+    """Reconfigure the ensemble so that the node has `role`, or remove the node if `role` is None. Retry until
+    that succeeds.
 
-    `may_add`: whether to add a node that is no member. If not, such a node is left alone.
+    If `may_add` is false, a node that is not a member is left out of the ensemble.
     """
     member = _get_id(options, node)
     change = (_format_member(cluster, options, node, role), None) if role else (None, str(member))

@@ -18,7 +18,7 @@ _UNNUMBERED = 1_000_000
 
 
 class Client:
-    """One client of one node."""
+    """A workload's client that sends Maelstrom requests to one node, through the `Hub`."""
 
     def __init__(self, hub: Hub, node: str) -> None:
         self._hub, self._node, self._name = hub, node, next(hub.clients)

@@ -90,9 +90,11 @@ class Hub:
             raise Refused(f"{node} has not answered `init`: {why}")
 
     async def ask(self, client: str, node: str, body: Body) -> Body:
-        """Send a request, and return the body of its reply, which any node may send.
+        """Send a client's request to the node, and return the body of the reply. The reply may come from any
+        node.
 
-        Raises Indeterminate if the node exits, and what `check_ready` raises.
+        Raises Refused if the node is not ready, Indeterminate if it exits before the reply, and SetupError if
+        a program has broken the protocol.
         """
         self.check_ready(node)
         reply = await self._request(client, node, body)
@@ -215,7 +217,11 @@ class Hub:
             request[1].set_result(report.body)
 
     def explain(self, failure: str) -> str:
-        """Add the likely cause to the message about a program that ended or hung before it was ready."""
+        """Return the error message `failure`, extended by its likely cause.
+
+        The message is about a program that exited or hung before it was ready. If a program has broken the
+        protocol, that is returned instead.
+        """
         if self._mistake or self.settings.first == "n0":
             return self._mistake or failure
         first, newline, log = failure.partition("\n")

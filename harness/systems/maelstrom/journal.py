@@ -18,7 +18,8 @@ MESSAGES_MAX = 200_000
 
 
 class Report(msgspec.Struct):
-    """A relay's report to the hub that its program sent a message or, if `to` is None, received one."""
+    """A notification from a node's relay to the hub that the node has sent a message. If `to` is None, the
+    node has received a message instead."""
 
     at: float
     id: str
@@ -37,10 +38,10 @@ class Clock:
     offset: float = math.inf
 
     def read(self, at: float, now: float) -> Moment:
-        """Return the relay's timestamp `at` paired with this clock, so that it can be converted to hub time
+        """Pair the relay's timestamp `at` with this clock, so that it can be converted to the hub's time
         later.
 
-        `now` is the hub's time when the timestamp arrived. It is used to improve the estimate of `offset`.
+        Also improve the estimate of `offset` from `now`, the hub's time at which the timestamp arrived.
         """
         self.offset = min(self.offset, now - at)
         return self, at
@@ -50,8 +51,10 @@ Moment = tuple[Clock, float]
 
 
 class Journal:
-    """The messages of one run. A delivery may be reported before its sending, since relays report
-    separately."""
+    """A record of when each message of a run was sent and delivered.
+
+    Each relay reports separately, so a message's delivery may be recorded before its sending.
+    """
 
     def __init__(self) -> None:
         self._sent: dict[str, tuple[Moment, str, str, str]] = {}
@@ -65,9 +68,11 @@ class Journal:
             self._left_out += 1
 
     def delivered(self, id_: str, moment: Moment) -> None:
-        """Record a delivery. For a duplicated message, only the first one counts.
+        """Record the time at which a message was delivered. For a duplicated message, only the first delivery
+        counts.
 
-        Once the journal is full and has left out a message, it records only deliveries of messages it holds.
+        Once the journal has overflowed, it ignores the deliveries of messages whose sending it has not
+        recorded.
         """
         if not self._left_out or id_ in self._sent:
             self._delivered.setdefault(id_, moment)

@@ -64,7 +64,10 @@ def excerpt(body: dict[str, Any]) -> str:
 
 
 class _LimitExceeded(Exception):
-    """The program's output exceeds a limit. The text completes "n1 printed ..."."""
+    """The error for program output that exceeds a limit, such as the nesting depth of a message.
+
+    Its message describes that output, and is shown to the user after the words "n1 printed".
+    """
 
 
 class Relay:

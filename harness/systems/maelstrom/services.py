@@ -23,8 +23,8 @@ _Fields = dict[str, Any]
 
 
 class Code(IntEnum):
-    """The error codes that prove that a request had no effect. After any other code, the outcome is
-    unknown."""
+    """The Maelstrom error codes that mean that a request certainly had no effect. With any other code, the
+    outcome is unknown."""
 
     NODE_NOT_FOUND = 1
     NOT_SUPPORTED = 10
@@ -81,7 +81,8 @@ def _evaluate_request(body: _Fields, value: Any) -> tuple[_Fields, Any]:
 
 
 def _canonicalize(value: Any) -> str:
-    """Return a text that is equal for equal values. Unlike in Python, `true` is not 1."""
+    """Serialize a JSON value so that equal values give equal strings. Unlike in Python, `true` does not equal
+    1."""
     return json.dumps(value, sort_keys=True)
 
 
@@ -115,10 +116,11 @@ class _LinearizableStore:
 
 
 class _SequentialStore(_LinearizableStore):
-    """A sequentially consistent store. A request may see an old state, but none older than its node saw last.
+    """A sequentially consistent key-value store. A node may read a stale state, but never an older one than
+    it read before.
 
-    A request that would change the state that it sees runs on the newest state instead. A failed cas and a
-    write of the same value change nothing, so they do not bring the node up to date.
+    A request that would modify the stale state is run on the newest state instead. A failed cas and a write
+    of the same value modify nothing, so they leave the node's view stale.
     """
 
     def __init__(self) -> None:

@@ -36,7 +36,8 @@ class Settings(msgspec.Struct, frozen=True):
         return msgspec.convert(given, cls, strict=False)
 
     def names(self, nodes: Sequence[str]) -> dict[str, str]:
-        """Return each node's name in messages, in the order of `node_ids`."""
+        """Map each of the harness's node names to the node's ID in Maelstrom's messages, in the order of
+        `node_ids`."""
         if self.first == "n1":
             return {node: node for node in nodes}
         return {nodes[-1]: "n0"} | {node: node for node in nodes[:-1]}
