@@ -4,36 +4,36 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from splitbrain.nemesis.clock import clock
-from splitbrain.nemesis.crash_point import crash_point
-from splitbrain.nemesis.disk import broken_disk, disk
+from splitbrain.nemesis.clock import build_clock_package
+from splitbrain.nemesis.crash_point import build_crash_point_package
+from splitbrain.nemesis.disk import build_broken_disk_package, build_slow_disk_package
 from splitbrain.nemesis.factory import Factory
-from splitbrain.nemesis.kill import kill
-from splitbrain.nemesis.maintenance import maintenance
-from splitbrain.nemesis.membership import membership
-from splitbrain.nemesis.network import network
-from splitbrain.nemesis.partition import partition
-from splitbrain.nemesis.pause import pause
-from splitbrain.nemesis.power import power
+from splitbrain.nemesis.kill import build_kill_package
+from splitbrain.nemesis.maintenance import build_maintenance_package
+from splitbrain.nemesis.membership import build_membership_package
+from splitbrain.nemesis.network import build_network_package
+from splitbrain.nemesis.partition import build_partition_package
+from splitbrain.nemesis.pause import build_pause_package
+from splitbrain.nemesis.power import build_power_package
 from splitbrain.nemesis.resources import descriptors, memory, processor
-from splitbrain.nemesis.upgrade import upgrade
+from splitbrain.nemesis.upgrade import build_upgrade_package
 
 
 def registry() -> Mapping[str, Factory]:
     """Return the factory of each nemesis by name, in the order in which the faults are healed."""
     return {
-        "partition": partition,
-        "network": network,
-        "clock": clock,
-        "disk": disk,
+        "partition": build_partition_package,
+        "network": build_network_package,
+        "clock": build_clock_package,
+        "disk": build_slow_disk_package,
         "processor": processor,
-        "pause": pause,
-        "crash-point": crash_point,
-        "power": power,
-        "kill": kill,
-        "membership": membership,
-        "maintenance": maintenance,
-        "upgrade": upgrade,
+        "pause": build_pause_package,
+        "crash-point": build_crash_point_package,
+        "power": build_power_package,
+        "kill": build_kill_package,
+        "membership": build_membership_package,
+        "maintenance": build_maintenance_package,
+        "upgrade": build_upgrade_package,
     }
 
 
@@ -43,4 +43,4 @@ def unsurvivable_faults() -> Mapping[str, Factory]:
 
     `--nemesis=all` does not include them.
     """
-    return {"broken-disk": broken_disk, "memory": memory, "descriptors": descriptors}
+    return {"broken-disk": build_broken_disk_package, "memory": memory, "descriptors": descriptors}

@@ -101,7 +101,7 @@ def _describe_skew(skew: Skew) -> dict[str, float]:
     return {name: value for name, value in asdict(skew).items() if value or name in ("offset", "rate")}
 
 
-def clock(nodes: int, timing: Timing, random: Random, able: frozenset[str]) -> Package:
+def build_clock_package(nodes: int, timing: Timing, random: Random, able: frozenset[str]) -> Package:
     """Return the nemesis and schedule for clock faults."""
     kinds = [kind for kind, capability in KINDS.items() if capability in able]
     specifications: Sequence[Any] = [[target, kind] for kind in kinds for target in _TARGETS]
@@ -119,3 +119,7 @@ def clock(nodes: int, timing: Timing, random: Random, able: frozenset[str]) -> P
         final_generator=Operation("stop-clock"),
         marks=(Mark("clock", frozenset({"start-clock"}), frozenset({"stop-clock"}), "#386cb0"),),
     )
+
+
+# The name in earlier releases.
+clock = build_clock_package

@@ -13,8 +13,8 @@ from splitbrain.harness.systems import ABILITIES
 from splitbrain.harness.test import Environment, Nemesis, Package
 from splitbrain.harness.worlds import CAPABILITIES, InjectionError
 from splitbrain.nemesis.factory import Factory
-from splitbrain.nemesis.moments import at_moment
-from splitbrain.nemesis.redraw import with_spare_faults
+from splitbrain.nemesis.moments import delay_faults_until_moment
+from splitbrain.nemesis.redraw import build_package_with_spare_faults
 from splitbrain.nemesis.schedule import Timing
 
 RUN_CAPABILITIES = {
@@ -30,7 +30,7 @@ def draw(name: str, factory: Factory, nodes: int, timing: Timing, seed: int, abl
 
     Raises UnknownTarget if `timing` names a target that the nemesis does not have.
     """
-    return with_spare_faults(
+    return build_package_with_spare_faults(
         lambda own, random: factory(nodes, own, random, able), timing, f"{seed}/nemesis/{name}"
     )
 
@@ -71,7 +71,7 @@ def compose(
         skipped=skipped,
         spare={kind: spare for package in packages for kind, spare in package.spare.items()},
     )
-    return at_moment(moment, whole, packages) if moment else whole
+    return delay_faults_until_moment(moment, whole, packages) if moment else whole
 
 
 class Composed:

@@ -57,7 +57,7 @@ class CrashPoint:
 
     async def invoke(self, environment: Environment, operation: Operation) -> Any:
         if operation.f == "stop-crash-point":
-            return await self._stop(environment)
+            return await self._stop_fault(environment)
         plan = await _draw_plan(environment, operation.value)
         plan |= await targets.report_nodes_without_writes(environment, plan["nodes"])
         if plan["record"] == "any":  # so that the next flush is of a vote, and not of the leader's entries
@@ -73,25 +73,25 @@ class CrashPoint:
         leader = plan.get("leader")
         if leader is not None and environment.cluster.running(leader):
             await environment.cluster.kill(leader)
-            self._start_later(environment, leader, plan["absence"], plan)
+            self._schedule_restart(environment, leader, plan["absence"], plan)
 
     async def _set_crash_point(self, environment: Environment, node: str, plan: Mapping[str, Any]) -> None:
         def on_crash() -> None:
             self._crashed.add(node)
-            self._start_later(environment, node, plan["boot"], plan)
+            self._schedule_restart(environment, node, plan["boot"], plan)
 
         await environment.cluster.set_trap(node, plan["step"], plan["record"], on_crash)
 
-    def _start_later(
+    def _schedule_restart(
         self, environment: Environment, node: str, delay: float, plan: Mapping[str, Any]
     ) -> None:
         """Restart the node after `delay` seconds, and set its crash point again if the plan says so."""
 
-        async def start() -> None:
+        async def restart_after_delay() -> None:
             await asyncio.sleep(delay)
             cluster = environment.cluster
             if plan.get("heirless") and node != plan.get("leader"):
-                for one in await _find_witnesses(environment, plan):
+                for one in await _find_surviving_record_holders(environment, plan):
                     await cluster.kill(one)
             if cluster.running(node) or node in environment.taken:
                 return
@@ -109,11 +109,11 @@ class CrashPoint:
             if error is not None:  # any error means that the node is not running as recorded
                 self._failed = str(error) if isinstance(error, SetupError) else describe_exception(error)
 
-        task = asyncio.get_running_loop().create_task(start())
+        task = asyncio.get_running_loop().create_task(restart_after_delay())
         self._restarts[task] = False
         task.add_done_callback(on_restart_done)
 
-    async def _stop(self, environment: Environment) -> Any:
+    async def _stop_fault(self, environment: Environment) -> Any:
         """Clear all crash points and restart the dead nodes.
 
         Return the fields for the history: the restarted nodes (`nodes`), and those that reached a crash point
@@ -136,7 +136,7 @@ class CrashPoint:
         }
 
 
-async def _find_witnesses(environment: Environment, plan: Mapping[str, Any]) -> list[str]:
+async def _find_surviving_record_holders(environment: Environment, plan: Mapping[str, Any]) -> list[str]:
     """Return the surviving nodes that may hold the only copy of a record that the crashed nodes have lost.
 
     Normally that is the current leader. If the plan crashes nodes at any kind of record, it is every server
@@ -159,7 +159,7 @@ async def _draw_plan(environment: Environment, given: Any) -> dict[str, Any]:
     if isinstance(given, Mapping):
         return dict(given)
     target, step, record = given
-    environment = targets.fix_datacenter(environment)
+    environment = targets.pin_datacenter(environment)
     special = target in (VOTERS, WRITERS)
     nodes, note = await targets.choose_nodes(environment, "all" if special else target)
     random = environment.random
@@ -186,7 +186,7 @@ async def _draw_plan(environment: Environment, given: Any) -> dict[str, Any]:
     return plan
 
 
-def crash_point(nodes: int, timing: Timing, random: Random, able: frozenset[str]) -> Package:
+def build_crash_point_package(nodes: int, timing: Timing, random: Random, able: frozenset[str]) -> Package:
     """Return the nemesis and schedule for crash points, for every kind of record and every step."""
     specifications = [
         [target, step, record]
@@ -217,3 +217,7 @@ def crash_point(nodes: int, timing: Timing, random: Random, able: frozenset[str]
             Mark("crash point", frozenset({"start-crash-point"}), frozenset({"stop-crash-point"}), "#b2182b"),
         ),
     )
+
+
+# The name in earlier releases.
+crash_point = build_crash_point_package

@@ -89,7 +89,7 @@ class _PlaceholderNemesis(Nemesis):
         raise NotImplementedError
 
 
-def factory(name: str, from_record: bool) -> Factory:
+def load_factory(name: str, from_record: bool) -> Factory:
     """Return a factory that builds the package for a user's nemesis class, given as "module:Class".
 
     With `from_record`, a placeholder is used and the class is not imported. Raises NemesisError if the class
@@ -103,7 +103,7 @@ def factory(name: str, from_record: bool) -> Factory:
     if kind in KINDS:  # otherwise checkers would take it for the built-in fault
         kind = f"own-{kind}"
 
-    def package(nodes: int, timing: Timing, random: Random, able: frozenset[str]) -> Package:
+    def build_package(nodes: int, timing: Timing, random: Random, able: frozenset[str]) -> Package:
         return Package(
             name=kind,
             capabilities=own.needs,
@@ -113,4 +113,8 @@ def factory(name: str, from_record: bool) -> Factory:
             marks=(Mark(kind, frozenset({f"start-{kind}"}), frozenset({f"stop-{kind}"}), "#525252"),),
         )
 
-    return package
+    return build_package
+
+
+# The name in earlier releases.
+factory = load_factory

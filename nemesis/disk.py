@@ -89,7 +89,7 @@ class Disk:
         return [node for node in nodes if node in damaged_nodes]
 
 
-def broken_disk(nodes: int, timing: Timing, random: Random, able: frozenset[str]) -> Package:
+def build_broken_disk_package(nodes: int, timing: Timing, random: Random, able: frozenset[str]) -> Package:
     """Return the nemesis and schedule for disks that fill up, fail, become read-only or corrupt data.
 
     Under these faults a node may stop serving, but must not serve wrong data. Only a full disk may affect a
@@ -105,7 +105,7 @@ def broken_disk(nodes: int, timing: Timing, random: Random, able: frozenset[str]
         )
     ]
     return replace(
-        disk(nodes, replace(timing, targets=()), random, able),
+        build_slow_disk_package(nodes, replace(timing, targets=()), random, able),
         name="broken-disk",
         capabilities=frozenset(f"{condition} disk" for condition in possible),
         wants=frozenset(f"{condition} disk" for condition in conditions),
@@ -113,7 +113,7 @@ def broken_disk(nodes: int, timing: Timing, random: Random, able: frozenset[str]
     )
 
 
-def disk(nodes: int, timing: Timing, random: Random, able: frozenset[str]) -> Package:
+def build_slow_disk_package(nodes: int, timing: Timing, random: Random, able: frozenset[str]) -> Package:
     """Return the nemesis and schedule for slow disks."""
     return Package(
         name="disk",
@@ -125,3 +125,8 @@ def disk(nodes: int, timing: Timing, random: Random, able: frozenset[str]) -> Pa
         final_generator=Operation("stop-disk"),
         marks=(Mark("disk", frozenset({"start-disk"}), frozenset({"stop-disk"}), "#666666"),),
     )
+
+
+# The names in earlier releases.
+broken_disk = build_broken_disk_package
+disk = build_slow_disk_package

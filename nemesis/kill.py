@@ -11,8 +11,13 @@ from splitbrain.harness.generator import Operation
 from splitbrain.harness.test import Environment, Mark, Package
 from splitbrain.harness.worlds import InjectionError, SetupError
 from splitbrain.nemesis import targets
-from splitbrain.nemesis.schedule import SEVERAL_DATACENTERS, Timing, schedule_faults, schedule_short_reigns
-from splitbrain.nemesis.sequences import is_sequence, schedule_sequence
+from splitbrain.nemesis.schedule import (
+    SEVERAL_DATACENTERS,
+    Timing,
+    schedule_faults,
+    schedule_faults_on_new_leaders,
+)
+from splitbrain.nemesis.sequences import is_fault_sequence, schedule_sequence
 
 
 class Kill:
@@ -44,7 +49,7 @@ async def restart_nodes(environment: Environment, nodes: Sequence[str] | None = 
     return nodes
 
 
-def kill(nodes: int, timing: Timing, random: Random, able: frozenset[str]) -> Package:
+def build_kill_package(nodes: int, timing: Timing, random: Random, able: frozenset[str]) -> Package:
     """Return the nemesis and schedule for kills."""
     return Package(
         name="kill",
@@ -61,10 +66,10 @@ def schedule_kills(
 ) -> list[Operation]:
     """Return the schedule of start and stop operations for a fault that takes nodes down and restarts them,
     such as "kill" or "power"."""
-    if is_sequence(timing):
+    if is_fault_sequence(timing):
         return schedule_sequence(name, nodes, timing, random)
     if timing.short_reigns:
-        return schedule_short_reigns(name, timing, random, starts_again=True)
+        return schedule_faults_on_new_leaders(name, timing, random, starts_again=True)
     return schedule_faults(name, list_targets(nodes, able), timing, random)
 
 
@@ -72,3 +77,7 @@ def list_targets(nodes: int, able: frozenset[str]) -> list[str]:
     """Return the targets, such as "leader" and "minority", that a kill or pause can have in this cluster."""
     several = [targets.DATACENTER] if SEVERAL_DATACENTERS in able else []
     return [*targets.filter_possible_targets(nodes, *targets.PROCESS_TARGETS), *several]
+
+
+# The name in earlier releases.
+kill = build_kill_package

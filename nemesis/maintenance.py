@@ -87,11 +87,11 @@ async def _run_maintenance(
     """
     system: Any = environment.system  # it is `Operated`, or the run would lack the capability
 
-    async def operate(node: str) -> None:
+    async def operate_on_node(node: str) -> None:
         async with asyncio.timeout(timeout):
             await system.operate(environment.cluster, environment.options_for(node), node, work)
 
-    outcomes = await asyncio.gather(*map(operate, nodes), return_exceptions=True)
+    outcomes = await asyncio.gather(*map(operate_on_node, nodes), return_exceptions=True)
     refused = {}
     for node, outcome in zip(nodes, outcomes, strict=True):
         if isinstance(outcome, (Refused, Indeterminate, OSError)):
@@ -101,7 +101,7 @@ async def _run_maintenance(
     return [node for node in nodes if node not in refused], {"refused": refused} if refused else {}
 
 
-def maintenance(nodes: int, timing: Timing, random: Random, able: frozenset[str]) -> Package:
+def build_maintenance_package(nodes: int, timing: Timing, random: Random, able: frozenset[str]) -> Package:
     """Return the nemesis and schedule for the maintenance operations that the system's adapter offers."""
     works = sorted(one.removeprefix(OPERATION) for one in able if one.startswith(OPERATION))
     specifications = [[target, work] for work in works or ("none",) for target in ("leader", "one", "all")]
@@ -115,3 +115,7 @@ def maintenance(nodes: int, timing: Timing, random: Random, able: frozenset[str]
             Mark("maintenance", frozenset({"start-maintenance"}), frozenset({"stop-maintenance"}), "#8073ac"),
         ),
     )
+
+
+# The name in earlier releases.
+maintenance = build_maintenance_package

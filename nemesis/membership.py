@@ -52,18 +52,18 @@ class Membership:
 
     async def invoke(self, environment: Environment, operation: Operation) -> Any:
         try:
-            return await self._invoke(environment, operation)
+            return await self._perform_operation(environment, operation)
         finally:
             environment.taken.clear()
 
-    async def _invoke(self, environment: Environment, operation: Operation) -> Any:
+    async def _perform_operation(self, environment: Environment, operation: Operation) -> Any:
         if operation.f == "stop-membership":
             environment.taken.update(self._lost, self._stopped)
             for node in list(self._lost):
                 await environment.cluster.kill(node)
-                await self._replace(environment, node)
+                await self._replace_node(environment, node)
             for node in list(self._stopped):  # a change failed half-way
-                await self._start(environment, node)
+                await self._start_node(environment, node)
             return {}
         given, system = operation.value, environment.system
         target, change = (given, given["change"]) if isinstance(given, Mapping) else given
@@ -82,7 +82,7 @@ class Membership:
         if (
             change in LOSES_A_DISK
             and nodes
-            and (why := await self._explain_unsafe_loss(environment, nodes[0]))
+            and (why := await self._explain_unsafe_disk_loss(environment, nodes[0]))
         ):
             done, note = "restart", {"note": f"{why}: it was only restarted"}
         if not await self._perform_change(environment, system, done, nodes):
@@ -123,18 +123,18 @@ class Membership:
             case "replace", [node]:
                 await cluster.kill(node)
                 self._lost.append(node)
-                await self._replace(environment, node)
+                await self._replace_node(environment, node)
             case "rename", [node]:
-                await self._stop(environment, node)
+                await self._stop_node(environment, node)
                 system.rename(node)
-                await self._start(environment, node)
+                await self._start_node(environment, node)
             case "move", [node, other]:
                 self._stopped += [node, other]
                 await asyncio.gather(cluster.kill(node), cluster.kill(other))
                 await cluster.exchange(node, other)
                 system.exchange(node, other)
-                await self._start(environment, node)
-                await self._start(environment, other)
+                await self._start_node(environment, node)
+                await self._start_node(environment, other)
             case "clone", [node, other]:
                 await cluster.kill(node)
                 self._lost.append(node)
@@ -143,21 +143,21 @@ class Membership:
                 await environment.start(node)
             case _:
                 for node in nodes:
-                    await self._stop(environment, node)
-                    await self._start(environment, node)
+                    await self._stop_node(environment, node)
+                    await self._start_node(environment, node)
         return True
 
-    async def _stop(self, environment: Environment, node: str) -> None:
+    async def _stop_node(self, environment: Environment, node: str) -> None:
         self._stopped.append(node)
         await environment.cluster.resume(node)  # a paused process does not handle the signal to stop
         await environment.cluster.stop(node)
 
-    async def _start(self, environment: Environment, node: str) -> None:
+    async def _start_node(self, environment: Environment, node: str) -> None:
         if not environment.cluster.running(node):
             await environment.start(node)
         self._stopped.remove(node)
 
-    async def _replace(self, environment: Environment, node: str) -> None:
+    async def _replace_node(self, environment: Environment, node: str) -> None:
         """Remove the stopped node from the cluster, wipe its data, and start it as a new member."""
         system: Any = environment.system
         with _as_injection_error(f"{node} cannot be replaced"):
@@ -165,7 +165,7 @@ class Membership:
         await environment.start(node)
         self._lost.remove(node)
 
-    async def _explain_unsafe_loss(self, environment: Environment, node: str) -> str:
+    async def _explain_unsafe_disk_loss(self, environment: Environment, node: str) -> str:
         """Return why the cluster could not survive the loss of this node's disk, or "" if it could."""
         home, system = environment.options.home(node), environment.system
         servers = home.nodes[: home.servers]
@@ -190,7 +190,7 @@ def _as_injection_error(what: str) -> Iterator[None]:
         raise InjectionError(f"{what}: {str(error) or 'no answer in time'}") from error
 
 
-def membership(nodes: int, timing: Timing, random: Random, able: frozenset[str]) -> Package:
+def build_membership_package(nodes: int, timing: Timing, random: Random, able: frozenset[str]) -> Package:
     """Return the nemesis and schedule for membership changes."""
     specifications = [["one", "replace"], ["leader", "replace"], ["all", "restart"], ["one", "hand-over"]]
     if "identity" in able:
@@ -215,3 +215,7 @@ def membership(nodes: int, timing: Timing, random: Random, able: frozenset[str])
             Mark("membership", frozenset({"start-membership"}), frozenset({"stop-membership"}), "#17becf"),
         ),
     )
+
+
+# The name in earlier releases.
+membership = build_membership_package

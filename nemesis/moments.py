@@ -13,7 +13,7 @@ and the history records that. The wait postpones the schedule and lengthens the 
 length. Clients keep working meanwhile.
 
 An operator's action may be what logs the line. So in a run with both, the actions keep their times, and each
-fault waits for its moment until the time limit (`ActionsAndFaults`).
+fault waits for its moment until the time limit (`ActionAndFaultSchedule`).
 """
 
 from __future__ import annotations
@@ -73,7 +73,7 @@ def parse_moment(text: str) -> tuple[str, float]:
     return moment, float(delay or 0)
 
 
-def at_moment(moment: str, whole: Package, parts: Sequence[Package]) -> Package:
+def delay_faults_until_moment(moment: str, whole: Package, parts: Sequence[Package]) -> Package:
     """Return a copy of the package `whole` in which each fault waits for the event that `--moment` names.
 
     `parts` are the packages that `whole` was composed of.
@@ -91,7 +91,7 @@ def at_moment(moment: str, whole: Package, parts: Sequence[Package]) -> Package:
     return replace(
         whole,
         nemesis=AtMoment(whole.nemesis, moment, frozenset(f for part in actions for f in part.nemesis.fs)),
-        generator=ActionsAndFaults(
+        generator=ActionAndFaultSchedule(
             actions=gen.any_of(*(part.generator for part in actions)),
             faults=gen.any_of(*(part.generator for part in faults)),
         ),
@@ -99,7 +99,7 @@ def at_moment(moment: str, whole: Package, parts: Sequence[Package]) -> Package:
     )
 
 
-class ActionsAndFaults(msgspec.Struct, frozen=True):
+class ActionAndFaultSchedule(msgspec.Struct, frozen=True):
     """A generator that merges the schedules of operator actions, such as maintenance, and of faults that wait
     for the `--moment` event.
 
@@ -117,7 +117,7 @@ class ActionsAndFaults(msgspec.Struct, frozen=True):
 
     def op(self, context: Context) -> Step:
         action, fault = self.actions.op(context), postpone_step(self.faults, context, self.late)
-        action_ns, fault_ns = _step_time(action), _step_time(fault)
+        action_ns, fault_ns = _get_step_time(action), _get_step_time(fault)
         if isinstance(action, tuple) and action_ns <= fault_ns and not self.has_come:
             return action[0], msgspec.structs.replace(self, actions=action[1])
         if not isinstance(fault, tuple):
@@ -126,7 +126,7 @@ class ActionsAndFaults(msgspec.Struct, frozen=True):
         if not is_start(operation.f):
             return operation, msgspec.structs.replace(self, faults=faults)
         if self.has_come:
-            return operation, ActionsAndFaults(self.actions, faults, self.late)
+            return operation, ActionAndFaultSchedule(self.actions, faults, self.late)
         seconds = min(_WATCH_SECONDS, (action_ns - fault_ns) / 1e9)
         since = operation.time if self.waiting_since is None else self.waiting_since
         watch = msgspec.structs.replace(operation, f=AWAIT_MOMENT, value=seconds)
@@ -136,7 +136,7 @@ class ActionsAndFaults(msgspec.Struct, frozen=True):
         actions, faults = self.actions.update(context, event), self.faults.update(context, event)
         if event.f == AWAIT_MOMENT and isinstance(event.value, Mapping) and event.value["node"] is not None:
             assert self.waiting_since is not None
-            return ActionsAndFaults(
+            return ActionAndFaultSchedule(
                 actions, faults, self.late + event.time - self.waiting_since, has_come=True
             )
         has_waited = is_start(event.f) and isinstance(event.value, Mapping) and "moment" in event.value
@@ -144,7 +144,7 @@ class ActionsAndFaults(msgspec.Struct, frozen=True):
         return msgspec.structs.replace(self, actions=actions, faults=faults, late=late)
 
 
-def _step_time(step: Step) -> float:
+def _get_step_time(step: Step) -> float:
     return step[0].time if isinstance(step, tuple) and step[0].time is not None else float("inf")
 
 
@@ -187,7 +187,7 @@ class AtMoment:
             return await self._nemesis.invoke(environment, operation)
         began = loop.time()
         note: dict[str, Any] = {}
-        environment = targets.fix_datacenter(environment)
+        environment = targets.pin_datacenter(environment)
         logged, self._logged = self._logged, None
         try:
             async with asyncio.timeout(MOMENT_TIMEOUT_SECONDS):
@@ -246,7 +246,7 @@ async def _cause_election(environment: Environment, note: dict[str, Any]) -> Non
         note["deposed"] = {"leader": before, "heir": heir, "after": round(loop.time() - began, 9)}
         no_fault = {"nodes": [], "moment": ELECTION, "waited": note["deposed"]["after"], **note}
         environment.plans.append((began, KILL.start, no_fault))
-        await _depose(environment, before, heir)
+        await _depose_leader(environment, before, heir)
     while True:
         if await targets.ask_for_leader(environment) not in (None, before):
             return
@@ -261,12 +261,12 @@ async def _repeat_election(environment: Environment, recorded: Mapping[str, Any]
         async with asyncio.timeout(MOMENT_TIMEOUT_SECONDS):
             await asyncio.sleep(deposed["after"])
             await await_idle()
-            await _depose(environment, deposed["leader"], deposed["heir"])
+            await _depose_leader(environment, deposed["leader"], deposed["heir"])
     await asyncio.sleep(due - loop.time())
     await await_idle()
 
 
-async def _depose(environment: Environment, leader: str, heir: str | None) -> None:
+async def _depose_leader(environment: Environment, leader: str, heir: str | None) -> None:
     """Cause an election: hand the leadership to `heir` if possible, or else kill and restart `leader`."""
     system, cluster = environment.system, environment.cluster
     if isinstance(system, Reconfigurable) and heir is not None:
@@ -298,7 +298,7 @@ class _LogFollower:
         while True:
             for node, path in self._paths.items():
                 self._read[node] = node_logs.resume_at(path, self._read[node])
-                new = _read_from(path, self._read[node])
+                new = _read_from_offset(path, self._read[node])
                 self._read[node] += new.rfind(b"\n") + 1  # the last line may be incomplete
                 if wanted in new:
                     return node
@@ -309,7 +309,7 @@ def _file_size(log: Path) -> int:
     return log.stat().st_size if log.exists() else 0
 
 
-def _read_from(log: Path, start: int) -> bytes:
+def _read_from_offset(log: Path, start: int) -> bytes:
     if _file_size(log) <= start:
         return b""
     with log.open("rb") as file:

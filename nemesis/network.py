@@ -88,7 +88,7 @@ class Network:
         await cluster.shape(shaped)
         if repeats.flap_seconds:
             self._repeat_in_background(
-                repeats.flap_seconds, _make_alternator(cluster.shape, distances, shaped)
+                repeats.flap_seconds, _make_shape_cycler(cluster.shape, distances, shaped)
             )
         if repeats.reset_seconds:
             await self._reset_connections(environment, links)
@@ -102,12 +102,12 @@ class Network:
         self._resets += await environment.cluster.reset(links)
 
     def _repeat_in_background(self, seconds: float, do: Callable[[], Awaitable[None]]) -> None:
-        async def repeat() -> None:
+        async def repeat_forever() -> None:
             while True:
                 await asyncio.sleep(seconds)
                 await do()
 
-        self._repeating.append(asyncio.get_running_loop().create_task(repeat()))
+        self._repeating.append(asyncio.get_running_loop().create_task(repeat_forever()))
 
     async def _stop_repeating(self) -> dict[str, Any]:
         """Cancel the background tasks that flap links and reset connections.
@@ -127,18 +127,18 @@ class Network:
         return fields
 
 
-def _make_alternator(
+def _make_shape_cycler(
     shape: Callable[[Any], Awaitable[None]], *shapes: Mapping[Link, Shape]
 ) -> Callable[[], Awaitable[None]]:
     """Return a function that applies the next of `shapes` on each call, in rotation."""
     count = 0
 
-    async def change() -> None:
+    async def apply_next_shape() -> None:
         nonlocal count
         await shape(shapes[count % len(shapes)])
         count += 1
 
-    return change
+    return apply_next_shape
 
 
 async def _resolve_links(environment: Environment, specification: Any) -> tuple[list[Link], dict[str, Any]]:
@@ -171,7 +171,7 @@ async def _resolve_links(environment: Environment, specification: Any) -> tuple[
     return [(sender, receiver) for sender, receiver in specification], {}
 
 
-def network(nodes: int, timing: Timing, random: Random, able: frozenset[str]) -> Package:
+def build_network_package(nodes: int, timing: Timing, random: Random, able: frozenset[str]) -> Package:
     """Return the nemesis and schedule for network faults.
 
     With `timing.short_reigns`, other faults depose each leader soon after its election, and the only network
@@ -235,3 +235,7 @@ def _parse_specification(text: str) -> dict[str, Any]:
     if why := values.find_mistake("start-network", fields, ()):
         raise UnknownTarget(f"{text}: {'join parameters with `+`, not `:`' if ':' in text else why}")
     return {"target": text, **fields}
+
+
+# The name in earlier releases.
+network = build_network_package

@@ -12,8 +12,13 @@ from splitbrain.harness.systems import Options
 from splitbrain.harness.test import Environment, Mark, Package
 from splitbrain.nemesis import grudges, targets
 from splitbrain.nemesis.grudges import Grudge
-from splitbrain.nemesis.schedule import SEVERAL_DATACENTERS, Timing, schedule_faults, schedule_short_reigns
-from splitbrain.nemesis.sequences import POSITION, is_sequence, schedule_sequence
+from splitbrain.nemesis.schedule import (
+    SEVERAL_DATACENTERS,
+    Timing,
+    schedule_faults,
+    schedule_faults_on_new_leaders,
+)
+from splitbrain.nemesis.sequences import POSITION, is_fault_sequence, schedule_sequence
 
 SUCCESSION = "succession"
 
@@ -65,13 +70,15 @@ class Partition:
             await environment.cluster.cut(())
             return {"cut": []}
         if operation.value in (SUCCESSION, SUCCESSOR):
-            grudge, note = await self._draw_succession(environment, first=operation.value == SUCCESSION)
+            grudge, note = await self._draw_leader_minority_grudge(
+                environment, first=operation.value == SUCCESSION
+            )
         else:
             grudge, note = await _draw_grudge(environment, operation.value)
         await environment.cluster.cut(grudge)
         return {"target": targets.target_name(operation.value), "cut": sorted(grudge), **note}
 
-    async def _draw_succession(
+    async def _draw_leader_minority_grudge(
         self, environment: Environment, *, first: bool
     ) -> tuple[Grudge, dict[str, Any]]:
         """Choose a partition that isolates the current leader with a minority. Return the links to cut, and
@@ -80,7 +87,7 @@ class Partition:
         A `succession` fault consists of two such partitions. In the second (`first` is false), the nodes that
         the first one isolated are on the majority's side.
         """
-        environment = targets.fix_datacenter(
+        environment = targets.pin_datacenter(
             environment if first else replace(environment, where=self._where)
         )
         self._where = environment.where
@@ -102,7 +109,7 @@ async def _draw_grudge(
 ) -> tuple[Grudge, dict[str, Any]]:
     """Choose the links to cut for a partition target such as "leader" or "halves". Also return extra fields
     to record in the history."""
-    environment = targets.fix_datacenter(environment)
+    environment = targets.pin_datacenter(environment)
     nodes, random = environment.cluster.nodes, environment.random
     servers = targets.servers(environment)
     ring = servers if len(servers) >= 3 else nodes
@@ -139,7 +146,7 @@ async def _draw_grudge(
     return grudges.complete_grudge(sides), note
 
 
-def partition(nodes: int, timing: Timing, random: Random, able: frozenset[str]) -> Package:
+def build_partition_package(nodes: int, timing: Timing, random: Random, able: frozenset[str]) -> Package:
     """Return the nemesis and schedule for network partitions, with every kind of partition that is possible
     with this many nodes."""
     nodes = max(nodes, 2)  # a single node has no links, which the caller reports
@@ -151,10 +158,10 @@ def partition(nodes: int, timing: Timing, random: Random, able: frozenset[str]) 
     ]
     always = next(one for one in (targets.DATACENTER, SUCCESSION, "leader") if one in possible)
     reign = max(_REIGN_SECONDS, _REIGN * timing.fault_seconds)
-    if is_sequence(timing):
+    if is_fault_sequence(timing):
         schedule = schedule_sequence("partition", nodes, timing, random)
     elif timing.short_reigns:
-        schedule = schedule_short_reigns("partition", timing, random)
+        schedule = schedule_faults_on_new_leaders("partition", timing, random)
     else:
         schedule = _add_successor_partitions(
             schedule_faults("partition", possible, timing, random, always, 2 * reign), reign
@@ -187,3 +194,7 @@ def _add_successor_partitions(schedule: Sequence[Operation], reign: float) -> li
 
 _LEAST_NODES = {SUCCESSION: 3, "minority": 3, "majorities-ring": 3, "bridge": 3}
 """The number of nodes below which a target would cut nothing."""
+
+
+# The name in earlier releases.
+partition = build_partition_package

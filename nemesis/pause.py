@@ -11,7 +11,7 @@ from splitbrain.harness.test import Environment, Mark, Package
 from splitbrain.nemesis import targets
 from splitbrain.nemesis.kill import list_targets
 from splitbrain.nemesis.schedule import LEADER, Timing, schedule_faults
-from splitbrain.nemesis.sequences import LATEST, SUCCESSOR, is_sequence, schedule_sequence
+from splitbrain.nemesis.sequences import LATEST, SUCCESSOR, is_fault_sequence, schedule_sequence
 
 
 class Pause:
@@ -53,15 +53,19 @@ class Pause:
         return nodes, note
 
 
-def pause(nodes: int, timing: Timing, random: Random, able: frozenset[str]) -> Package:
+def build_pause_package(nodes: int, timing: Timing, random: Random, able: frozenset[str]) -> Package:
     """Return the nemesis and schedule for pauses."""
     return Package(
         name="pause",
         capabilities=frozenset({"pause"}),
         nemesis=Pause(),
         generator=schedule_sequence("pause", nodes, timing, random)
-        if is_sequence(timing)
+        if is_fault_sequence(timing)
         else schedule_faults("pause", list_targets(nodes, able), timing, random),
         final_generator=Operation("stop-pause"),
         marks=(Mark("pause", frozenset({"start-pause"}), frozenset({"stop-pause"}), "#e69f00"),),
     )
+
+
+# The name in earlier releases.
+pause = build_pause_package

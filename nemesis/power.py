@@ -31,7 +31,7 @@ class Power:
         return {"target": targets.target_name(operation.value), "nodes": nodes, **note}
 
 
-def power(nodes: int, timing: Timing, random: Random, able: frozenset[str]) -> Package:
+def build_power_package(nodes: int, timing: Timing, random: Random, able: frozenset[str]) -> Package:
     """Return the nemesis and schedule for power cuts."""
     return Package(
         name="power",
@@ -41,3 +41,7 @@ def power(nodes: int, timing: Timing, random: Random, able: frozenset[str]) -> P
         final_generator=Operation("stop-power"),
         marks=(Mark("power cut", frozenset({"start-power"}), frozenset({"stop-power"}), "#8c510a"),),
     )
+
+
+# The name in earlier releases.
+power = build_power_package

@@ -2,7 +2,7 @@
 
 A fault that finds every node down waits until another fault's stop has started some (`RetryAfterRestart`). A
 kind that has not taken effect by the end of the main phase gets more turns, alone, on the healed cluster
-(`with_spare_faults`; `harness.run.phases` decides when).
+(`build_package_with_spare_faults`; `harness.run.phases` decides when).
 """
 
 from __future__ import annotations
@@ -24,8 +24,8 @@ from splitbrain.nemesis.schedule import (
     DurationPreservingSchedule,
     PostponedSchedule,
     Timing,
+    compute_min_slot_seconds,
     postpone_step,
-    shortest_turn_seconds,
 )
 from splitbrain.nemesis.targets import ALL_DOWN
 
@@ -87,7 +87,9 @@ def _has_started_nodes(completed: Op) -> bool:
     return bool(completed.value.get("restarted") or (starts and completed.value.get("nodes")))
 
 
-def with_spare_faults(make: Callable[[Timing, Random], Package], timing: Timing, stream: str) -> Package:
+def build_package_with_spare_faults(
+    make: Callable[[Timing, Random], Package], timing: Timing, stream: str
+) -> Package:
     """Build a package (a nemesis and its schedule) with `make`, and add spare fault schedules to it.
 
     If a kind of fault had no effect during the main phase, the run retries it with a spare schedule. `stream`
@@ -97,18 +99,18 @@ def with_spare_faults(make: Callable[[Timing, Random], Package], timing: Timing,
     if timing.duration and isinstance(package.generator, list):
         package = replace(package, generator=DurationPreservingSchedule(gen.lift(package.generator)))
     seconds = 2.25 * max(
-        SPARE_TURN_SECONDS, shortest_turn_seconds(timing.fault_seconds)
+        SPARE_TURN_SECONDS, compute_min_slot_seconds(timing.fault_seconds)
     )  # a lead-in and two turns
     spare = Timing(seconds, timing.fault_seconds, targets=timing.targets, alone=timing.alone)
     if timing.duration:
-        seconds = 2.25 * max(SPARE_TURN_SECONDS, shortest_turn_seconds(timing.duration))
+        seconds = 2.25 * max(SPARE_TURN_SECONDS, compute_min_slot_seconds(timing.duration))
         spare = replace(spare, time_limit=seconds, interval=timing.interval, duration=timing.duration)
 
-    def draw(attempt: int, begin_ns: int) -> Generator:
+    def draw_spare_schedule(attempt: int, begin_ns: int) -> Generator:
         return PostponedSchedule(gen.lift(make(spare, Random(f"{stream}/{attempt}")).generator), begin_ns)
 
     return replace(
         package,
         generator=package.generator if timing.alone else RetryAfterRestart(gen.lift(package.generator)),
-        spare=dict.fromkeys(package.kinds, SpareFaults(draw, seconds)),
+        spare=dict.fromkeys(package.kinds, SpareFaults(draw_spare_schedule, seconds)),
     )

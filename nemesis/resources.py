@@ -97,7 +97,7 @@ def _has_logged_shortage(log: Path, since: int) -> bool:
 def _make_factory(name: str) -> Factory:
     limits, colour = KINDS[name]
 
-    def package(nodes: int, timing: Timing, random: Random, able: frozenset[str]) -> Package:
+    def build_package(nodes: int, timing: Timing, random: Random, able: frozenset[str]) -> Package:
         return Package(
             name=name,
             capabilities=limits.needs,
@@ -109,7 +109,7 @@ def _make_factory(name: str) -> Factory:
             marks=(Mark(name, frozenset({f"start-{name}"}), frozenset({f"stop-{name}"}), colour),),
         )
 
-    return package
+    return build_package
 
 
 processor, memory, descriptors = map(_make_factory, KINDS)

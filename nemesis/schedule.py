@@ -146,7 +146,7 @@ def postpone_step(source: Generator, context: Context, late: int) -> Step:
     return msgspec.structs.replace(operation, time=operation.time + late), rest
 
 
-def shortest_turn_seconds(fault_seconds: float) -> float:
+def compute_min_slot_seconds(fault_seconds: float) -> float:
     """Return the shortest time slot, in seconds, that fits a fault of `fault_seconds` and the quiet period
     around it."""
     return fault_seconds / (_LATEST_STOP - _LATEST_START)
@@ -183,12 +183,12 @@ def schedule_faults(
     targets = select_targets(targets, timing.targets)
     lead_in = min(LEAD_IN, timing.time_limit / 10)
     least_seconds = max(timing.fault_seconds, timing.long_fault_seconds)
-    least_period = shortest_turn_seconds(least_seconds)
+    least_period = compute_min_slot_seconds(least_seconds)
     seconds = timing.time_limit - lead_in
     takes_turns = timing.turn[1] * least_period <= seconds and not timing.duration
     number, kinds = timing.turn if takes_turns else (0, 1)
     if timing.duration:
-        least_period = shortest_turn_seconds(timing.duration)
+        least_period = compute_min_slot_seconds(timing.duration)
     count = max(2, kinds, int(seconds / (timing.interval or max(timing.period / kinds, least_period))))
     if kinds > 1 and not timing.interval:
         count = max(count, min(2 * kinds, int(seconds / least_period)))
@@ -234,7 +234,7 @@ def _list_target_names(target: Any) -> Sequence[str]:
     return [target] if isinstance(target, str) else [*dict.fromkeys(map(str, target))]
 
 
-def schedule_short_reigns(
+def schedule_faults_on_new_leaders(
     name: str, timing: Timing, random: Random, *, starts_again: bool = False
 ) -> list[Operation]:
     """Return a schedule that injects the fault `name` into each new leader soon after its election.

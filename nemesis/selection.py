@@ -20,7 +20,7 @@ from splitbrain.nemesis.composition import (
 )
 from splitbrain.nemesis.factory import Factory, NemesisError
 from splitbrain.nemesis.schedule import Timing, UnknownTarget
-from splitbrain.nemesis.swarm import swarm
+from splitbrain.nemesis.swarm import build_swarm_package
 
 _ENOUGH_NODES = 5
 """The cluster size at which two faults that hit one node each leave a majority."""
@@ -55,7 +55,7 @@ def package(
     if wanted == ["none"]:
         return NONE
     if wanted == ["swarm"]:
-        return swarm(capabilities, nodes, timing, seed, forbidden or {}, moment)
+        return build_swarm_package(capabilities, nodes, timing, seed, forbidden or {}, moment)
     everything = wanted == ["all"]
     if len(wanted) > 1 and (alone := {"none", "all", "swarm"}.intersection(wanted)):
         raise NemesisError(f"{names}: {' and '.join(sorted(alone))} cannot be joined with others")
@@ -129,5 +129,5 @@ def _order_factories(
 ) -> Mapping[str, Factory]:
     """Return the factories of the named nemeses, in the order in which their faults are healed. Users' own
     nemeses come first."""
-    others = {name: custom.factory(name, from_record) for name in names if name not in known}
+    others = {name: custom.load_factory(name, from_record) for name in names if name not in known}
     return {**others, **{name: known[name] for name in known if name in names}}

@@ -37,7 +37,7 @@ _Step = tuple[str | None, float]
 """The target of a start, or None for a stop; and the seconds until the next step."""
 
 
-def is_sequence(timing: Timing) -> bool:
+def is_fault_sequence(timing: Timing) -> bool:
     """Return whether `timing.targets` names a sequence of faults, such as `rolling`.
 
     Raises UnknownTarget if a sequence is combined with another target.
@@ -52,7 +52,11 @@ def schedule_sequence(kind: str, nodes: int, timing: Timing, random: Random) -> 
     """Return the start and stop operations of a fault sequence, such as `rolling`, up to the time limit.
     `timing.targets` names the sequence."""
     steps = _SequenceSteps(kind, nodes, timing, random)
-    draw = {ROLLING: steps.draw_rolling, RELAPSE: steps.draw_relapses, SUCCESSIVE: steps.draw_leaders}
+    draw = {
+        ROLLING: steps.draw_rolling_steps,
+        RELAPSE: steps.draw_relapse_steps,
+        SUCCESSIVE: steps.draw_successive_leader_steps,
+    }
     at = min(LEAD_IN, timing.time_limit / 10)
     schedule = []
     for target, seconds in draw[timing.targets[0]]():
@@ -78,42 +82,42 @@ class _SequenceSteps:
         self._duration = timing.duration or interval / 2
         self._quiet = interval - self._duration
 
-    def draw_rolling(self) -> Iterator[_Step]:
+    def draw_rolling_steps(self) -> Iterator[_Step]:
         """Yield steps that start and stop a fault on each node in turn, in a random order that repeats."""
         for position in cycle(self._random.sample(self._positions, len(self._positions))):
-            yield position, self._draw_length()
-            yield None, self._draw_gap()
+            yield position, self._draw_fault_seconds()
+            yield None, self._draw_gap_seconds()
 
-    def draw_relapses(self) -> Iterator[_Step]:
+    def draw_relapse_steps(self) -> Iterator[_Step]:
         """Yield steps for pairs of faults: a fault on one node, and a brief second fault soon after the first
         is healed."""
         everyone = "one-way" if self._kind == "partition" else "all"
         while True:
             position = self._random.choice(self._positions)
-            yield position, self._draw_length()
-            yield None, self._draw_gap()
+            yield position, self._draw_fault_seconds()
+            yield None, self._draw_gap_seconds()
             yield (
                 self._random.choice([position, position, LEADER, everyone]),
-                _RELAPSE_SHARE * self._draw_length(),
+                _RELAPSE_SHARE * self._draw_fault_seconds(),
             )
             yield None, self._quiet
 
-    def draw_leaders(self) -> Iterator[_Step]:
+    def draw_successive_leader_steps(self) -> Iterator[_Step]:
         """Yield steps that start and stop a fault on each successive leader."""
         for number in count():
-            yield LEADER, self._draw_length()
+            yield LEADER, self._draw_fault_seconds()
             if self._kind == "pause" and number % 2 == 0:
-                yield SUCCESSOR, self._random.choice([0.1, 1.0]) * self._draw_length()
+                yield SUCCESSOR, self._random.choice([0.1, 1.0]) * self._draw_fault_seconds()
                 yield None, 0.0  # a stop resumes every node
-                yield LATEST, self._draw_length()
+                yield LATEST, self._draw_fault_seconds()
                 yield None, self._quiet
             else:
-                yield None, self._draw_gap()
+                yield None, self._draw_gap_seconds()
 
-    def _draw_length(self) -> float:
+    def _draw_fault_seconds(self) -> float:
         return self._random.uniform(0.5, 1.5) * self._duration
 
-    def _draw_gap(self) -> float:
+    def _draw_gap_seconds(self) -> float:
         """Return a random number of seconds between the end of one fault and the start of the next.
 
         It is log-uniform, and at most the fault interval minus the fault duration.

@@ -15,9 +15,9 @@ from splitbrain.harness.generator import Operation
 from splitbrain.harness.test import Package
 from splitbrain.nemesis.catalogue import registry
 from splitbrain.nemesis.composition import compose, describe_missing_capabilities, draw
-from splitbrain.nemesis.disk import broken_disk
+from splitbrain.nemesis.disk import build_broken_disk_package
 from splitbrain.nemesis.factory import NemesisError
-from splitbrain.nemesis.kill import kill
+from splitbrain.nemesis.kill import build_kill_package
 from splitbrain.nemesis.schedule import PERIODS, Timing
 
 CHANCE = 0.45
@@ -30,7 +30,7 @@ CORE = 1 / 3
 """The share of the seeds without broken disks in which a majority has to recover alone."""
 
 
-def swarm(
+def build_swarm_package(
     capabilities: frozenset[str],
     nodes: int,
     timing: Timing,
@@ -58,12 +58,12 @@ def swarm(
     others = [name for name in factories if name not in LATER]
     drawn = [name for name in others if random.random() < CHANCE] or [random.choice(others)]
     drawn += later
-    breakable = broken_disk(nodes, timing, Random(0), capabilities).capabilities <= capabilities
+    breakable = build_broken_disk_package(nodes, timing, Random(0), capabilities).capabilities <= capabilities
     beyond = random.random() < BEYOND and breakable
     # A server that was just replaced may not vote yet: then the others are no majority.
     core = random.random() < CORE and not (beyond or changes) and "kill" in capabilities and nodes >= 3
     if beyond:
-        factories["disk"] = broken_disk
+        factories["disk"] = build_broken_disk_package
         drawn.append("disk")
     packages: list[Package] = []
     for name, factory in factories.items():
@@ -72,7 +72,7 @@ def swarm(
         if name in drawn:
             packages.append(package)
         elif name == "kill" and core:
-            packages.append(replace(kill(nodes, own, random, capabilities), generator=None))
+            packages.append(replace(build_kill_package(nodes, own, random, capabilities), generator=None))
     skipped = {
         name: describe_missing_capabilities(needed, forbidden)
         for name, needed in lacking.items()
@@ -82,3 +82,7 @@ def swarm(
     # The user named no kind, so it is enough if any of them takes effect.
     asked = (frozenset[str]().union(*made.asked),)
     return replace(made, core=Operation("start-kill", "minority") if core else None, asked=asked)
+
+
+# The name in earlier releases.
+swarm = build_swarm_package

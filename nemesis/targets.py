@@ -50,7 +50,7 @@ def choose_datacenter(environment: Environment) -> Options:
     return environment.random.choice(apart) if len(apart) > 1 else apart[0]
 
 
-def fix_datacenter(environment: Environment) -> Environment:
+def pin_datacenter(environment: Environment) -> Environment:
     """Choose a datacenter, and return an environment that is pinned to it, so that `choose_datacenter` always
     returns the same one."""
     return environment if environment.where else replace(environment, where=choose_datacenter(environment))
@@ -68,7 +68,7 @@ async def choose_leader(environment: Environment, target: str = LEADER) -> tuple
     If `target` is `next-leader`, first wait briefly for the current leader to step down, and return soon
     after the next election. If it does not step down, return the current leader.
     """
-    environment = fix_datacenter(environment)
+    environment = pin_datacenter(environment)
     if target != LEADER:
         await _await_leader_loss(environment)
     found = await _await_leader(environment)
@@ -175,7 +175,7 @@ async def choose_nodes(
 
     Return the nodes in the cluster's order, and extra fields to record in the history.
     """
-    environment = fix_datacenter(environment)
+    environment = pin_datacenter(environment)
     cluster, random = environment.cluster, environment.random
     possible = servers(environment)
     note: dict[str, Any] = {}

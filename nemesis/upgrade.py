@@ -83,7 +83,7 @@ class Upgrade:
                 timeout = 0.0
 
 
-def upgrade(nodes: int, timing: Timing, random: Random, able: frozenset[str]) -> Package:
+def build_upgrade_package(nodes: int, timing: Timing, random: Random, able: frozenset[str]) -> Package:
     """Return the nemesis and schedule for rolling upgrades. Some upgrades cover only part of the nodes, so
     that two versions run side by side."""
     possible = targets.filter_possible_targets(nodes, "all", "minority", "one")
@@ -95,3 +95,7 @@ def upgrade(nodes: int, timing: Timing, random: Random, able: frozenset[str]) ->
         final_generator=Operation("stop-upgrade"),
         marks=(Mark("upgrade", frozenset({"start-upgrade"}), frozenset({"stop-upgrade"}), "#01665e"),),
     )
+
+
+# The name in earlier releases.
+upgrade = build_upgrade_package

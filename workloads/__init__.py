@@ -48,7 +48,11 @@ DEFAULT = ("register", "set", "gossip")
 """The workloads that run if none is named. They test the basic promises in under two minutes per nemesis."""
 
 
-def named(names: str) -> list[str]:
+def parse_workload_names(names: str) -> list[str]:
     """Return the names in a comma-separated `--workload` value, in order. `all` stands for the whole
     registry."""
     return list(registry()) if names == "all" else [name.strip() for name in names.split(",")]
+
+
+# The name in earlier releases.
+named = parse_workload_names

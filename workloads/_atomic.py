@@ -165,7 +165,7 @@ class OptimisticAtomic:
             first.setdefault(key, f)
         done: list[list[Any]] = []
 
-        def change(values: Mapping[str, Any]) -> Mapping[str, Any]:
+        def compute_writes(values: Mapping[str, Any]) -> Mapping[str, Any]:
             written: dict[str, Any] = {}
             for f, key, argument in micros:
                 before = written.get(key, values.get(key))
@@ -182,7 +182,7 @@ class OptimisticAtomic:
                 done.append([f, key, argument])
             return written
 
-        await self.change([key for key, f in first.items() if f != "w"], change)
+        await self.change([key for key, f in first.items() if f != "w"], compute_writes)
         return done
 
 

@@ -13,7 +13,7 @@ def has_fresh_reads(test: Test) -> bool:
     return test.fresh and test.options.reads != "stale"
 
 
-def has_ordered_servers(test: Test) -> bool:
+def has_monotonic_server_reads(test: Test) -> bool:
     """Return whether reads at any one server must be monotonic, so that a later read never shows an older
     state.
 
@@ -22,8 +22,8 @@ def has_ordered_servers(test: Test) -> bool:
     return test.fresh or test.options.reads != "default"
 
 
-def ordered_servers(test: Test) -> Sequence[str]:
+def list_monotonic_servers(test: Test) -> Sequence[str]:
     """Return the servers whose reads must be monotonic, in the form that a checker takes as its `nodes`
     argument."""
     # Checkers take an empty sequence for all nodes, so the empty name stands for none.
-    return test.nodes[: test.options.servers] if has_ordered_servers(test) else ("",)
+    return test.nodes[: test.options.servers] if has_monotonic_server_reads(test) else ("",)

@@ -7,8 +7,12 @@ from splitbrain.harness.generator import Source
 from splitbrain.harness.test import Test
 
 
-def once_settled(test: Test, reads: Source) -> Source:
+def delay_by_staleness_bound(test: Test, reads: Source) -> Source:
     """Return a generator in which each thread waits for the promised staleness bound, and then does
     `reads`."""
     behind = 0.0 if test.promise is None else test.promise.staleness or 0.0
     return gen.each_thread(gen.concat(gen.sleep(behind), reads) if behind else reads)
+
+
+# The name in earlier releases.
+once_settled = delay_by_staleness_bound

@@ -49,9 +49,9 @@ def consistency_models(promise: Promise | None) -> tuple[str, ...]:
     return ((promise and promise.model) or "strict-serializable",)
 
 
-def operations(write: Write) -> Operations:
+def create_transaction_generator(write: Write) -> TransactionGenerator:
     """Return a new generator of random transactions."""
-    return Operations(
+    return TransactionGenerator(
         write, tuple(_ActiveKey(f"t{number}") for number in range(KEYS_AT_A_TIME)), KEYS_AT_A_TIME
     )
 
@@ -66,7 +66,7 @@ class _ActiveKey(msgspec.Struct, frozen=True):
     otherwise displace all keys that can show a loss."""
 
 
-class Operations(msgspec.Struct, frozen=True):
+class TransactionGenerator(msgspec.Struct, frozen=True):
     """An endless generator of random transactions on a few keys at a time."""
 
     write: Write
@@ -104,9 +104,9 @@ class Operations(msgspec.Struct, frozen=True):
         keys = tuple(
             _ActiveKey(one.key, one.writes, one.acknowledged or one.key in written) for one in self.keys
         )
-        return Operations(self.write, keys, self.made, self.retired)
+        return TransactionGenerator(self.write, keys, self.made, self.retired)
 
-    def _count_write(self, at: int) -> Operations:
+    def _count_write(self, at: int) -> TransactionGenerator:
         """Return a copy of the generator that has counted one more write to `keys[at]`. A key that reaches
         WRITES_PER_KEY is replaced by a new one."""
         one, made, retired = self.keys[at], self.made, self.retired
@@ -115,4 +115,9 @@ class Operations(msgspec.Struct, frozen=True):
             if one.acknowledged:
                 retired = (*retired, one.key)[-RETIRED:]
             one, made = _ActiveKey(f"t{made}"), made + 1
-        return Operations(self.write, (*self.keys[:at], one, *self.keys[at + 1 :]), made, retired)
+        return TransactionGenerator(self.write, (*self.keys[:at], one, *self.keys[at + 1 :]), made, retired)
+
+
+# The names in earlier releases.
+operations = create_transaction_generator
+Operations = TransactionGenerator

@@ -19,7 +19,13 @@ from splitbrain.harness.test import Checker, Client, Test, Workload
 from splitbrain.harness.worlds import Cluster
 from splitbrain.workloads._atomic import open_atomic_client
 from splitbrain.workloads._checkers import common_checkers
-from splitbrain.workloads._transactions import PROBE, TransactionClient, Write, consistency_models, operations
+from splitbrain.workloads._transactions import (
+    PROBE,
+    TransactionClient,
+    Write,
+    consistency_models,
+    create_transaction_generator,
+)
 
 
 class Append(Workload):
@@ -34,7 +40,7 @@ class Append(Workload):
     """The micro-operation that writes."""
 
     def generator(self, test: Test) -> Source:
-        return operations(self.write)
+        return create_transaction_generator(self.write)
 
     def probe(self) -> Operation:
         return PROBE

@@ -32,7 +32,7 @@ class Bank(Workload):
     name = "bank"
 
     def generator(self, test: Test) -> Source:
-        return gen.mix(_transfer, gen.repeat(Operation("read")))
+        return gen.mix(_draw_transfer, gen.repeat(Operation("read")))
 
     def final_generator(self, test: Test) -> Source:
         return gen.each_thread(gen.until_ok(gen.repeat(Operation("read"))))
@@ -47,7 +47,7 @@ class Bank(Workload):
         return Balances(BEGINNING * len(ACCOUNTS)), *common_checkers(test)
 
 
-def _transfer(context: Context) -> Operation:
+def _draw_transfer(context: Context) -> Operation:
     source, target = context.random.sample(range(len(ACCOUNTS)), 2)
     amount = context.random.randint(1, AMOUNT_MAX)
     return Operation("transfer", {"from": ACCOUNTS[source], "to": ACCOUNTS[target], "amount": amount})
@@ -64,7 +64,7 @@ class BankClient:
     async def invoke(self, operation: Operation) -> Any:
         match operation.f:
             case "read":
-                return _fill_balances(await self._client.read(ACCOUNTS))
+                return _fill_in_initial_balances(await self._client.read(ACCOUNTS))
             case "transfer":
                 await self._transfer(operation.value)
                 return operation.value
@@ -73,14 +73,14 @@ class BankClient:
     async def _transfer(self, value: Mapping[str, Any]) -> None:
         source, target, amount = value["from"], value["to"], value["amount"]
 
-        def move(found: Mapping[str, Any]) -> Mapping[str, Any]:
-            balances = _fill_balances(found)
+        def compute_new_balances(found: Mapping[str, Any]) -> Mapping[str, Any]:
+            balances = _fill_in_initial_balances(found)
             if balances[source] < amount:
                 raise Refused(f"{source} has but {balances[source]}")
             return {source: balances[source] - amount, target: balances[target] + amount}
 
-        await self._client.change((source, target), move)
+        await self._client.change((source, target), compute_new_balances)
 
 
-def _fill_balances(found: Mapping[str, Any]) -> dict[str, int]:
+def _fill_in_initial_balances(found: Mapping[str, Any]) -> dict[str, int]:
     return {account: BEGINNING if balance is None else balance for account, balance in found.items()}

@@ -42,7 +42,7 @@ class Stack(DataType):
     name = model = "stack"
 
     def generator(self, test: Test) -> Iterator[Operation]:
-        return _fill_and_drain(self.name, "push", "pop")
+        return _generate_fill_and_drain_rounds(self.name, "push", "pop")
 
     def probe(self) -> Operation:
         return Operation("pop", key="probe")
@@ -55,7 +55,7 @@ class PriorityQueue(DataType):
     name = model = "priority-queue"
 
     def generator(self, test: Test) -> Iterator[Operation]:
-        return _fill_and_drain(self.name, "insert", "delete-min")
+        return _generate_fill_and_drain_rounds(self.name, "insert", "delete-min")
 
     def probe(self) -> Operation:
         return Operation("delete-min", key="probe")
@@ -97,7 +97,7 @@ class MutableSet(DataType):
         return Operation("contains", 0, self.name)
 
 
-def _fill_and_drain(key: str, put: str, take: str) -> Iterator[Operation]:
+def _generate_fill_and_drain_rounds(key: str, put: str, take: str) -> Iterator[Operation]:
     """Yield endless rounds of operations that insert ten unsorted elements, and then remove eleven. The last
     removal should find nothing.
 

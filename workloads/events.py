@@ -39,13 +39,15 @@ class Events(Workload):
 
     def recovery_seconds(self, test: Test) -> float:
         # Long enough for all nodes to rejoin, for a new event to spread, and for clients to read it.
-        return _get_join_seconds(test) + _get_spread_bound(test)[0] + 2.0
+        return _get_rejoin_seconds(test) + _get_dissemination_bound(test)[0] + 2.0
 
     async def open(self, test: Test, cluster: Cluster, node: str) -> Client:
         return EventsClient(await test.kv(cluster, node, "fire", "events"))
 
     def checkers(self, test: Test) -> Sequence[Checker]:
-        return Rumours(*_get_spread_bound(test), test.nodes, _get_join_seconds(test)), *common_checkers(test)
+        return Rumours(
+            *_get_dissemination_bound(test), test.nodes, _get_rejoin_seconds(test)
+        ), *common_checkers(test)
 
 
 class EventsClient:
@@ -67,11 +69,11 @@ class EventsClient:
         await self._kv.close()
 
 
-def _get_join_seconds(test: Test) -> float:
+def _get_rejoin_seconds(test: Test) -> float:
     return test.system.recovery_bound(test.options)
 
 
-def _get_spread_bound(test: Test) -> tuple[float, str]:
+def _get_dissemination_bound(test: Test) -> tuple[float, str]:
     bounds = test.system.membership_bounds(test.options)
     if bounds is None or not bounds.spread:
         raise SetupError(f"{test.system.name} does not say how fast events spread (MembershipBounds.spread)")

@@ -40,15 +40,15 @@ class FailoverWorkload(Workload):
     rate = 20.0
 
     def generator(self, test: Test) -> Source:
-        owners = dict(_find_owner_threads(test))
+        owners = dict(_find_registering_threads(test))
         lost = test.random("failover").choice(sorted(owners))
         back_ns = nanoseconds(test.time_limit + BACK_SECONDS)
         changes = [
             gen.on_threads(
                 partial(eq, owner),
-                _lose_and_restore_service(datacenter, back_ns)
+                _schedule_service_outage(datacenter, back_ns)
                 if datacenter == lost
-                else _register(datacenter),
+                else _register_until_ok(datacenter),
             )
             for datacenter, owner in owners.items()
         ]
@@ -92,7 +92,7 @@ class FailoverClient(ServicesClient):
         return await super().invoke(operation)
 
 
-def _find_owner_threads(test: Test) -> Iterator[tuple[str, int]]:
+def _find_registering_threads(test: Test) -> Iterator[tuple[str, int]]:
     """Yield each datacenter's name with the client thread that registers the service there.
 
     That is the first thread that connects to the datacenter's last node.
@@ -104,24 +104,24 @@ def _find_owner_threads(test: Test) -> Iterator[tuple[str, int]]:
         yield test.options.datacenter(one.nodes[-1]), threads[0]
 
 
-def _register(datacenter: str, at_ns: int = 0) -> Generator:
+def _register_until_ok(datacenter: str, at_ns: int = 0) -> Generator:
     """Return a generator that retries the registration of a service instance until it succeeds.
 
     Each attempt uses a new instance name, because an earlier attempt with an unknown outcome may have taken
     effect.
     """
 
-    def attempt(context: Context) -> Operation:
+    def build_registration(context: Context) -> Operation:
         time = max(context.time, at_ns)
         return Operation("register", f"{datacenter}-{time}", SERVICE, time=time)
 
-    return gen.until_ok(attempt)
+    return gen.until_ok(build_registration)
 
 
-def _lose_and_restore_service(datacenter: str, back_ns: int) -> Source:
+def _schedule_service_outage(datacenter: str, back_ns: int) -> Source:
     first = f"{datacenter}-first"
     return (
         Operation("register", first, SERVICE),
         gen.until_ok(gen.repeat(Operation("deregister", first, SERVICE, time=LOST_NS))),
-        _register(datacenter, back_ns),
+        _register_until_ok(datacenter, back_ns),
     )

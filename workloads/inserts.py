@@ -30,10 +30,10 @@ class Inserts(Append):
     rate = 200.0
 
     def generator(self, test: Test) -> Source:
-        return Operations(tuple((number, 0) for number in range(KEYS_AT_A_TIME)))
+        return InsertGenerator(tuple((number, 0) for number in range(KEYS_AT_A_TIME)))
 
 
-class Operations(msgspec.Struct, frozen=True):
+class InsertGenerator(msgspec.Struct, frozen=True):
     """An endless generator of random transactions on short-lived keys."""
 
     keys: tuple[tuple[int, int], ...]
@@ -56,7 +56,7 @@ class Operations(msgspec.Struct, frozen=True):
             else:
                 transaction.append(["append", f"i{number}", writes + 1])
                 keys[at] = (number, writes + 1) if writes + 1 < WRITES_PER_KEY else (newest + 1, 0)
-        return Operation("txn", transaction, None, process, context.time), Operations(tuple(keys))
+        return Operation("txn", transaction, None, process, context.time), InsertGenerator(tuple(keys))
 
     def update(self, context: Context, event: Op) -> Generator:
         return self

@@ -56,11 +56,11 @@ class Leader(Workload):
 
     def checkers(self, test: Test) -> Sequence[Checker]:
         locks = Locks(fencing=True, lease_seconds=LEASE_SECONDS, free_seconds=FREE_SECONDS)
-        return locks if test.fresh else _StaleTolerantLocks(locks), *common_checkers(test)
+        return locks if test.fresh else _StaleReadLockChecker(locks), *common_checkers(test)
 
 
 @dataclass(frozen=True, slots=True)
-class _StaleTolerantLocks:
+class _StaleReadLockChecker:
     """The lock checker for runs with stale reads, in which a client may observe an earlier leader."""
 
     locks: Locks

@@ -47,7 +47,7 @@ class Leases(Workload):
     name = "leases"
 
     def generator(self, test: Test) -> Source:
-        return Operations(len(test.nodes))
+        return LeaseGenerator(len(test.nodes))
 
     def long_fault_seconds(self, system: System, options: Options) -> float:
         return max(TTL_SECONDS) + 2.0  # an election, and then a whole TTL
@@ -83,7 +83,7 @@ class LeasesClient:
             case "read":
                 return sorted(await self._kv.scan(ROOT))
             case "grant":
-                return await self._grant(operation.value["ttl"], operation.value["keys"])
+                return await self._grant_lease_with_keys(operation.value["ttl"], operation.value["keys"])
             case "renew":
                 await self._leases.renew_lease(operation.value)
             case "revoke":
@@ -92,7 +92,7 @@ class LeasesClient:
                 raise ValueError(f"no such operation on leases: {operation.f}")
         return operation.value
 
-    async def _grant(self, seconds: int, keys: Sequence[str]) -> dict[str, Any]:
+    async def _grant_lease_with_keys(self, seconds: int, keys: Sequence[str]) -> dict[str, Any]:
         lease, ttl = await self._leases.grant_lease(seconds)
         try:
             for key in keys:
@@ -114,7 +114,7 @@ class HeldLease(msgspec.Struct, frozen=True):
     is_revoked_at_end: bool
 
 
-class Operations(msgspec.Struct, frozen=True):
+class LeaseGenerator(msgspec.Struct, frozen=True):
     """An endless generator of lease operations. A thread renews or revokes a lease if one is due, and
     otherwise grants a new lease or reads the keys."""
 
@@ -128,7 +128,7 @@ class Operations(msgspec.Struct, frozen=True):
         if not isinstance(process, int):
             return PENDING
         held = [lease for lease in self.held if now < lease.end_at or lease.is_revoked_at_end]
-        node, grants = self._node_of(context, process), self.grants
+        node, grants = self._get_node_index(context, process), self.grants
         due = next((one for one in held if one.renew_at <= now and one.node in (node, None)), None)
         if due is not None:
             held.remove(due)
@@ -151,14 +151,14 @@ class Operations(msgspec.Struct, frozen=True):
         lease = HeldLease(
             name=event.key,
             id=event.value["id"],
-            node=self._node_of(context, event.process) if random.random() < PINNED_SHARE else None,
+            node=self._get_node_index(context, event.process) if random.random() < PINNED_SHARE else None,
             renew_at=event.time,
             end_at=event.time + gen.nanoseconds(random.choice(LIFETIME_SECONDS)),
             is_revoked_at_end=random.random() < 0.5,
         )
         return replace(self, held=(*self.held, lease))
 
-    def _node_of(self, context: Context, process: int) -> int:
+    def _get_node_index(self, context: Context, process: int) -> int:
         return process % context.concurrency % self.nodes
 
 

@@ -45,7 +45,7 @@ class Permissions(Workload):
     name = "permissions"
 
     def generator(self, test: Test) -> Source:
-        return Operations()
+        return PermissionGenerator()
 
     def final_generator(self, test: Test) -> Source:
         return gen.each_thread(gen.until_ok(gen.repeat(self.probe())))
@@ -113,7 +113,7 @@ class PermissionsClient:
             raise Indeterminate(f"the tenant may exist in part: {error}") from error
 
 
-class Operations(msgspec.Struct, frozen=True):
+class PermissionGenerator(msgspec.Struct, frozen=True):
     """An endless generator that creates tenants, changes their permissions, and tries accesses.
 
     A tenant is a group of users and roles with its own key prefix. The `key` of a change is the tenant's
@@ -133,7 +133,7 @@ class Operations(msgspec.Struct, frozen=True):
         if not isinstance(process, int):
             return PENDING
         if len(self.active) < ACTIVE_TENANTS and context.time >= self.create_at:
-            names = {"users": _user_names(self.attempts), "roles": _role_names(self.attempts)}
+            names = {"users": _list_user_names(self.attempts), "roles": _list_role_names(self.attempts)}
             operation = Operation("create", {**names, "enable": not self.tenants}, self.attempts)
             create_at = context.time + gen.nanoseconds(CREATE_SECONDS)
             following = replace(self, attempts=self.attempts + 1, create_at=create_at)
@@ -145,7 +145,7 @@ class Operations(msgspec.Struct, frozen=True):
                 following = self._retire_tenant(operation.key)
         else:
             tenant = random.choice(self.active if self.active and random.random() < 0.6 else self.tenants)
-            request = {"user": random.choice(_user_names(tenant)), "mode": random.choice("rw")}
+            request = {"user": random.choice(_list_user_names(tenant)), "mode": random.choice("rw")}
             operation = Operation("access", request, f"tenant{tenant}/{random.choice(PARTS)}key")
         return Operation(operation.f, operation.value, operation.key, process, context.time), following
 
@@ -154,12 +154,12 @@ class Operations(msgspec.Struct, frozen=True):
             return replace(self, tenants=(*self.tenants, event.key), active=(*self.active, event.key))
         return self._retire_tenant(event.key) if event.type == "info" and event.f in CHANGES else self
 
-    def _retire_tenant(self, tenant: object) -> Operations:
+    def _retire_tenant(self, tenant: object) -> PermissionGenerator:
         return replace(self, active=tuple(one for one in self.active if one != tenant))
 
 
 def _draw_change(random: Random, tenant: int) -> Operation:
-    user, role = random.choice(_user_names(tenant)), random.choice(_role_names(tenant))
+    user, role = random.choice(_list_user_names(tenant)), random.choice(_list_role_names(tenant))
     (f,) = random.choices(list(CHANGES), list(CHANGES.values()))
     if f == "permit":
         prefix = f"tenant{tenant}/{random.choice(('', *PARTS))}"
@@ -170,9 +170,9 @@ def _draw_change(random: Random, tenant: int) -> Operation:
     return Operation(f, {"user": user, "role": role}, tenant)
 
 
-def _user_names(tenant: int) -> list[str]:
+def _list_user_names(tenant: int) -> list[str]:
     return [f"user{tenant}a", f"user{tenant}b"]
 
 
-def _role_names(tenant: int) -> list[str]:
+def _list_role_names(tenant: int) -> list[str]:
     return [f"role{tenant}a", f"role{tenant}b"]

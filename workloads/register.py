@@ -132,13 +132,13 @@ class _ActiveKey(msgspec.Struct, frozen=True):
             return self.begun >= OPERATIONS_PER_MORTAL_KEY
         return self.begun >= OPERATIONS_PER_KEY and self.begun - self.succeeded < OUTAGE
 
-    def observe(self, value: int | None) -> _ActiveKey:
+    def with_observed_value(self, value: int | None) -> _ActiveKey:
         if value == self.seen:
             return self
         before = self.before if self.seen is None else self.seen
         return msgspec.structs.replace(self, seen=value, before=before)
 
-    def operation(self, drawn: str, value: int, process: int) -> Operation:
+    def build_operation(self, drawn: str, value: int, process: int) -> Operation:
         match drawn:
             case "read":
                 return Operation("read", None, self.key, process)
@@ -146,7 +146,7 @@ class _ActiveKey(msgspec.Struct, frozen=True):
                 return Operation("write", None if drawn == "delete" else value, self.key, process)
         return Operation("cas", [self.seen if drawn == "cas" else self.before, value], self.key, process)
 
-    def next(self, number: int) -> _ActiveKey:
+    def build_replacement(self, number: int) -> _ActiveKey:
         """Return the key that replaces this one when it retires."""
         return _ActiveKey(f"{self.home}r{number}", is_deletable=self.is_deletable, home=self.home)
 
@@ -186,14 +186,14 @@ class RegisterGenerator(msgspec.Struct, frozen=True):
             (drawn,) = context.random.choices(*zip(*shares, strict=True))
             if drawn.startswith("cas") and not self.compares:
                 drawn = "write"
-            template = slot.operation(drawn, values, process)
+            template = slot.build_operation(drawn, values, process)
         operation = fill(template, context)
         if not isinstance(operation, Operation):
             return PENDING
         slot = msgspec.structs.replace(slot, begun=slot.begun + 1)
         keys = self.keys
         if slot.is_used_up:
-            slot, keys = slot.next(keys), keys + 1
+            slot, keys = slot.build_replacement(keys), keys + 1
         slots = (*self.slots[:number], slot, *self.slots[number + 1 :])
         return operation, RegisterGenerator(slots, keys, values, self.compares)
 
@@ -207,7 +207,7 @@ class RegisterGenerator(msgspec.Struct, frozen=True):
             return self
         for number, slot in enumerate(self.slots):
             if slot.key == event.key:
-                slot = slot.observe(event.value[1] if event.f == "cas" else event.value)
+                slot = slot.with_observed_value(event.value[1] if event.f == "cas" else event.value)
                 slot = msgspec.structs.replace(slot, succeeded=slot.begun)
                 slots = (*self.slots[:number], slot, *self.slots[number + 1 :])
                 return msgspec.structs.replace(self, slots=slots)

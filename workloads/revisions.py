@@ -29,7 +29,7 @@ from splitbrain.harness.systems.clients import NOT_SENT, Ranges, Refused, Revisi
 from splitbrain.harness.test import SINGLE_KEYS, Checker, Client, Test, Workload
 from splitbrain.harness.worlds import Adopted, Cluster, SetupError
 from splitbrain.workloads._checkers import common_checkers
-from splitbrain.workloads._settled import once_settled
+from splitbrain.workloads._settled import delay_by_staleness_bound
 
 ROOT = "rev/"
 PREFIXES = (ROOT, f"{ROOT}a/", f"{ROOT}b/")
@@ -80,7 +80,7 @@ class Revisions(Workload):
 
     def generator(self, test: Test) -> Source:
         random = test.random("revisions")
-        return Operations(
+        return RevisionGenerator(
             (Watcher(),) * test.concurrency,
             mixes=tuple(_draw_mix(random) for _ in range(int(test.time_limit / EPOCH_SECONDS) + 1)),
             burst=Burst(WRITES_PER_BURST[-1]) if random.random() < BURSTY_SHARE else None,
@@ -88,7 +88,7 @@ class Revisions(Workload):
         )
 
     def final_generator(self, test: Test) -> Source:
-        return once_settled(test, gen.until_ok(gen.repeat(self.probe())))
+        return delay_by_staleness_bound(test, gen.until_ok(gen.repeat(self.probe())))
 
     def probe(self) -> Operation:
         return Operation("read", key=ROOT)
@@ -200,7 +200,7 @@ class Burst(msgspec.Struct, frozen=True):
     quiet_until: int = 0
 
 
-class Operations(msgspec.Struct, frozen=True):
+class RevisionGenerator(msgspec.Struct, frozen=True):
     """An endless generator in which half of the threads watch keys, and the others write, read and
     compact."""
 
@@ -245,7 +245,7 @@ class Operations(msgspec.Struct, frozen=True):
             return self
         return self._with_watcher(thread, _advance_watcher(self.watchers[thread], event))
 
-    def _with_watcher(self, thread: int, watcher: Watcher) -> Operations:
+    def _with_watcher(self, thread: int, watcher: Watcher) -> RevisionGenerator:
         return replace(self, watchers=(*self.watchers[:thread], watcher, *self.watchers[thread + 1 :]))
 
     def _next_store_operation(self, context: Context, mix: OperationMix) -> tuple[Operation, Burst | None]:

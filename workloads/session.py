@@ -26,7 +26,7 @@ from splitbrain.harness.systems.clients import KV, Watching
 from splitbrain.harness.test import SINGLE_KEYS, Checker, Client, Test, Workload
 from splitbrain.harness.worlds import Cluster
 from splitbrain.workloads._checkers import common_checkers
-from splitbrain.workloads._freshness import has_fresh_reads, has_ordered_servers
+from splitbrain.workloads._freshness import has_fresh_reads, has_monotonic_server_reads
 
 KEYS = 3
 WRITES = 0.35
@@ -66,7 +66,7 @@ class Session(Workload):
     def checkers(self, test: Test) -> Sequence[Checker]:
         servers = Servers(test.nodes[: test.options.servers], one_sequence=True)
         return (
-            *([servers] if has_ordered_servers(test) else []),
+            *([servers] if has_monotonic_server_reads(test) else []),
             Sessions((*SINGLE, "causal") if has_fresh_reads(test) else ()),
             Staleness(0.0 if test.promise is None or test.promise.fresh else test.promise.staleness),
             *common_checkers(test),

@@ -19,7 +19,7 @@ from splitbrain.harness.systems.clients import KV
 from splitbrain.harness.test import SINGLE_KEYS, Checker, Client, Follower, Test, Workload
 from splitbrain.harness.worlds import Cluster, SetupError
 from splitbrain.workloads._checkers import common_checkers
-from splitbrain.workloads._settled import once_settled
+from splitbrain.workloads._settled import delay_by_staleness_bound
 
 PREFIX = "set/"
 ADDS_PER_READ = 15
@@ -35,7 +35,7 @@ class Set(Workload):
         return _generate_operations()
 
     def final_generator(self, test: Test) -> Source:
-        return once_settled(test, gen.until_ok(gen.repeat(Operation("read"))))
+        return delay_by_staleness_bound(test, gen.until_ok(gen.repeat(Operation("read"))))
 
     def probe(self) -> Operation:
         return Operation("read")

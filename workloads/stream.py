@@ -51,11 +51,11 @@ class Stream(Workload):
     """The default is "exactly-once". With "consumed" a read removes messages, so only one client reads."""
 
     def generator(self, test: Test) -> Source:
-        return Operations((0,) * test.concurrency)
+        return PublishGenerator((0,) * test.concurrency)
 
     def final_generator(self, test: Test) -> Source:
         return gen.each_thread(
-            FinalOperations(readers=1 if "consumed" in _promised_model_parts(test) else len(test.nodes))
+            FinalPhaseGenerator(readers=1 if "consumed" in _split_promised_model(test) else len(test.nodes))
         )
 
     def probe(self) -> Operation:
@@ -69,16 +69,16 @@ class Stream(Workload):
         return StreamClient(await connect(), connect)
 
     def checkers(self, test: Test) -> Sequence[Checker]:
-        model = _promised_model_parts(test)
+        model = _split_promised_model(test)
         contents = StreamContents(may_duplicate="at-least-once" in model, is_consumed="consumed" in model)
         return contents, Publishers(), *common_checkers(test)
 
 
-def _promised_model_parts(test: Test) -> list[str]:
+def _split_promised_model(test: Test) -> list[str]:
     return ((test.promise and test.promise.model) or "exactly-once").split(",")
 
 
-class Operations(msgspec.Struct, frozen=True):
+class PublishGenerator(msgspec.Struct, frozen=True):
     """An endless generator that publishes bursts of new messages, and sometimes asks whether the stream
     exists.
 
@@ -119,11 +119,11 @@ class Operations(msgspec.Struct, frozen=True):
             return self._with_backoff(thread, 0) if self.backoffs[thread] else self
         return self._with_backoff(thread, 1) if len(event.value) == 1 and not self.backoffs[thread] else self
 
-    def _with_backoff(self, thread: int, backoff: int) -> Operations:
+    def _with_backoff(self, thread: int, backoff: int) -> PublishGenerator:
         return replace(self, backoffs=(*self.backoffs[:thread], backoff, *self.backoffs[thread + 1 :]))
 
 
-class FinalOperations(msgspec.Struct, frozen=True):
+class FinalPhaseGenerator(msgspec.Struct, frozen=True):
     """The generator of one thread's final operations.
 
     The first `readers` threads read the whole stream, and the others ask whether it exists. If it does, each
@@ -175,17 +175,17 @@ class StreamClient:
             case "publish":
                 return _require_acknowledgement(await _publish(self._client, operation.value, WAIT_SECONDS))
             case "flush":
-                return await self._flush(*operation.value)
+                return await self._probe_connection(*operation.value)
             case "exists":
                 try:
                     return await self._client.has_stream()
                 except Indeterminate as error:
                     raise Unanswered(str(error)) from error
             case "read":
-                return await self._read()
+                return await self._read_next_part()
         raise ValueError(f"no such operation on a stream: {operation.f}")
 
-    async def _read(self) -> dict[str, Any] | None:
+    async def _read_next_part(self) -> dict[str, Any] | None:
         is_first, self._is_reading = not self._is_reading, False  # an error restarts the read
         part = await self._client.read_stream(restart=is_first)
         if part is None:
@@ -194,7 +194,7 @@ class StreamClient:
         self._is_reading = not is_last
         return {"first": is_first, "last": is_last, "records": [list(one) for one in records]}
 
-    async def _flush(self, first: str, control: str, last: str) -> dict[str, Any]:
+    async def _probe_connection(self, first: str, control: str, last: str) -> dict[str, Any]:
         """Publish the message `first`, to test whether this connection still gets acknowledgements.
 
         After STALL_SECONDS without one, also publish `control` on a new connection and `last` on this one. If

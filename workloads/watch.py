@@ -22,7 +22,7 @@ from splitbrain.harness.history import Op
 from splitbrain.harness.systems.clients import KV, Watching
 from splitbrain.harness.test import Checker, Client, Test, Workload
 from splitbrain.harness.worlds import Cluster
-from splitbrain.workloads._freshness import has_fresh_reads, ordered_servers
+from splitbrain.workloads._freshness import has_fresh_reads, list_monotonic_servers
 
 WAIT = 2.0
 """Seconds that a watch waits for a change."""
@@ -57,7 +57,7 @@ class Watch(Workload):
     def checkers(self, test: Test) -> Sequence[Checker]:
         bound = test.system.recovery_bound(test.options)
         return (
-            WatchChecker(WAKE, bound, fresh=has_fresh_reads(test), nodes=ordered_servers(test)),
+            WatchChecker(WAKE, bound, fresh=has_fresh_reads(test), nodes=list_monotonic_servers(test)),
             Availability(bound),
             Stats(),
             Performance(),

@@ -253,9 +253,9 @@ def injected_faults(history: History) -> list[Fault]:
         verb, _, kind = begun.f.partition("-")
         for other, number in list(lasting.items()):
             if other == kind:
-                found[lasting.pop(other)] = _with_fault_end(found[number], begun, completed)
+                found[lasting.pop(other)] = _end_fault_at(found[number], begun, completed)
             elif condition is not None and not _is_still_active(found[number], condition):
-                found[lasting.pop(other)] = _with_fault_end(found[number], begun, None)
+                found[lasting.pop(other)] = _end_fault_at(found[number], begun, None)
         if completed is None or completed.error is not None:
             continue
         if verb == "start":
@@ -315,7 +315,7 @@ def _read_leader_changes(value: Any) -> Iterator[tuple[int, str | None]]:
                 yield round(seconds * 1e9), node
 
 
-def _with_fault_end(fault: Fault, begun: Op, stop_completion: Op | None) -> Fault:
+def _end_fault_at(fault: Fault, begun: Op, stop_completion: Op | None) -> Fault:
     """Return a copy of `fault` that ends at the time of `begun`, the invocation of the operation that stopped
     it.
 

@@ -285,7 +285,7 @@ def lift(source: Source) -> Generator:
     if isinstance(source, str | bytes | dict):
         raise GeneratorError(f"{source!r} is not a generator: write Operation(f, value) for an operation")
     if isinstance(source, Iterable):
-        return IterableGenerator(LazyCell.first(iter(source)), None)
+        return IterableGenerator(LazyCell.from_iterator(iter(source)), None)
     if callable(source):
         return FunctionGenerator(source, _takes_context(source), None)
     raise GeneratorError(f"{source!r} is not a generator, Operation, iterable, function or None")
@@ -347,12 +347,12 @@ class LazyCell:
     def rest(self) -> LazyCell | None:
         """The next cell; None after the last element."""
         if self._source is not None:
-            self._rest = LazyCell.first(self._source)
+            self._rest = LazyCell.from_iterator(self._source)
             self._source = None
         return self._rest
 
     @staticmethod
-    def first(source: Iterator[Any]) -> LazyCell | None:
+    def from_iterator(source: Iterator[Any]) -> LazyCell | None:
         """Return a cell with the iterator's next element, or None if the iterator is exhausted."""
         try:
             return LazyCell(next(source), source)

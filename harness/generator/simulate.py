@@ -79,7 +79,7 @@ class Simulation:
         if operation.kind == "invoke":
             kind: OpType = "info" if process == NEMESIS else "invoke"
             invocation = Op(0, time, kind, process, operation.f, operation.key, operation.value)
-            self._record(invocation)
+            self._record_event(invocation)
             completion = self.complete(invocation)
             heapq.heappush(self._in_flight, (completion.time, next(self._order), completion, process))
         else:
@@ -92,9 +92,9 @@ class Simulation:
         if completion is not None:
             if completion.type == "info":
                 self.context = self.context.crashed(thread)
-            self._record(completion)
+            self._record_event(completion)
 
-    def _record(self, event: Op) -> None:
+    def _record_event(self, event: Op) -> None:
         event.index = len(self.events)
         self.events.append(event)
         self.generator = self.generator.update(self.context, event)

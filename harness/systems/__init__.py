@@ -320,10 +320,10 @@ class System(Protocol):
         `await_nodes`. Either way, the harness then also waits until every node has served a client.
         """
 
-        async def why_not_ready(node: str) -> str:
+        async def explain_not_ready(node: str) -> str:
             return "" if await has_settled(self, cluster, options) else f"{self.name} has not settled"
 
-        await await_nodes(cluster, timeout, why_not_ready)
+        await await_nodes(cluster, timeout, explain_not_ready)
 
     async def version(self, cluster: Cluster, options: Options) -> str:
         """Return the version that the running system reports, or "" (the default) if it reports none.

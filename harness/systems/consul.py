@@ -15,11 +15,17 @@ import msgspec
 
 from splitbrain.harness.systems import MembershipBounds, Options, Promise, consul_promises
 from splitbrain.harness.systems.clients import Indeterminate, Refused
-from splitbrain.harness.systems.consul_client import ConsulKV, checked
+from splitbrain.harness.systems.consul_client import ConsulKV, check_response
 from splitbrain.harness.systems.consul_search import SEARCH_SPACE
 from splitbrain.harness.systems.http import HttpClient
-from splitbrain.harness.systems.known import Known, lacking
-from splitbrain.harness.systems.proconsul import HTTP_PORT, SLACK, Proconsul, detection, leaderless
+from splitbrain.harness.systems.known import Known, describe_missing_dependency
+from splitbrain.harness.systems.proconsul import (
+    HTTP_PORT,
+    SLACK,
+    Proconsul,
+    compute_detection_bounds,
+    compute_leaderless_seconds,
+)
 from splitbrain.harness.worlds import Cluster
 
 _GOSSIP_KEYS = ("probe_interval", "probe_timeout", "gossip_interval", "suspicion_mult")
@@ -82,13 +88,15 @@ class _RealConsulKV(ConsulKV):
 
     async def renew_lease(self, lease: str) -> None:
         response = await self._client.request("PUT", f"/v1/session/renew/{lease}")
-        checked(response, resent=response.status != 404)
+        check_response(response, resent=response.status != 404)
 
     async def revoke_lease(self, lease: str) -> None:
-        checked(await self._client.request("PUT", f"/v1/session/destroy/{lease}"))
+        check_response(await self._client.request("PUT", f"/v1/session/destroy/{lease}"))
         # A server that does not know the session yet acknowledges the request without committing it.
         try:
-            response = checked(await self._client.request("GET", f"/v1/session/info/{lease}?consistent"))
+            response = check_response(
+                await self._client.request("GET", f"/v1/session/info/{lease}?consistent")
+            )
         except Refused as error:
             raise Indeterminate(f"the revocation could not be confirmed: {error}") from error
         if msgspec.json.decode(response.body):
@@ -108,7 +116,11 @@ class Consul(Proconsul):
         return consul_promises.build_consul_promises(options, self._get_known_bounds(options))
 
     def missing(self, options: Options) -> str | None:
-        return None if options.agent else lacking({"consul": "consul, from HashiCorp's repository"}, {})
+        return (
+            None
+            if options.agent
+            else describe_missing_dependency({"consul": "consul, from HashiCorp's repository"}, {})
+        )
 
     def knobs(self, random: Random) -> Mapping[str, str]:
         own = ("raft_append_entries_max", "raft_append_in_flight_max", "bootstrap_expect")
@@ -127,11 +139,11 @@ class Consul(Proconsul):
         client = HttpClient(cluster, node, HTTP_PORT)
         try:
             async with asyncio.timeout(2):  # with `stale`, a follower saves its own state
-                checked(await client.request("GET", "/v1/snapshot?stale"))
+                check_response(await client.request("GET", "/v1/snapshot?stale"))
         finally:
             await client.close()
 
-    def _program(self, cluster: Cluster, options: Options, node: str) -> Sequence[str]:
+    def _build_agent_command(self, cluster: Cluster, options: Options, node: str) -> Sequence[str]:
         return ["consul"]
 
     async def version(self, cluster: Cluster, options: Options) -> str:
@@ -143,8 +155,8 @@ class Consul(Proconsul):
         version: str = msgspec.json.decode(answer.body)["Config"]["Version"]
         return version
 
-    def _config(self, cluster: Cluster, everywhere: Options, node: str) -> dict[str, Any]:
-        return {"disable_update_check": True, **super()._config(cluster, everywhere, node)}
+    def _build_config(self, cluster: Cluster, everywhere: Options, node: str) -> dict[str, Any]:
+        return {"disable_update_check": True, **super()._build_config(cluster, everywhere, node)}
 
     def _build_gossip_config(self, probe_interval: float, probe_timeout: float) -> dict[str, Any]:
         pool = super()._build_gossip_config(probe_interval, probe_timeout)
@@ -156,7 +168,7 @@ class Consul(Proconsul):
         Detection takes as long as in proconsul. Convergence depends on Serf's default interval for
         reconnecting.
         """
-        probing, suspicion = detection(len(options.nodes) // options.datacenters)
+        probing, suspicion = compute_detection_bounds(len(options.nodes) // options.datacenters)
         detect = probing + suspicion + SLACK
         converge = RECONNECT_INTERVAL + TCP_TIMEOUT + suspicion + PUSH_PULL_INTERVAL + SLACK
         return MembershipBounds(
@@ -168,8 +180,8 @@ class Consul(Proconsul):
                 f"push/pull interval {PUSH_PULL_INTERVAL:g} s + {SLACK:g} s"
             ),
             spread=2 * PUSH_PULL_INTERVAL + SLACK,
-            discover=max(detect, converge, leaderless(options)) + SYNC_INTERVAL + SLACK,
+            discover=max(detect, converge, compute_leaderless_seconds(options)) + SYNC_INTERVAL + SLACK,
         )
 
     def recovery_bound(self, options: Options) -> float:
-        return leaderless(options) + RECONNECT_INTERVAL
+        return compute_leaderless_seconds(options) + RECONNECT_INTERVAL

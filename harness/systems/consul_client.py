@@ -2,7 +2,7 @@
 
 Rules
 -----
-1. An error is `Refused` only if it proves that the request had no effect (`checked`).
+1. An error is `Refused` only if it proves that the request had no effect (`check_response`).
 2. Consul resends an RPC that it classes as a read when the connection ends (agent/consul/rpc.go, canRetry).
    `Internal.EventFire` and `Session.Renew` are classed as reads, and the error shown is the last attempt's.
    So no error of Consul proves that an event was not fired, or that a session was not renewed.
@@ -95,7 +95,7 @@ class ConsulKV:
         shown = _parse_index(answer)
         if answer.status == 404:
             return Versioned(None, shown)
-        (entry,) = msgspec.json.decode(checked(answer).body, type=list[dict[str, Any]])
+        (entry,) = msgspec.json.decode(check_response(answer).body, type=list[dict[str, Any]])
         return Versioned(_decode_value(entry), shown)
 
     async def write(self, key: str, value: Any) -> None:
@@ -114,13 +114,13 @@ class ConsulKV:
         return await self._put(f"/v1/kv/{quote(key)}?cas={index}", new)
 
     async def delete(self, key: str) -> None:
-        checked(await self._client.request("DELETE", f"/v1/kv/{quote(key)}"))
+        check_response(await self._client.request("DELETE", f"/v1/kv/{quote(key)}"))
 
     async def acquire(self, key: str) -> int:
         with auxiliary():
             await self._end_session(key)
         session = {"LockDelay": "0s", "TTL": LOCK_TTL}
-        answer = checked(
+        answer = check_response(
             await self._client.request("PUT", "/v1/session/create", msgspec.json.encode(session))
         )
         self._sessions[key] = id_ = msgspec.json.decode(answer.body)["ID"]
@@ -138,10 +138,12 @@ class ConsulKV:
     async def use(self, key: str, token: int) -> None:
         guard = {"Verb": "check-session", "Key": key, "Session": self._sessions.get(key, "")}
         value = base64.b64encode(msgspec.json.encode(token)).decode()
-        answer = await self._transact([guard, {"Verb": "set", "Key": f"{key}/used", "Value": value}], "")
+        answer = await self._send_transaction(
+            [guard, {"Verb": "set", "Key": f"{key}/used", "Value": value}], ""
+        )
         if answer.status == 409:
             raise Refused("the lock is lost")
-        checked(answer)
+        check_response(answer)
 
     async def release(self, key: str) -> None:
         await self._end_session(key)
@@ -149,7 +151,7 @@ class ConsulKV:
     async def _end_session(self, key: str) -> None:
         """Destroy the key's session, if any, which releases its lock."""
         if key in self._sessions:
-            checked(await self._client.request("PUT", f"/v1/session/destroy/{self._sessions[key]}"))
+            check_response(await self._client.request("PUT", f"/v1/session/destroy/{self._sessions[key]}"))
             del self._sessions[key]
 
     # --- Electing and Semaphores: a session keeps what it holds for as long as it is renewed
@@ -199,7 +201,7 @@ class ConsulKV:
         if contends:
             for _ in range(CAS_TRIES):
                 path = f"/v1/kv/{quote(name)}/?recurse&consistent"
-                answer = checked(await self._client.request("GET", path))
+                answer = check_response(await self._client.request("GET", path))
                 entries = msgspec.json.decode(answer.body, type=list[dict[str, Any]])
                 alive = {entry.get("Session") for entry in entries}
                 lock = next((entry for entry in entries if entry["Key"] == f"{name}/.lock"), None)
@@ -215,7 +217,7 @@ class ConsulKV:
 
     async def leave(self, name: str) -> None:
         if name in self._leases:
-            checked(await self._client.request("PUT", f"/v1/session/destroy/{self._leases[name][0]}"))
+            check_response(await self._client.request("PUT", f"/v1/session/destroy/{self._leases[name][0]}"))
             del self._leases[name]
 
     async def _renew_session(self, name: str) -> int | None:
@@ -228,7 +230,7 @@ class ConsulKV:
         if answer.status == 404:
             del self._leases[name]
             return None
-        checked(answer, resent=self.resends)
+        check_response(answer, resent=self.resends)
         return term
 
     async def _create_leader_session(self, seconds: float) -> str:
@@ -247,22 +249,22 @@ class ConsulKV:
         end it.
         """
         node = {"Node": SESSIONS_NODE, "Address": "127.0.0.1", "SkipNodeUpdate": True}
-        await self._send_preparation("/v1/catalog/register", node)
+        await self._send_preparatory_request("/v1/catalog/register", node)
         timed = {"Node": SESSIONS_NODE, "NodeChecks": [], "TTL": _format_duration(seconds)}
         return await self._create_session({**timed, **given})
 
     async def _create_session(self, given: Mapping[str, Any]) -> str:
-        answer = await self._send_preparation("/v1/session/create", given)
+        answer = await self._send_preparatory_request("/v1/session/create", given)
         id_: str = msgspec.json.decode(answer.body)["ID"]
         return id_
 
-    async def _send_preparation(self, path: str, content: Any) -> Answer:
+    async def _send_preparatory_request(self, path: str, content: Any) -> Answer:
         """Send a PUT that only prepares an operation, such as the creation of a session.
 
         Raises Refused even if the outcome is unknown, because the operation itself has not been attempted.
         """
         try:
-            return checked(await self._client.request("PUT", path, msgspec.json.encode(content)))
+            return check_response(await self._client.request("PUT", path, msgspec.json.encode(content)))
         except Indeterminate as error:
             raise Refused(str(error)) from error
 
@@ -278,27 +280,29 @@ class ConsulKV:
 
     async def fire(self, name: str) -> None:
         answer = await self._client.request("PUT", f"/v1/event/fire/{quote(name, safe='')}")
-        checked(answer, resent=self.resends)
+        check_response(answer, resent=self.resends)
 
     async def events(self) -> list[str]:
-        answer = checked(await self._client.request("GET", "/v1/event/list"))
+        answer = check_response(await self._client.request("GET", "/v1/event/list"))
         return [event["Name"] for event in msgspec.json.decode(answer.body)]
 
     async def register(self, service: str, instance: str) -> None:
         # The check passes for a day without any update.
         check = {"TTL": "24h", "Status": "passing"}
         given = {"ID": f"{service}-{instance}", "Name": service, "Check": check}
-        checked(await self._client.request("PUT", "/v1/agent/service/register", msgspec.json.encode(given)))
+        check_response(
+            await self._client.request("PUT", "/v1/agent/service/register", msgspec.json.encode(given))
+        )
 
     async def deregister(self, service: str, instance: str) -> None:
         path = f"/v1/agent/service/deregister/{quote(f'{service}-{instance}', safe='')}"
         answer = await self._client.request("PUT", path)
         if answer.status != 404:  # a 404 means that it is not registered
-            checked(answer)
+            check_response(answer)
 
     async def discover(self, service: str, index: int, wait: float) -> Versioned:
         path = f"/v1/health/service/{quote(service, safe='')}{self._query or '?'}&passing"
-        answer = checked(await self._client.request("GET", path + _format_blocking_query(index, wait)))
+        answer = check_response(await self._client.request("GET", path + _format_blocking_query(index, wait)))
         found = msgspec.json.decode(answer.body)
         names = [one["Service"]["ID"].removeprefix(f"{service}-") for one in found]
         return Versioned(names, _parse_index(answer))
@@ -310,16 +314,16 @@ class ConsulKV:
             wanted = {"Service": service, "OnlyPassing": True, "Failover": {"NearestN": DATACENTERS_MAX}}
             defined = msgspec.json.encode({"Name": service, "Service": wanted})
             try:
-                checked(await self._client.request("POST", "/v1/query", defined))
+                check_response(await self._client.request("POST", "/v1/query", defined))
             except Indeterminate:
                 pass  # another client may have defined it first
             answer = await self._client.request("GET", path)
-        found = msgspec.json.decode(checked(answer).body)
+        found = msgspec.json.decode(check_response(answer).body)
         names = [one["Service"]["ID"].removeprefix(f"{service}-") for one in found["Nodes"]]
         return (found["Datacenter"], names) if names else ("", [])
 
     async def distances(self, node: str, others: Sequence[str]) -> Sequence[float]:
-        answer = checked(await self._client.request("GET", "/v1/coordinate/datacenters"))
+        answer = check_response(await self._client.request("GET", "/v1/coordinate/datacenters"))
         maps = msgspec.json.decode(answer.body)
         known = {entry["Node"]: entry["Coord"] for there in maps for entry in there["Coordinates"]}
         here = known.get(self._name(node))
@@ -333,12 +337,14 @@ class ConsulKV:
         answer = await self._client.request("GET", f"/v1/kv/{quote(prefix)}{self._query}{separator}recurse")
         if answer.status == 404:
             return {}
-        entries = msgspec.json.decode(checked(answer).body, type=list[dict[str, Any]])
+        entries = msgspec.json.decode(check_response(answer).body, type=list[dict[str, Any]])
         return {entry["Key"]: _decode_value(entry) for entry in entries}
 
     async def read_all(self, keys: Sequence[str]) -> dict[str, Versioned]:
-        answer = await self._transact([{"Verb": "get-or-empty", "Key": key} for key in keys], self._query)
-        results = msgspec.json.decode(checked(answer).body)["Results"]
+        answer = await self._send_transaction(
+            [{"Verb": "get-or-empty", "Key": key} for key in keys], self._query
+        )
+        results = msgspec.json.decode(check_response(answer).body)["Results"]
         entries = {entry["Key"]: entry for entry in (result["KV"] for result in results)}
         return {
             key: Versioned(_decode_value(entry) if entry["ModifyIndex"] else None, entry["ModifyIndex"])
@@ -355,16 +361,16 @@ class ConsulKV:
             guard = {"Verb": "cas", "Index": versions[key]} if key in versions else {"Verb": "set"}
             encoded = base64.b64encode(msgspec.json.encode(value)).decode()
             operations.append({**guard, "Key": key, "Value": encoded})
-        answer = await self._transact(operations, "")
+        answer = await self._send_transaction(operations, "")
         if answer.status == 409:
             return False
-        checked(answer)
+        check_response(answer)
         return True
 
     async def close(self) -> None:
         await self._client.close()
 
-    async def _transact(self, operations: Sequence[Mapping[str, Any]], query: str) -> Answer:
+    async def _send_transaction(self, operations: Sequence[Mapping[str, Any]], query: str) -> Answer:
         body = msgspec.json.encode([{"KV": operation} for operation in operations])
         return await self._client.request("PUT", f"/v1/txn{query}", body)
 
@@ -372,10 +378,10 @@ class ConsulKV:
         answer = await self._client.request("GET", f"/v1/kv/{quote(key)}{query}")
         if answer.status == 404:
             return None
-        return msgspec.json.decode(checked(answer).body, type=list[dict[str, Any]])[0]
+        return msgspec.json.decode(check_response(answer).body, type=list[dict[str, Any]])[0]
 
     async def _put(self, path: str, value: Any) -> bool:
-        answer = checked(await self._client.request("PUT", path, msgspec.json.encode(value)))
+        answer = check_response(await self._client.request("PUT", path, msgspec.json.encode(value)))
         return msgspec.json.decode(answer.body, type=bool)
 
 
@@ -416,7 +422,7 @@ _RATE_LIMITED = "rate limit exceeded for operation that can only be performed by
 """The only 503 that proves anything (agent/consul/rate/handler.go). A proxy in between may send others."""
 
 
-def checked(answer: Answer, *, resent: bool = False) -> Answer:
+def check_response(answer: Answer, *, resent: bool = False) -> Answer:
     """Return the response if its status is 200, and otherwise raise Refused or Indeterminate.
 
     Refused means that the error proves that the request had no effect. Set `resent` if the agent may have
@@ -431,3 +437,7 @@ def checked(answer: Answer, *, resent: bool = False) -> Answer:
         or (answer.status == 503 and text.endswith(_RATE_LIMITED))
     )
     raise (Refused if proven and not resent else Indeterminate)(f"{answer.status} {text}")
+
+
+# The name in earlier releases.
+checked = check_response

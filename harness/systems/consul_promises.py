@@ -15,28 +15,28 @@ from splitbrain.harness.systems import MembershipBounds, Options, Promise
 MANUAL = "docs/proconsul/consul.md, Promises"
 
 
-def _build_url(path: str) -> str:
+def _build_documentation_url(path: str) -> str:
     return f"https://github.com/hashicorp/consul/blob/v1.15.4/website/content/{path}.mdx"
 
 
-CONSISTENCY = _build_url("api-docs/features/consistency")
-SESSIONS = _build_url("docs/dynamic-app-config/sessions")
-SEMAPHORES = _build_url("commands/lock")
+CONSISTENCY = _build_documentation_url("api-docs/features/consistency")
+SESSIONS = _build_documentation_url("docs/dynamic-app-config/sessions")
+SEMAPHORES = _build_documentation_url("commands/lock")
 
 _TRANSACTIONAL = ("append", "wr", "bank", "long-fork")
 
 _CONSUL_SOURCES: Mapping[str, str] = {
     **dict.fromkeys(("register", "set", "session", "cross-dc"), CONSISTENCY),
-    **dict.fromkeys(_TRANSACTIONAL, _build_url("api-docs/txn")),
+    **dict.fromkeys(_TRANSACTIONAL, _build_documentation_url("api-docs/txn")),
     **dict.fromkeys(("lock", "mutex", "leader", "leases", "gossip"), SESSIONS),
     "semaphore": SEMAPHORES,
-    "watch": _build_url("api-docs/features/blocking"),
-    "events": _build_url("commands/event"),
+    "watch": _build_documentation_url("api-docs/features/blocking"),
+    "events": _build_documentation_url("commands/event"),
     "services": " and ".join(
-        map(_build_url, ("docs/architecture/anti-entropy", "api-docs/features/blocking"))
+        map(_build_documentation_url, ("docs/architecture/anti-entropy", "api-docs/features/blocking"))
     ),
-    "failover": _build_url("api-docs/query"),
-    "coordinates": _build_url("docs/architecture/coordinates"),
+    "failover": _build_documentation_url("api-docs/query"),
+    "coordinates": _build_documentation_url("docs/architecture/coordinates"),
 }
 
 _ANYWHERE = ("register", "set", *_TRANSACTIONAL)
@@ -93,9 +93,8 @@ def build_consul_promises(options: Options, bounds: MembershipBounds | None) -> 
     if bounds is not None and "services" in promised:
         # Blocking health queries are answered from the agent's own view, even with `consistent`
         # (agent/rpcclient/health/health.go). Without that backend, the index may still go back.
-        said = (
-            f"{_describe_discovery(bounds, fresh=False)} Answers may be stale, and their index may go back."
-        )
+        discovery = _describe_discovery_promise(bounds, fresh=False)
+        said = f"{discovery} Answers may be stale, and their index may go back."
         promised["services"] = Promise(said, model="eventual")
     return {name: replace(one, source=_CONSUL_SOURCES[name]) for name, one in promised.items()}
 
@@ -174,12 +173,12 @@ def _build_gossip_promises(options: Options, bounds: MembershipBounds) -> dict[s
         ),
         "events": Promise(f"An event reaches every agent within {bounds.spread:.1f} s, and none twice."),
         "services": _build_blocking_query_promise(
-            options, _describe_discovery(bounds, fresh=options.reads == "consistent")
+            options, _describe_discovery_promise(bounds, fresh=options.reads == "consistent")
         ),
     }
 
 
-def _describe_discovery(bounds: MembershipBounds, *, fresh: bool) -> str:
+def _describe_discovery_promise(bounds: MembershipBounds, *, fresh: bool) -> str:
     clients = "Clients" if fresh else "While all servers are within reach, clients"
     seconds = f"{bounds.discover:.1f} s"
     return f"{clients} find exactly the running instances, once {seconds} have passed without a change."

@@ -24,13 +24,12 @@ from splitbrain.harness.systems import Exemption, Options, Promise, System, awai
 from splitbrain.harness.systems.clients import KV, Indeterminate, Refused
 from splitbrain.harness.systems.etcd_client import LOCK_SECONDS as LOCK_SECONDS
 from splitbrain.harness.systems.etcd_client import EtcdKV as EtcdKV
-from splitbrain.harness.systems.etcd_gateway import Expired as Expired
-from splitbrain.harness.systems.etcd_gateway import Gateway
+from splitbrain.harness.systems.etcd_gateway import Gateway, LeaseExpired
 from splitbrain.harness.systems.etcd_search import SEARCH_SPACE
 from splitbrain.harness.systems.http import HttpClient
 from splitbrain.harness.systems.known import Known
 from splitbrain.harness.systems.log_patterns import LogPatterns
-from splitbrain.harness.systems.settings import CONVERGENCE_SECONDS, configurations
+from splitbrain.harness.systems.settings import CONVERGENCE_SECONDS, list_configurations
 from splitbrain.harness.systems.streams import open_stream
 from splitbrain.harness.worlds import Adopted, Cluster
 
@@ -140,7 +139,7 @@ class Etcd(System):
         return set()
 
     @cached_property
-    def _joins_as_learner(self) -> Iterator[bool]:
+    def _learner_choices(self) -> Iterator[bool]:
         """An iterator that alternates True and False, so that every other replacement joins as a learner."""
         return cycle((True, False))
 
@@ -170,7 +169,7 @@ class Etcd(System):
             "permissions": PERMISSIONS,
             **({} if options.reads == "stale" else {"leases": LEASES}),
         }
-        unless = (UNSYNCED,) if any(map(_is_fsync_disabled, configurations(options))) else ()
+        unless = (UNSYNCED,) if any(map(_is_fsync_disabled, list_configurations(options))) else ()
         return {workload: replace(promise, unless=unless) for workload, promise in promised.items()}
 
     def missing(self, options: Options) -> str | None:
@@ -213,7 +212,7 @@ class Etcd(System):
 
     async def await_ready(self, cluster: Cluster, options: Options, timeout: float) -> None:
         async def explain_not_ready(node: str) -> str:
-            kv = self._open(cluster, node, serializable=False)
+            kv = self._open_client(cluster, node, serializable=False)
             try:
                 await kv.read("ready")
             finally:
@@ -232,7 +231,7 @@ class Etcd(System):
             if self._learners:
                 await self._promote_learners(cluster, options)
             for node in options.nodes if options.reads == "stale" else ():
-                await self._request(cluster, node, "kv/range", _ANY_KEY)
+                await self._request_as_admin(cluster, node, "kv/range", _ANY_KEY)
         except _FAILURES:
             return False
         return not self._learners
@@ -251,7 +250,7 @@ class Etcd(System):
         async def fetch_status(node: str) -> tuple[str, str, str] | None:
             try:
                 async with asyncio.timeout(1):
-                    status = await self._request(cluster, node, "maintenance/status", {})
+                    status = await self._request_as_admin(cluster, node, "maintenance/status", {})
                 return node, status["header"]["member_id"], status.get("leader", "0")
             except (*_FAILURES, msgspec.DecodeError, KeyError):
                 return None
@@ -269,18 +268,20 @@ class Etcd(System):
     async def operate(self, cluster: Cluster, options: Options, node: str, operation: str) -> None:
         match operation:
             case "compaction":  # at the newest revision, which another request may have compacted already
-                revision = (await self._request(cluster, node, "kv/range", _ANY_KEY))["header"]["revision"]
+                revision = (await self._request_as_admin(cluster, node, "kv/range", _ANY_KEY))["header"][
+                    "revision"
+                ]
                 try:
-                    await self._request(
+                    await self._request_as_admin(
                         cluster, node, "kv/compaction", {"revision": revision, "physical": True}
                     )
                 except (Refused, Indeterminate) as error:
                     if "has been compacted" not in str(error):
                         raise
             case "defragmentation":
-                await self._request(cluster, node, "maintenance/defragment", {})
+                await self._request_as_admin(cluster, node, "maintenance/defragment", {})
             case "snapshot":
-                await self._request(cluster, node, "maintenance/snapshot", {}, decoded=False)
+                await self._request_as_admin(cluster, node, "maintenance/snapshot", {}, decoded=False)
 
     # --- Reconfigurable
 
@@ -292,7 +293,7 @@ class Etcd(System):
                 await self._try_membership_change(cluster, others, "cluster/member/remove", {"ID": gone})
             await cluster.wipe(node)
             await cluster.write(node, STATE, b"existing")
-            member = {"peerURLs": [url], "isLearner": next(self._joins_as_learner)}
+            member = {"peerURLs": [url], "isLearner": next(self._learner_choices)}
             while node not in await self._list_members(cluster, others):
                 await self._try_membership_change(cluster, others, "cluster/member/add", member)
             if member["isLearner"]:
@@ -300,11 +301,13 @@ class Etcd(System):
 
     async def is_whole(self, cluster: Cluster, options: Options) -> bool:
         for node in options.nodes:
-            await self._request(
+            await self._request_as_admin(
                 cluster, node, "kv/range", _ANY_KEY
             )  # fails on a learner, and without a quorum
         members = await self._list_members(cluster, options.nodes)
-        states = [await self._request(cluster, node, "maintenance/status", {}) for node in options.nodes]
+        states = [
+            await self._request_as_admin(cluster, node, "maintenance/status", {}) for node in options.nodes
+        ]
         applied = [int(state.get("raftAppliedIndex", 0)) for state in states]
         ours = [state["header"]["member_id"] for state in states]
         return set(ours) == set(members.values()) and max(applied) - min(applied) < BEHIND_MAX
@@ -317,18 +320,20 @@ class Etcd(System):
         if leader is None or node not in members:
             return False
         if leader != node:
-            await self._request(
+            await self._request_as_admin(
                 cluster, leader, "maintenance/transfer-leadership", {"targetID": members[node]}
             )
         return True
 
     async def _promote_learners(self, cluster: Cluster, options: Options) -> None:
         """Try once to make each learner a voter. etcd refuses until the learner has caught up."""
-        for member in (await self._request_any(cluster, options.nodes, "cluster/member/list", {}))["members"]:
+        for member in (
+            await self._request_from_any_member(cluster, options.nodes, "cluster/member/list", {})
+        )["members"]:
             if not member.get("isLearner"):
                 self._learners.discard(_find_node(cluster, member))
             elif leader := await self.leader(cluster, options):  # followers forward it without the token
-                await self._request(cluster, leader, "cluster/member/promote", {"ID": member["ID"]})
+                await self._request_as_admin(cluster, leader, "cluster/member/promote", {"ID": member["ID"]})
 
     async def _await_promotion(self, cluster: Cluster, options: Options) -> None:
         """Keep trying to promote the learners to voters, for at most CHANGE_SECONDS.
@@ -371,8 +376,8 @@ class Etcd(System):
         if not cluster.running(node):
             return None
         try:
-            await self._request(cluster, node, "kv/range", _ANY_KEY)
-            listed = await self._request(cluster, node, "cluster/member/list", {})
+            await self._request_as_admin(cluster, node, "kv/range", _ANY_KEY)
+            listed = await self._request_as_admin(cluster, node, "cluster/member/list", {})
         except TimeoutError:
             return None
         except (Refused, Indeterminate):
@@ -384,16 +389,18 @@ class Etcd(System):
     ) -> None:
         """Request a membership change and ignore errors. The member list shows whether it succeeded."""
         try:
-            await self._request_any(cluster, nodes, what, request)
+            await self._request_from_any_member(cluster, nodes, what, request)
         except _FAILURES:
             await asyncio.sleep(0.2)
 
     async def _list_members(self, cluster: Cluster, nodes: Sequence[str]) -> dict[str, str]:
         """Return the members' IDs by node."""
-        listed = await self._request_any(cluster, nodes, "cluster/member/list", {})
+        listed = await self._request_from_any_member(cluster, nodes, "cluster/member/list", {})
         return {_find_node(cluster, member): member["ID"] for member in listed["members"]}
 
-    async def _request_any(self, cluster: Cluster, nodes: Sequence[str], what: str, request: Any) -> Any:
+    async def _request_from_any_member(
+        self, cluster: Cluster, nodes: Sequence[str], what: str, request: Any
+    ) -> Any:
         """Send the request to the first member that serves a linearizable read, and so is up to date.
 
         Raises Refused if none does.
@@ -401,11 +408,11 @@ class Etcd(System):
         for node in nodes:
             if cluster.running(node):
                 with suppress(*_FAILURES):
-                    await self._request(cluster, node, "kv/range", _ANY_KEY)
-                    return await self._request(cluster, node, what, request)
+                    await self._request_as_admin(cluster, node, "kv/range", _ANY_KEY)
+                    return await self._request_as_admin(cluster, node, what, request)
         raise Refused("no member has a quorum")
 
-    async def _request(
+    async def _request_as_admin(
         self, cluster: Cluster, node: str, what: str, request: Any, *, decoded: bool = True
     ) -> Any:
         """Send one request as the administrator, and return the decoded JSON response.
@@ -427,9 +434,9 @@ class Etcd(System):
         return None if isinstance(cluster, Adopted) else self._tokens.setdefault(node, {})
 
     async def kv(self, cluster: Cluster, options: Options, node: str) -> KV:
-        return self._open(cluster, node, serializable=options.reads == "stale")
+        return self._open_client(cluster, node, serializable=options.reads == "stale")
 
-    def _open(self, cluster: Cluster, node: str, *, serializable: bool) -> EtcdKV:
+    def _open_client(self, cluster: Cluster, node: str, *, serializable: bool) -> EtcdKV:
         return EtcdKV(
             HttpClient(cluster, node, CLIENT_PORT),
             serializable=serializable,
@@ -447,20 +454,20 @@ class Etcd(System):
 
         The pseudo-keys are left out where they may differ between healthy members.
         """
-        kv = self._open(cluster, node, serializable=True)
+        kv = self._open_client(cluster, node, serializable=True)
         try:
-            keys = await kv.everything()
+            keys = await kv.read_all_keys()
         finally:
             await kv.close()
         if options.adopted:  # its other clients keep changing the revision
             return keys
-        status = await self._request(cluster, node, "kv/range", _ANY_KEY | {"serializable": True})
-        leases = (await self._request(cluster, node, "lease/leases", {})).get("leases", ())
+        status = await self._request_as_admin(cluster, node, "kv/range", _ANY_KEY | {"serializable": True})
+        leases = (await self._request_as_admin(cluster, node, "lease/leases", {})).get("leases", ())
         state = {"(revision)": status["header"]["revision"], "(leases)": sorted(one["ID"] for one in leases)}
         # Versions hash differently, and the hash of an empty store depends on the progress of its compaction.
         if keys and not options.upgrade_to:
-            with suppress(Expired):  # a 404: older gateways have no route to HashKV
-                hashed = await self._request(cluster, node, "maintenance/hashkv", {})
+            with suppress(LeaseExpired):  # a 404: older gateways have no route to HashKV
+                hashed = await self._request_as_admin(cluster, node, "maintenance/hashkv", {})
                 state["(hash)"] = f"{hashed.get('hash', 0)}, compacted at {hashed.get('compact_revision', 0)}"
         return keys | {name: Versioned(value, 0) for name, value in state.items()}
 
@@ -507,3 +514,7 @@ def _find_flag_error(options: Options) -> str | None:
     )
     why = (result.stderr or result.stdout).strip().partition("\n")[0]
     return f"etcd refuses {' '.join(flags)}: {why}" if result.returncode else None
+
+
+# The name in earlier releases.
+Expired = LeaseExpired

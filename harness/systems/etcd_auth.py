@@ -8,11 +8,11 @@ from splitbrain.harness.systems.clients import Indeterminate
 from splitbrain.harness.systems.etcd_gateway import (
     PASSWORD,
     ROOT,
-    Denied,
+    AccessDenied,
     Gateway,
-    encode,
+    build_prefix_range,
+    encode_base64,
     encode_value,
-    prefix_range,
 )
 
 _PERMISSION_TYPES = {"r": "READ", "w": "WRITE", "rw": "READWRITE"}
@@ -51,20 +51,22 @@ class EtcdPermissions:
 
     async def set_permission(self, role: str, prefix: str, modes: str) -> None:
         if modes:
-            permission = {"permType": _PERMISSION_TYPES[modes], **prefix_range(prefix)}
+            permission = {"permType": _PERMISSION_TYPES[modes], **build_prefix_range(prefix)}
             await self._gateway.call("auth/role/grant", {"name": role, "perm": permission})
         else:
             await self._change_idempotently(
-                "role/revoke", {"role": role, **prefix_range(prefix)}, "is not granted"
+                "role/revoke", {"role": role, **build_prefix_range(prefix)}, "is not granted"
             )
 
     async def try_access(self, user: str, key: str, mode: str) -> bool:
         try:
             if mode == "r":
-                await self._gateway.call("kv/range", {"key": encode(key)}, user)
+                await self._gateway.call("kv/range", {"key": encode_base64(key)}, user)
             else:
-                await self._gateway.call("kv/put", {"key": encode(key), "value": encode_value(user)}, user)
-        except Denied:
+                await self._gateway.call(
+                    "kv/put", {"key": encode_base64(key), "value": encode_value(user)}, user
+                )
+        except AccessDenied:
             return False
         return True
 

@@ -12,11 +12,17 @@ import msgspec
 from splitbrain.harness.history import Versioned
 from splitbrain.harness.systems.clients import NOT_SENT, Indeterminate, Refused
 from splitbrain.harness.systems.etcd_auth import EtcdPermissions
-from splitbrain.harness.systems.etcd_gateway import Expired as Expired
-from splitbrain.harness.systems.etcd_gateway import Gateway, decode, encode, encode_value, prefix_range
+from splitbrain.harness.systems.etcd_gateway import (
+    Gateway,
+    LeaseExpired,
+    build_prefix_range,
+    decode_base64,
+    encode_base64,
+    encode_value,
+)
 from splitbrain.harness.systems.etcd_watch import WatchStream
 from splitbrain.harness.systems.http import HttpClient
-from splitbrain.harness.systems.keys import legible
+from splitbrain.harness.systems.keys import decode_base64_value
 
 LOCK_SECONDS = 2
 """The TTL of a lock's lease. It is etcd's minimum, because a lease must outlast an election."""
@@ -48,45 +54,47 @@ class EtcdKV(EtcdPermissions):
         """The lease of each lock that this client has tried to take, by key."""
 
     async def read(self, key: str) -> Any:
-        found = await self._read_range({"key": encode(key)})
+        found = await self._read_range({"key": encode_base64(key)})
         return found[key] if found else None
 
     async def write(self, key: str, value: Any) -> None:
-        await self._call("kv/put", {"key": encode(key), "value": encode_value(value)})
+        await self._call("kv/put", {"key": encode_base64(key), "value": encode_value(value)})
 
     async def cas(self, key: str, old: Any, new: Any) -> bool:
-        compare = {"key": encode(key), "result": "EQUAL"}
+        compare = {"key": encode_base64(key), "result": "EQUAL"}
         if old is None:
             compare |= {"target": "VERSION", "version": "0"}
         else:
             compare |= {"target": "VALUE", "value": encode_value(old)}
-        put = {"requestPut": {"key": encode(key), "value": encode_value(new)}}
+        put = {"requestPut": {"key": encode_base64(key), "value": encode_value(new)}}
         answer = await self._call("kv/txn", {"compare": [compare], "success": [put]})
         return bool(answer.get("succeeded", False))
 
     async def delete(self, key: str) -> None:
-        await self._call("kv/deleterange", {"key": encode(key)})
+        await self._call("kv/deleterange", {"key": encode_base64(key)})
 
     async def scan(self, prefix: str) -> dict[str, Any]:
-        return await self._read_range(prefix_range(prefix))
+        return await self._read_range(build_prefix_range(prefix))
 
     async def read_all(self, keys: Sequence[str]) -> dict[str, Versioned]:
-        ranges = [{"requestRange": {"key": encode(key), "serializable": self._serializable}} for key in keys]
+        ranges = [
+            {"requestRange": {"key": encode_base64(key), "serializable": self._serializable}} for key in keys
+        ]
         answer = await self._call("kv/txn", {"success": ranges})
         found = dict.fromkeys(keys, Versioned(None, 0))
         for response in answer["responses"]:
             for pair in response["response_range"].get("kvs", ()):
-                found[decode(pair["key"])] = Versioned(_decode_value(pair), int(pair["mod_revision"]))
+                found[decode_base64(pair["key"])] = Versioned(_decode_value(pair), int(pair["mod_revision"]))
         return found
 
     async def write_all(self, values: Mapping[str, Any], versions: Mapping[str, int]) -> bool:
         # The mod_revision of a missing key is 0.
         compares = [
-            {"key": encode(key), "target": "MOD", "result": "EQUAL", "mod_revision": str(version)}
+            {"key": encode_base64(key), "target": "MOD", "result": "EQUAL", "mod_revision": str(version)}
             for key, version in versions.items()
         ]
         puts = [
-            {"requestPut": {"key": encode(key), "value": encode_value(value)}}
+            {"requestPut": {"key": encode_base64(key), "value": encode_value(value)}}
             for key, value in values.items()
         ]
         answer = await self._call("kv/txn", {"compare": compares, "success": puts})
@@ -96,9 +104,9 @@ class EtcdKV(EtcdPermissions):
 
     async def change(self, values: Mapping[str, Any]) -> tuple[int, Sequence[str]]:
         requests = [
-            {"requestDeleteRange": {"key": encode(key)}}
+            {"requestDeleteRange": {"key": encode_base64(key)}}
             if value is None
-            else {"requestPut": {"key": encode(key), "value": encode_value(value)}}
+            else {"requestPut": {"key": encode_base64(key), "value": encode_value(value)}}
             for key, value in values.items()
         ]
         if len(requests) == 1:  # the member has separate code for requests outside a transaction
@@ -116,7 +124,7 @@ class EtcdKV(EtcdPermissions):
         return _parse_revision(answer), changed
 
     async def read_at(self, prefix: str, revision: int | None) -> tuple[int, Mapping[str, Versioned]]:
-        request = prefix_range(prefix) | {"revision": revision or 0, "serializable": self._serializable}
+        request = build_prefix_range(prefix) | {"revision": revision or 0, "serializable": self._serializable}
         answer = await self._call("kv/range", request)
         return _parse_revision(answer), _parse_items(answer)
 
@@ -127,7 +135,7 @@ class EtcdKV(EtcdPermissions):
         assert self._connect is not None, "this client was made without `connect`"
         self._close_watch()
         watch = self._watch = WatchStream(*await self._connect())
-        keys = prefix_range(key) if is_prefix else {"key": encode(key)}
+        keys = build_prefix_range(key) if is_prefix else {"key": encode_base64(key)}
         options = {"start_revision": start or 0, "progress_notify": True, "prev_kv": True}
         watch.send({"create_request": keys | options})
         response = await watch.receive()
@@ -162,14 +170,14 @@ class EtcdKV(EtcdPermissions):
     # --- Ranges
 
     async def delete_prefix(self, prefix: str) -> tuple[int, Sequence[str]]:
-        answer = await self._call("kv/deleterange", prefix_range(prefix) | {"prev_kv": True})
-        return _parse_revision(answer), [decode(pair["key"]) for pair in answer.get("prev_kvs", ())]
+        answer = await self._call("kv/deleterange", build_prefix_range(prefix) | {"prev_kv": True})
+        return _parse_revision(answer), [decode_base64(pair["key"]) for pair in answer.get("prev_kvs", ())]
 
     async def read_page(
         self, prefix: str, revision: int | None, limit: int
     ) -> tuple[int, Mapping[str, Versioned], int]:
         options = {"revision": revision or 0, "limit": limit, "serializable": self._serializable}
-        answer = await self._call("kv/range", prefix_range(prefix) | options)
+        answer = await self._call("kv/range", build_prefix_range(prefix) | options)
         return _parse_revision(answer), _parse_items(answer), int(answer.get("count", 0))
 
     # --- Leases
@@ -179,7 +187,7 @@ class EtcdKV(EtcdPermissions):
         return answer["ID"], int(answer["TTL"])
 
     async def put_leased(self, key: str, value: Any, lease: str) -> None:
-        await self._call("kv/put", {"key": encode(key), "value": encode_value(value), "lease": lease})
+        await self._call("kv/put", {"key": encode_base64(key), "value": encode_value(value), "lease": lease})
 
     async def renew_lease(self, lease: str) -> None:
         # The response is a stream. It may have an error, despite its status, before or after the result.
@@ -188,10 +196,10 @@ class EtcdKV(EtcdPermissions):
         if result is None:
             raise Indeterminate(line.decode(errors="replace") or "the stream ended without a response")
         if int(result.get("TTL", 0)) <= 0:
-            raise Expired("the lease was not found")
+            raise LeaseExpired("the lease was not found")
 
     async def revoke_lease(self, lease: str) -> None:
-        with suppress(Expired):
+        with suppress(LeaseExpired):
             await self._call("lease/revoke", {"ID": lease})
 
     # --- Locking, as in etcd's own library: a lock is a key with a lease
@@ -200,16 +208,21 @@ class EtcdKV(EtcdPermissions):
         await self.release(key)
         lease, _ = await self.grant_lease(LOCK_SECONDS)
         self._leases[key] = lease
-        free = {"key": encode(key), "target": "CREATE", "result": "EQUAL", "create_revision": "0"}
-        put = {"requestPut": {"key": encode(key), "value": encode_value(lease), "lease": lease}}
+        free = {"key": encode_base64(key), "target": "CREATE", "result": "EQUAL", "create_revision": "0"}
+        put = {"requestPut": {"key": encode_base64(key), "value": encode_value(lease), "lease": lease}}
         answer = await self._call("kv/txn", {"compare": [free], "success": [put]})
         if not answer.get("succeeded", False):
             raise Refused("another client holds the lock")
         return int(answer["header"]["revision"])
 
     async def use(self, key: str, token: int) -> None:
-        guard = {"key": encode(key), "target": "CREATE", "result": "EQUAL", "create_revision": str(token)}
-        put = {"requestPut": {"key": encode(f"{key}/used"), "value": encode_value(token)}}
+        guard = {
+            "key": encode_base64(key),
+            "target": "CREATE",
+            "result": "EQUAL",
+            "create_revision": str(token),
+        }
+        put = {"requestPut": {"key": encode_base64(f"{key}/used"), "value": encode_value(token)}}
         answer = await self._call("kv/txn", {"compare": [guard], "success": [put]})
         if not answer.get("succeeded", False):
             raise Refused("the lock is lost")
@@ -219,9 +232,13 @@ class EtcdKV(EtcdPermissions):
         if lease is not None:
             await self.revoke_lease(lease)
 
-    async def everything(self) -> dict[str, Versioned]:
+    async def read_all_keys(self) -> dict[str, Versioned]:
         """Return all keys with their versions. In etcd, the range from "\\0" to "\\0" selects all keys."""
-        request = {"key": encode("\0"), "range_end": encode("\0"), "serializable": self._serializable}
+        request = {
+            "key": encode_base64("\0"),
+            "range_end": encode_base64("\0"),
+            "serializable": self._serializable,
+        }
         return _parse_items(await self._call("kv/range", request))
 
     async def close(self) -> None:
@@ -231,7 +248,7 @@ class EtcdKV(EtcdPermissions):
     async def _read_range(self, request: dict[str, Any]) -> dict[str, Any]:
         answer = await self._call("kv/range", request | {"serializable": self._serializable})
         pairs: Sequence[dict[str, str]] = answer.get("kvs", ())
-        return {decode(pair["key"]): _decode_value(pair) for pair in pairs}
+        return {decode_base64(pair["key"]): _decode_value(pair) for pair in pairs}
 
 
 def _parse_revision(response: Mapping[str, Any]) -> int:
@@ -240,7 +257,7 @@ def _parse_revision(response: Mapping[str, Any]) -> int:
 
 def _parse_items(response: Mapping[str, Any]) -> dict[str, Versioned]:
     return {
-        decode(pair["key"]): Versioned(_decode_value(pair), int(pair["mod_revision"]))
+        decode_base64(pair["key"]): Versioned(_decode_value(pair), int(pair["mod_revision"]))
         for pair in response.get("kvs", ())
     }
 
@@ -255,11 +272,11 @@ def _parse_notification(response: Mapping[str, Any]) -> dict[str, Any]:
     for event in response.get("events", ()):
         pair = event["kv"]
         value = None if event.get("type") == "DELETE" else _decode_value(pair)
-        events.append([int(pair["mod_revision"]), decode(pair["key"]), value])
+        events.append([int(pair["mod_revision"]), decode_base64(pair["key"]), value])
         if previous := event.get("prev_kv"):
             events[-1].append([_decode_value(previous), int(previous["mod_revision"])])
     return {"events": events} if events else {"progress": _parse_revision(response)}
 
 
 def _decode_value(pair: Mapping[str, str]) -> Any:
-    return legible(pair.get("value"))  # the gateway omits an empty value
+    return decode_base64_value(pair.get("value"))  # the gateway omits an empty value

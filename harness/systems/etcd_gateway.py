@@ -28,11 +28,11 @@ _NO_SUCH_REVISION = "mvcc: required revision"
 _DENIED = ("permission denied", "authentication failed")
 
 
-class Expired(Refused):
+class LeaseExpired(Refused):
     """The error for a request that names a lease which no longer exists."""
 
 
-class Denied(Refused):
+class AccessDenied(Refused):
     """The error for a request whose user lacks the permission, or does not exist."""
 
 
@@ -56,7 +56,7 @@ class Gateway:
             token = (self._tokens or {}).get(user)
             response = await self._post(method, request, token)
             if not _needs_login(response, token):
-                return _get_body(response)
+                return _get_body_or_raise(response)
             if self._tokens is None:
                 break
             self._tokens[user] = await self._log_in(user)
@@ -67,7 +67,9 @@ class Gateway:
 
     async def _log_in(self, user: str) -> str:
         try:
-            body = _get_body(await self._post("auth/authenticate", {"name": user, "password": PASSWORD}))
+            body = _get_body_or_raise(
+                await self._post("auth/authenticate", {"name": user, "password": PASSWORD})
+            )
         except Indeterminate as error:  # the caller's own request is not under way
             raise Refused(f"{user} cannot log in: {error}") from error
         return str(msgspec.json.decode(body)["token"])
@@ -85,34 +87,34 @@ def _needs_login(response: Answer, token: str | None) -> bool:
     return any(error in response.text() for error in errors)
 
 
-def _get_body(response: Answer) -> bytes:
-    """Return the body of a successful response. For an error, raise Expired, Denied, Refused or
+def _get_body_or_raise(response: Answer) -> bytes:
+    """Return the body of a successful response. For an error, raise LeaseExpired, AccessDenied, Refused or
     Indeterminate."""
     if response.status == 200:
         return response.body
     text = response.text()
     if response.status == 404:
-        raise Expired(text)
+        raise LeaseExpired(text)
     if any(error in text for error in _DENIED):
-        raise Denied(text)
+        raise AccessDenied(text)
     if response.status == 400 and _NO_SUCH_REVISION in text:
         raise Refused(text)
     # "request timed out", "leader changed" and the like do not prove that the request had no effect.
     raise Indeterminate(f"{response.status} {text}")
 
 
-def prefix_range(prefix: str) -> dict[str, Any]:
+def build_prefix_range(prefix: str) -> dict[str, Any]:
     """Return the `key` and `range_end` fields that select all keys with this prefix. The prefix must not be
     empty."""
     end = prefix[:-1] + chr(ord(prefix[-1]) + 1)
-    return {"key": encode(prefix), "range_end": encode(end)}
+    return {"key": encode_base64(prefix), "range_end": encode_base64(end)}
 
 
-def encode(text: str) -> str:
+def encode_base64(text: str) -> str:
     return base64.b64encode(text.encode()).decode()
 
 
-def decode(text: str) -> str:
+def decode_base64(text: str) -> str:
     return base64.b64decode(text).decode(errors="backslashreplace")
 
 

@@ -47,19 +47,19 @@ class WatchStream:
     async def receive(self) -> dict[str, Any]:
         """Wait for the next WatchResponse, and return it. If the call is cancelled, no response is lost."""
         while not self.has_response():
-            await self._read()
+            await self._read_chunk()
         end = self._body.index(b"\n") + 1
         line = bytes(self._body[:end])
         del self._body[:end]
         try:
-            return msgspec.json.decode(line, type=_Line).result
+            return msgspec.json.decode(line, type=_ResultLine).result
         except msgspec.DecodeError as error:
             raise Refused(f"the watch has ended: {line.decode(errors='replace').strip()}") from error
 
     def close(self) -> None:
         self._writer.transport.abort()  # a paused member would hold up an orderly close
 
-    async def _read(self) -> None:
+    async def _read_chunk(self) -> None:
         try:
             data = b"" if self._is_complete else await self._reader.read(_READ_BYTES)
             self._parser.feed_data(data)
@@ -79,7 +79,7 @@ class WatchStream:
         self._is_complete = True
 
 
-class _Line(msgspec.Struct):
+class _ResultLine(msgspec.Struct):
     """One JSON line of the watch stream that holds a result, as opposed to an error."""
 
     result: dict[str, Any]

@@ -11,8 +11,12 @@ from dataclasses import replace
 from typing import Any
 
 from splitbrain.harness.systems import Exemption, Options, Promise, System
-from splitbrain.harness.systems.known import Known, lacking
-from splitbrain.harness.systems.settings import CONVERGENCE_SECONDS, find_invalid, values
+from splitbrain.harness.systems.known import Known, describe_missing_dependency
+from splitbrain.harness.systems.settings import (
+    CONVERGENCE_SECONDS,
+    collect_setting_values,
+    find_invalid_setting,
+)
 from splitbrain.harness.worlds import Cluster
 
 LIMITATIONS = "MariaDB documentation, Galera Cluster: Known Limitations"
@@ -67,16 +71,18 @@ class Galera(System):
 
     def promises(self, options: Options) -> Mapping[str, Promise]:
         promised = {"append": COMMITTED, "wr": COMMITTED, "bank": ISOLATED, "long-fork": ISOLATED}
-        if len(options.nodes) == 1 or values(options, "wsrep_sync_wait", "0").issubset(SYNCED_READS):
+        if len(options.nodes) == 1 or collect_setting_values(options, "wsrep_sync_wait", "0").issubset(
+            SYNCED_READS
+        ):
             promised |= {"register": FRESH, "set": FRESH}
         else:
             promised |= {"register": STALE, "set": replace(STALE, staleness=CONVERGENCE_SECONDS)}
-        return {name: replace(one, unless=_exemptions(options)) for name, one in promised.items()}
+        return {name: replace(one, unless=_list_exemptions(options)) for name, one in promised.items()}
 
     def missing(self, options: Options) -> str | None:
-        if wrong := find_invalid(options, SETTINGS):
+        if wrong := find_invalid_setting(options, SETTINGS):
             return wrong
-        return lacking(
+        return describe_missing_dependency(
             {(options.agent or ["mariadbd"])[0]: "mariadb-server galera-4"}, {"pymysql": "pymysql"}
         )
 
@@ -138,7 +144,7 @@ class Galera(System):
         return 40.0  # a node that has missed too much needs a full state transfer
 
 
-def _exemptions(options: Options) -> tuple[Exemption, ...]:
+def _list_exemptions(options: Options) -> tuple[Exemption, ...]:
     """Return the faults after which Galera's documentation permits the loss of data.
 
     A cluster of several nodes survives one crash. After a second one it may lose its quorum, and an operator
@@ -146,7 +152,7 @@ def _exemptions(options: Options) -> tuple[Exemption, ...]:
     """
     if len(options.nodes) > 1:
         return (Exemption("crash", ONE_CRASH, count=2, recovers=False),)
-    flushes = values(options, "innodb_flush_log_at_trx_commit", "1")
+    flushes = collect_setting_values(options, "innodb_flush_log_at_trx_commit", "1")
     if "0" in flushes:
         return (Exemption("crash", FLUSH),)
     return (Exemption("power cut", FLUSH),) if "2" in flushes else ()

@@ -152,7 +152,7 @@ class _Connection(asyncio.Protocol):
         self._bytes, self._status, self._keep_alive = 0, 0, False
         self._headers, self._body = {}, []
 
-    def _fail(self, why: str) -> None:
+    def _fail_request(self, why: str) -> None:
         if self._answer is not None and not self._answer.done():
             self._answer.set_exception(Indeterminate(f"{self._node}: {why}"))
         self._keep_alive = False
@@ -167,11 +167,13 @@ class _Connection(asyncio.Protocol):
         try:
             self._parser.feed_data(data)
         except (HttpParserError, HttpParserUpgrade) as error:
-            self._fail(f"the answer is not HTTP/1.1: {error.__context__ or error}")
+            self._fail_request(f"the answer is not HTTP/1.1: {error.__context__ or error}")
             return
         self._bytes += len(data)
         if self._bytes > (ANSWER_BYTES_MAX if self._status else HEAD_BYTES_MAX):
-            self._fail(f"the answer is too long: {self._bytes} bytes, and no end of its headers or body")
+            self._fail_request(
+                f"the answer is too long: {self._bytes} bytes, and no end of its headers or body"
+            )
 
     def eof_received(self) -> None:
         ends_with_connection = (
@@ -179,10 +181,10 @@ class _Connection(asyncio.Protocol):
         )
         if ends_with_connection and self._answer is not None:
             self.on_message_complete()
-        self._fail("the connection ended before the answer did")
+        self._fail_request("the connection ended before the answer did")
 
     def connection_lost(self, exc: Exception | None) -> None:
-        self._fail(str(exc) if exc else "the connection was lost")
+        self._fail_request(str(exc) if exc else "the connection was lost")
         self._transport = None
 
     # --- Callbacks of the parser

@@ -52,7 +52,7 @@ _MULTI_KEY_METHODS = ("scan", "read_all", "write_all", "perform", "events")
 """The client methods that take or return several keys."""
 
 
-class Below:
+class KeyPrefixClient:
     """A wrapper around a client that adds `prefix` to every key. It has the same methods as the wrapped
     client."""
 
@@ -73,10 +73,10 @@ class Below:
 def _prefix_first_argument(
     prefix: str, method: Callable[..., Awaitable[Any]]
 ) -> Callable[..., Awaitable[Any]]:
-    async def call(key: str, *others: Any) -> Any:
+    async def call_with_prefix(key: str, *others: Any) -> Any:
         return await method(prefix + key, *others)
 
-    return call
+    return call_with_prefix
 
 
 class _MultiKeyMethods:
@@ -109,7 +109,7 @@ class _MultiKeyMethods:
         return {key.removeprefix(self._prefix): value for key, value in named.items()}
 
 
-def legible(value: str | None) -> Any:
+def decode_base64_value(value: str | None) -> Any:
     """Decode a base64 value. Return it parsed if it is JSON, as the workloads' values are, and else as
     text."""
     data = base64.b64decode(value or "")
@@ -117,3 +117,8 @@ def legible(value: str | None) -> Any:
         return msgspec.json.decode(data)
     except msgspec.DecodeError:
         return data.decode(errors="backslashreplace")
+
+
+# The names in earlier releases.
+Below = KeyPrefixClient
+legible = decode_base64_value

@@ -49,7 +49,7 @@ class Known:
         return results.outcome == self.expected and any(self.shown.lower() in one.lower() for one in texts)
 
 
-def lacking(programs: Mapping[str, str], packages: Mapping[str, str]) -> str | None:
+def describe_missing_dependency(programs: Mapping[str, str], packages: Mapping[str, str]) -> str | None:
     """Return how to install the first missing dependency, or None if all are installed.
 
     `programs` maps each program to its Debian package, and `packages` maps each Python module to its PyPI
@@ -62,3 +62,7 @@ def lacking(programs: Mapping[str, str], packages: Mapping[str, str]) -> str | N
         if find_spec(module) is None:
             return f"the library {package} is not installed: pip install '{package}'"
     return None
+
+
+# The name in earlier releases.
+lacking = describe_missing_dependency

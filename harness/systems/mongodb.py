@@ -20,9 +20,9 @@ from typing import Any
 from splitbrain.harness.history import Versioned
 from splitbrain.harness.systems import Exemption, Options, Promise, System, mongodb_settings, tail_of_log
 from splitbrain.harness.systems.clients import Indeterminate, Refused
-from splitbrain.harness.systems.known import Known, lacking
-from splitbrain.harness.systems.mongodb_settings import setting
-from splitbrain.harness.systems.settings import CONVERGENCE_SECONDS, configurations
+from splitbrain.harness.systems.known import Known, describe_missing_dependency
+from splitbrain.harness.systems.mongodb_settings import get_setting
+from splitbrain.harness.systems.settings import CONVERGENCE_SECONDS, list_configurations
 from splitbrain.harness.worlds import Cluster, SetupError
 
 LINEARIZABLE = Promise(
@@ -62,7 +62,7 @@ class ReplicaSet:
     role: str = ""
     """In a sharded cluster: `shardsvr` or `configsvr`."""
 
-    def seeds(self, cluster: Cluster, options: Options) -> str:
+    def format_seed_list(self, cluster: Cluster, options: Options) -> str:
         return ",".join(f"{cluster.address(node)}:{self.port}" for node in options.nodes)
 
 
@@ -80,7 +80,7 @@ class MongoDB(System):
         self._major_versions: dict[tuple[str, ...], int] = {}
 
     def promises(self, options: Options) -> Mapping[str, Promise]:
-        concern = _read_concern(options)
+        concern = _choose_read_concern(options)
         converges = replace(COMMITTED, staleness=CONVERGENCE_SECONDS)
         promised = {"register": COMMITTED, "set": converges, "counter": converges}
         if concern == "linearizable":
@@ -89,7 +89,7 @@ class MongoDB(System):
             promised = {name: replace(one, given=False) for name, one in promised.items()}
         promised |= dict.fromkeys(("append", "wr", "bank", "long-fork"), SNAPSHOT)
         promised["inserts"] = replace(SNAPSHOT, sentence="Transactions that create documents are isolated")
-        is_majority = setting(options, "write_concern") == "majority"
+        is_majority = get_setting(options, "write_concern") == "majority"
         unless = () if mongodb_settings.is_journaled(options) else (UNJOURNALED,)
         return {
             name: replace(one, given=one.given and is_majority, unless=unless)
@@ -97,36 +97,36 @@ class MongoDB(System):
         }
 
     def missing(self, options: Options) -> str | None:
-        if wrong := mongodb_settings.find_mistake(options):
+        if wrong := mongodb_settings.find_setting_error(options):
             return wrong
-        for one in configurations(options):
-            for program in (_mongod_command(one)[0], *[_mongos_program(one)] * _is_sharded(one)):
+        for one in list_configurations(options):
+            for program in (_get_mongod_command(one)[0], *[_get_mongos_path(one)] * _is_sharded(one)):
                 if shutil.which(program) is None:
                     return f"{program} is not installed: conda-forge's package mongodb has it"
-            if wrong := mongodb_settings.find_rejected(_mongod_command(one), one):
+            if wrong := mongodb_settings.find_flag_error(_get_mongod_command(one), one):
                 return wrong
-        return lacking({"bash": "bash"}, {"pymongo": "pymongo<4.18"})
+        return describe_missing_dependency({"bash": "bash"}, {"pymongo": "pymongo<4.18"})
 
     def files(self, record: str) -> Sequence[str]:
         return ("*/journal/*",) if record == "log" else ("**",)
 
     async def start(self, cluster: Cluster, options: Options, node: str) -> None:
         common = ["--bind_ip_all", "--nounixsocket", "--quiet"]
-        is_quiescing = await self._major_version(cluster, options, node) >= 5
+        is_quiescing = await self._fetch_major_version(cluster, options, node) >= 5
         lines = []
-        for one in _replica_sets(options):
-            command = [*_mongod_command(options), *common, *mongodb_settings.flags(options)]
+        for one in _list_replica_sets(options):
+            command = [*_get_mongod_command(options), *common, *mongodb_settings.build_flags(options)]
             command += [f"--replSet={one.name}", f"--port={one.port}", f"--dbpath=data/{one.name}"]
             command += [f"--{one.role}"] * bool(one.role)
             # The default of 15 s is longer than the harness waits after SIGTERM.
             command += ["--setParameter=shutdownTimeoutMillisForSignaledShutdown=1500"] * is_quiescing
             lines.append(f"mkdir -p data/{one.name}; {shlex.join(command)} &")
         if _is_sharded(options):
-            config = _replica_sets(options)[-1]
+            config = _list_replica_sets(options)[-1]
             command = [
-                _mongos_program(options),
+                _get_mongos_path(options),
                 *common,
-                f"--configdb={config.name}/{config.seeds(cluster, options)}",
+                f"--configdb={config.name}/{config.format_seed_list(cluster, options)}",
             ]
             command += ["--setParameter=mongosShutdownTimeoutMillisForSignaledShutdown=1500"] * is_quiescing
             lines.append(f"{shlex.join(command)} &")
@@ -135,10 +135,10 @@ class MongoDB(System):
     async def form(self, cluster: Cluster, options: Options) -> None:
         first = options.nodes[0]
 
-        async def initiate(one: ReplicaSet) -> None:
-            hosts = one.seeds(cluster, options).split(",")
+        async def initiate_replica_set(one: ReplicaSet) -> None:
+            hosts = one.format_seed_list(cluster, options).split(",")
             config = {
-                **mongodb_settings.replica_set_fields(options),
+                **mongodb_settings.build_replica_set_config(options),
                 "_id": one.name,
                 "members": [{"_id": number, "host": host} for number, host in enumerate(hosts)],
                 **({"configsvr": True} if one.role == "configsvr" else {}),
@@ -153,30 +153,30 @@ class MongoDB(System):
                 raise SetupError(f"mongod did not initiate the replica set {one.name}: {error}") from error
             await _retry_setup_step(cluster, lambda: _find_primary(cluster, options, one))
 
-        await asyncio.gather(*map(initiate, _replica_sets(options)))
+        await asyncio.gather(*map(initiate_replica_set, _list_replica_sets(options)))
         if _is_sharded(options):
             await self._set_up_sharding(cluster, options)
         else:  # a transaction cannot create a collection in 4.2
 
-            async def create() -> None:
-                primary = await _find_primary(cluster, options, _replica_sets(options)[0])
+            async def create_collection() -> None:
+                primary = await _find_primary(cluster, options, _list_replica_sets(options)[0])
                 # Unlike `create`, this succeeds if an earlier attempt has made the collection.
                 index = {"createIndexes": "kv", "indexes": [{"key": {"_id": 1}, "name": "_id_"}]}
                 await _run_command(cluster, primary, PORT, index, database="splitbrain")
 
-            await _retry_setup_step(cluster, create)
+            await _retry_setup_step(cluster, create_collection)
 
     async def version(self, cluster: Cluster, options: Options) -> str:
         return str((await _run_command(cluster, options.nodes[0], PORT, {"buildInfo": 1}))["version"])
 
     async def leader(self, cluster: Cluster, options: Options) -> str | None:
         """Return the primary of the first shard, or of the only replica set."""
-        return await _find_primary(cluster, options, _replica_sets(options)[0])
+        return await _find_primary(cluster, options, _list_replica_sets(options)[0])
 
     async def settled(self, cluster: Cluster, options: Options) -> bool:
         """Return whether every member serves, and has all of its primary's writes."""
         try:
-            for one in _replica_sets(options):
+            for one in _list_replica_sets(options):
                 states = [
                     status["myState"]
                     for status in (await _fetch_member_statuses(cluster, options, one)).values()
@@ -191,20 +191,20 @@ class MongoDB(System):
     async def kv(self, cluster: Cluster, options: Options, node: str) -> Any:
         from splitbrain.harness.systems.mongodb_client import MongoKV  # its library may be missing
 
-        first = _replica_sets(options)[0]
-        uri = f"mongodb://{first.seeds(cluster, options)}/?replicaSet={first.name}&"
+        first = _list_replica_sets(options)[0]
+        uri = f"mongodb://{first.format_seed_list(cluster, options)}/?replicaSet={first.name}&"
         if _is_sharded(options):
             uri = f"mongodb://{cluster.address(node)}:{PORT}/?"
-        uri += f"retryWrites={setting(options, 'retry_writes')}&heartbeatFrequencyMS=1000"
+        uri += f"retryWrites={get_setting(options, 'retry_writes')}&heartbeatFrequencyMS=1000"
         uri += "&serverSelectionTimeoutMS=2000&socketTimeoutMS=1500"
-        concerns = setting(options, "write_concern"), _read_concern(options)
+        concerns = get_setting(options, "write_concern"), _choose_read_concern(options)
         return await cluster.client(MongoKV, uri, *concerns, options.reads == "stale", at=node)
 
     async def operate(self, cluster: Cluster, options: Options, node: str, operation: str) -> None:
         """Perform the maintenance operation on the node's member of each replica set. It fails only if it
         fails for all of them."""
 
-        async def operate_on(one: ReplicaSet) -> None:
+        async def operate_on_replica_set(one: ReplicaSet) -> None:
             match operation:
                 case "step-down":
                     await _run_command(
@@ -218,7 +218,9 @@ class MongoDB(System):
                 case "fsync":
                     await _run_command(cluster, node, one.port, {"fsync": 1})
 
-        outcomes = await asyncio.gather(*map(operate_on, _replica_sets(options)), return_exceptions=True)
+        outcomes = await asyncio.gather(
+            *map(operate_on_replica_set, _list_replica_sets(options)), return_exceptions=True
+        )
         for outcome in outcomes:
             if outcome is not None and (None not in outcomes or not isinstance(outcome, _FAILURES)):
                 raise outcome
@@ -231,7 +233,7 @@ class MongoDB(System):
         acknowledged write on less than a majority.
         """
         async with asyncio.timeout(15):
-            for one in _replica_sets(options):
+            for one in _list_replica_sets(options):
                 while True:
                     with suppress(*_FAILURES):
                         await _await_replication(cluster, options, one, len(options.nodes) - 1)
@@ -243,7 +245,7 @@ class MongoDB(System):
         return await self.settled(cluster, options)
 
     async def hand_over(self, cluster: Cluster, options: Options, node: str) -> bool:
-        await _run_command(cluster, node, _replica_sets(options)[0].port, {"replSetStepUp": 1})
+        await _run_command(cluster, node, _list_replica_sets(options)[0].port, {"replSetStepUp": 1})
         return await self.leader(cluster, options) == node
 
     def replicas(self, options: Options) -> Sequence[str]:
@@ -251,9 +253,9 @@ class MongoDB(System):
 
     async def copy(self, cluster: Cluster, options: Options, node: str) -> Mapping[str, Versioned]:
         copy = {}
-        for one in _replica_sets(options):
+        for one in _list_replica_sets(options):
             if one.role != "configsvr":
-                for document in await _call_administrator(cluster, node, one.port, "documents"):
+                for document in await _call_administrator(cluster, node, one.port, "read_documents"):
                     version = document.get("writes", 0)
                     copy[f"{one.name}/{document['_id']}"] = Versioned(document["value"], version)
         return copy
@@ -261,8 +263,8 @@ class MongoDB(System):
     def recovery_bound(self, options: Options) -> float:
         return 60.0  # a mongos of 4.2 looks for primaries every 30 s
 
-    async def _major_version(self, cluster: Cluster, options: Options, node: str) -> int:
-        program = tuple(_mongod_command(options))
+    async def _fetch_major_version(self, cluster: Cluster, options: Options, node: str) -> int:
+        program = tuple(_get_mongod_command(options))
         if program not in self._major_versions:
             output = (await cluster.run(node, [*program, "--version"], timeout=60)).check().stdout
             found = re.search(rb"db version v(\d+)", output)
@@ -273,9 +275,9 @@ class MongoDB(System):
 
     async def _set_up_sharding(self, cluster: Cluster, options: Options) -> None:
         """Add the shards, and spread the collection over them by the hash of the key."""
-        shards = _replica_sets(options)[:-1]
+        shards = _list_replica_sets(options)[:-1]
         commands: list[dict[str, Any]] = [
-            *({"addShard": f"{one.name}/{one.seeds(cluster, options)}"} for one in shards),
+            *({"addShard": f"{one.name}/{one.format_seed_list(cluster, options)}"} for one in shards),
             {"enableSharding": "splitbrain"},
             {"shardCollection": "splitbrain.kv", "key": {"_id": "hashed"}},
         ]
@@ -285,29 +287,29 @@ class MongoDB(System):
             )
 
 
-def _mongod_command(options: Options) -> Sequence[str]:
+def _get_mongod_command(options: Options) -> Sequence[str]:
     return options.agent or ["mongod"]
 
 
-def _mongos_program(options: Options) -> str:
-    return join(dirname(_mongod_command(options)[0]), "mongos")
+def _get_mongos_path(options: Options) -> str:
+    return join(dirname(_get_mongod_command(options)[0]), "mongos")
 
 
 def _is_sharded(options: Options) -> bool:
-    return setting(options, "shards") != "0"
+    return get_setting(options, "shards") != "0"
 
 
-def _read_concern(options: Options) -> str:
-    concern = setting(options, "read_concern")
+def _choose_read_concern(options: Options) -> str:
+    concern = get_setting(options, "read_concern")
     return "majority" if options.reads == "stale" and concern == "linearizable" else concern
 
 
-def _replica_sets(options: Options) -> Sequence[ReplicaSet]:
+def _list_replica_sets(options: Options) -> Sequence[ReplicaSet]:
     """Return the cluster's replica sets. A sharded cluster has one for each shard, and then one for the
     config servers."""
     if not _is_sharded(options):
         return [ReplicaSet("rs", PORT)]
-    count = int(setting(options, "shards"))
+    count = int(get_setting(options, "shards"))
     shards = [ReplicaSet(f"shard{number}", PORT + 2 + number, "shardsvr") for number in range(count)]
     return [*shards, ReplicaSet("configs", PORT + 1, "configsvr")]
 
@@ -339,7 +341,7 @@ async def _run_command(
     database: str = "admin",
     timeout: float = 10.0,
 ) -> Any:
-    return await _call_administrator(cluster, node, port, "run", database, command, timeout=timeout)
+    return await _call_administrator(cluster, node, port, "run_command", database, command, timeout=timeout)
 
 
 async def _retry_setup_step(cluster: Cluster, step: Callable[[], Awaitable[Any]]) -> None:
@@ -363,11 +365,11 @@ async def _fetch_member_statuses(cluster: Cluster, options: Options, one: Replic
     """Return the reply to replSetGetStatus of each member that responds within a second."""
     statuses = {}
 
-    async def ask(node: str) -> None:
+    async def fetch_status(node: str) -> None:
         with suppress(*_FAILURES):
             statuses[node] = await _run_command(cluster, node, one.port, {"replSetGetStatus": 1}, timeout=1)
 
-    await asyncio.gather(*map(ask, filter(cluster.running, options.nodes)))
+    await asyncio.gather(*map(fetch_status, filter(cluster.running, options.nodes)))
     return statuses
 
 

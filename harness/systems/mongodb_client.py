@@ -39,7 +39,7 @@ class MongoKV:
     """
 
     def __init__(self, uri: str, write_concern: str, read_concern: str, is_stale: bool) -> None:
-        driver = _driver(uri)
+        driver = _get_shared_client(uri)
         self._write_concern = WriteConcern(int(write_concern) if write_concern.isdigit() else write_concern)
         self._writes = driver[DATABASE][COLLECTION].with_options(write_concern=self._write_concern)
         preference = ReadPreference.SECONDARY_PREFERRED if is_stale else ReadPreference.PRIMARY
@@ -61,16 +61,16 @@ class MongoKV:
             return {one["_id"]: one["value"] for one in found.batch_size(100_000)}
 
     def write(self, key: str, value: Any) -> None:
-        self._update(key, {"$set": {"value": value}, "$inc": {"writes": 1}})
+        self._upsert(key, {"$set": {"value": value}, "$inc": {"writes": 1}})
 
     def delete(self, key: str) -> None:
         self.write(key, None)
 
     def append(self, key: str, element: Any) -> None:
-        self._update(key, {"$push": {"value": element}, "$inc": {"writes": 1}})
+        self._upsert(key, {"$push": {"value": element}, "$inc": {"writes": 1}})
 
     def add(self, key: str, amount: int) -> None:
-        self._update(key, {"$inc": {"value": amount, "writes": 1}})
+        self._upsert(key, {"$inc": {"value": amount, "writes": 1}})
 
     def count(self, key: str) -> int:
         return self.read(key) or 0
@@ -115,7 +115,7 @@ class MongoKV:
     def close(self) -> None:
         self._session.end_session()
 
-    def _update(self, key: str, change: Document) -> None:
+    def _upsert(self, key: str, change: Document) -> None:
         with _errors_as_refused() if self._session.in_transaction else _errors_as_indeterminate():
             self._writes.update_one({"_id": key}, change, upsert=True, session=self._session)
 
@@ -125,9 +125,9 @@ class Administrator:
 
     def __init__(self, address: str, port: int) -> None:
         uri = f"mongodb://{address}:{port}/?directConnection=true&serverSelectionTimeoutMS=1000"
-        self._driver = _driver(f"{uri}&socketTimeoutMS=30000&readPreference=secondaryPreferred")
+        self._driver = _get_shared_client(f"{uri}&socketTimeoutMS=30000&readPreference=secondaryPreferred")
 
-    def run(self, database: str, command: Mapping[str, Any]) -> Any:
+    def run_command(self, database: str, command: Mapping[str, Any]) -> Any:
         """Run a command on the database, and return the reply. The command and the reply are in MongoDB's
         Extended JSON."""
         with _errors_as_indeterminate():
@@ -136,13 +136,13 @@ class Administrator:
             raise Indeterminate(reply["writeConcernError"]["errmsg"])
         return json.loads(json_util.dumps(reply))
 
-    def documents(self) -> list[Document]:
+    def read_documents(self) -> list[Document]:
         with _errors_as_refused():
             return list(self._driver[DATABASE][COLLECTION].find())
 
 
 @cache
-def _driver(uri: str) -> MongoClient[Document]:
+def _get_shared_client(uri: str) -> MongoClient[Document]:
     """Return the cached MongoClient for a URI. Callers share it, because each MongoClient starts threads for
     every server."""
     return MongoClient(uri, connectTimeoutMS=1000)

@@ -19,7 +19,11 @@ from typing import Any
 
 from splitbrain.harness.systems import Options
 from splitbrain.harness.systems.search import SearchSpace, Setting
-from splitbrain.harness.systems.settings import configurations, find_invalid, find_unchangeable_setting
+from splitbrain.harness.systems.settings import (
+    find_invalid_setting,
+    find_unchangeable_setting,
+    list_configurations,
+)
 
 OWN = {
     "shards": ("0", "1", "2", "3", "4"),
@@ -66,12 +70,12 @@ SEARCH_SPACE = SearchSpace(
 )
 
 
-def setting(options: Options, name: str) -> str:
+def get_setting(options: Options, name: str) -> str:
     """Return the lower-case value of a setting that the adapter interprets itself, or its default."""
     return (options.extra or {}).get(name, OWN[name][0]).lower()
 
 
-def flags(options: Options) -> list[str]:
+def build_flags(options: Options) -> list[str]:
     """Return the flags of mongod that the settings ask for."""
     found = []
     for name, value in {**_DEFAULTS, **(options.extra or {})}.items():
@@ -82,7 +86,7 @@ def flags(options: Options) -> list[str]:
     return found
 
 
-def replica_set_fields(options: Options) -> dict[str, Any]:
+def build_replica_set_config(options: Options) -> dict[str, Any]:
     """Return the fields of a replica set's configuration that the settings ask for."""
     config: dict[str, Any] = {}
     for name, text in {**_DEFAULTS, **(options.extra or {})}.items():
@@ -97,32 +101,34 @@ def replica_set_fields(options: Options) -> dict[str, Any]:
 
 def is_journaled(options: Options) -> bool:
     """Return whether a majority write is on the disks of a majority when it is acknowledged."""
-    is_waited_for = replica_set_fields(options).get("writeConcernMajorityJournalDefault", True)
-    words = [word for one in configurations(options) for word in (*(one.agent or ()), *flags(one))]
+    is_waited_for = build_replica_set_config(options).get("writeConcernMajorityJournalDefault", True)
+    words = [word for one in list_configurations(options) for word in (*(one.agent or ()), *build_flags(one))]
     return bool(is_waited_for) and "--nojournal" not in words
 
 
-def find_mistake(options: Options) -> str | None:
+def find_setting_error(options: Options) -> str | None:
     """Validate the settings that are not passed to mongod as flags. Return an error message, or None if all
     are valid."""
     try:
-        replica_set_fields(options)
+        build_replica_set_config(options)
     except (ValueError, TypeError, AttributeError) as error:
         return f"--setting={_CONFIG}PATH=VALUE needs a JSON value, and a path through objects: {error}"
-    concern = setting(options, "write_concern")
+    concern = get_setting(options, "write_concern")
     if concern.isdigit() and int(concern) > len(options.nodes):
         return f"--setting=write_concern={concern}: there are only {len(options.nodes)} nodes"
     of_config = [name for name in options.upgraded().extra or {} if name.startswith(_CONFIG)]
-    return find_invalid(options, OWN) or find_unchangeable_setting(options, [*OWN, *of_config])
+    return find_invalid_setting(options, OWN) or find_unchangeable_setting(options, [*OWN, *of_config])
 
 
-def find_rejected(program: Sequence[str], options: Options) -> str | None:
+def find_flag_error(program: Sequence[str], options: Options) -> str | None:
     """Run `mongod --version` with the settings as flags, and return an error message if it rejects one.
 
     A wrong server parameter is not detected, because mongod checks those only when it starts.
     """
     try:
-        done = subprocess.run([*program, *flags(options), "--version"], capture_output=True, check=False)
+        done = subprocess.run(
+            [*program, *build_flags(options), "--version"], capture_output=True, check=False
+        )
     except OSError as error:
         return f"{program[0]} cannot be run: {error}"
     if done.returncode == 0:

@@ -13,8 +13,8 @@ from typing import TYPE_CHECKING, Any
 
 from splitbrain.harness.systems import Exemption, Options, Promise, System, await_nodes, nats_settings
 from splitbrain.harness.systems.clients import Indeterminate, Refused
-from splitbrain.harness.systems.known import Known, lacking
-from splitbrain.harness.systems.nats_admin import MOVES, OPERATIONS, Admin, monitor
+from splitbrain.harness.systems.known import Known, describe_missing_dependency
+from splitbrain.harness.systems.nats_admin import MOVES, OPERATIONS, Admin, fetch_monitoring_data
 from splitbrain.harness.systems.nats_client import connect
 from splitbrain.harness.worlds import Cluster, SetupError
 
@@ -92,37 +92,39 @@ class Nats(System):
         return {
             "queue": Promise(queue, STORAGE, "at-least-once", unless=unless),
             "register": Promise(keys, STORAGE, "consistent-prefix", unless=unless),
-            "stream": Promise(stream, STORAGE, unless=unless, given=nats_settings.is_log_kept(options)),
+            "stream": Promise(stream, STORAGE, unless=unless, given=nats_settings.is_log_durable(options)),
         }
 
     def missing(self, options: Options) -> str | None:
         return (
-            nats_settings.find_mistake(options)
-            or lacking({nats_settings.program(options)[0]: "nats-server"}, {"nats": "nats-py"})
-            or nats_settings.find_unsupported(options)
+            nats_settings.find_setting_error(options)
+            or describe_missing_dependency(
+                {nats_settings.get_server_command(options)[0]: "nats-server"}, {"nats": "nats-py"}
+            )
+            or nats_settings.find_unsupported_setting(options)
         )
 
     async def start(self, cluster: Cluster, options: Options, node: str) -> None:
-        text = nats_settings.render(
+        text = nats_settings.render_config(
             options,
-            name=await Admin(cluster, options).read_name(node),
+            name=await Admin(cluster, options).read_server_name(node),
             address=cluster.address(node),
             routes=[cluster.address(one) for one in options.nodes],
             store=f"{cluster.home(node)}/data",
         )
         await cluster.write(node, "nats.conf", text.encode())
         arguments = ["--config", f"{cluster.home(node)}/nats.conf"]
-        await cluster.start(node, [*nats_settings.program(options), *arguments], {})
+        await cluster.start(node, [*nats_settings.get_server_command(options), *arguments], {})
 
     async def form(self, cluster: Cluster, options: Options) -> None:
-        async def not_ready(node: str) -> str:
+        async def explain_not_ready(node: str) -> str:
             """Return why JetStream is not ready on the node, or "" if it is ready."""
-            group = (await monitor(cluster, node, "/jsz")).get("meta_cluster", {})
+            group = (await fetch_monitoring_data(cluster, node, "/jsz")).get("meta_cluster", {})
             known = group.get("cluster_size") == len(options.nodes) and group.get("leader")
             return "" if known else "JetStream has no leader"
 
-        await await_nodes(cluster, 30.0, not_ready)
-        wanted = nats_settings.log_configuration(options)
+        await await_nodes(cluster, 30.0, explain_not_ready)
+        wanted = nats_settings.build_log_stream_config(options)
         config = await self._create_streams(cluster, options, wanted)
         if ignored := [name for name, value in wanted.items() if value and name not in config]:
             raise SetupError(f"this nats-server ignores stream.{ignored[0]}: check the setting's name")
@@ -137,7 +139,9 @@ class Nats(System):
         try:
             while True:
                 try:
-                    return await client.create(nats_settings.replicas(options), options.reads == "stale", log)
+                    return await client.create_streams(
+                        nats_settings.get_replica_count(options), options.reads == "stale", log
+                    )
                 except (Refused, Indeterminate) as error:
                     if time.monotonic() > deadline:
                         raise SetupError(f"there is no stream: {error}") from error
@@ -150,14 +154,14 @@ class Nats(System):
         return await Admin(cluster, options).are_healthy(options.nodes)
 
     async def version(self, cluster: Cluster, options: Options) -> str:
-        return str((await monitor(cluster, options.nodes[0], "/varz"))["version"])
+        return str((await fetch_monitoring_data(cluster, options.nodes[0], "/varz"))["version"])
 
     async def leader(self, cluster: Cluster, options: Options) -> str | None:
         """Return the node that most servers name as the leader of the stream in use."""
         return await Admin(cluster, options).find_leader()
 
     async def kv(self, cluster: Cluster, options: Options, node: str) -> Any:
-        return await cluster.client(connect, cluster.address(node), nats_settings.payload_bytes(options))
+        return await cluster.client(connect, cluster.address(node), nats_settings.get_payload_bytes(options))
 
     def fault_seconds(self, options: Options) -> float:
         return 12.0  # an election begins 4 to 9 s after the leader's last heartbeat

@@ -24,7 +24,7 @@ from splitbrain.harness.systems import Options
 from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.systems.http import HttpClient
 from splitbrain.harness.systems.nats_client import QUEUES, STREAM, connect
-from splitbrain.harness.systems.nats_settings import MONITOR_PORT, replicas
+from splitbrain.harness.systems.nats_settings import MONITOR_PORT, get_replica_count
 from splitbrain.harness.worlds import Cluster
 
 MOVES = ("peer-removal", "scaling")
@@ -41,7 +41,7 @@ _GENERATION = "~"
 _FAILURES = (Refused, Indeterminate, OSError)
 
 
-async def monitor(cluster: Cluster, node: str, path: str) -> Any:
+async def fetch_monitoring_data(cluster: Cluster, node: str, path: str) -> Any:
     """Request `path` from the node's HTTP monitoring endpoint, and return the decoded JSON response."""
     client = HttpClient(cluster, node, MONITOR_PORT)
     try:
@@ -76,14 +76,16 @@ class Admin:
 
     # --- Monitoring
 
-    async def read_name(self, node: str) -> str:
+    async def read_server_name(self, node: str) -> str:
         try:
             return (await self.cluster.read(node, _NAME_FILE)).decode()
         except FileNotFoundError:
             return node
 
     async def are_healthy(self, nodes: Iterable[str]) -> bool:
-        responses = await asyncio.gather(*(monitor(self.cluster, node, "/healthz") for node in nodes))
+        responses = await asyncio.gather(
+            *(fetch_monitoring_data(self.cluster, node, "/healthz") for node in nodes)
+        )
         return all(response["status"] == "ok" for response in responses)
 
     async def find_leader(self) -> str | None:
@@ -117,20 +119,26 @@ class Admin:
     async def can_lose_a_server(self) -> bool:
         views = await self._fetch_replicas()
         streams = {stream for view in views.values() for stream in view}
-        are_redundant = all(_is_redundant(_find_leader_replica(views, stream)) for stream in streams)
+        are_redundant = all(
+            _has_redundant_replicas(_find_leader_replica(views, stream)) for stream in streams
+        )
         return are_redundant and await self.are_healthy(self.options.nodes)
 
     async def _fetch_replicas(self) -> dict[str, dict[str, Replica]]:
         """Return the replicas of each server that responds, by node and stream."""
         views: dict[str, dict[str, Replica]] = {}
 
-        async def ask(node: str) -> None:
+        async def fetch_node_replicas(node: str) -> None:
             with suppress(*_FAILURES):
-                accounts = (await monitor(self.cluster, node, "/jsz?streams=true")).get("account_details", ())
+                accounts = (await fetch_monitoring_data(self.cluster, node, "/jsz?streams=true")).get(
+                    "account_details", ()
+                )
                 details = [one for account in accounts for one in account.get("stream_detail", ())]
                 views[node] = {one["name"]: _to_replica(one, self.options) for one in details}
 
-        await asyncio.gather(*(ask(node) for node in self.options.nodes if self.cluster.running(node)))
+        await asyncio.gather(
+            *(fetch_node_replicas(node) for node in self.options.nodes if self.cluster.running(node))
+        )
         return views
 
     # --- Operations
@@ -152,7 +160,7 @@ class Admin:
                 case "backup":
                     await client.back_up(stream)
                 case "reload":
-                    server = (await monitor(self.cluster, node, "/varz"))["server_id"]
+                    server = (await fetch_monitoring_data(self.cluster, node, "/varz"))["server_id"]
                     await client.request(f"$SYS.REQ.SERVER.{server}.RELOAD")
 
     async def hand_over(self, node: str) -> bool:
@@ -162,7 +170,7 @@ class Admin:
         node is elected.
         """
 
-        async def step_down() -> bool:
+        async def step_down_unless_node_leads() -> bool:
             views = await self._fetch_replicas()
             leading = _find_leader_replica(views, _find_stream_in_use(views))
             if node in leading.followers:
@@ -170,7 +178,7 @@ class Admin:
                     await client.request(f"$JS.API.STREAM.LEADER.STEPDOWN.{leading.stream}")
             return node not in leading.followers
 
-        await _retry_until_true(step_down, _HAND_OVER_SECONDS)
+        await _retry_until_true(step_down_unless_node_leads, _HAND_OVER_SECONDS)
         return await self.find_leader() == node
 
     async def _remove_peer(self, node: str) -> None:
@@ -182,11 +190,11 @@ class Admin:
         peers = [str(leading.leader), *leading.followers]
         spares = [one for one in self.options.nodes if one not in peers and self.cluster.running(one)]
         if not spares:
-            await self._resize(node, leading.stream, len(peers) - 1)
+            await self._resize_temporarily(node, leading.stream, len(peers) - 1)
             return
         peer = node if node in peers else peers[-1]
         async with self._connect(node) as client:
-            request = {"peer": await self.read_name(peer)}
+            request = {"peer": await self.read_server_name(peer)}
             await client.request(f"$JS.API.STREAM.PEER.REMOVE.{leading.stream}", request)
         await self._await_peers(leading.stream, len(peers), without=peer)
 
@@ -198,18 +206,18 @@ class Admin:
         """
         leading = await self._require_redundancy()
         count, most = len(leading.followers) + 1, min(5, len(self.options.nodes))
-        await self._resize(node, leading.stream, most if count < most else count - 1)
+        await self._resize_temporarily(node, leading.stream, most if count < most else count - 1)
 
-    async def _resize(self, node: str, stream: str, count: int) -> None:
+    async def _resize_temporarily(self, node: str, stream: str, count: int) -> None:
         try:
-            await self._set_replicas(node, stream, count)
+            await self._set_replica_count(node, stream, count)
             await self._await_peers(stream, count)
         finally:
             await self._restore_replica_count(node, stream)
 
     async def _restore_replica_count(self, node: str, stream: str) -> None:
-        count = replicas(self.options)
-        await self._set_replicas(node, stream, count)
+        count = get_replica_count(self.options)
+        await self._set_replica_count(node, stream, count)
         await self._await_peers(stream, count)
 
     async def _require_redundancy(self) -> Replica:
@@ -220,38 +228,38 @@ class Admin:
         """
         views = await self._fetch_replicas()
         leading = _find_leader_replica(views, _find_stream_in_use(views))
-        if len(leading.followers) + 1 < replicas(self.options):
+        if len(leading.followers) + 1 < get_replica_count(self.options):
             await self._restore_replica_count(str(leading.leader), leading.stream)
             leading = _find_leader_replica(await self._fetch_replicas(), leading.stream)
-        if not _is_redundant(leading) or not await self.are_healthy(leading.followers):
+        if not _has_redundant_replicas(leading) or not await self.are_healthy(leading.followers):
             raise Refused("the stream needs three or more replicas that are all current")
         return leading
 
-    async def _set_replicas(self, node: str, stream: str, count: int) -> None:
+    async def _set_replica_count(self, node: str, stream: str, count: int) -> None:
         async with self._connect(node) as client:
             config = (await client.request(f"$JS.API.STREAM.INFO.{stream}"))["config"]
             if count < config["num_replicas"]:
                 leading = _find_leader_replica(await self._fetch_replicas(), stream)
-                if not _is_redundant(leading):
+                if not _has_redundant_replicas(leading):
                     raise Refused("scaling down now could remove the current replicas")
             await client.request(f"$JS.API.STREAM.UPDATE.{stream}", {**config, "num_replicas": count})
 
     async def _await_peers(self, stream: str, count: int, without: str = "") -> None:
-        async def has_moved() -> bool:
+        async def has_expected_peers() -> bool:
             leading = _find_leader_replica(await self._fetch_replicas(), stream)
             peers = {leading.leader, *leading.followers}
             return len(peers) == count and without not in peers and all(leading.followers.values())
 
-        await _retry_until_true(has_moved, _MOVE_SECONDS)
+        await _retry_until_true(has_expected_peers, _MOVE_SECONDS)
 
     async def remove_server(self, node: str) -> None:
         """Remove the stopped node's server from the cluster, empty its disk, and give it a new name."""
-        name = await self.read_name(node)
+        name = await self.read_server_name(node)
         others = [one for one in self.options.nodes if one != node]
 
         async def is_removed_by(other: str) -> bool:
-            group = (await monitor(self.cluster, other, "/jsz")).get("meta_cluster", {})
-            if _node_of(group.get("leader", "")) != other:
+            group = (await fetch_monitoring_data(self.cluster, other, "/jsz")).get("meta_cluster", {})
+            if _parse_node_name(group.get("leader", "")) != other:
                 return False
             if all(peer["name"] != name for peer in group.get("replicas", ())):
                 return int(group["cluster_size"]) == len(others)
@@ -277,7 +285,7 @@ class Admin:
 
 
 async def _retry_until_true(attempt: Callable[[], Awaitable[bool]], seconds: float) -> None:
-    """Call `attempt` until it returns True. Raises TimeoutError after `seconds`."""
+    """Call `attempt` until it returns True, ignoring failed requests. Raises TimeoutError after `seconds`."""
     async with asyncio.timeout(seconds):
         while True:
             with suppress(*_FAILURES):
@@ -286,15 +294,15 @@ async def _retry_until_true(attempt: Callable[[], Awaitable[bool]], seconds: flo
             await asyncio.sleep(0.1)
 
 
-def _node_of(server: str) -> str:
+def _parse_node_name(server: str) -> str:
     return server.partition(_GENERATION)[0]
 
 
 def _to_replica(detail: Mapping[str, Any], options: Options) -> Replica:
     group = detail.get("cluster") or {}
-    leader = _node_of(group.get("leader", ""))
+    leader = _parse_node_name(group.get("leader", ""))
     followers = {
-        _node_of(peer["name"]): peer["current"] and not peer.get("offline")
+        _parse_node_name(peer["name"]): peer["current"] and not peer.get("offline")
         for peer in group.get("replicas") or ()
     }
     return Replica(detail["name"], detail["state"], leader if leader in options.nodes else None, followers)
@@ -314,5 +322,5 @@ def _find_leader_replica(views: Mapping[str, Mapping[str, Replica]], stream: str
     return leading[0]
 
 
-def _is_redundant(leading: Replica) -> bool:
+def _has_redundant_replicas(leading: Replica) -> bool:
     return len(leading.followers) >= 2 and all(leading.followers.values())

@@ -9,7 +9,7 @@ from contextlib import contextmanager
 from typing import Any
 
 from splitbrain.harness.systems.clients import Disconnected, Indeterminate, Refused
-from splitbrain.harness.systems.nats_log import LOG, REQUEST_SECONDS, Log
+from splitbrain.harness.systems.nats_log import LOG, REQUEST_SECONDS, LogStreamClient
 from splitbrain.harness.systems.publishing import Record
 
 CLIENT_PORT = 4222
@@ -35,7 +35,7 @@ async def connect(address: str, padding: int = 0, is_admin: bool = False) -> Nat
     """
     import nats
 
-    async def ignore(_: Exception) -> None:
+    async def ignore_error(_: Exception) -> None:
         """Discard an error that the NATS library would log. The request that the error affects fails
         anyway."""
 
@@ -43,7 +43,7 @@ async def connect(address: str, padding: int = 0, is_admin: bool = False) -> Nat
     try:
         async with asyncio.timeout(REQUEST_SECONDS):  # the library retries a refused connection for minutes
             connection = await nats.connect(
-                f"nats://{credentials}{address}:{CLIENT_PORT}", allow_reconnect=False, error_cb=ignore
+                f"nats://{credentials}{address}:{CLIENT_PORT}", allow_reconnect=False, error_cb=ignore_error
             )
     except (nats.errors.Error, OSError) as error:
         raise Refused(f"no connection: {str(error) or type(error).__name__}") from error
@@ -57,11 +57,11 @@ class NatsClient:
         self._connection = connection
         self._streams = connection.jetstream(timeout=REQUEST_SECONDS)
         self._bucket: Any = None
-        self._log = Log(connection, padding)
+        self._log = LogStreamClient(connection, padding)
 
     # --- Administration
 
-    async def create(self, replicas: int, direct: bool, log: Mapping[str, Any] | None = None) -> Any:
+    async def create_streams(self, replicas: int, direct: bool, log: Mapping[str, Any] | None = None) -> Any:
         """Create the work queues, the key-value bucket and the log stream.
 
         `log` has extra fields for the log stream's configuration. Returns that configuration as the server
@@ -70,7 +70,7 @@ class NatsClient:
         from nats.js.api import ConsumerConfig
 
         subjects = [f"{STREAM}.{queue}" for queue in QUEUES]
-        with outcomes():
+        with translate_errors():
             await self._streams.add_stream(
                 name=STREAM, subjects=subjects, retention="workqueue", num_replicas=replicas
             )
@@ -87,7 +87,7 @@ class NatsClient:
         An error response raises Indeterminate, because the server reports some errors after it has made the
         change.
         """
-        with outcomes():
+        with translate_errors():
             data = b"" if body is None else json.dumps(body).encode()
             response = json.loads((await self._connection.request(subject, data, REQUEST_SECONDS)).data)
         if "error" in response:
@@ -98,27 +98,27 @@ class NatsClient:
         """Download a snapshot of the stream, and discard it."""
         finished = asyncio.Event()
 
-        async def receive(chunk: Any) -> None:
+        async def receive_chunk(chunk: Any) -> None:
             if not chunk.data:
                 finished.set()
             elif chunk.reply:  # flow control
                 await chunk.respond(b"")
 
-        with outcomes():
+        with translate_errors():
             inbox = self._connection.new_inbox()
-            await self._connection.subscribe(inbox, cb=receive)
+            await self._connection.subscribe(inbox, cb=receive_chunk)
             await self.request(f"$JS.API.STREAM.SNAPSHOT.{stream}", {"deliver_subject": inbox})
             await asyncio.wait_for(finished.wait(), REQUEST_SECONDS)
 
     # --- Queueing
 
     async def enqueue(self, queue: str, element: Any) -> None:
-        with outcomes():
+        with translate_errors():
             await self._streams.publish(f"{STREAM}.{queue}", json.dumps(element).encode())
 
     async def dequeue(self, queue: str) -> Any:
         try:
-            with outcomes():
+            with translate_errors():
                 message = await self._fetch_next_message(queue)
         except Indeterminate as error:  # nothing is taken before it is acknowledged
             raise Refused(str(error)) from error
@@ -126,7 +126,7 @@ class NatsClient:
             return None
         element = json.loads(message.data)
         try:
-            with outcomes():
+            with translate_errors():
                 await message.ack_sync(timeout=REQUEST_SECONDS)
         except Indeterminate as error:
             raise Indeterminate(str(error), received=element) from error
@@ -179,29 +179,29 @@ class NatsClient:
     # --- Publishing
 
     async def publish(self, messages: Sequence[Any], wait: float) -> Sequence[Record]:
-        with outcomes():
+        with translate_errors():
             return await self._log.publish(messages, wait)
 
     async def has_stream(self) -> bool:
-        with outcomes():
+        with translate_errors():
             return await self._log.exists()
 
     async def read_stream(self, *, restart: bool) -> tuple[Sequence[Record], bool] | None:
-        with outcomes():
+        with translate_errors():
             return await self._log.read(restart=restart)
 
     # --- KV
 
     async def read(self, key: str) -> Any:
-        with outcomes():
+        with translate_errors():
             return (await self._read_entry(key))[0]
 
     async def write(self, key: str, value: Any) -> None:
-        with outcomes():
+        with translate_errors():
             await (await self._open_bucket()).put(key, json.dumps(value).encode())
 
     async def cas(self, key: str, old: Any, new: Any) -> bool:
-        with outcomes():
+        with translate_errors():
             value, revision = await self._read_entry(key)
             if value != old:
                 return False
@@ -209,7 +209,7 @@ class NatsClient:
         return True
 
     async def delete(self, key: str) -> None:
-        with outcomes():
+        with translate_errors():
             await (await self._open_bucket()).delete(key)
 
     async def close(self) -> None:
@@ -233,7 +233,7 @@ class NatsClient:
 
 
 @contextmanager
-def outcomes() -> Iterator[None]:
+def translate_errors() -> Iterator[None]:
     """Convert the NATS library's exceptions in the block to Disconnected, Refused or Indeterminate."""
     from nats.errors import ConnectionClosedError, Error, NoRespondersError
     from nats.js.errors import BadRequestError, NoStreamResponseError
@@ -246,3 +246,7 @@ def outcomes() -> Iterator[None]:
         raise Refused(str(error)) from error  # no server received it, or the server rejected it
     except (Error, OSError) as error:
         raise Indeterminate(str(error)) from error
+
+
+# The name in earlier releases.
+outcomes = translate_errors

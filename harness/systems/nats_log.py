@@ -13,7 +13,7 @@ from contextlib import suppress
 from typing import Any
 
 from splitbrain.harness.systems.clients import Refused
-from splitbrain.harness.systems.publishing import Acknowledgements, Record
+from splitbrain.harness.systems.publishing import AcknowledgementTracker, Record
 
 LOG = "log"
 REQUEST_SECONDS = 2.5
@@ -28,7 +28,7 @@ _ABSENCE_CHECKS = 4
 """A new leader of the cluster may deny that a stream exists until it has applied its log."""
 
 
-class Log:
+class LogStreamClient:
     """Publishes to and reads from the log stream over one connection. It raises the NATS library's
     exceptions."""
 
@@ -36,7 +36,7 @@ class Log:
         self._connection = connection
         self._streams = connection.jetstream(timeout=REQUEST_SECONDS)
         self._padding = padding
-        self._acknowledgements = Acknowledgements()
+        self._acknowledgements = AcknowledgementTracker()
         self._inbox = ""
         self._sent = 0
         self._consumer = ""
@@ -58,7 +58,7 @@ class Log:
                 reply, text = f"{self._inbox}.{self._sent}", json.dumps(message)
                 # Sizes differ, so that replicas with different messages are unlikely to be equal in size.
                 size = zlib.crc32(text.encode()) % (2 * self._padding + 1)
-                self._acknowledgements.expect(reply, message)
+                self._acknowledgements.add_pending(reply, message)
                 await self._connection.publish(_MESSAGES, bytes(size), reply, {_ID: text})
         return await self._acknowledgements.collect(wait)
 
@@ -67,7 +67,7 @@ class Log:
         if body.get("seq") and "error" not in body:
             self._acknowledgements.acknowledge(response.subject, body["seq"])
         else:
-            self._acknowledgements.reject([response.subject])
+            self._acknowledgements.discard_pending([response.subject])
 
     async def exists(self) -> bool:
         from nats.js.errors import NotFoundError
@@ -82,13 +82,13 @@ class Log:
 
     async def read(self, *, restart: bool) -> tuple[Sequence[Record], bool] | None:
         if restart:
-            if await self._is_absent():
+            if await self._is_stream_absent():
                 return None
             # A deposed leader may report an outdated end of the stream, but it cannot commit a marker.
             self._marker = (await self._streams.publish(_MARKERS)).seq
             self._consumer, self._delivered = await self._create_consumer(), 0
         records: list[Record] = []
-        for delivery in await self._fetch():
+        for delivery in await self._fetch_batch():
             sequence = delivery.metadata.sequence
             self._delivered += 1
             if sequence.consumer != self._delivered:
@@ -99,7 +99,7 @@ class Log:
                 return records, True
         return records, False
 
-    async def _is_absent(self) -> bool:
+    async def _is_stream_absent(self) -> bool:
         for _ in range(_ABSENCE_CHECKS):
             if await self.exists():
                 return False
@@ -128,12 +128,12 @@ class Log:
                 return str(consumer.name)
             await self._streams.delete_consumer(LOG, consumer.name)
 
-    async def _fetch(self) -> list[Any]:
+    async def _fetch_batch(self) -> list[Any]:
         """Return the consumer's next messages. Raises Refused if there are none."""
         deliveries: list[Any] = []
         finished = asyncio.Event()
 
-        async def receive(delivery: Any) -> None:
+        async def collect_delivery(delivery: Any) -> None:
             if delivery.reply:
                 deliveries.append(delivery)
             is_last = not delivery.reply or delivery.metadata.sequence.stream >= self._marker
@@ -141,7 +141,7 @@ class Log:
                 finished.set()
 
         inbox = self._connection.new_inbox()
-        subscription = await self._connection.subscribe(inbox, cb=receive)
+        subscription = await self._connection.subscribe(inbox, cb=collect_delivery)
         request = json.dumps({"batch": _BATCH, "expires": 10**9}).encode()
         await self._connection.publish(f"$JS.API.CONSUMER.MSG.NEXT.{LOG}.{self._consumer}", request, inbox)
         with suppress(TimeoutError):

@@ -21,7 +21,7 @@ from typing import Any
 from splitbrain.harness.systems import Options
 from splitbrain.harness.systems.nats_client import ADMIN, CLIENT_PORT
 from splitbrain.harness.systems.search import SearchSpace, Setting
-from splitbrain.harness.systems.settings import configurations, find_unchangeable_setting
+from splitbrain.harness.systems.settings import find_unchangeable_setting, list_configurations
 
 ROUTE_PORT = 6222
 MONITOR_PORT = 8222
@@ -62,38 +62,42 @@ _HARMLESS_STREAM_FIELDS = frozenset(
 """The fields with which a stream still keeps every message on disk."""
 
 
-def program(options: Options) -> Sequence[str]:
+def get_server_command(options: Options) -> Sequence[str]:
     return options.agent or ["nats-server"]
 
 
-def replicas(options: Options) -> int:
+def get_replica_count(options: Options) -> int:
     possible = REPLICAS[: (len(options.nodes) + 1) // 2]
     wanted = (options.extra or {}).get("replicas", possible[:2][-1])
     return int(possible[-1] if wanted == "all" else wanted)
 
 
-def payload_bytes(options: Options) -> int:
+def get_payload_bytes(options: Options) -> int:
     return int((options.extra or {}).get("payload_bytes", "16"))
 
 
-def log_configuration(options: Options) -> dict[str, Any]:
+def build_log_stream_config(options: Options) -> dict[str, Any]:
     """Return the settings named `stream.FIELD` as fields of the log stream's configuration, without the
     prefix."""
     extra = options.extra or {}
-    return {name.removeprefix(_STREAM): _parse(extra[name]) for name in extra if name.startswith(_STREAM)}
+    return {
+        name.removeprefix(_STREAM): _parse_json_or_text(extra[name])
+        for name in extra
+        if name.startswith(_STREAM)
+    }
 
 
-def is_log_kept(options: Options) -> bool:
+def is_log_durable(options: Options) -> bool:
     """Return whether the log stream keeps all messages on disk. It may not if a setting limits it, or stores
     it in memory."""
-    return log_configuration(options).keys() <= _HARMLESS_STREAM_FIELDS
+    return build_log_stream_config(options).keys() <= _HARMLESS_STREAM_FIELDS
 
 
 def is_always_synced(options: Options) -> bool:
-    return all(_server_settings(one).get(_SYNC) == "always" for one in configurations(options))
+    return all(_select_server_settings(one).get(_SYNC) == "always" for one in list_configurations(options))
 
 
-def find_mistake(options: Options) -> str | None:
+def find_setting_error(options: Options) -> str | None:
     """Return an error message if a setting is invalid regardless of the server's version, and otherwise
     None."""
     extra = options.extra or {}
@@ -101,9 +105,9 @@ def find_mistake(options: Options) -> str | None:
         return "replicas: 1, 3 or 5 of each stream, and no more than there are nodes; or all"
     if not re.fullmatch(r"[0-9]{1,5}", extra.get("payload_bytes", "0")):
         return f"payload_bytes is a number below 100000, not {extra['payload_bytes']!r}"
-    reserved = _base_settings("", "", [], "")
-    for one in configurations(options):
-        settings = _server_settings(one)
+    reserved = _build_base_settings("", "", [], "")
+    for one in list_configurations(options):
+        settings = _select_server_settings(one)
         if not re.fullmatch(r"always|([\d.]+(ms|s|m|h))+", interval := settings.get(_SYNC, "always")):
             return f"sync_interval is always, or a duration such as 10s, not {interval!r}"
         for name in settings:
@@ -115,34 +119,34 @@ def find_mistake(options: Options) -> str | None:
     return find_unchangeable_setting(options, [*_OWN, *fields])
 
 
-def find_unsupported(options: Options) -> str | None:
+def find_unsupported_setting(options: Options) -> str | None:
     """Return an error message if the installed server rejects or ignores a setting."""
     for name, since in _STREAM_FIELDS_SINCE.items():
-        if name in log_configuration(options):
-            version = re.findall(r"\d+", _run(options, "--version").stdout)[:2]
+        if name in build_log_stream_config(options):
+            version = re.findall(r"\d+", _run_server_program(options, "--version").stdout)[:2]
             if tuple(map(int, version)) < since:
                 return f"stream.{name} needs nats-server {since[0]}.{since[1]}"
-    for one in filter(_server_settings, configurations(options)):
+    for one in filter(_select_server_settings, list_configurations(options)):
         with NamedTemporaryFile("w", suffix=".conf") as file:
-            file.write(render(one, name="n1", address="127.0.0.1", routes=["127.0.0.1"], store="data"))
+            file.write(render_config(one, name="n1", address="127.0.0.1", routes=["127.0.0.1"], store="data"))
             file.flush()
-            result = _run(one, "-t", "--config", file.name)
+            result = _run_server_program(one, "-t", "--config", file.name)
         if result.returncode:
             reason = re.sub(rf"{re.escape(file.name)}[:\d]* ?", "", result.stderr.strip().partition("\n")[0])
             return f"nats-server rejects the settings ({reason.removeprefix('nats-server: ')})"
     return None
 
 
-def render(options: Options, *, name: str, address: str, routes: Sequence[str], store: str) -> str:
+def render_config(options: Options, *, name: str, address: str, routes: Sequence[str], store: str) -> str:
     """Return the configuration file of one server."""
-    settings = {key: _quote(value) for key, value in _server_settings(options).items()}
+    settings = {key: _quote(value) for key, value in _select_server_settings(options).items()}
     settings |= {
-        key: json.dumps(value) for key, value in _base_settings(name, address, routes, store).items()
+        key: json.dumps(value) for key, value in _build_base_settings(name, address, routes, store).items()
     }
     return _render_block(settings, "")
 
 
-def _base_settings(name: str, address: str, routes: Sequence[str], store: str) -> dict[str, Any]:
+def _build_base_settings(name: str, address: str, routes: Sequence[str], store: str) -> dict[str, Any]:
     return {
         "server_name": name,
         "port": CLIENT_PORT,
@@ -155,7 +159,7 @@ def _base_settings(name: str, address: str, routes: Sequence[str], store: str) -
     }
 
 
-def _server_settings(options: Options) -> dict[str, str]:
+def _select_server_settings(options: Options) -> dict[str, str]:
     settings = {}
     for name, value in (options.extra or {}).items():
         if name in ("sync_interval", _SYNC):
@@ -181,12 +185,14 @@ def _quote(value: str) -> str:
     return value if re.fullmatch(r"-?\d+([KMGT]B?)?|true|false|[\[{].*", value) else json.dumps(value)
 
 
-def _parse(value: str) -> Any:
+def _parse_json_or_text(value: str) -> Any:
     try:
         return json.loads(value)
     except ValueError:
         return value
 
 
-def _run(options: Options, *arguments: str) -> subprocess.CompletedProcess[str]:
-    return subprocess.run([*program(options), *arguments], capture_output=True, text=True, check=False)
+def _run_server_program(options: Options, *arguments: str) -> subprocess.CompletedProcess[str]:
+    return subprocess.run(
+        [*get_server_command(options), *arguments], capture_output=True, text=True, check=False
+    )

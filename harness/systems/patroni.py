@@ -25,11 +25,11 @@ from splitbrain.harness.systems import (
 )
 from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.systems.http import HttpClient
-from splitbrain.harness.systems.known import Known, lacking
+from splitbrain.harness.systems.known import Known, describe_missing_dependency
 from splitbrain.harness.systems.patroni_settings import PERIOD as PERIOD
 from splitbrain.harness.systems.patroni_settings import RETRY as RETRY
 from splitbrain.harness.systems.patroni_settings import TTL as TTL
-from splitbrain.harness.systems.patroni_settings import servers
+from splitbrain.harness.systems.patroni_settings import list_database_nodes
 from splitbrain.harness.systems.settings import CONVERGENCE_SECONDS
 from splitbrain.harness.worlds import Cluster
 
@@ -64,11 +64,11 @@ class Patroni(postgres.Postgres):
 
     def promises(self, options: Options) -> Mapping[str, Promise]:
         unless = []
-        if _is_off(options, "synchronous_commit"):
+        if _is_parameter_off(options, "synchronous_commit"):
             unless.append(Exemption("crash", postgres.ASYNCHRONOUS))
-        if _is_off(options, "fsync") or _is_off(options, "full_page_writes"):
+        if _is_parameter_off(options, "fsync") or _is_parameter_off(options, "full_page_writes"):
             unless.append(Exemption("power cut", postgres.NON_DURABLE, recovers=False))
-        if len(servers(options)) == 1:  # there is no failover
+        if len(list_database_nodes(options)) == 1:  # there is no failover
             return dict.fromkeys(("set", "register"), replace(postgres.FRESH, unless=tuple(unless)))
         kept = Promise(
             "Only a node with all acknowledged writes becomes the primary",
@@ -83,31 +83,34 @@ class Patroni(postgres.Postgres):
         return {"set": replace(kept, staleness=lag), "register": kept}
 
     def missing(self, options: Options) -> str | None:
-        if wrong := patroni_settings.find_mistake(options, _program(options)):
+        if wrong := patroni_settings.find_setting_error(options, _get_patroni_command(options)):
             return wrong
         own = {name: text for name, text in (options.extra or {}).items() if name in postgres_settings.OWN}
-        extra = own | patroni_settings.parameters(options)
+        extra = own | patroni_settings.select_postgres_parameters(options)
         wrong = super().missing(replace(options, agent=None, upgrade_to=(), extra=extra))
-        return wrong or lacking({_program(options)[0]: "patroni", "etcd": "etcd-server"}, {})
+        return wrong or describe_missing_dependency(
+            {_get_patroni_command(options)[0]: "patroni", "etcd": "etcd-server"}, {}
+        )
 
     def files(self, record: str) -> Sequence[str]:
         return ("postgres/pg_wal/*",) if record == "log" else ("**",)
 
     async def install(self, cluster: Cluster, options: Options, node: str) -> None:
         address, user = cluster.address(node), {"username": "postgres"}
-        flags = ["encoding=UTF8", "locale=C", *postgres_settings.initdb_flags(options)]
+        flags = ["encoding=UTF8", "locale=C", *postgres_settings.build_initdb_flags(options)]
         configuration = {
             "scope": "splitbrain",
             "name": node,
             "restapi": {"listen": f"0.0.0.0:{PORT}", "connect_address": f"{address}:{PORT}"},
             "etcd3": {
-                "hosts": [f"{cluster.address(one)}:2379" for one in patroni_settings.etcd_members(options)]
+                "hosts": [f"{cluster.address(one)}:2379" for one in patroni_settings.list_etcd_nodes(options)]
             },
             "bootstrap": {
-                "dcs": patroni_settings.dynamic_configuration(options),
+                "dcs": patroni_settings.build_dynamic_configuration(options),
                 "initdb": [dict([flag.split("=")]) if "=" in flag else flag for flag in flags],
                 "pg_hba": ["host all,replication all all trust"],
-                "post_init": f"psql --no-psqlrc --command={shlex.quote(postgres_settings.schema(options))}",
+                "post_init": "psql --no-psqlrc --command="
+                + shlex.quote(postgres_settings.build_schema_sql(options)),
             },
             "postgresql": {
                 "listen": "0.0.0.0:5432",
@@ -125,29 +128,35 @@ class Patroni(postgres.Postgres):
 
     async def start(self, cluster: Cluster, options: Options, node: str) -> None:
         command = (
-            _etcd_command(cluster, options, node)
-            if node in patroni_settings.etcd_members(options)
+            _build_etcd_command(cluster, options, node)
+            if node in patroni_settings.list_etcd_nodes(options)
             else ["true"]
         )
-        if node in servers(options):
-            command = ["sh", "-c", START + shlex.join([*_program(options), "patroni.yml"]), "sh", *command]
+        if node in list_database_nodes(options):
+            command = [
+                "sh",
+                "-c",
+                START + shlex.join([*_get_patroni_command(options), "patroni.yml"]),
+                "sh",
+                *command,
+            ]
         await cluster.start(node, command, {}, user="postgres")
 
     async def version(self, cluster: Cluster, options: Options) -> str:
-        return str(
-            json.loads(await _request(cluster, options.nodes[0], "GET", "patroni"))["patroni"]["version"]
-        )
+        response = await _call_rest_api(cluster, options.nodes[0], "GET", "patroni")
+        return str(json.loads(response)["patroni"]["version"])
 
     async def leader(self, cluster: Cluster, options: Options) -> str | None:
         """Return the leader according to most nodes that respond. An isolated node may name an old one."""
         votes: list[str | None] = []
 
-        async def ask(node: str) -> None:
+        async def collect_leader_vote(node: str) -> None:
             with suppress(Refused, Indeterminate, TimeoutError, ValueError):
-                members = json.loads(await _request(cluster, node, "GET", "cluster", timeout=1.5))["members"]
+                response = await _call_rest_api(cluster, node, "GET", "cluster", timeout=1.5)
+                members = json.loads(response)["members"]
                 votes.append(next((one["name"] for one in members if one["role"] == "leader"), None))
 
-        await asyncio.gather(*map(ask, filter(cluster.running, servers(options))))
+        await asyncio.gather(*map(collect_leader_vote, filter(cluster.running, list_database_nodes(options))))
         return next((name for name, count in Counter(votes).items() if 2 * count > len(votes)), None)
 
     async def settled(self, cluster: Cluster, options: Options) -> bool:
@@ -155,17 +164,21 @@ class Patroni(postgres.Postgres):
         if primary is None:
             return False
         # Until Patroni has chosen a synchronous standby, it would promote none.
-        is_awaited = patroni_settings.is_synchronous(options) and len(servers(options)) > 1
-        if is_awaited and not await postgres.ask(cluster, primary, _SYNCHRONOUS_STANDBYS):
+        is_awaited = patroni_settings.is_synchronous(options) and len(list_database_nodes(options)) > 1
+        if is_awaited and not await postgres.query_first_row(cluster, primary, _SYNCHRONOUS_STANDBYS):
             return False
-        return await postgres.followed(cluster, replace(options, nodes=servers(options)), primary)
+        return await postgres.have_standbys_caught_up(
+            cluster, replace(options, nodes=list_database_nodes(options)), primary
+        )
 
     async def kv(self, cluster: Cluster, options: Options, node: str) -> Any:
-        nearest_first = sorted(servers(options), key=lambda other: other != node)
+        nearest_first = sorted(list_database_nodes(options), key=lambda other: other != node)
         hosts = ",".join(map(cluster.address, nearest_first))
         if node not in nearest_first:  # it has no server for stale reads
             options = replace(options, reads="consistent")
-        return await postgres.client(cluster, options, node, f"host={hosts} target_session_attrs=read-write")
+        return await postgres.open_client(
+            cluster, options, node, f"host={hosts} target_session_attrs=read-write"
+        )
 
     async def operate(self, cluster: Cluster, options: Options, node: str, operation: str) -> None:
         """Perform a maintenance operation on the node.
@@ -181,32 +194,35 @@ class Patroni(postgres.Postgres):
             if leader is None:
                 raise Refused("there is no leader")
             body = {"leader": leader} if node == leader else {"leader": leader, "candidate": node}
-        await _request(cluster, node, "POST", operation, json.dumps(body).encode())
+        await _call_rest_api(cluster, node, "POST", operation, json.dumps(body).encode())
 
     def replicas(self, options: Options) -> Sequence[str]:
-        return servers(options)
+        return list_database_nodes(options)
 
     def fault_seconds(self, options: Options) -> float:
-        return patroni_settings.ttl(options) + 10.0  # the key expires, and the new primary serves for a while
+        # The key expires, and the new primary serves for a while.
+        return patroni_settings.get_ttl_seconds(options) + 10.0
 
     def recovery_bound(self, options: Options) -> float:
-        return max(TTL, patroni_settings.ttl(options)) + 30.0  # a failover, and a rewind of the old primary
+        # A failover, and a rewind of the old primary.
+        return max(TTL, patroni_settings.get_ttl_seconds(options)) + 30.0
 
 
-def _is_off(options: Options, parameter: str) -> bool:
+def _is_parameter_off(options: Options, parameter: str) -> bool:
     """Return whether the settings turn a parameter of PostgreSQL off for any role."""
     values = [
-        patroni_settings.parameters(options, one).get(parameter, "on") for one in patroni_settings.ROLES
+        patroni_settings.select_postgres_parameters(options, one).get(parameter, "on")
+        for one in patroni_settings.ROLES
     ]
-    return any(postgres_settings.is_off([f"--{parameter}={value}"], parameter) for value in values)
+    return any(postgres_settings.is_parameter_off([f"--{parameter}={value}"], parameter) for value in values)
 
 
-def _program(options: Options) -> Sequence[str]:
+def _get_patroni_command(options: Options) -> Sequence[str]:
     return options.agent or ["patroni"]
 
 
-def _etcd_command(cluster: Cluster, options: Options, node: str) -> list[str]:
-    address, members = cluster.address(node), patroni_settings.etcd_members(options)
+def _build_etcd_command(cluster: Cluster, options: Options, node: str) -> list[str]:
+    address, members = cluster.address(node), patroni_settings.list_etcd_nodes(options)
     flags = {
         "name": node,
         "data-dir": "data/etcd",
@@ -221,7 +237,7 @@ def _etcd_command(cluster: Cluster, options: Options, node: str) -> list[str]:
     return ["etcd", *(f"--{name}={value}" for name, value in flags.items())]
 
 
-async def _request(
+async def _call_rest_api(
     cluster: Cluster, node: str, method: str, path: str, body: bytes = b"", timeout: float = _REQUEST_SECONDS
 ) -> str:
     """Call Patroni's REST API and return the body. Raises Refused, Indeterminate or TimeoutError."""

@@ -19,7 +19,7 @@ from typing import Any
 
 from splitbrain.harness.systems import Options, postgres_search, postgres_settings
 from splitbrain.harness.systems.search import SearchSpace, Setting
-from splitbrain.harness.systems.settings import find_invalid, find_unchangeable_setting
+from splitbrain.harness.systems.settings import find_invalid_setting, find_unchangeable_setting
 
 TTL = 20
 """The default lifetime of the leader's key, in seconds. Since 3.2 Patroni raises any lower value to 20."""
@@ -74,23 +74,23 @@ SEARCH_SPACE = SearchSpace(
 )
 
 
-def servers(options: Options) -> tuple[str, ...]:
+def list_database_nodes(options: Options) -> tuple[str, ...]:
     """Return the nodes that run Patroni and PostgreSQL."""
     return options.nodes[:-1] if _get_lowercase_setting(options, "etcd") == "dedicated" else options.nodes
 
 
-def etcd_members(options: Options) -> tuple[str, ...]:
+def list_etcd_nodes(options: Options) -> tuple[str, ...]:
     return options.nodes[-1:] if _get_lowercase_setting(options, "etcd") == "dedicated" else options.nodes
 
 
-def ttl(options: Options) -> int:
+def get_ttl_seconds(options: Options) -> int:
     text = (options.extra or {}).get("ttl", "")
     return int(text) if text.isdecimal() else TTL
 
 
 def is_synchronous(options: Options) -> bool:
     """Return whether a commit waits until a standby has it on disk."""
-    commit = parameters(options, "primary").get("synchronous_commit", "on").lower()
+    commit = select_postgres_parameters(options, "primary").get("synchronous_commit", "on").lower()
     return _get_lowercase_setting(options, "synchronous_mode") != "false" and commit in (
         "on",
         "true",
@@ -98,7 +98,7 @@ def is_synchronous(options: Options) -> bool:
     )
 
 
-def parameters(options: Options, role: str = "") -> dict[str, str]:
+def select_postgres_parameters(options: Options, role: str = "") -> dict[str, str]:
     """Return the settings that are parameters of PostgreSQL, without their prefix.
 
     With one of `ROLES`, that role's own parameters override the common ones.
@@ -111,12 +111,12 @@ def parameters(options: Options, role: str = "") -> dict[str, str]:
     }
 
 
-def dynamic_configuration(options: Options) -> dict[str, Any]:
+def build_dynamic_configuration(options: Options) -> dict[str, Any]:
     """Return the configuration with which Patroni bootstraps the cluster."""
     configuration: dict[str, Any] = {
         "ttl": TTL,
         "loop_wait": PERIOD,
-        "retry_timeout": max(1, round(ttl(options) * RETRY / TTL)),
+        "retry_timeout": max(1, round(get_ttl_seconds(options) * RETRY / TTL)),
         "postgresql": {
             "use_pg_rewind": True,
             "remove_data_directory_on_rewind_failure": True,
@@ -124,7 +124,7 @@ def dynamic_configuration(options: Options) -> dict[str, Any]:
                 "wal_sender_timeout": "5s",  # an isolated primary waits this long when it shuts down
                 "max_connections": 300,  # each timed-out commit leaves a connection that waits for a standby
                 "wal_keep_size": "1GB",
-                "wal_keep_segments": 1024 // postgres_settings.segment_megabytes(options),
+                "wal_keep_segments": 1024 // postgres_settings.get_wal_segment_megabytes(options),
                 "log_checkpoints": "on",
             },
         },
@@ -135,34 +135,34 @@ def dynamic_configuration(options: Options) -> dict[str, Any]:
             inner = configuration
             for step in path:
                 inner = inner.setdefault(step, {})
-            inner[key] = text if name.startswith(_PARAMETER) else _decode(text)
+            inner[key] = text if name.startswith(_PARAMETER) else _parse_json_or_text(text)
     if _get_lowercase_setting(options, "synchronous_mode") == "strict":
         configuration |= {"synchronous_mode": True, "synchronous_mode_strict": True}
     return configuration
 
 
-def find_mistake(options: Options, program: Sequence[str]) -> str | None:
+def find_setting_error(options: Options, program: Sequence[str]) -> str | None:
     """Return an error message if a setting is wrong, or if the Patroni `program` would ignore it."""
     given = options.upgraded().extra or {}
-    if wrong := find_invalid(options, CHOICES) or find_unchangeable_setting(options, given):
+    if wrong := find_invalid_setting(options, CHOICES) or find_unchangeable_setting(options, given):
         return wrong
-    if wrong := next(filter(None, map(_find_unknown, given)), None):
+    if wrong := next(filter(None, map(_describe_unknown_setting, given)), None):
         return wrong
     mode = _get_lowercase_setting(options, "synchronous_mode")
     if _get_lowercase_setting(options, "synchronous_mode_strict") == "true" and mode == "false":
         return "synchronous_mode_strict has no effect without --setting=synchronous_mode=true"
-    if not servers(options):
+    if not list_database_nodes(options):
         return "--setting=etcd=dedicated needs at least two nodes"
     if not given.get("ttl", "0").isdecimal():
         return f"--setting=ttl={given['ttl']}: expected a whole number of seconds"
-    if ttl(options) < TTL and _version(tuple(program)) >= (3, 2):
+    if get_ttl_seconds(options) < TTL and _read_patroni_version(tuple(program)) >= (3, 2):
         return f"--setting=ttl={given['ttl']}: since 3.2 Patroni raises a ttl below {TTL} to {TTL}"
-    if mode == "quorum" and () < _version(tuple(program)) < (4, 0):
+    if mode == "quorum" and () < _read_patroni_version(tuple(program)) < (4, 0):
         return "--setting=synchronous_mode=quorum needs Patroni 4.0"
     return None
 
 
-def _find_unknown(name: str) -> str | None:
+def _describe_unknown_setting(name: str) -> str | None:
     first, second, third, *_ = [*name.split("."), "", ""]
     lacks_name = second.startswith("parameters") and not third
     if first == "postgresql" and (second not in _OF_POSTGRESQL or lacks_name):
@@ -178,7 +178,7 @@ def _get_lowercase_setting(options: Options, name: str) -> str:
     return (options.extra or {}).get(name, CHOICES[name][0]).lower()
 
 
-def _decode(text: str) -> Any:
+def _parse_json_or_text(text: str) -> Any:
     try:
         return json.loads(text)
     except ValueError:
@@ -186,7 +186,7 @@ def _decode(text: str) -> Any:
 
 
 @cache
-def _version(program: tuple[str, ...]) -> tuple[int, ...]:
+def _read_patroni_version(program: tuple[str, ...]) -> tuple[int, ...]:
     """Return Patroni's major and minor version, or () if the program does not print one."""
     try:
         output = subprocess.run([*program, "--version"], capture_output=True, text=True, check=False).stdout

@@ -18,11 +18,11 @@ from typing import Any
 from splitbrain.harness.history import Versioned
 from splitbrain.harness.systems import Exemption, Options, Promise, System, postgres_search, postgres_settings
 from splitbrain.harness.systems.clients import Indeterminate, Refused
-from splitbrain.harness.systems.known import Known, lacking
+from splitbrain.harness.systems.known import Known, describe_missing_dependency
 from splitbrain.harness.systems.postgres_settings import SCHEMA as SCHEMA
 from splitbrain.harness.systems.postgres_settings import SETTINGS as SETTINGS
-from splitbrain.harness.systems.postgres_settings import setting
-from splitbrain.harness.systems.settings import CONVERGENCE_SECONDS, configurations
+from splitbrain.harness.systems.postgres_settings import get_setting
+from splitbrain.harness.systems.settings import CONVERGENCE_SECONDS, list_configurations
 from splitbrain.harness.worlds import Cluster
 
 ISOLATION = "PostgreSQL documentation, 13.2 Transaction Isolation"
@@ -104,7 +104,7 @@ class Postgres(System):
     search_space = postgres_search.SEARCH_SPACE
 
     def promises(self, options: Options) -> Mapping[str, Promise]:
-        level = setting(options, "isolation")
+        level = get_setting(options, "isolation")
         promised = dict.fromkeys(("register", "set"), FRESH)
         transactions = Promise(f"Transactions are {level}", ISOLATION, MODELS.get(level))
         promised |= dict.fromkeys(("append", "wr", "bank", "long-fork"), transactions)
@@ -118,18 +118,20 @@ class Postgres(System):
                 promised["long-fork"] = ONE_ORDER
         if level == "read-committed":
             promised |= dict.fromkeys(("bank", "long-fork"), UNISOLATED)
-        return {name: replace(one, unless=_exemptions(options, name)) for name, one in promised.items()}
+        return {name: replace(one, unless=_list_exemptions(options, name)) for name, one in promised.items()}
 
     def missing(self, options: Options) -> str | None:
-        if wrong := postgres_settings.find_mistake(options):
+        if wrong := postgres_settings.find_setting_error(options):
             return wrong
         if not glob(f"{FOLDERS}/postgres") and shutil.which((options.agent or ["postgres"])[0]) is None:
             return "postgres is not installed: apt-get install postgresql"
-        for one in configurations(options):
+        for one in list_configurations(options):
             program = ["sh", "-c", f'{PROGRAMS}\nexec "$@"', "sh", (one.agent or ["postgres"])[0]]
-            if wrong := postgres_settings.find_rejected(program, postgres_settings.parameters(one)):
+            if wrong := postgres_settings.find_parameter_error(
+                program, postgres_settings.select_server_parameters(one)
+            ):
                 return wrong
-        return lacking({}, {"psycopg": "psycopg[binary]"})
+        return describe_missing_dependency({}, {"psycopg": "psycopg[binary]"})
 
     def files(self, record: str) -> Sequence[str]:
         return ("pg_wal/*",) if record == "log" else ("**",)
@@ -138,31 +140,33 @@ class Postgres(System):
         if node != options.nodes[0]:
             return
         await cluster.write(node, "defaults.conf", _DEFAULTS.encode())
-        await cluster.write(node, "schema.sql", postgres_settings.schema(options).encode())
-        segments = str(1024 // postgres_settings.segment_megabytes(options))
-        flags = [f"--{flag}" for flag in postgres_settings.initdb_flags(options)]
+        await cluster.write(node, "schema.sql", postgres_settings.build_schema_sql(options).encode())
+        segments = str(1024 // postgres_settings.get_wal_segment_megabytes(options))
+        flags = [f"--{flag}" for flag in postgres_settings.build_initdb_flags(options)]
         command = ["sh", "-ec", _build_path_assignment(options) + INSTALL, segments, *flags]
         (await cluster.run(node, command, timeout=60, user="postgres")).check()
 
     async def start(self, cluster: Cluster, options: Options, node: str) -> None:
         script, primary = _build_path_assignment(options) + START, cluster.address(options.nodes[0])
-        await cluster.start(node, ["sh", "-c", script, primary, *_command(options)], {}, user="postgres")
+        await cluster.start(
+            node, ["sh", "-c", script, primary, *_build_server_command(options)], {}, user="postgres"
+        )
 
     async def version(self, cluster: Cluster, options: Options) -> str:
-        return await ask(cluster, options.nodes[0], "SHOW server_version")
+        return await query_first_row(cluster, options.nodes[0], "SHOW server_version")
 
     async def leader(self, cluster: Cluster, options: Options) -> str | None:
         return options.nodes[0]
 
     async def settled(self, cluster: Cluster, options: Options) -> bool:
-        return await followed(cluster, options, options.nodes[0])
+        return await have_standbys_caught_up(cluster, options, options.nodes[0])
 
     async def kv(self, cluster: Cluster, options: Options, node: str) -> Any:
-        return await client(cluster, options, node, f"host={cluster.address(options.nodes[0])}")
+        return await open_client(cluster, options, node, f"host={cluster.address(options.nodes[0])}")
 
     async def operate(self, cluster: Cluster, options: Options, node: str, operation: str) -> None:
         if operation in STATEMENTS:
-            await query(cluster, node, STATEMENTS[operation], _MAINTENANCE, _MAINTENANCE_SECONDS)
+            await run_query(cluster, node, STATEMENTS[operation], _MAINTENANCE, _MAINTENANCE_SECONDS)
             return
         command = ["sh", "-c", _build_path_assignment(options) + _BACKUP, cluster.address(node)]
         done = await cluster.run(node, command, timeout=_MAINTENANCE_SECONDS)
@@ -173,7 +177,7 @@ class Postgres(System):
         return options.nodes
 
     async def copy(self, cluster: Cluster, options: Options, node: str) -> Mapping[str, Versioned]:
-        rows = await query(cluster, node, "SELECT key, value FROM kv")
+        rows = await run_query(cluster, node, "SELECT key, value FROM kv")
         return {key: Versioned(value, 0) for key, value in rows}
 
     def recovery_bound(self, options: Options) -> float:
@@ -189,60 +193,72 @@ def _build_path_assignment(options: Options) -> str:
     return f'PATH={shlex.quote(directory)}:"$PATH"\n' if directory else ""
 
 
-def _command(options: Options) -> list[str]:
+def _build_server_command(options: Options) -> list[str]:
     """Return the command line that starts the server, including the settings that are PostgreSQL
     parameters."""
-    parameters = [f"--{name}={value}" for name, value in postgres_settings.parameters(options).items()]
+    parameters = [
+        f"--{name}={value}" for name, value in postgres_settings.select_server_parameters(options).items()
+    ]
     return [*(options.agent or ["postgres"]), *parameters]
 
 
-def _is_off(options: Options, parameter: str) -> bool:
+def _is_parameter_off(options: Options, parameter: str) -> bool:
     """Return whether the server's command line turns a parameter off, before or after an upgrade."""
-    return any(postgres_settings.is_off(_command(one), parameter) for one in configurations(options))
+    return any(
+        postgres_settings.is_parameter_off(_build_server_command(one), parameter)
+        for one in list_configurations(options)
+    )
 
 
-def _exemptions(options: Options, workload: str) -> tuple[Exemption, ...]:
+def _list_exemptions(options: Options, workload: str) -> tuple[Exemption, ...]:
     """Return the faults after which the server's parameters permit the workload's anomalies."""
     found = []
     is_asynchronous = (
-        _is_off(options, "synchronous_commit") or setting(options, "synchronous_commit") == "mixed"
+        _is_parameter_off(options, "synchronous_commit")
+        or get_setting(options, "synchronous_commit") == "mixed"
     )
     # A crash loses only the last commits, each as a whole, so the total of a bank stays the same.
     if is_asynchronous and workload != "bank":
         found.append(Exemption("crash", ASYNCHRONOUS, nodes=options.nodes[:1]))
-    if _is_off(options, "fsync") or _is_off(options, "full_page_writes"):
+    if _is_parameter_off(options, "fsync") or _is_parameter_off(options, "full_page_writes"):
         found.append(Exemption("power cut", NON_DURABLE, recovers=False))  # the files may be corrupt
     return tuple(found)
 
 
-async def client(cluster: Cluster, options: Options, node: str, primary: str) -> Any:
+async def open_client(cluster: Cluster, options: Options, node: str, primary: str) -> Any:
     """Open a workload's client on the node. `primary` is the libpq connection string for its writes."""
     from splitbrain.harness.systems.postgres_client import PostgresClient  # its library may be missing
 
     near = f"host={cluster.address(node)}" if options.reads == "stale" else primary
     commit = None
-    if setting(options, "synchronous_commit") == "mixed":
+    if get_setting(options, "synchronous_commit") == "mixed":
         commit = "on" if node == options.nodes[0] else "off"
-    isolation, write, think_ms = (setting(options, name) for name in ("isolation", "write", "think_time"))
+    isolation, write, think_ms = (get_setting(options, name) for name in ("isolation", "write", "think_time"))
     return await cluster.client(
         PostgresClient, primary, near, isolation, commit, write, float(think_ms), at=node
     )
 
 
-async def followed(cluster: Cluster, options: Options, primary: str) -> bool:
+async def have_standbys_caught_up(cluster: Cluster, options: Options, primary: str) -> bool:
     """Return whether all other nodes stream from the primary, and have replayed its current log.
 
     The replication state "streaming" is not enough, because it stays while TCP backs off after a partition.
     """
     count = "SELECT count(*), pg_current_wal_flush_lsn() FROM pg_stat_replication WHERE state = 'streaming'"
-    streaming, _, position = (await ask(cluster, primary, count)).partition("|")
+    streaming, _, position = (await query_first_row(cluster, primary, count)).partition("|")
     if not streaming or int(streaming) < len(options.nodes) - 1:
         return False
     replayed = f"SELECT (pg_last_wal_replay_lsn() >= '{position}')::text"
-    return all([await ask(cluster, node, replayed) == "true" for node in options.nodes if node != primary])
+    return all(
+        [
+            await query_first_row(cluster, node, replayed) == "true"
+            for node in options.nodes
+            if node != primary
+        ]
+    )
 
 
-async def query(
+async def run_query(
     cluster: Cluster, node: str, statement: str, parameters: str = "", timeout: float = _QUERY_SECONDS
 ) -> list[tuple[Any, ...]]:
     """Return the rows of a statement on the node's server. Raises Refused, Indeterminate or TimeoutError."""
@@ -257,13 +273,13 @@ async def query(
             await session.close()
 
 
-async def ask(cluster: Cluster, node: str, statement: str) -> str:
+async def query_first_row(cluster: Cluster, node: str, statement: str) -> str:
     """Run an SQL statement on the node, and return its first row as text, with "|" between columns.
 
     Return "" if there is no row, or if the statement fails.
     """
     try:
-        rows = await query(cluster, node, statement)
+        rows = await run_query(cluster, node, statement)
     except (Refused, Indeterminate, TimeoutError):
         return ""
     return "|".join(map(str, rows[0])) if rows else ""
@@ -318,3 +334,9 @@ KNOWN = (
         ISOLATION,
     ),
 )
+
+
+# The names in earlier releases.
+client = open_client
+followed = have_standbys_caught_up
+ask = query_first_row

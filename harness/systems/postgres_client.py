@@ -53,10 +53,10 @@ class PostgresClient:
         return dict(self._execute(self._near, statement, [prefix]).fetchall())
 
     def write(self, key: str, value: Any) -> None:
-        self._put(key, value, "%(value)s")
+        self._upsert(key, value, "%(value)s")
 
     def append(self, key: str, element: Any) -> None:
-        self._put(key, [element], "kv.value || %(value)s")
+        self._upsert(key, [element], "kv.value || %(value)s")
 
     def cas(self, key: str, old: Any, new: Any) -> bool:
         statement: LiteralString = "UPDATE kv SET value = %(value)s WHERE key = %(key)s AND value = %(old)s"
@@ -69,7 +69,7 @@ class PostgresClient:
         self._execute(self._primary, "DELETE FROM kv WHERE key = %s", [key])
 
     def add(self, key: str, amount: int) -> None:
-        self._put(key, amount, "to_jsonb(kv.value::int + %(value)s::int)")
+        self._upsert(key, amount, "to_jsonb(kv.value::int + %(value)s::int)")
 
     def count(self, key: str) -> int:
         """Return the value of the counter `key`, or 0 if it does not exist."""
@@ -94,7 +94,7 @@ class PostgresClient:
         for connection in self._connections.values():
             connection.close()
 
-    def _put(self, key: str, value: Any, updated: LiteralString) -> None:
+    def _upsert(self, key: str, value: Any, updated: LiteralString) -> None:
         """Insert a row for `key` with `value`. If the row exists, set its value to the SQL expression
         `updated` instead."""
         arguments = {"key": key, "value": Jsonb(value)}

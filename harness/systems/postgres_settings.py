@@ -19,7 +19,11 @@ import subprocess
 from collections.abc import Mapping, Sequence
 
 from splitbrain.harness.systems import Options
-from splitbrain.harness.systems.settings import configurations, find_invalid, find_unchangeable_setting
+from splitbrain.harness.systems.settings import (
+    find_invalid_setting,
+    find_unchangeable_setting,
+    list_configurations,
+)
 
 _ON, _OFF = ("on", "true", "yes", "1"), ("off", "false", "no", "0")
 _CHOICES = {
@@ -46,23 +50,23 @@ SCHEMA = "CREATE TABLE kv (key text PRIMARY KEY, value jsonb NOT NULL); CREATE S
 _INDEXES = {"hash": "CREATE INDEX ON kv USING hash (key)", "value": "CREATE INDEX ON kv (value)"}
 
 
-def setting(options: Options, name: str) -> str:
+def get_setting(options: Options, name: str) -> str:
     """Return the value of a setting that the adapter interprets, in lower case."""
     return (options.extra or {}).get(name, _NUMBERS.get(name) or SETTINGS[name][0]).lower()
 
 
-def find_mistake(options: Options) -> str | None:
+def find_setting_error(options: Options) -> str | None:
     """Return an error message if a setting that the adapter interprets has a wrong value."""
     for name in _NUMBERS:
-        if not re.fullmatch("[0-9]{1,3}", setting(options, name)):
-            return f"--setting={name}={setting(options, name)}: expected a whole number below 1000"
-    is_mixed = any(setting(one, "synchronous_commit") == "mixed" for one in configurations(options))
-    return find_invalid(options, SETTINGS) or find_unchangeable_setting(
+        if not re.fullmatch("[0-9]{1,3}", get_setting(options, name)):
+            return f"--setting={name}={get_setting(options, name)}: expected a whole number below 1000"
+    is_mixed = any(get_setting(one, "synchronous_commit") == "mixed" for one in list_configurations(options))
+    return find_invalid_setting(options, SETTINGS) or find_unchangeable_setting(
         options, [*OWN, *["synchronous_commit"] * is_mixed]
     )
 
 
-def parameters(options: Options) -> dict[str, str]:
+def select_server_parameters(options: Options) -> dict[str, str]:
     """Return the settings that are parameters of the server."""
     return {
         name: value
@@ -71,7 +75,7 @@ def parameters(options: Options) -> dict[str, str]:
     }
 
 
-def find_rejected(program: Sequence[str], given: Mapping[str, str]) -> str | None:
+def find_parameter_error(program: Sequence[str], given: Mapping[str, str]) -> str | None:
     """Return an error message if the server `program` rejects one of these parameters."""
     if not given:
         return None
@@ -88,7 +92,7 @@ def find_rejected(program: Sequence[str], given: Mapping[str, str]) -> str | Non
     return f"--setting: postgres rejects a parameter: {found[1]}. The adapter's settings are {', '.join(OWN)}"
 
 
-def is_off(command: Sequence[str], parameter: str) -> bool:
+def is_parameter_off(command: Sequence[str], parameter: str) -> bool:
     """Return whether a server's command line turns a Boolean parameter off."""
     value = "on"
     for word in command:
@@ -99,25 +103,25 @@ def is_off(command: Sequence[str], parameter: str) -> bool:
     return value != "o" and any(off.startswith(value) for off in _OFF)
 
 
-def initdb_flags(options: Options) -> list[str]:
+def build_initdb_flags(options: Options) -> list[str]:
     """Return the flags of initdb that the settings ask for, without their dashes."""
-    flags = [f"wal-segsize={segment_megabytes(options)}"]
-    return flags + ["data-checksums"] * (setting(options, "data_checksums") == "on")
+    flags = [f"wal-segsize={get_wal_segment_megabytes(options)}"]
+    return flags + ["data-checksums"] * (get_setting(options, "data_checksums") == "on")
 
 
-def segment_megabytes(options: Options) -> int:
-    return int(setting(options, "wal_segment_size").removesuffix("mb"))
+def get_wal_segment_megabytes(options: Options) -> int:
+    return int(get_setting(options, "wal_segment_size").removesuffix("mb"))
 
 
-def schema(options: Options) -> str:
+def build_schema_sql(options: Options) -> str:
     """Return the statements that create the clients' table and sequence."""
     statements = SCHEMA.split("; ")
-    if (count := int(setting(options, "partitions"))) > 1:
+    if (count := int(get_setting(options, "partitions"))) > 1:
         statements[0] += " PARTITION BY HASH (key)"
         statements += [
             f"CREATE TABLE kv{number} PARTITION OF kv FOR VALUES WITH (MODULUS {count}, REMAINDER {number})"
             for number in range(count)
         ]
-    if index := _INDEXES.get(setting(options, "index")):
+    if index := _INDEXES.get(get_setting(options, "index")):
         statements.append(index)
     return "; ".join(statements)

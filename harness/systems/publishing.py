@@ -36,7 +36,7 @@ class Publishing(Protocol):
         ...
 
 
-class Acknowledgements:
+class AcknowledgementTracker:
     """Tracks published messages until the server acknowledges them. Several may be in flight, and each is
     identified by a tag."""
 
@@ -48,7 +48,7 @@ class Acknowledgements:
         self._answered = asyncio.Event()
         self._has_sent = False
 
-    def expect(self, tag: Hashable, message: Any) -> None:
+    def add_pending(self, tag: Hashable, message: Any) -> None:
         self.pending[tag] = message
         self._awaited.add(tag)
         self._has_sent = True
@@ -57,9 +57,9 @@ class Acknowledgements:
     def acknowledge(self, tag: Hashable, offset: int | None = None) -> None:
         if tag in self.pending:
             self._acknowledged.append((offset, self.pending[tag]))
-        self.reject([tag])
+        self.discard_pending([tag])
 
-    def reject(self, tags: Iterable[Hashable]) -> None:
+    def discard_pending(self, tags: Iterable[Hashable]) -> None:
         """Stop waiting for acknowledgements of the messages with these tags. The server may have stored them
         nevertheless."""
         for tag in tags:

@@ -24,7 +24,7 @@ from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.systems.http import HttpClient
 from splitbrain.harness.systems.known import Known
 from splitbrain.harness.systems.search import SearchSpace, Setting
-from splitbrain.harness.systems.settings import CONVERGENCE_SECONDS, configurations
+from splitbrain.harness.systems.settings import CONVERGENCE_SECONDS, list_configurations
 from splitbrain.harness.worlds import Cluster
 
 PORT = 8080
@@ -78,12 +78,14 @@ class PySyncObj(System):
             stale = Promise("A node's state is a prefix of the committed log", RAFT, "consistent-prefix")
             promised["register"] = stale
             promised |= dict.fromkeys(("set", "counter"), replace(stale, staleness=CONVERGENCE_SECONDS))
-        is_durable = all(_build_syncobj_conf(one)[name] for one in configurations(options) for name in _FILES)
+        is_durable = all(
+            _build_syncobj_conf(one)[name] for one in list_configurations(options) for name in _FILES
+        )
         unless = (UNSYNCED if is_durable else IN_MEMORY,)
         return {workload: replace(promise, unless=unless) for workload, promise in promised.items()}
 
     def missing(self, options: Options) -> str | None:
-        return next(filter(None, map(_find_mistake, configurations(options))), None)
+        return next(filter(None, map(_find_setup_error, list_configurations(options))), None)
 
     def files(self, record: str) -> Sequence[str]:
         return ("journal",) if record == "log" else ("**",)
@@ -98,16 +100,16 @@ class PySyncObj(System):
         await cluster.start(node, command, _build_environment(options))
 
     async def await_ready(self, cluster: Cluster, options: Options, timeout: float) -> None:
-        async def not_ready(node: str) -> str:
-            return "" if (await _call(cluster, node, "status"))["leader"] else "it knows no leader"
+        async def explain_not_ready(node: str) -> str:
+            return "" if (await _call_node(cluster, node, "status"))["leader"] else "it knows no leader"
 
-        await await_nodes(cluster, timeout, not_ready)
+        await await_nodes(cluster, timeout, explain_not_ready)
 
     async def version(self, cluster: Cluster, options: Options) -> str:
-        return str((await _call(cluster, options.nodes[0], "status"))["version"])
+        return str((await _call_node(cluster, options.nodes[0], "status"))["version"])
 
     async def leader(self, cluster: Cluster, options: Options) -> str | None:
-        statuses = await _call_all(cluster, options, "status", timeout=0.5)
+        statuses = await _call_all_nodes(cluster, options, "status", timeout=0.5)
         votes = Counter(status["leader"] for status in statuses)
         return next((one for one in options.nodes if 2 * votes[cluster.address(one)] > len(statuses)), None)
 
@@ -120,7 +122,7 @@ class PySyncObj(System):
         return Client(HttpClient(cluster, node, PORT), is_stale=options.reads == "stale")
 
     async def operate(self, cluster: Cluster, options: Options, node: str, operation: str) -> None:
-        await _call(cluster, node, "compact")
+        await _call_node(cluster, node, "compact")
 
     async def forget(self, cluster: Cluster, options: Options, node: str) -> None:
         """Wipe the node's disk, and mark the node as replaced. At its next start, it asks its peers to remove
@@ -130,14 +132,14 @@ class PySyncObj(System):
 
     async def is_whole(self, cluster: Cluster, options: Options) -> bool:
         size = len(options.nodes)
-        if len(await _call_all(cluster, options, "commit")) < size:
+        if len(await _call_all_nodes(cluster, options, "commit")) < size:
             return False
-        return [one["members"] for one in await _call_all(cluster, options, "status")] == [size] * size
+        return [one["members"] for one in await _call_all_nodes(cluster, options, "status")] == [size] * size
 
     async def hand_over(self, cluster: Cluster, options: Options, node: str) -> bool:
         leader = await self.leader(cluster, options)
         if leader is not None and leader != node:
-            await _call(cluster, leader, "transfer", cluster.address(node))
+            await _call_node(cluster, leader, "transfer", cluster.address(node))
             await asyncio.sleep(0.3)  # the transfer is a request for an election
         return await self.leader(cluster, options) == node
 
@@ -145,7 +147,7 @@ class PySyncObj(System):
         return options.nodes
 
     async def copy(self, cluster: Cluster, options: Options, node: str) -> Mapping[str, Versioned]:
-        (values,) = await _call(cluster, node, "local", ["scan", "", None])
+        (values,) = await _call_node(cluster, node, "local", ["scan", "", None])
         return {key: Versioned(value, 0) for key, value in values.items()}
 
     def fault_seconds(self, options: Options) -> float:
@@ -164,31 +166,31 @@ class Client:
         self._reads = "local" if is_stale else "commit"
 
     async def read(self, key: str) -> Any:
-        return await self._step(self._reads, "r", key)
+        return await self._send_single_operation(self._reads, "r", key)
 
     async def scan(self, prefix: str) -> dict[str, Any]:
-        return dict(await self._step(self._reads, "scan", prefix))
+        return dict(await self._send_single_operation(self._reads, "scan", prefix))
 
     async def write(self, key: str, value: Any) -> None:
-        await self._step("commit", "w", key, value)
+        await self._send_single_operation("commit", "w", key, value)
 
     async def delete(self, key: str) -> None:
         await self.write(key, None)
 
     async def cas(self, key: str, old: Any, new: Any) -> bool:
-        return bool(await self._step("commit", "cas", key, [old, new]))
+        return bool(await self._send_single_operation("commit", "cas", key, [old, new]))
 
     async def add(self, key: str, amount: int) -> None:
-        await self._step("commit", "add", key, amount)
+        await self._send_single_operation("commit", "add", key, amount)
 
     async def count(self, key: str) -> int:
         return await self.read(key) or 0
 
     async def generate(self, name: str) -> Any:
-        return await self._step("commit", "add", name, 1)
+        return await self._send_single_operation("commit", "add", name, 1)
 
     async def perform(self, micros: list[list[Any]]) -> list[list[Any]]:
-        results = await _request(self._http, "commit", micros)
+        results = await _post_request(self._http, "commit", micros)
         return [
             [f, key, result if f == "r" else argument]
             for (f, key, argument), result in zip(micros, results, strict=True)
@@ -197,38 +199,40 @@ class Client:
     async def close(self) -> None:
         await self._http.close()
 
-    async def _step(self, request: str, function: str, key: str, argument: Any = None) -> Any:
-        (result,) = await _request(self._http, request, [[function, key, argument]])
+    async def _send_single_operation(
+        self, request: str, function: str, key: str, argument: Any = None
+    ) -> Any:
+        (result,) = await _post_request(self._http, request, [[function, key, argument]])
         return result
 
 
-async def _request(http: HttpClient, name: str, arguments: Sequence[Any]) -> Any:
+async def _post_request(http: HttpClient, name: str, arguments: Sequence[Any]) -> Any:
     response = await http.request("POST", f"/{name}", json.dumps(arguments).encode())
     if response.status != 200:
         raise (Refused if response.status == 409 else Indeterminate)(response.text())
     return json.loads(response.body)
 
 
-async def _call(cluster: Cluster, node: str, name: str, *arguments: Any, timeout: float = 5.0) -> Any:
+async def _call_node(cluster: Cluster, node: str, name: str, *arguments: Any, timeout: float = 5.0) -> Any:
     """Send one request on a new connection. Raises Refused, Indeterminate or TimeoutError."""
     http = HttpClient(cluster, node, PORT)
     try:
         async with asyncio.timeout(timeout):
-            return await _request(http, name, arguments)
+            return await _post_request(http, name, arguments)
     finally:
         await http.close()
 
 
-async def _call_all(cluster: Cluster, options: Options, name: str, timeout: float = 1.5) -> list[Any]:
+async def _call_all_nodes(cluster: Cluster, options: Options, name: str, timeout: float = 1.5) -> list[Any]:
     """Send a request to every node, and return the results of those that succeed in time."""
 
-    async def call(node: str) -> list[Any]:
+    async def try_call(node: str) -> list[Any]:
         try:
-            return [await _call(cluster, node, name, timeout=timeout)]
+            return [await _call_node(cluster, node, name, timeout=timeout)]
         except (Refused, Indeterminate, TimeoutError):
             return []
 
-    return [result for results in await asyncio.gather(*map(call, options.nodes)) for result in results]
+    return [result for results in await asyncio.gather(*map(try_call, options.nodes)) for result in results]
 
 
 def _build_syncobj_conf(options: Options) -> dict[str, Any]:
@@ -248,7 +252,7 @@ def _build_environment(options: Options) -> dict[str, str]:
     return {"PYTHONPATH": ""} if options.agent else {}
 
 
-def _find_mistake(options: Options) -> str | None:
+def _find_setup_error(options: Options) -> str | None:
     """Return an error message if the agent lacks the library, or if a setting is wrong."""
     conf = _build_syncobj_conf(options)
     for name, value in _REQUIRED.items():

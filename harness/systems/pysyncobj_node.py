@@ -41,7 +41,7 @@ _ROLES = ("follower", "candidate", "leader")
 log = logging.getLogger("node")
 
 
-class Failure(Exception):
+class NodeRequestFailed(Exception):
     """The error for a request that did not succeed. Its message is the reason, usually a name from
     PySyncObj's `FAIL_REASON`."""
 
@@ -88,22 +88,27 @@ class Table(SyncObjConsumer):  # type: ignore[misc]
 
 class Node:
     """One member of the cluster. An HTTP request for `/NAME` calls the public method NAME, which raises
-    Failure if it does not succeed."""
+    NodeRequestFailed if it does not succeed."""
 
     def __init__(self, settings: dict[str, Any], address: str, peers: list[str]) -> None:
         self._table = Table()
         conf = SyncObjConf(onStateChanged=lambda _, role: log.info("became %s", _ROLES[role]), **settings)
-        self._raft = SyncObj(_id(address), [_id(peer) for peer in peers], conf, consumers=[self._table])
+        self._raft = SyncObj(
+            _format_raft_address(address),
+            [_format_raft_address(peer) for peer in peers],
+            conf,
+            consumers=[self._table],
+        )
 
     def commit(self, *steps: list[Any]) -> Any:
         """Apply a transaction's reads and writes as one entry of the Raft log, and return the result."""
-        return _wait_for(lambda callback: self._table.commit(list(steps), callback=callback))
+        return _call_and_wait(lambda callback: self._table.commit(list(steps), callback=callback))
 
     def local(self, *steps: list[Any]) -> list[Any]:
         """Execute reads on this node's copy of the table, without going through Raft. The results may be
         stale."""
         if not self._raft.isReady():
-            raise Failure("MISSING_LEADER")
+            raise NodeRequestFailed("MISSING_LEADER")
         return [self._table.apply(*step) for step in steps]
 
     def status(self) -> dict[str, Any]:
@@ -119,41 +124,45 @@ class Node:
 
     def transfer(self, address: str) -> None:
         if not hasattr(self._raft, "transferLeadership"):
-            raise Failure("REQUEST_DENIED")
-        _wait_for(lambda callback: self._raft.transferLeadership(_id(address), callback))
+            raise NodeRequestFailed("REQUEST_DENIED")
+        _call_and_wait(
+            lambda callback: self._raft.transferLeadership(_format_raft_address(address), callback)
+        )
 
     def set_member(self, address: str, is_member: bool) -> None:
         """Add or remove another node, and return once the change is committed. Idempotent."""
 
-        def is_done() -> bool:
-            return any(node.id == _id(address) for node in self._raft.otherNodes) == is_member
+        def is_change_applied() -> bool:
+            return (
+                any(node.id == _format_raft_address(address) for node in self._raft.otherNodes) == is_member
+            )
 
-        if not is_done():
+        if not is_change_applied():
             change = self._raft.addNodeToCluster if is_member else self._raft.removeNodeFromCluster
-            _wait_for(lambda callback: change(_id(address), callback))
+            _call_and_wait(lambda callback: change(_format_raft_address(address), callback))
         self.commit()  # a node applies a change when it appends it; a later entry proves that it committed
-        if not is_done():
-            raise Failure("the change was rolled back")
+        if not is_change_applied():
+            raise NodeRequestFailed("the change was rolled back")
 
 
-def _id(address: str) -> str:
+def _format_raft_address(address: str) -> str:
     return f"{address}:{RAFT_PORT}"
 
 
-def _wait_for(submit: Callable[[Callable[[Any, int], None]], None]) -> Any:
+def _call_and_wait(submit: Callable[[Callable[[Any, int], None]], None]) -> Any:
     """Start an asynchronous PySyncObj call with `submit(callback)`, wait for the callback, and return the
     call's result.
 
-    Raises Failure if the call fails or times out.
+    Raises NodeRequestFailed if the call fails or times out.
     """
     outcomes: queue.SimpleQueue[tuple[Any, int]] = queue.SimpleQueue()
     submit(lambda result, reason: outcomes.put((result, reason)))
     try:
         result, reason = outcomes.get(timeout=WAIT_SECONDS)
     except queue.Empty:
-        raise Failure("timeout") from None
+        raise NodeRequestFailed("timeout") from None
     if reason != FAIL_REASON.SUCCESS:
-        raise Failure(_REASONS[reason])
+        raise NodeRequestFailed(_REASONS[reason])
     return result
 
 
@@ -166,7 +175,7 @@ def serve(node: Node) -> None:
             arguments = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
             try:
                 status, body = 200, json.dumps(getattr(node, self.path[1:])(*arguments)).encode()
-            except Failure as error:
+            except NodeRequestFailed as error:
                 status, body = 409 if str(error) in _DEFINITE else 504, str(error).encode()
             head = f"HTTP/1.1 {status} -\r\nContent-Length: {len(body)}\r\n\r\n"
             try:
@@ -180,7 +189,7 @@ def serve(node: Node) -> None:
     Server(("", HTTP_PORT), Handler).serve_forever()
 
 
-def rejoin(address: str, peers: list[str]) -> None:
+def rejoin_cluster(address: str, peers: list[str]) -> None:
     """Have the peers remove this node and add it again, so that its old votes and entries stop counting."""
     for is_member in (False, True):
         for peer in cycle(peers):
@@ -198,7 +207,7 @@ def rejoin(address: str, peers: list[str]) -> None:
     log.info("joined as a new member")
 
 
-def check(settings: dict[str, Any]) -> None:
+def validate_settings(settings: dict[str, Any]) -> None:
     known = vars(SyncObjConf())
     for name in settings:
         if name not in known:
@@ -211,10 +220,10 @@ def check(settings: dict[str, Any]) -> None:
 
 def main(command: str, settings: str, address: str = "", *peers: str) -> None:
     logging.basicConfig(level=logging.INFO, format="%(asctime)s %(levelname)s %(message)s")
-    check(json.loads(settings))
+    validate_settings(json.loads(settings))
     if command == "serve":
         if REPLACED.exists():
-            rejoin(address, list(peers))
+            rejoin_cluster(address, list(peers))
         serve(Node(json.loads(settings), address, list(peers)))
 
 

@@ -19,10 +19,15 @@ from typing import TYPE_CHECKING, Any
 
 from splitbrain.harness.systems import Exemption, Options, Promise, System, await_nodes, rabbitmq_settings
 from splitbrain.harness.systems.clients import Indeterminate, Refused
-from splitbrain.harness.systems.known import Known, lacking
+from splitbrain.harness.systems.known import Known, describe_missing_dependency
 from splitbrain.harness.systems.rabbitmq_client import connect
 from splitbrain.harness.systems.rabbitmq_log import LOG
-from splitbrain.harness.systems.rabbitmq_settings import parse_release, queue_arguments, setting, uses_khepri
+from splitbrain.harness.systems.rabbitmq_settings import (
+    build_queue_arguments,
+    get_setting,
+    parse_release,
+    uses_khepri,
+)
 from splitbrain.harness.worlds import Cluster, SetupError
 
 if TYPE_CHECKING:
@@ -134,9 +139,9 @@ class RabbitMQ(System):
         is_kept = rabbitmq_settings.are_messages_kept(options)
         queue = Promise(replicated, _QUORUM_QUEUES, "at-least-once", given=is_kept)
         log = Promise(replicated, _QUORUM_QUEUES, "at-least-once,consumed", given=is_kept)
-        if setting(options, "log") == "stream":  # which leaves it to the kernel when to sync
+        if get_setting(options, "log") == "stream":  # which leaves it to the kernel when to sync
             log = Promise(replicated, _STREAMS, "at-least-once", unless=(Exemption("power cut", _STREAMS),))
-        if setting(options, "queue") == "classic-mirrored":
+        if get_setting(options, "queue") == "classic-mirrored":
             mirrored = "A confirmed message is with all mirrors, and is delivered at least once"
             source = "RabbitMQ documentation, Classic Queue Mirroring"
             # A failover to an unsynchronised mirror loses messages, and so does healing a partition.
@@ -145,7 +150,9 @@ class RabbitMQ(System):
 
     def missing(self, options: Options) -> str | None:
         programs = {(options.agent or [SERVER])[0]: "rabbitmq-server", "erl_call": "erlang-base"}
-        return rabbitmq_settings.find_mistake(options) or lacking(programs, {"pika": "pika"})
+        return rabbitmq_settings.find_setting_error(options) or describe_missing_dependency(
+            programs, {"pika": "pika"}
+        )
 
     async def start(self, cluster: Cluster, options: Options, node: str) -> None:
         home, program = cluster.home(node), options.agent or [SERVER]
@@ -153,7 +160,7 @@ class RabbitMQ(System):
         version = listed.stdout.decode().rpartition("/rabbit-")[2]
         members = [_erlang_node_name(cluster, one) for one in options.nodes]
         await cluster.write(
-            node, "rabbitmq.conf", rabbitmq_settings.render(options, members, version).encode()
+            node, "rabbitmq.conf", rabbitmq_settings.render_config(options, members, version).encode()
         )
         await cluster.write(node, "enabled_plugins", b"[].")
         environment = {
@@ -174,13 +181,13 @@ class RabbitMQ(System):
     async def form(self, cluster: Cluster, options: Options) -> None:
         first = options.nodes[0]
 
-        async def not_ready(node: str) -> str:
+        async def explain_not_ready(node: str) -> str:
             await (await self.kv(cluster, options, node)).close()  # a broker listens once it has booted
             return "" if await _has_settled(cluster, options, node) else "not all nodes are in one cluster"
 
-        await await_nodes(cluster, START_SECONDS, not_ready, poll=0.3)
+        await await_nodes(cluster, START_SECONDS, explain_not_ready, poll=0.3)
         version = await self.version(cluster, options)
-        if unsupported := rabbitmq_settings.find_unsupported(options, version):
+        if unsupported := rabbitmq_settings.find_unsupported_setting(options, version):
             raise SetupError(unsupported)
         if uses_khepri(options, version):
             await _run_setup_expression(
@@ -188,14 +195,16 @@ class RabbitMQ(System):
             )
         elif await _evaluate_erlang(cluster, first, "rabbit_khepri:is_enabled().") == "{ok, true}":
             raise SetupError(f"RabbitMQ {version} uses Khepri: leave out --setting=partitions")
-        kind = setting(options, "queue")
+        kind = get_setting(options, "queue")
         if kind == "classic-mirrored":
             await _run_setup_expression(cluster, first, MIRRORS, "the queues get no mirrors")
         try:
             client = await self.kv(cluster, options, first)
-            await client.declare(queue_arguments(options, kind))
+            await client.declare_queues(build_queue_arguments(options, kind))
             if kind == "quorum":
-                await client.declare(queue_arguments(options, setting(options, "log")), [LOG])
+                await client.declare_queues(
+                    build_queue_arguments(options, get_setting(options, "log")), [LOG]
+                )
             await client.close()
         except (Refused, Indeterminate) as error:
             raise SetupError(f"the queues cannot be declared: {error}") from error
@@ -219,7 +228,7 @@ class RabbitMQ(System):
         return response.removeprefix('{ok, "').removesuffix('"}')
 
     async def kv(self, cluster: Cluster, options: Options, node: str) -> Any:
-        return await cluster.client(connect, cluster.address(node), setting(options, "log") == "stream")
+        return await cluster.client(connect, cluster.address(node), get_setting(options, "log") == "stream")
 
     def fault_seconds(self, options: Options) -> float:
         return 15.0  # a broker that is cut off is missed after at most 7 s, and an election follows

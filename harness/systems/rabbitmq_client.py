@@ -11,7 +11,7 @@ from typing import Any
 
 from splitbrain.harness.systems.clients import Disconnected, Indeterminate, Refused
 from splitbrain.harness.systems.publishing import Record
-from splitbrain.harness.systems.rabbitmq_log import Log
+from splitbrain.harness.systems.rabbitmq_log import StreamQueueClient
 
 PORT = 5672
 PATIENCE_SECONDS = 2.0
@@ -25,33 +25,33 @@ class RabbitClient:
         import pika
 
         self._parameters = pika.ConnectionParameters(address, PORT, heartbeat=0, socket_timeout=2)
-        with outcomes(Refused):
+        with translate_errors(Refused):
             self._connection = pika.BlockingConnection(self._parameters)
             self._channel = self._connection.channel()
             self._channel.confirm_delivery()
         self._persistent = pika.BasicProperties(delivery_mode=2)
 
-    def declare(self, arguments: dict[str, Any], queues: Sequence[str] = ("queue", "probe")) -> None:
+    def declare_queues(self, arguments: dict[str, Any], queues: Sequence[str] = ("queue", "probe")) -> None:
         """Create durable queues."""
-        with outcomes(Indeterminate):
+        with translate_errors(Indeterminate):
             for queue in queues:
                 self._channel.queue_declare(queue, durable=True, arguments=arguments)
 
     def enqueue(self, queue: str, element: Any) -> None:
-        with outcomes(Indeterminate):
+        with translate_errors(Indeterminate):
             self._channel.basic_publish(
                 "", queue, json.dumps(element).encode(), self._persistent, mandatory=True
             )
 
     def dequeue(self, queue: str) -> Any:
         began = time.monotonic()
-        with outcomes(Disconnected):  # nothing is taken before it is acknowledged
+        with translate_errors(Disconnected):  # nothing is taken before it is acknowledged
             delivery, _, element = self._channel.basic_get(queue)
         if time.monotonic() - began > PATIENCE_SECONDS:
             raise Disconnected("the message came after the operation's timeout, and stays in the queue")
         if delivery is None or element is None:
             return None
-        with outcomes(Indeterminate):
+        with translate_errors(Indeterminate):
             self._channel.basic_ack(delivery.delivery_tag or 0)
         return json.loads(element)
 
@@ -66,24 +66,24 @@ class _PublishingClient(RabbitClient):
 
     def __init__(self, address: str, is_stream: bool) -> None:
         super().__init__(address)
-        self._log = Log(self._parameters, is_stream)
+        self._log = StreamQueueClient(self._parameters, is_stream)
         self._loop: asyncio.AbstractEventLoop | None = None
 
     async def publish(self, messages: Sequence[Any], wait: float) -> Sequence[Record]:
-        return await self._get_log_and_record_loop().publish(messages, wait)
+        return await self._use_log_on_running_loop().publish(messages, wait)
 
     async def has_stream(self) -> bool:
-        return await self._get_log_and_record_loop().exists()
+        return await self._use_log_on_running_loop().exists()
 
     async def read_stream(self, *, restart: bool) -> tuple[Sequence[Record], bool] | None:
-        return await self._get_log_and_record_loop().read(restart=restart)
+        return await self._use_log_on_running_loop().read(restart=restart)
 
     def close(self) -> None:
         if self._loop is not None:
             self._loop.call_soon_threadsafe(self._log.close)
         super().close()
 
-    def _get_log_and_record_loop(self) -> Log:
+    def _use_log_on_running_loop(self) -> StreamQueueClient:
         self._loop = asyncio.get_running_loop()
         return self._log
 
@@ -97,7 +97,7 @@ def connect(address: str, is_stream: bool) -> RabbitClient:
 
 
 @contextmanager
-def outcomes(otherwise: type[Exception]) -> Iterator[None]:
+def translate_errors(otherwise: type[Exception]) -> Iterator[None]:
     """Convert pika's exceptions in the block: Refused for an unroutable message, and `otherwise` for the
     rest."""
     from pika.exceptions import AMQPError, UnroutableError
@@ -108,3 +108,7 @@ def outcomes(otherwise: type[Exception]) -> Iterator[None]:
         raise Refused(str(error)) from error
     except (AMQPError, OSError) as error:
         raise otherwise(str(error) or type(error).__name__) from error
+
+
+# The name in earlier releases.
+outcomes = translate_errors

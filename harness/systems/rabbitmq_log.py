@@ -15,7 +15,7 @@ from functools import partial
 from typing import Any
 
 from splitbrain.harness.systems.clients import Disconnected, Indeterminate, Refused
-from splitbrain.harness.systems.publishing import Acknowledgements, Record
+from splitbrain.harness.systems.publishing import AcknowledgementTracker, Record
 
 LOG = "log"
 
@@ -25,7 +25,7 @@ _READ_SECONDS = 2.0
 _PREFETCH = 2000
 
 
-class Log:
+class StreamQueueClient:
     """One client's publisher and reader for the queue of the workload `stream`.
 
     `is_stream` says that the queue is a RabbitMQ stream, which keeps messages after they are consumed.
@@ -65,14 +65,14 @@ class Log:
         if restart:
             if self._is_stream:
                 self._replace_reader()
-            if not self._is_consuming and not await self._exists_for_read():
+            if not self._is_consuming and not await self._queue_exists_or_refuse():
                 return None
             self._marker = f"marker-{uuid.uuid4()}"
             self._has_ended.clear()
             await self._reader.open()
             if not await self._reader.publish([{"marker": self._marker}], _READ_SECONDS / 2):
                 raise Refused("the marker for the end of the read was not confirmed")
-            self._consume()
+            self._start_consuming()
         with suppress(TimeoutError):
             await asyncio.wait_for(self._has_ended.wait(), _READ_SECONDS / 2)
         records, self._records = self._records, []
@@ -84,20 +84,20 @@ class Log:
         self._publisher.close()
         self._reader.close()
 
-    async def _exists_for_read(self) -> bool:
+    async def _queue_exists_or_refuse(self) -> bool:
         try:
             return await self.exists(_READ_SECONDS)
         except Indeterminate as error:  # nothing has been consumed
             raise Refused(str(error)) from error
 
-    def _consume(self) -> None:
+    def _start_consuming(self) -> None:
         if not self._is_consuming:
             self._is_consuming = True
             self._reader.channel.basic_qos(prefetch_count=_PREFETCH)
             arguments = {"x-stream-offset": "first"} if self._is_stream else None
-            self._reader.channel.basic_consume(LOG, self._receive, arguments=arguments)
+            self._reader.channel.basic_consume(LOG, self._on_delivery, arguments=arguments)
 
-    def _receive(self, channel: Any, delivery: Any, properties: Any, body: bytes) -> None:
+    def _on_delivery(self, channel: Any, delivery: Any, properties: Any, body: bytes) -> None:
         if channel is not self._reader.channel or not channel.is_open:
             return
         message = json.loads(body)
@@ -123,7 +123,7 @@ class _Channel:
         self._connection: Any = None
         self._error: str | None = None
         self._response: asyncio.Future[Any] | None = None
-        self._confirms = Acknowledgements()
+        self._confirms = AcknowledgementTracker()
         self._sent = 0
 
     async def open(self) -> None:
@@ -161,7 +161,7 @@ class _Channel:
         try:
             for message in messages:
                 self._sent += 1
-                self._confirms.expect(self._sent, message)
+                self._confirms.add_pending(self._sent, message)
                 self.channel.basic_publish("", LOG, json.dumps(message).encode(), persistent, mandatory=True)
         except AMQPError as error:
             self._on_close(None, error)
@@ -178,7 +178,7 @@ class _Channel:
             for tag in tags:
                 self._confirms.acknowledge(tag)
         else:
-            self._confirms.reject(tags)
+            self._confirms.discard_pending(tags)
 
     def _on_close(self, _: Any, reason: object) -> None:
         """Handle the loss of the channel: record the error, stop waiting for confirms, and fail the call in
@@ -188,6 +188,6 @@ class _Channel:
         confirm that message, although no queue has it.
         """
         self._error = self._error or str(reason) or type(reason).__name__
-        self._confirms.reject(list(self._confirms.pending))
+        self._confirms.discard_pending(list(self._confirms.pending))
         if self._response is not None and not self._response.done():
             self._response.set_exception(Indeterminate(self._error))

@@ -63,7 +63,7 @@ _HARMLESS_ARGUMENTS = frozenset(
 _RESERVED = ("loopback_users", "cluster_formation.peer_discovery_backend", "cluster_partition_handling")
 
 
-def setting(options: Options, name: str) -> str:
+def get_setting(options: Options, name: str) -> str:
     return (options.extra or {}).get(name, SETTINGS[name][0])
 
 
@@ -75,20 +75,20 @@ def uses_khepri(options: Options, version: str) -> bool:
     return parse_release(version) >= (4, 0) and "partitions" not in (options.extra or {})
 
 
-def queue_arguments(options: Options, kind: str) -> dict[str, Any]:
+def build_queue_arguments(options: Options, kind: str) -> dict[str, Any]:
     """Return the arguments that declare a queue of this kind."""
     if kind == "quorum":
-        return _QUORUM | _given_arguments(options)
+        return _QUORUM | _parse_queue_argument_settings(options)
     return {"x-queue-type": "stream"} if kind == "stream" else {}
 
 
 def are_messages_kept(options: Options) -> bool:
     """Return whether a quorum queue keeps all messages. It may not if the settings give it an argument that
     allows discarding them."""
-    return _given_arguments(options).keys() <= _HARMLESS_ARGUMENTS
+    return _parse_queue_argument_settings(options).keys() <= _HARMLESS_ARGUMENTS
 
 
-def render(options: Options, members: Sequence[str], version: str) -> str:
+def render_config(options: Options, members: Sequence[str], version: str) -> str:
     """Return the contents of a broker's configuration file, rabbitmq.conf."""
     lines = [f"cluster_formation.classic_config.nodes.{n} = {name}" for n, name in enumerate(members, 1)]
     # A broker closes its connection to a peer that has been silent this long; by default for a minute.
@@ -98,36 +98,36 @@ def render(options: Options, members: Sequence[str], version: str) -> str:
     settings |= {
         name: extra[name] for name in extra if name not in SETTINGS and not name.startswith(_ARGUMENT)
     }
-    text = CONFIGURATION.format(members="\n".join(lines), partitions=setting(options, "partitions"))
+    text = CONFIGURATION.format(members="\n".join(lines), partitions=get_setting(options, "partitions"))
     return text + "".join(f"{name} = {value}\n" for name, value in settings.items())
 
 
-def find_mistake(options: Options) -> str | None:
+def find_setting_error(options: Options) -> str | None:
     """Return an error message if a setting is invalid regardless of RabbitMQ's version, and otherwise
     None."""
     for name, values in SETTINGS.items():
-        if setting(options, name) not in values:
-            return f"{name}={setting(options, name)}: there are {', '.join(values)}"
+        if get_setting(options, name) not in values:
+            return f"{name}={get_setting(options, name)}: there are {', '.join(values)}"
     names = options.upgraded().extra or {}
     if reserved := next((name for name in names if name in _RESERVED), None):
         return f"the adapter sets {reserved} itself: leave it out (--setting=partitions sets the handling)"
-    if _given_arguments(options) and setting(options, "queue") != "quorum":
+    if _parse_queue_argument_settings(options) and get_setting(options, "queue") != "quorum":
         return "arguments that begin with x- are for quorum queues: leave out --setting=queue"
     return find_unchangeable_setting(
         options, [*SETTINGS, *(name for name in names if name.startswith(_ARGUMENT))]
     )
 
 
-def find_unsupported(options: Options, version: str) -> str | None:
+def find_unsupported_setting(options: Options, version: str) -> str | None:
     """Return an error message if this version of RabbitMQ lacks or ignores one of the settings."""
     release = parse_release(version)
-    if release >= (4, 0) and setting(options, "queue") == "classic-mirrored":
+    if release >= (4, 0) and get_setting(options, "queue") == "classic-mirrored":
         return f"RabbitMQ {version} has no mirrored queues: use --setting=queue=quorum, or version 3"
     if release >= (4, 3) and "partitions" in (options.extra or {}):
         return f"RabbitMQ {version} ignores cluster_partition_handling: leave out --setting=partitions"
     return None
 
 
-def _given_arguments(options: Options) -> dict[str, Any]:
+def _parse_queue_argument_settings(options: Options) -> dict[str, Any]:
     given = {name: value for name, value in (options.extra or {}).items() if name.startswith(_ARGUMENT)}
     return {name: int(value) if re.fullmatch(r"-?[0-9]+", value) else value for name, value in given.items()}

@@ -15,15 +15,19 @@ from typing import TYPE_CHECKING, Any
 
 from splitbrain.harness.systems import Exemption, Options, Promise, System, redis_admin
 from splitbrain.harness.systems.clients import Indeterminate, Refused
-from splitbrain.harness.systems.known import Known, lacking
-from splitbrain.harness.systems.redis_admin import LOOKUP_SECONDS, SENTINEL_PORT, call
+from splitbrain.harness.systems.known import Known, describe_missing_dependency
+from splitbrain.harness.systems.redis_admin import LOOKUP_SECONDS, SENTINEL_PORT, send_command
 from splitbrain.harness.systems.redis_client import ANSWER_SECONDS as ANSWER_SECONDS
 from splitbrain.harness.systems.redis_client import CAS as CAS
 from splitbrain.harness.systems.redis_client import SCAN as SCAN
 from splitbrain.harness.systems.redis_client import WAIT_MS as WAIT_MS
 from splitbrain.harness.systems.redis_client import RedisKV as RedisKV
 from splitbrain.harness.systems.redis_search import SENTINEL_SEARCH_SPACE
-from splitbrain.harness.systems.settings import configurations, find_unchangeable_setting, values
+from splitbrain.harness.systems.settings import (
+    collect_setting_values,
+    find_unchangeable_setting,
+    list_configurations,
+)
 from splitbrain.harness.worlds import Cluster
 
 if TYPE_CHECKING:  # clients import adapters on hosts that have only the standard library
@@ -63,11 +67,11 @@ class Redis(System):
     `wait` is the number of replicas that must confirm each write of a client (WAIT)."""
 
     def promises(self, options: Options) -> Mapping[str, Promise]:
-        source = WAIT if waits(options) else SENTINELS
+        source = WAIT if get_wait_replica_count(options) else SENTINELS
         if len(options.nodes) == 1:
             unless = _list_exemptions(options)
             alone = Promise("One server is linearizable", PERSISTENCE, "linearizable", unless=unless)
-            if values(options, "maxmemory-policy", "noeviction") != {"noeviction"}:
+            if collect_setting_values(options, "maxmemory-policy", "noeviction") != {"noeviction"}:
                 alone = Promise("An acknowledged write is not evicted", EVICTION, "linearizable", given=False)
             return dict.fromkeys(("register", "set", "counter", "ids", *COLLECTIONS), alone)
         return {
@@ -83,8 +87,10 @@ class Redis(System):
         }
 
     def missing(self, options: Options) -> str | None:
-        programs = {program(options)[0]: "redis-server", "redis-cli": "redis-tools"}
-        return lacking(programs, {"redis": "redis"}) or wrong_settings(options, len(options.nodes) - 1)
+        programs = {get_server_command(options)[0]: "redis-server", "redis-cli": "redis-tools"}
+        return describe_missing_dependency(programs, {"redis": "redis"}) or find_setting_error(
+            options, len(options.nodes) - 1
+        )
 
     def files(self, record: str) -> Sequence[str]:
         return ("appendonlydir/*.incr.aof",) if record == "log" else ("**",)
@@ -103,11 +109,12 @@ class Redis(System):
         await cluster.write(node, "sentinel.conf", sentinel.encode())
 
     async def start(self, cluster: Cluster, options: Options, node: str) -> None:
-        server = f"{shlex.join(program(options))} sentinel.conf --sentinel & {serve(options)}"
+        sentinel = f"{shlex.join(get_server_command(options))} sentinel.conf --sentinel"
+        server = f"{sentinel} & {build_start_script(options)}"
         await cluster.start(node, ["sh", "-c", server], {})
 
     async def version(self, cluster: Cluster, options: Options) -> str:
-        info = await ask(cluster, options.nodes[0], "info server")
+        info = await run_redis_cli(cluster, options.nodes[0], "info server")
         # Valkey also reports a `redis_version`, which is always that of the fork.
         versions = dict(re.findall(r"^(redis|valkey)_version:(\S+)", info, re.MULTILINE))
         return f"{versions['valkey']}-valkey" if "valkey" in versions else str(versions.get("redis", ""))
@@ -116,11 +123,11 @@ class Redis(System):
         """Return whether all sentinels see the same healthy master, and all other nodes replicate from it."""
         masters = set()
         for node in options.nodes:
-            info = await call(cluster, node, "INFO", "sentinel", port=SENTINEL_PORT)
+            info = await send_command(cluster, node, "INFO", "sentinel", port=SENTINEL_PORT)
             found = re.search(r"status=ok,address=([\d.]+):\d+,slaves=(\d+),sentinels=(\d+)", info)
             if found is None or min(int(found[2]) + 1, int(found[3])) < len(options.nodes):
                 return False
-            role = await call(cluster, node, "ROLE")
+            role = await send_command(cluster, node, "ROLE")
             if role[0] != "master" and role[3] != "connected":
                 return False
             masters |= {found[1], cluster.address(node) if role[0] == "master" else role[1]}
@@ -132,7 +139,9 @@ class Redis(System):
         async def fetch_master(node: str) -> Any:
             with suppress(Refused, Indeterminate):
                 command = ("SENTINEL", "get-master-addr-by-name", "main")
-                return (await call(cluster, node, *command, port=SENTINEL_PORT, timeout=LOOKUP_SECONDS))[0]
+                return (
+                    await send_command(cluster, node, *command, port=SENTINEL_PORT, timeout=LOOKUP_SECONDS)
+                )[0]
             return None
 
         named = await asyncio.gather(*map(fetch_master, options.nodes))
@@ -149,7 +158,7 @@ class Redis(System):
     async def kv(self, cluster: Cluster, options: Options, node: str) -> Any:
         nearest_first = sorted(options.nodes, key=lambda other: other != node)
         sentinels = [cluster.address(other) for other in nearest_first]
-        return await cluster.client(RedisKV, sentinels, waits(options), at=node)
+        return await cluster.client(RedisKV, sentinels, get_wait_replica_count(options), at=node)
 
     # --- Replicated
 
@@ -172,48 +181,48 @@ class Redis(System):
     """
 
     async def operate(self, cluster: Cluster, options: Options, node: str, operation: str) -> None:
-        await redis_admin.call_all(cluster, node, _OPERATIONS[operation])
+        await redis_admin.send_commands(cluster, node, _OPERATIONS[operation])
 
 
 def _list_exemptions(options: Options) -> tuple[Exemption, ...]:
     """Return the faults after which a single server may have lost writes."""
-    syncs = values(options, "appendfsync", "everysec")
+    syncs = collect_setting_values(options, "appendfsync", "everysec")
     # With everysec the server also postpones the write itself while an fsync is in progress.
-    if "everysec" in syncs or "no" in values(options, "appendonly", "yes"):
+    if "everysec" in syncs or "no" in collect_setting_values(options, "appendonly", "yes"):
         return (Exemption("crash", PERSISTENCE),)
-    if "no" in syncs or "yes" in values(options, "no-appendfsync-on-rewrite", "no"):
+    if "no" in syncs or "yes" in collect_setting_values(options, "no-appendfsync-on-rewrite", "no"):
         return (Exemption("power cut", PERSISTENCE),)
     return ()
 
 
-def program(options: Options) -> Sequence[str]:
+def get_server_command(options: Options) -> Sequence[str]:
     """Return the server's command."""
     return options.agent or ["redis-server"]
 
 
-def serve(options: Options) -> str:
+def build_start_script(options: Options) -> str:
     """Return the shell command that starts a server with its settings."""
     arguments = redis_admin.format_arguments(_select_server_settings(options))
-    return f"cd data && exec {shlex.join([*program(options), '../redis.conf', *arguments])}"
+    return f"cd data && exec {shlex.join([*get_server_command(options), '../redis.conf', *arguments])}"
 
 
-async def ask(cluster: Cluster, node: str, what: str) -> str:
+async def run_redis_cli(cluster: Cluster, node: str, what: str) -> str:
     """Run `redis-cli WHAT` on the node, and return its output; "" if there is none within a second."""
     result = await cluster.run(node, ["timeout", "1", "sh", "-c", f"redis-cli {what}"])
     return result.stdout.decode()
 
 
-def waits(options: Options) -> int:
+def get_wait_replica_count(options: Options) -> int:
     """Return how many replicas must confirm each write."""
     return int((options.extra or {}).get("wait", "0"))
 
 
-def wrong_settings(options: Options, replicas: int) -> str | None:
+def find_setting_error(options: Options, replicas: int) -> str | None:
     """Return an error message if a setting is invalid before or after an upgrade, and otherwise None.
 
     `replicas` is the number of replicas that a master has.
     """
-    for one in configurations(options):
+    for one in list_configurations(options):
         settings = one.extra or {}
         if settings.get("appendfsync", SYNCS[0]).lower() not in SYNCS:
             return f"appendfsync is one of {', '.join(SYNCS)}, not {settings['appendfsync']!r}"
@@ -221,7 +230,7 @@ def wrong_settings(options: Options, replicas: int) -> str | None:
             if settings.get(name, "0") not in map(str, range(replicas + 1)):
                 return f"{name} is a number of replicas, {replicas} at most, not {settings[name]!r}"
         for name, value in _select_server_settings(one).items():
-            if rejection := redis_admin.find_rejection(tuple(program(one)), name, value):
+            if rejection := redis_admin.find_setting_rejection(tuple(get_server_command(one)), name, value):
                 return rejection
     upgraded = options.upgraded()
     return find_unchangeable_setting(
@@ -312,3 +321,10 @@ KNOWN = (
         "https://redis.io/docs/latest/develop/data-types/lists/",
     ),
 )
+
+
+# The names in earlier releases.
+serve = build_start_script
+ask = run_redis_cli
+waits = get_wait_replica_count
+wrong_settings = find_setting_error

@@ -33,17 +33,17 @@ _READS: Mapping[str, Sequence[Any]] = {
 """For each type that workloads use, the command that reads a whole value, without its key."""
 
 
-async def call(
+async def send_command(
     cluster: Cluster, node: str, *command: Any, port: int = PORT, timeout: float = TIMEOUT_SECONDS
 ) -> Any:
     """Send one command to the node, and return its reply.
 
     Raises Refused if the node is down or replies with an error, and Indeterminate if no reply arrives.
     """
-    return (await call_all(cluster, node, [command], port=port, timeout=timeout))[0]
+    return (await send_commands(cluster, node, [command], port=port, timeout=timeout))[0]
 
 
-async def call_all(
+async def send_commands(
     cluster: Cluster,
     node: str,
     commands: Sequence[Sequence[Any]],
@@ -59,7 +59,7 @@ async def call_all(
         async with asyncio.timeout(timeout):
             reader, writer = await open_stream(cluster, node, port)
             try:
-                writer.write(b"".join(map(_encode, commands)))
+                writer.write(b"".join(map(_encode_command, commands)))
                 return [await _read_reply(reader) for _ in commands]
             finally:
                 writer.close()
@@ -73,13 +73,15 @@ async def read_keys(cluster: Cluster, node: str, pattern: str, *, in_cluster: bo
     # Without READONLY, a replica in a cluster redirects every read to its master.
     prelude = [("READONLY",)] * in_cluster
 
-    async def read(commands: Sequence[Sequence[Any]]) -> list[Any]:
-        return (await call_all(cluster, node, [("PING",), *prelude, *commands], timeout=5))[1 + in_cluster :]
+    async def send_reads(commands: Sequence[Sequence[Any]]) -> list[Any]:
+        return (await send_commands(cluster, node, [("PING",), *prelude, *commands], timeout=5))[
+            1 + in_cluster :
+        ]
 
-    (keys,) = await read([("KEYS", pattern)])
-    types = dict(zip(keys, await read([("TYPE", key) for key in keys]), strict=True))
+    (keys,) = await send_reads([("KEYS", pattern)])
+    types = dict(zip(keys, await send_reads([("TYPE", key) for key in keys]), strict=True))
     readable = [key for key in keys if types[key] in _READS]
-    values = await read([(_READS[types[key]][0], key, *_READS[types[key]][1:]) for key in readable])
+    values = await send_reads([(_READS[types[key]][0], key, *_READS[types[key]][1:]) for key in readable])
     return {
         key: sorted(value) if types[key] == "set" else value
         for key, value in zip(readable, values, strict=True)
@@ -92,7 +94,7 @@ def format_arguments(settings: Mapping[str, str]) -> list[str]:
 
 
 @cache
-def find_rejection(program: tuple[str, ...], name: str, value: str) -> str | None:
+def find_setting_rejection(program: tuple[str, ...], name: str, value: str) -> str | None:
     """Run the server program with one setting, and return an error message if it rejects the setting.
 
     Return None if it accepts the setting, or would check it only later in its startup.
@@ -118,7 +120,7 @@ def find_rejection(program: tuple[str, ...], name: str, value: str) -> str | Non
     return f"{shlex.join(program)} rejects the setting {name}={value}: {found[2]}"
 
 
-def _encode(command: Sequence[Any]) -> bytes:
+def _encode_command(command: Sequence[Any]) -> bytes:
     words = [str(word).encode(errors="surrogateescape") for word in command]
     return b"*%d\r\n" % len(words) + b"".join(b"$%d\r\n%s\r\n" % (len(word), word) for word in words)
 

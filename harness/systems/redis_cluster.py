@@ -18,10 +18,16 @@ from typing import TYPE_CHECKING, Any
 
 from splitbrain.harness.systems import Options, Promise, await_nodes, redis_admin
 from splitbrain.harness.systems.clients import Indeterminate, Refused
-from splitbrain.harness.systems.keys import Below
-from splitbrain.harness.systems.known import Known, lacking
-from splitbrain.harness.systems.redis import Redis, program, serve, waits, wrong_settings
-from splitbrain.harness.systems.redis_admin import LOOKUP_SECONDS, PORT, call
+from splitbrain.harness.systems.keys import KeyPrefixClient
+from splitbrain.harness.systems.known import Known, describe_missing_dependency
+from splitbrain.harness.systems.redis import (
+    Redis,
+    build_start_script,
+    find_setting_error,
+    get_server_command,
+    get_wait_replica_count,
+)
+from splitbrain.harness.systems.redis_admin import LOOKUP_SECONDS, PORT, send_command
 from splitbrain.harness.systems.redis_client import ANSWER_SECONDS, RedisKV
 from splitbrain.harness.systems.redis_search import CLUSTER_SEARCH_SPACE
 from splitbrain.harness.systems.redis_topology import Migrations, View, fetch_view, fetch_views, find_node
@@ -89,8 +95,8 @@ class RedisCluster(Redis):
             return f"redis-cluster has {MASTERS} masters, each with as many replicas: --nodes=6, or 9"
         if foreign := [name for name in options.extra or {} if name.startswith("sentinel.")]:
             return f"redis-cluster has no sentinels: leave out --setting={foreign[0]}"
-        programs = {program(options)[0]: "redis-server", "redis-cli": "redis-tools"}
-        return lacking(programs, {"redis": "redis"}) or wrong_settings(
+        programs = {get_server_command(options)[0]: "redis-server", "redis-cli": "redis-tools"}
+        return describe_missing_dependency(programs, {"redis": "redis"}) or find_setting_error(
             options, len(options.nodes) // MASTERS - 1
         )
 
@@ -98,7 +104,7 @@ class RedisCluster(Redis):
         await cluster.write(node, "redis.conf", SERVER.encode())
 
     async def start(self, cluster: Cluster, options: Options, node: str) -> None:
-        await cluster.start(node, ["sh", "-c", serve(options)], {})
+        await cluster.start(node, ["sh", "-c", build_start_script(options)], {})
         if node in self._joining:
             with suppress(TimeoutError):  # a fault is in the way; `settled` and `is_whole` try again
                 async with asyncio.timeout(2):
@@ -107,10 +113,10 @@ class RedisCluster(Redis):
                         await self._continue_replacements(cluster, await fetch_views(cluster, options.nodes))
 
     async def form(self, cluster: Cluster, options: Options) -> None:
-        async def why_not_ready(node: str) -> str:
-            return "" if await call(cluster, node, "PING") == "PONG" else "it does not answer"
+        async def explain_not_ready(node: str) -> str:
+            return "" if await send_command(cluster, node, "PING") == "PONG" else "it does not answer"
 
-        await await_nodes(cluster, 30.0, why_not_ready)
+        await await_nodes(cluster, 30.0, explain_not_ready)
         addresses = [f"{cluster.address(node)}:6379" for node in options.nodes]
         replicas = str(len(addresses) // MASTERS - 1)
         create = ["redis-cli", "--cluster", "create", *addresses, "--cluster-replicas", replicas]
@@ -128,11 +134,11 @@ class RedisCluster(Redis):
         await self._continue_replacements(cluster, views)
         if len(views) < len(options.nodes) or self._joining:
             return False
-        self._migrations.confirm(list(views.values()))
+        self._migrations.mark_confirmed(list(views.values()))
         for node, view in views.items():
             if len(view.members) != len(views) or not all(member.is_healthy for member in view.members):
                 return False
-            info, role = await redis_admin.call_all(cluster, node, [("CLUSTER", "INFO"), ("ROLE",)])
+            info, role = await redis_admin.send_commands(cluster, node, [("CLUSTER", "INFO"), ("ROLE",)])
             if "cluster_state:ok" not in info or (role[0] != "master" and role[3] != "connected"):
                 return False
         return True
@@ -153,7 +159,9 @@ class RedisCluster(Redis):
     async def kv(self, cluster: Cluster, options: Options, node: str) -> Any:
         nearest_first = sorted(options.nodes, key=lambda other: other != node)
         addresses = tuple(cluster.address(other) for other in nearest_first)
-        return Below(TAG, await cluster.client(ClusterKV, addresses, waits(options), at=node))
+        return KeyPrefixClient(
+            TAG, await cluster.client(ClusterKV, addresses, get_wait_replica_count(options), at=node)
+        )
 
     # --- Replicated
 
@@ -166,7 +174,9 @@ class RedisCluster(Redis):
         from splitbrain.harness.history import Versioned
 
         view = await fetch_view(cluster, node)
-        entries = self._migrations.describe(view, {cluster.address(one): one for one in options.nodes}, node)
+        entries = self._migrations.describe_slot_owners(
+            view, {cluster.address(one): one for one in options.nodes}, node
+        )
         if owner := view.find_owner(SLOT):
             is_in_shard = owner.id in (view.myself.id, view.myself.master)
             holder = node if is_in_shard else find_node(cluster, owner)
@@ -186,7 +196,7 @@ class RedisCluster(Redis):
                 view = await fetch_view(cluster, node)
                 replicas = [one for one in view.members if one.master == view.myself.id and one.is_healthy]
                 replica = find_node(cluster, replicas[0]) if replicas else None
-                await call(cluster, replica or node, "CLUSTER", "FAILOVER")
+                await send_command(cluster, replica or node, "CLUSTER", "FAILOVER")
             case "migration":
                 await self._migrations.reshard(cluster, options.nodes, node)
             case _:
@@ -200,7 +210,7 @@ class RedisCluster(Redis):
         async with asyncio.timeout(_REMOVAL_SECONDS), self._migrations.lock:
             while node not in self._joining:
                 responses = (await fetch_views(cluster, others)).values()
-                views = [view for view in responses if not self._leads_shard(cluster, view, node)]
+                views = [view for view in responses if not self._is_shard_master(cluster, view, node)]
                 records = [one for view in views for one in view.members if find_node(cluster, one) == node]
                 if records and 2 * len(views) > len(others):
                     self._removed.add(records[0].id)
@@ -222,15 +232,15 @@ class RedisCluster(Redis):
     async def hand_over(self, cluster: Cluster, options: Options, node: str) -> bool:
         """Fail over to the node, so that it becomes the master of its shard. Return whether that
         succeeded."""
-        if (await call(cluster, node, "ROLE"))[0] != "master":
-            await call(cluster, node, "CLUSTER", "FAILOVER")
+        if (await send_command(cluster, node, "ROLE"))[0] != "master":
+            await send_command(cluster, node, "CLUSTER", "FAILOVER")
         for _ in range(int(_FAILOVER_SECONDS / _POLL_SECONDS)):
-            if (await call(cluster, node, "ROLE"))[0] == "master":
+            if (await send_command(cluster, node, "ROLE"))[0] == "master":
                 return True
             await asyncio.sleep(_POLL_SECONDS)
         return False
 
-    def _leads_shard(self, cluster: Cluster, view: View, node: str) -> bool:
+    def _is_shard_master(self, cluster: Cluster, view: View, node: str) -> bool:
         return any(find_node(cluster, view.find_owner(shard)) == node for shard in self._migrations.shards)
 
     def _find_smallest_shard(self, view: View, leaving: str) -> int:
@@ -249,24 +259,24 @@ class RedisCluster(Redis):
             for member in view.members:
                 if member.id in self._removed:
                     with suppress(Refused, Indeterminate):  # a replica refuses until it has a new master
-                        await call(cluster, node, "CLUSTER", "FORGET", member.id)
+                        await send_command(cluster, node, "CLUSTER", "FORGET", member.id)
             if (shard := self._joining.get(node)) is None:
                 continue
             with suppress(Refused, Indeterminate):
                 known = {find_node(cluster, member) for member in view.members}
                 for other in views.keys() - known - {node}:
-                    await call(cluster, node, "CLUSTER", "MEET", cluster.address(other), PORT)
+                    await send_command(cluster, node, "CLUSTER", "MEET", cluster.address(other), PORT)
                 master = view.find_owner(shard)
                 is_known = all(
                     any(one.id == view.myself.id for one in other.members) for other in views.values()
                 )
                 if master is not None and master.id not in self._removed and is_known:
-                    await call(cluster, node, "CLUSTER", "REPLICATE", master.id)
+                    await send_command(cluster, node, "CLUSTER", "REPLICATE", master.id)
                     self._joining.pop(node, None)
 
 
 @cache
-def _connect_shared(addresses: tuple[str, ...]) -> redis.RedisCluster:
+def _get_shared_client(addresses: tuple[str, ...]) -> redis.RedisCluster:
     """Return the cached redis-py cluster client for these addresses. The workload's clients share it, because
     creating one is slow."""
     nodes = [ClusterNode(one, 6379) for one in addresses]
@@ -280,7 +290,7 @@ class ClusterKV(RedisKV):
     def __init__(self, addresses: tuple[str, ...], replicas: int = 0) -> None:
         self._replicas = replicas
         try:
-            self._cluster = _connect_shared(addresses)
+            self._cluster = _get_shared_client(addresses)
         except (RedisError, RedisClusterException) as error:
             raise Refused(f"no cluster: {error}") from error
 

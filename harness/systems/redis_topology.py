@@ -23,7 +23,13 @@ from itertools import count, groupby
 from random import Random
 
 from splitbrain.harness.systems.clients import Indeterminate, Refused
-from splitbrain.harness.systems.redis_admin import LOOKUP_SECONDS, PORT, TIMEOUT_SECONDS, call, call_all
+from splitbrain.harness.systems.redis_admin import (
+    LOOKUP_SECONDS,
+    PORT,
+    TIMEOUT_SECONDS,
+    send_command,
+    send_commands,
+)
 from splitbrain.harness.worlds import Cluster
 
 SLOTS = 16384
@@ -72,7 +78,7 @@ class View:
 async def fetch_view(cluster: Cluster, node: str, timeout: float = TIMEOUT_SECONDS) -> View:
     """Ask the node for its view of the cluster (`CLUSTER NODES`). Raises Refused or Indeterminate if the
     request fails."""
-    return View(await call(cluster, node, "CLUSTER", "NODES", timeout=timeout))
+    return View(await send_command(cluster, node, "CLUSTER", "NODES", timeout=timeout))
 
 
 async def fetch_views(
@@ -80,12 +86,12 @@ async def fetch_views(
 ) -> dict[str, View]:
     """Return the views of the nodes that respond."""
 
-    async def fetch(node: str) -> View | None:
+    async def try_fetch_view(node: str) -> View | None:
         with suppress(Refused, Indeterminate):
             return await fetch_view(cluster, node, timeout)
         return None
 
-    views = await asyncio.gather(*map(fetch, nodes))
+    views = await asyncio.gather(*map(try_fetch_view, nodes))
     return {node: view for node, view in zip(nodes, views, strict=True) if view is not None}
 
 
@@ -117,16 +123,16 @@ class Migrations:
         failures = []
         for _ in range(_MIGRATIONS_PER_RESHARDING):
             try:
-                await self._migrate(cluster, entry)
+                await self._migrate_slot(cluster, entry)
             except (Refused, Indeterminate) as error:
                 failures.append(str(error))
         if len(failures) == _MIGRATIONS_PER_RESHARDING:
             raise Refused(failures[-1])
         views = await fetch_views(cluster, nodes, LOOKUP_SECONDS)
         if len(views) == len(nodes):
-            self.confirm(list(views.values()))
+            self.mark_confirmed(list(views.values()))
 
-    async def _migrate(self, cluster: Cluster, entry: str) -> None:
+    async def _migrate_slot(self, cluster: Cluster, entry: str) -> None:
         """Move a slot with a few keys to a random other shard, in the steps of `redis-cli --cluster reshard`.
 
         Raises Refused or Indeterminate.
@@ -141,19 +147,19 @@ class Migrations:
             if not (giver and taker and source and target and giver.is_healthy and taker.is_healthy):
                 raise Refused("a master is down")
             keys = [f"{{{tag}}}{number}" for number in range(_KEYS_PER_MIGRATION)]
-            await call(cluster, target, "PING", timeout=LOOKUP_SECONDS)
-            await call_all(cluster, source, [("SET", key, 0) for key in keys], timeout=LOOKUP_SECONDS)
+            await send_command(cluster, target, "PING", timeout=LOOKUP_SECONDS)
+            await send_commands(cluster, source, [("SET", key, 0) for key in keys], timeout=LOOKUP_SECONDS)
             self._unchecked.add(slot)
             setslot = ("CLUSTER", "SETSLOT", slot)
             try:
-                await call(cluster, target, *setslot, "IMPORTING", giver.id)
-                await call(cluster, source, *setslot, "MIGRATING", taker.id)
-                await call(
+                await send_command(cluster, target, *setslot, "IMPORTING", giver.id)
+                await send_command(cluster, source, *setslot, "MIGRATING", taker.id)
+                await send_command(
                     cluster, source, "MIGRATE", taker.address, PORT, "", 0, _MIGRATE_TIMEOUT_MS, "KEYS", *keys
                 )
                 closing = [(*setslot, "NODE", taker.id), ("CLUSTER", "NODES")]
-                imported = View((await call_all(cluster, target, closing))[1]).myself
-                released = View((await call_all(cluster, source, closing))[1]).myself
+                imported = View((await send_commands(cluster, target, closing))[1]).myself
+                released = View((await send_commands(cluster, source, closing))[1]).myself
             except (Refused, Indeterminate):
                 await _send_ignoring_errors(cluster, [source, target], *setslot, "STABLE")
                 raise
@@ -164,7 +170,7 @@ class Migrations:
             others = [one for one in masters if one is not None and one not in (source, target)]
             await _send_ignoring_errors(cluster, others, *setslot, "NODE", taker.id)
 
-    def confirm(self, views: Sequence[View]) -> None:
+    def mark_confirmed(self, views: Sequence[View]) -> None:
         """Mark a migration as confirmed if all nodes agree on the slot's new owner. `views` must have the
         view of every node."""
         for slot in self._complete.keys() - self._confirmed:
@@ -179,7 +185,7 @@ class Migrations:
             self._unchecked.add(slot)
             del self._complete[slot]
 
-    def describe(self, view: View, names: Mapping[str, str], node: str) -> dict[str, str]:
+    def describe_slot_owners(self, view: View, names: Mapping[str, str], node: str) -> dict[str, str]:
         """Return the slot owners that `node` sees, as entries such as `{"slot 7": "owned by n2"}`.
 
         The replica check fails if these entries differ between nodes. An unowned slot or a reverted migration
@@ -208,7 +214,7 @@ async def _send_ignoring_errors(cluster: Cluster, nodes: Sequence[str], *command
 
     async def send(node: str) -> None:
         with suppress(Refused, Indeterminate):
-            await call(cluster, node, *command, timeout=LOOKUP_SECONDS)
+            await send_command(cluster, node, *command, timeout=LOOKUP_SECONDS)
 
     await asyncio.gather(*map(send, nodes))
 

@@ -11,7 +11,7 @@ from collections.abc import Mapping
 
 from splitbrain.harness.systems import MembershipBounds, Options, Promise, System
 from splitbrain.harness.systems.clients import Refused
-from splitbrain.harness.systems.known import Known, lacking
+from splitbrain.harness.systems.known import Known, describe_missing_dependency
 from splitbrain.harness.worlds import Cluster
 
 PROBE_INTERVAL = 1.0
@@ -58,7 +58,7 @@ class Serf(System):
         }
 
     def missing(self, options: Options) -> str | None:
-        return lacking({"serf": "serf"}, {})
+        return describe_missing_dependency({"serf": "serf"}, {})
 
     async def start(self, cluster: Cluster, options: Options, node: str) -> None:
         configuration = {

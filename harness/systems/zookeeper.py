@@ -16,8 +16,8 @@ from typing import TYPE_CHECKING, Any, Literal
 
 from splitbrain.harness.systems import Exemption, Options, Promise, System, zookeeper_jvm
 from splitbrain.harness.systems.clients import Indeterminate, Refused
-from splitbrain.harness.systems.known import Known, lacking
-from splitbrain.harness.systems.settings import configurations
+from splitbrain.harness.systems.known import Known, describe_missing_dependency
+from splitbrain.harness.systems.settings import list_configurations
 from splitbrain.harness.systems.streams import open_stream
 from splitbrain.harness.systems.zookeeper_client import ANSWER_SECONDS as ANSWER_SECONDS
 from splitbrain.harness.systems.zookeeper_client import CLIENT_PORT, ZooKeeperAdmin
@@ -91,7 +91,7 @@ class ZooKeeper(System):
             )
         lock = "A holder may lose the lock without knowing it; transaction ids are fencing tokens"
         multi = "A multi is one linearizable write, so transactions that check their reads are as well"
-        unless = (UNSYNCED,) if any(map(_skips_fsync, configurations(options))) else ()
+        unless = (UNSYNCED,) if any(map(_skips_fsync, list_configurations(options))) else ()
         return {
             "register": Promise(register, INTERNALS, "consistent-prefix", unless=unless),
             "ids": Promise("The number of a sequence node is unique to its parent", GUIDE, unless=unless),
@@ -101,8 +101,8 @@ class ZooKeeper(System):
 
     def missing(self, options: Options) -> str | None:
         programs = {} if options.agent else {"java": "default-jre-headless", SCRIPT: "zookeeper"}
-        mistakes = map(_find_wrong_setting, configurations(options))
-        return lacking(programs, {"kazoo": "kazoo"}) or next(filter(None, mistakes), None)
+        mistakes = map(_find_wrong_setting, list_configurations(options))
+        return describe_missing_dependency(programs, {"kazoo": "kazoo"}) or next(filter(None, mistakes), None)
 
     def files(self, record: str) -> Sequence[str]:
         return {"log": ("version-2/log.*",), "snapshot": ("version-2/snapshot.*",)}.get(record, ("**",))
@@ -122,7 +122,7 @@ class ZooKeeper(System):
         main = "org.apache.zookeeper.server.quorum.QuorumPeerMain"
         server = zookeeper_jvm.build_script(options, main, f"{cluster.home(node)}/zoo.cfg")
         # A power cut may have discarded the id, so each start writes it.
-        script = f"echo {_get_id(options, node)} > data/myid || exit; {_SYNC_SNAPSHOTS}; {server}"
+        script = f"echo {_get_server_id(options, node)} > data/myid || exit; {_SYNC_SNAPSHOTS}; {server}"
         await cluster.start(node, ["sh", "-c", script], zookeeper_jvm.ENVIRONMENT)
 
     async def await_ready(self, cluster: Cluster, options: Options, timeout: float) -> None:
@@ -200,7 +200,7 @@ class ZooKeeper(System):
             await _ensure_role(cluster, options, node, "participant")
 
     async def is_whole(self, cluster: Cluster, options: Options) -> bool:
-        voters = {_get_id(options, node): "participant" for node in options.nodes}
+        voters = {_get_server_id(options, node): "participant" for node in options.nodes}
 
         async def has_all_voters(node: str) -> bool:
             async with _open_admin(cluster, node) as admin:  # a new session needs a working quorum
@@ -237,7 +237,7 @@ async def _demote_and_promote(cluster: Cluster, options: Options, node: str) -> 
     """
     async with _open_admin(cluster, node) as admin:
         roles, version = await admin.read_members()
-        observers = [one for one in options.nodes if roles.get(_get_id(options, one)) == "observer"]
+        observers = [one for one in options.nodes if roles.get(_get_server_id(options, one)) == "observer"]
         if not observers:
             if len(roles) < max(3, len(options.nodes)):
                 raise Refused("the ensemble has too few voters")
@@ -256,7 +256,7 @@ async def _ensure_role(
 
     If `may_add` is false, a node that is not a member is left out of the ensemble.
     """
-    member = _get_id(options, node)
+    member = _get_server_id(options, node)
     change = (_format_member(cluster, options, node, role), None) if role else (None, str(member))
     while True:
         for other in options.nodes:
@@ -271,12 +271,12 @@ async def _ensure_role(
         await asyncio.sleep(0.1)
 
 
-def _get_id(options: Options, node: str) -> int:
+def _get_server_id(options: Options, node: str) -> int:
     return options.nodes.index(node) + 1
 
 
 def _format_member(cluster: Cluster, options: Options, node: str, role: Role) -> str:
-    return f"server.{_get_id(options, node)}={cluster.address(node)}:2888:3888:{role};{CLIENT_PORT}"
+    return f"server.{_get_server_id(options, node)}={cluster.address(node)}:2888:3888:{role};{CLIENT_PORT}"
 
 
 def _find_wrong_setting(options: Options) -> str | None:

@@ -48,8 +48,8 @@ _CLASS_LIST = "classes.lst"
 
 def build_command(options: Options) -> list[str]:
     """Return the command that runs a Java class with the settings as system properties."""
-    properties = [f"-D{_to_property(name)}={value}" for name, value in (options.extra or {}).items()]
-    return [*_get_java(options), *properties]
+    properties = [f"-D{_to_property_name(name)}={value}" for name, value in (options.extra or {}).items()]
+    return [*_get_java_command(options), *properties]
 
 
 def build_script(options: Options, *arguments: str) -> str:
@@ -72,11 +72,13 @@ async def create_archive(cluster: Cluster, options: Options, node: str) -> None:
     file system, or if the JVM cannot create one.
     """
     archive = _locate_archive(options)
-    if archive.exists() or not _list_jars(tuple(_get_java(options))):
+    if archive.exists() or not _list_jars(tuple(_get_java_command(options))):
         return
     with suppress(OSError):  # a read-only cache, or a timeout
         archive.parent.mkdir(parents=True, exist_ok=True)
-        dump = shlex.join([*_get_java(options), "-Xshare:dump", "-XX:SharedClassListFile=archived.lst"])
+        dump = shlex.join(
+            [*_get_java_command(options), "-Xshare:dump", "-XX:SharedClassListFile=archived.lst"]
+        )
         # The list's last line may be incomplete. The rename keeps parallel runs from reading half an archive.
         script = (
             f'cd "$0" && sed \\$d {_CLASS_LIST} > archived.lst && new=$(mktemp -p "${{1%/*}}") && '
@@ -92,15 +94,15 @@ def find_unknown_setting(options: Options) -> str | None:
     The server itself ignores an unknown setting without a warning.
     """
     names = [name for name in options.extra or {} if not name.startswith(_COMPOSED)]
-    known = _read_setting_names(tuple(_get_java(options))) if names else frozenset()
-    return next((name for name in names if known and known.isdisjoint((name, _to_property(name)))), None)
+    known = _read_setting_names(tuple(_get_java_command(options))) if names else frozenset()
+    return next((name for name in names if known and known.isdisjoint((name, _to_property_name(name)))), None)
 
 
-def _get_java(options: Options) -> Sequence[str]:
+def _get_java_command(options: Options) -> Sequence[str]:
     return options.agent or ("java", "-cp", CLASSES)
 
 
-def _to_property(name: str) -> str:
+def _to_property_name(name: str) -> str:
     return name if name.startswith(("zookeeper.", *_UNPREFIXED)) else f"zookeeper.{name}"
 
 
@@ -132,7 +134,7 @@ def _read_setting_names(java: tuple[str, ...]) -> frozenset[str]:
 
 def _locate_archive(options: Options) -> Path:
     """Return the archive's path. It depends on the command and on the versions of the JVM and the jars."""
-    java = tuple(_get_java(options))
+    java = tuple(_get_java_command(options))
     programs = [Path(found) for name in (java[0], "java") if (found := shutil.which(name))]
     files = [*programs, *_list_jars(java)]
     identity = repr([java, ENVIRONMENT, *((str(file), file.stat().st_mtime_ns) for file in files)])

@@ -7,7 +7,7 @@ import pytest
 from splitbrain.checkers.catalogue import checker_named
 from splitbrain.harness.generator import PENDING, Context
 from splitbrain.harness.history import History, Op
-from splitbrain.workloads.permissions import Operations
+from splitbrain.workloads.permissions import PermissionGenerator
 
 
 def assign(assigned=True, role="r", outcome="ok"):
@@ -77,7 +77,7 @@ def test_a_history_that_proves_nothing_is_unknown(operations, reason):
 
 def simulate(seed, forgets_revocations):
     """Run the workload's generator on a store with concurrent clients and crashes."""
-    random, context, generator = Random(seed), Context.initial(4, seed), Operations()
+    random, context, generator = Random(seed), Context.initial(4, seed), PermissionGenerator()
     context = context.narrow(context.client_mask)
     ops, running, assigned, modes, removed = [], {}, {}, {}, set()
 

@@ -252,11 +252,11 @@ def test_etcd_is_compacted_defragmented_and_read_out(tmp_path: Path) -> None:
         for value in range(3):
             await kv.write("x", value)
         past = {"key": "eA==", "revision": 2}
-        assert (await system._request(cluster, "n1", "kv/range", past))["kvs"]
+        assert (await system._request_as_admin(cluster, "n1", "kv/range", past))["kvs"]
         for operation in (*system.operations, "compaction"):
             await system.operate(cluster, options, "n1", operation)
         with pytest.raises(Refused, match="has been compacted"):
-            await system._request(cluster, "n1", "kv/range", past)
+            await system._request_as_admin(cluster, "n1", "kv/range", past)
         assert await kv.read("x") == 2
         await kv.close()
 

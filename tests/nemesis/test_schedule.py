@@ -17,7 +17,7 @@ from splitbrain.nemesis.schedule import (
     NEXT_LEADER,
     Timing,
     schedule_faults,
-    schedule_short_reigns,
+    schedule_faults_on_new_leaders,
     vary_timing,
 )
 
@@ -132,7 +132,7 @@ def test_in_a_run_too_short_for_that_the_last_is_still_the_brief_one(time_limit:
 def test_short_reigns_hit_leaders_only_and_each_sooner_than_the_next_can_be_elected(
     time_limit: float, seed: int
 ) -> None:
-    schedule = schedule_short_reigns("kill", Timing(time_limit), Random(seed), starts_again=True)
+    schedule = schedule_faults_on_new_leaders("kill", Timing(time_limit), Random(seed), starts_again=True)
     assert [operation.value for operation in schedule[::2]] == [LEADER, *[NEXT_LEADER] * (len(schedule) // 2)]
     assert {operation.f for operation in schedule[1::2]} == {"stop-kill"}, "each starts again"
     times = [time_of(operation) / SECOND for operation in schedule]

@@ -18,7 +18,7 @@ from splitbrain.harness.systems.memory import MemoryKV, _Table
 from splitbrain.harness.worlds import Adopted
 from splitbrain.workloads.revisions import (
     Burst,
-    Operations,
+    RevisionGenerator,
     Revisions,
     RevisionsChecker,
     RevisionsClient,
@@ -38,7 +38,7 @@ def drive(monkeypatch, fault=None, burst=None):
     ops = []
 
     async def run():
-        context, generator = Context.initial(4, 1), Operations((Watcher(),) * 4, burst=burst)
+        context, generator = Context.initial(4, 1), RevisionGenerator((Watcher(),) * 4, burst=burst)
         context = context.narrow(context.client_mask)
         for _ in range(3000):
             op, generator = generator.op(context.at(len(ops) * 10**6))

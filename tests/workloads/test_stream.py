@@ -7,7 +7,7 @@ import pytest
 
 from splitbrain import Operation, Refused
 from splitbrain.harness.errors import Unanswered
-from splitbrain.harness.systems.publishing import Acknowledgements
+from splitbrain.harness.systems.publishing import AcknowledgementTracker
 from splitbrain.workloads import stream
 
 FLUSH = Operation("flush", ["a", "b", "c"])
@@ -51,12 +51,12 @@ def test_a_read_restarts_after_an_error():
 
 def test_a_late_acknowledgement_is_reported_and_a_rejected_message_is_not():
     async def publish_twice():
-        responses = Acknowledgements()
-        responses.expect(1, "a")
-        responses.expect(2, "b")
+        responses = AcknowledgementTracker()
+        responses.add_pending(1, "a")
+        responses.add_pending(2, "b")
         assert await responses.collect(0) == []
-        responses.expect(3, "c")
-        responses.reject([2])
+        responses.add_pending(3, "c")
+        responses.discard_pending([2])
         for tag in (1, 2, 3):
             responses.acknowledge(tag, 10 * tag)
         return await responses.collect(60)

@@ -23,14 +23,16 @@ from splitbrain.workloads._transactions import (
     WRITES_PER_KEY,
     TransactionClient,
     consistency_models,
-    operations,
+    create_transaction_generator,
 )
 
 CONCURRENCY = 6
 
 
 def events(count: int, simulated: Any = perfect, write: Any = "append") -> list[Op]:
-    found: list[Op] = simulated(gen.clients(gen.limit(count, operations(write))), concurrency=CONCURRENCY)
+    found: list[Op] = simulated(
+        gen.clients(gen.limit(count, create_transaction_generator(write))), concurrency=CONCURRENCY
+    )
     return found
 
 
@@ -75,7 +77,7 @@ def test_keys_with_data_are_read_after_an_outage_so_that_their_loss_can_be_seen(
         ended: OpType = "fail" if 200 <= next(calls) < 9500 else "ok"
         return Op(0, invoked.time + 10, ended, invoked.process, invoked.f, None, invoked.value)
 
-    source = gen.clients(gen.limit(10_000, operations("append")))
+    source = gen.clients(gen.limit(10_000, create_transaction_generator("append")))
     served = [op.value for op in simulate(source, down_for_long, concurrency=CONCURRENCY) if op.type == "ok"]
     written = {key for micros in served[:200] for f, key, _ in micros if f == "append"}
     assert written & {key for micros in served[200:] for f, key, _ in micros if f == "r"}

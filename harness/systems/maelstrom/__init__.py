@@ -43,7 +43,7 @@ class Maelstrom(System):
 
     def promises(self, options: Options) -> Mapping[str, Promise]:
         try:
-            settings = Settings.of(options.extra)
+            settings = Settings.parse(options.extra)
         except ValueError:  # `missing` reports the error
             settings = Settings()
         lag = settings.convergence
@@ -67,7 +67,7 @@ class Maelstrom(System):
         if not options.agent:
             return "name the program to test: --agent=./node.py"
         try:
-            Settings.of(options.extra)
+            Settings.parse(options.extra)
         except ValueError as error:
             return str(error)
         program = options.agent[0]
@@ -94,7 +94,7 @@ class Maelstrom(System):
             *_make_paths_absolute(options.agent or []),
         ]
         await cluster.start(node, command, {"DATA_DIR": f"{home}/data"})
-        hub.started(node)
+        hub.attach_process(node)
 
     async def await_ready(self, cluster: Cluster, options: Options, timeout: float) -> None:
         async def explain_not_ready(node: str) -> str:
@@ -104,7 +104,7 @@ class Maelstrom(System):
         try:
             await await_nodes(cluster, min(timeout, INIT_SECONDS + len(cluster.nodes)), explain_not_ready)
         except SetupError as error:
-            raise SetupError(self._get_hub(cluster, options).explain(str(error))) from error
+            raise SetupError(self._get_hub(cluster, options).explain_start_failure(str(error))) from error
 
     def is_serving_despite(self, error: str, *, starting_for: float = 0.0) -> bool:
         """Return whether a node counts as serving although it returned `error` to the harness's probe.
@@ -129,7 +129,7 @@ class Maelstrom(System):
 
     def _get_hub(self, cluster: Cluster, options: Options) -> Hub:
         if self._hub is None or self._hub.cluster is not cluster:
-            self._hub = Hub(cluster, Settings.of(options.extra))
+            self._hub = Hub(cluster, Settings.parse(options.extra))
         return self._hub
 
 

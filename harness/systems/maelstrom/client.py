@@ -30,7 +30,7 @@ class Client:
         error reply raises Refused or Indeterminate, depending on its code. A malformed reply raises
         SetupError.
         """
-        reply = await self._hub.ask(self._name, self._node, {"type": type_, **fields})
+        reply = await self._hub.send_request(self._name, self._node, {"type": type_, **fields})
         if reply.get("type") == "error":
             code = reply.get("code")
             text = f"error {code}: {reply.get('text', '')}"
@@ -47,7 +47,9 @@ class Client:
                 mistake = f"the field `{name}` is missing"
             except msgspec.ValidationError as error:
                 mistake = f"the field `{name}` is wrong: {error}"
-        raise self._hub.reject(f"{self._node} answered `{type_}` with `{excerpt(reply)}`: {mistake}")
+        raise self._hub.fail_all_requests(
+            f"{self._node} answered `{type_}` with `{excerpt(reply)}`: {mistake}"
+        )
 
     async def echo(self, text: str) -> Any:
         return await self._request("echo", ("echo", Any), echo=text)
@@ -55,7 +57,7 @@ class Client:
     async def generate(self, name: str) -> Any:
         id_ = await self._request("generate", ("id", Any))
         if id_ is None:  # in a history that means "no id", and the checker would pass over it
-            raise self._hub.reject(f"{self._node} answered `generate` with the id null")
+            raise self._hub.fail_all_requests(f"{self._node} answered `generate` with the id null")
         return id_
 
     # --- Sets and registers
@@ -71,7 +73,7 @@ class Client:
     async def scan(self, prefix: str) -> dict[str, Any]:
         broadcast = self._hub.settings.set == "broadcast"
         if broadcast:  # a run begins with a read of every node
-            await self._hub.introduce(self._node)
+            await self._hub.send_topology(self._node)
         # Go encodes a nil slice as null.
         elements = await self._request("read", ("messages" if broadcast else "value", list[int] | None))
         return {f"{prefix}{one}": one for one in elements or ()}
@@ -109,7 +111,7 @@ class Client:
         asked = [(f, _parse_key_number(key), value) for f, key, value in micros]
         done = await self._request("txn", ("txn", list[tuple[str, int, Any]]), txn=asked)
         if [(f, key, None if f == "r" else value) for f, key, value in done] != asked:
-            raise self._hub.reject(
+            raise self._hub.fail_all_requests(
                 f"{self._node} answered the transaction {asked} with other operations: {done}"
             )
         return [[f, key, one[2]] for (f, key, _), one in zip(micros, done, strict=True)]

@@ -53,7 +53,7 @@ class Hub:
 
     def __init__(self, cluster: Cluster, settings: Settings) -> None:
         self.cluster, self.settings = cluster, settings
-        self.names = settings.names(cluster.nodes)
+        self.names = settings.map_node_ids(cluster.nodes)
         self.journal = Journal()
         self.clients = (f"c{number}" for number in itertools.count(1))
         self._nodes = {name: node for node, name in self.names.items()}
@@ -72,7 +72,7 @@ class Hub:
         self._requests: dict[tuple[str, int], tuple[str, asyncio.Future[Body]]] = {}
         """By client and msg_id: the node that was asked, and the reply."""
 
-    def started(self, node: str) -> None:
+    def attach_process(self, node: str) -> None:
         """Connect to the node's new process in the background, and initialize it."""
         if node in self._attending:
             self._attending[node].cancel()
@@ -89,7 +89,7 @@ class Hub:
             why = self._describe_unmatched_reply(node) or "does the program flush its output?"
             raise Refused(f"{node} has not answered `init`: {why}")
 
-    async def ask(self, client: str, node: str, body: Body) -> Body:
+    async def send_request(self, client: str, node: str, body: Body) -> Body:
         """Send a client's request to the node, and return the body of the reply. The reply may come from any
         node.
 
@@ -97,11 +97,11 @@ class Hub:
         a program has broken the protocol.
         """
         self.check_ready(node)
-        reply = await self._request(client, node, body)
+        reply = await self._send_and_await_reply(client, node, body)
         self._answering.add(node)
         return reply
 
-    async def introduce(self, node: str) -> None:
+    async def send_topology(self, node: str) -> None:
         """Tell the node's program its neighbours in a `topology` message, unless it already knows them.
 
         From then on, every program that restarts gets that message right after `init`.
@@ -109,8 +109,8 @@ class Hub:
         self._broadcasting = True
         process = self._processes[node]
         if not process.has_topology:
-            topology = self.settings.neighbours(list(self._nodes))
-            await self._request(_HUB, node, {"type": "topology", "topology": topology})
+            topology = self.settings.build_topology(list(self._nodes))
+            await self._send_and_await_reply(_HUB, node, {"type": "topology", "topology": topology})
             process.has_topology = True
 
     # --- The connection to a process
@@ -130,7 +130,7 @@ class Hub:
         process.writer = writer
         if all(one.writer is not None for one in self._processes.values()):
             self._all_listen.set()
-        initializing = asyncio.create_task(self._initialize(node, process, writer))
+        initializing = asyncio.create_task(self._initialize_process(node, process, writer))
         try:
             with closing(writer):
                 while (line := await reader.readline()).endswith(b"\n"):
@@ -142,27 +142,27 @@ class Hub:
                 if asked == node and not reply.done():
                     reply.set_exception(Indeterminate(f"{node} ended"))
 
-    async def _initialize(self, node: str, process: _Process, writer: asyncio.StreamWriter) -> None:
+    async def _initialize_process(self, node: str, process: _Process, writer: asyncio.StreamWriter) -> None:
         await self._all_listen.wait()  # a program may greet its peers at once
         with suppress(Refused, Indeterminate, SetupError):  # `check_ready` reports the error
             if not process.ready:
                 init = {"type": "init", "node_id": self.names[node], "node_ids": list(self._nodes)}
-                await self._request(_HUB, node, init)
+                await self._send_and_await_reply(_HUB, node, init)
             if self._broadcasting:
-                await self.introduce(node)
+                await self.send_topology(node)
             writer.write(b"\n")
             process.ready = True
 
     # --- Messages
 
-    async def _request(self, client: str, node: str, body: Body) -> Body:
+    async def _send_and_await_reply(self, client: str, node: str, body: Body) -> Body:
         if self._processes[node].writer is None:
             raise Refused(f"{node} does not run")
         msg_id = next(self._ids)
         reply: asyncio.Future[Body] = asyncio.get_running_loop().create_future()
         self._requests[client, msg_id] = node, reply
         try:
-            self._send(client, node, {**body, "msg_id": msg_id})
+            self._send_message(client, node, {**body, "msg_id": msg_id})
             return await reply
         except asyncio.CancelledError:
             self._count_unmatched_reply(node)
@@ -179,44 +179,46 @@ class Hub:
             self._processes[node].unmatched = ""
             self._unmatched[node] += 1
             if self._unmatched[node] == _UNMATCHED_MAX:
-                self.reject(mistake)
+                self.fail_all_requests(mistake)
 
     def _describe_unmatched_reply(self, node: str) -> str:
         says = self._processes[node].unmatched
         return says and f"{node} replied `{says}` without `in_reply_to`: set it to the request's msg_id"
 
-    def _send(self, sender: str, node: str, body: Body) -> None:
+    def _send_message(self, sender: str, node: str, body: Body) -> None:
         id_ = next(self._ids)
-        self.journal.sent(str(id_), self._now(), sender, node, relay.excerpt(body))
+        self.journal.record_send(str(id_), self._now(), sender, node, relay.excerpt(body))
         message = {"id": id_, "src": sender, "dest": self.names[node], "body": body}
         if (writer := self._processes[node].writer) is not None:
             writer.write(f"{id_} {json.dumps(message)}\n".encode())
 
     def _handle_report(self, node: str, process: _Process, report: Report) -> None:
         if report.mistake:
-            self.reject(f"{node} printed {report.mistake}")
+            self.fail_all_requests(f"{node} printed {report.mistake}")
             return
         now = self._now()
-        moment = process.clock.read(report.at, now[1])
+        moment = process.clock.observe_timestamp(report.at, now[1])
         if report.to is None:
-            self.journal.delivered(report.id, moment)
+            self.journal.record_delivery(report.id, moment)
             return
-        self.journal.sent(report.id, moment, node, self._nodes.get(report.to, report.to), report.says)
+        self.journal.record_send(report.id, moment, node, self._nodes.get(report.to, report.to), report.says)
         if report.body is None:
             return
-        self.journal.delivered(report.id, now)
+        self.journal.record_delivery(report.id, now)
         if report.to in SERVICES:
-            self._send(report.to, node, self._services.answer(report.to, node, report.body))
+            self._send_message(report.to, node, self._services.handle_request(report.to, node, report.body))
         elif not _CLIENT.fullmatch(report.to):
             known = ", ".join([*self._nodes, *SERVICES])
             remedy = FIRST_N0 if report.to == "n0" else f"there are {known}, and clients"
-            self.reject(f"{node} sent `{report.says}` to {report.to!r}, which does not exist: {remedy}")
+            self.fail_all_requests(
+                f"{node} sent `{report.says}` to {report.to!r}, which does not exist: {remedy}"
+            )
         elif not isinstance(msg_id := report.body.get("in_reply_to"), int):
             process.unmatched = report.says  # Maelstrom's clients ignore it
         elif (request := self._requests.get((report.to, msg_id))) and not request[1].done():
             request[1].set_result(report.body)
 
-    def explain(self, failure: str) -> str:
+    def explain_start_failure(self, failure: str) -> str:
         """Return the error message `failure`, extended by its likely cause.
 
         The message is about a program that exited or hung before it was ready. If a program has broken the
@@ -227,7 +229,7 @@ class Hub:
         first, newline, log = failure.partition("\n")
         return f"{first} (if the program numbers the nodes from n0, {FIRST_N0}){newline}{log}"
 
-    def reject(self, mistake: str) -> SetupError:
+    def fail_all_requests(self, mistake: str) -> SetupError:
         """Fail all requests because a program broke the protocol, and return the error.
 
         Only the first mistake is reported, because it usually repeats.

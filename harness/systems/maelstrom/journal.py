@@ -37,7 +37,7 @@ class Clock:
 
     offset: float = math.inf
 
-    def read(self, at: float, now: float) -> Moment:
+    def observe_timestamp(self, at: float, now: float) -> Moment:
         """Pair the relay's timestamp `at` with this clock, so that it can be converted to the hub's time
         later.
 
@@ -61,13 +61,13 @@ class Journal:
         self._delivered: dict[str, Moment] = {}
         self._left_out = 0
 
-    def sent(self, id_: str, moment: Moment, sender: str, to: str, says: str) -> None:
+    def record_send(self, id_: str, moment: Moment, sender: str, to: str, says: str) -> None:
         if len(self._sent) < MESSAGES_MAX:
             self._sent[id_] = moment, sender, to, says
         else:
             self._left_out += 1
 
-    def delivered(self, id_: str, moment: Moment) -> None:
+    def record_delivery(self, id_: str, moment: Moment) -> None:
         """Record the time at which a message was delivered. For a duplicated message, only the first delivery
         counts.
 

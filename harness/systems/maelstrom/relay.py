@@ -96,7 +96,7 @@ class Relay:
         """Relay messages until the program closes its output."""
         asyncio.get_running_loop().add_reader(self._socket, self._read_datagrams)
         peers = await asyncio.start_server(
-            self._read_large, self._addresses[self._node], PEER_PORT, backlog=4096
+            self._receive_over_tcp, self._addresses[self._node], PEER_PORT, backlog=4096
         )
         hub = await asyncio.start_server(self._serve_hub, "0.0.0.0", HUB_PORT, limit=REPORT_MAX)
         assert self._program.stdout is not None
@@ -105,7 +105,7 @@ class Relay:
                 await self._read_output(self._program.stdout)
             except _LimitExceeded as error:
                 self._mistake = str(error)
-                self._report(id="", mistake=self._mistake)
+                self._report_to_hub(id="", mistake=self._mistake)
                 while await self._program.stdout.read(1 << 20):
                     pass  # the hub ends the run; the program must not look as if it had crashed
 
@@ -122,13 +122,13 @@ class Relay:
                 ) from None
             if not line:
                 return
-            self._route(line)
+            self._route_output_line(line)
             self._read_datagrams()  # a burst of output must not let the socket's buffer overflow
             if self._hub is not None and self._hub.transport.get_write_buffer_size() > _BUFFER_BYTES:
                 with suppress(OSError):
                     await self._hub.drain()
 
-    def _route(self, line: bytes) -> None:
+    def _route_output_line(self, line: bytes) -> None:
         try:
             message = json.loads(line)
             to, body = str(message["dest"]), {**message["body"]}
@@ -146,12 +146,12 @@ class Relay:
         if to[:1] == "c" and to[1:].isdigit() and body.get("in_reply_to") is None:
             _warn(f"{to} ignores a message without `in_reply_to`: {says}")
         id_ = next(self._ids)
-        self._report(id=id_, to=to, says=says, body=None if to in self._addresses else body)
+        self._report_to_hub(id=id_, to=to, says=says, body=None if to in self._addresses else body)
         if to not in self._addresses:
             return
         data = b"%s %s\n" % (id_.encode(), line.rstrip())
         if len(data) > DATAGRAM_MAX:
-            task = asyncio.create_task(self._send_large(to, data))
+            task = asyncio.create_task(self._send_over_tcp(to, data))
             self._sending.add(task)
             task.add_done_callback(self._sending.discard)
             return
@@ -160,7 +160,7 @@ class Relay:
         except OSError as error:
             _warn(f"lost a message to {to}: {error}")
 
-    async def _send_large(self, to: str, data: bytes) -> None:
+    async def _send_over_tcp(self, to: str, data: bytes) -> None:
         loop = asyncio.get_running_loop()
         try:
             with socket.socket() as stream:
@@ -173,7 +173,7 @@ class Relay:
         except OSError as error:
             _warn(f"lost a message to {to}: {error}")
 
-    def _report(self, **fields: Any) -> None:
+    def _report_to_hub(self, **fields: Any) -> None:
         if self._hub is not None:
             self._hub.write(json.dumps({"at": time.monotonic(), **fields}).encode() + b"\n")
 
@@ -187,20 +187,20 @@ class Relay:
                 if dropped > self._overflowed:
                     _warn(f"the kernel dropped {dropped - self._overflowed} messages: too many, or damaged")
                     self._overflowed = dropped
-                self._receive(data)
+                self._receive_message(data)
 
-    async def _read_large(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    async def _receive_over_tcp(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         with closing(writer), suppress(OSError):
             data = await reader.read()
             if data.endswith(b"\n"):  # otherwise the sender died while sending
-                self._receive(data)
+                self._receive_message(data)
 
-    def _receive(self, data: bytes) -> None:
+    def _receive_message(self, data: bytes) -> None:
         assert self._program.stdin is not None
         if self._program.stdin.transport.get_write_buffer_size() > LINE_MAX:
             _warn(f"lost a message: the program has {LINE_MAX >> 20} MiB of input that it has not read")
         elif self._early is None:
-            self._deliver(data)
+            self._deliver_to_program(data)
         else:
             self._early.append(data)
 
@@ -209,19 +209,19 @@ class Relay:
             async for line in reader:
                 self._hub = writer  # only after a line: the nemesis `descriptors` opens idle connections
                 if self._mistake:
-                    self._report(id="", mistake=self._mistake)
+                    self._report_to_hub(id="", mistake=self._mistake)
                 if line.strip():
-                    self._deliver(line)
+                    self._deliver_to_program(line)
                     continue
                 early, self._early = self._early, None
                 for data in early or ():
-                    self._deliver(data)
+                    self._deliver_to_program(data)
 
-    def _deliver(self, data: bytes) -> None:
+    def _deliver_to_program(self, data: bytes) -> None:
         id_, _, line = data.partition(b" ")
         assert self._program.stdin is not None
         if not self._program.stdin.is_closing():
-            self._report(id=id_.decode())
+            self._report_to_hub(id=id_.decode())
             self._program.stdin.write(line)
 
 

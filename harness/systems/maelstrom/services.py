@@ -48,18 +48,18 @@ class Services:
         }
         self._times = itertools.count(0)
 
-    def answer(self, service: str, node: str, body: _Fields) -> _Fields:
+    def handle_request(self, service: str, node: str, body: _Fields) -> _Fields:
         """Serve a node's request, and return the body of the reply."""
-        return {**self._serve(service, node, body), "in_reply_to": body.get("msg_id")}
+        return {**self._dispatch_request(service, node, body), "in_reply_to": body.get("msg_id")}
 
-    def _serve(self, service: str, node: str, body: _Fields) -> _Fields:
+    def _dispatch_request(self, service: str, node: str, body: _Fields) -> _Fields:
         kind = body.get("type")
         if service == "lin-tso" and kind == "ts":
             return {"type": "ts_ok", "ts": next(self._times)}
         store = self._stores.get(service)
         if store is None or kind not in ("read", "write", "cas"):
             return _build_error(Code.NOT_SUPPORTED, f"{service} knows no {kind!r}")
-        return store.serve(node, _canonicalize(body.get("key")), body)
+        return store.serve(node, _to_canonical_json(body.get("key")), body)
 
 
 def _evaluate_request(body: _Fields, value: Any) -> tuple[_Fields, Any]:
@@ -75,12 +75,12 @@ def _evaluate_request(body: _Fields, value: Any) -> tuple[_Fields, Any]:
             return _build_error(Code.KEY_DOES_NOT_EXIST, "key does not exist"), _MISSING
     elif kind == "read":
         return {"type": "read_ok", "value": value}, _MISSING
-    elif (current := _canonicalize(value)) != (expected := _canonicalize(body.get("from"))):
+    elif (current := _to_canonical_json(value)) != (expected := _to_canonical_json(body.get("from"))):
         return _build_error(Code.PRECONDITION_FAILED, f"current value {current} is not {expected}"), _MISSING
     return {"type": "cas_ok"}, body.get("to")
 
 
-def _canonicalize(value: Any) -> str:
+def _to_canonical_json(value: Any) -> str:
     """Serialize a JSON value so that equal values give equal strings. Unlike in Python, `true` does not equal
     1."""
     return json.dumps(value, sort_keys=True)
@@ -100,9 +100,9 @@ class _LinearizableStore:
 
     def serve(self, node: str, key: str, body: _Fields) -> _Fields:
         """Execute a read, write or cas, and return the reply."""
-        return self._execute(key, body, self._writes)
+        return self._execute_on_state(key, body, self._writes)
 
-    def _execute(self, key: str, body: _Fields, state: int) -> _Fields:
+    def _execute_on_state(self, key: str, body: _Fields, state: int) -> _Fields:
         reply, written = _evaluate_request(body, self._find_value_in_state(key, state))
         if written is not _MISSING:
             self._writes += 1
@@ -132,8 +132,10 @@ class _SequentialStore(_LinearizableStore):
         self._seen[node] = self._random.randint(oldest, self._writes)
         value = self._find_value_in_state(key, self._seen[node])
         reply, written = _evaluate_request(body, value)
-        if written is not _MISSING and (value is _MISSING or _canonicalize(written) != _canonicalize(value)):
-            reply = self._execute(key, body, self._writes)
+        if written is not _MISSING and (
+            value is _MISSING or _to_canonical_json(written) != _to_canonical_json(value)
+        ):
+            reply = self._execute_on_state(key, body, self._writes)
             self._seen[node] = self._writes
         return reply
 
@@ -146,4 +148,4 @@ class _LastWriteWinsStore(_LinearizableStore):
     def serve(self, node: str, key: str, body: _Fields) -> _Fields:
         if self._random.random() < 0.25:
             self._replica = self._writes
-        return self._execute(key, body, self._random.choice((self._replica, self._writes)))
+        return self._execute_on_state(key, body, self._random.choice((self._replica, self._writes)))

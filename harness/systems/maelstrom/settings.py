@@ -23,7 +23,7 @@ class Settings(msgspec.Struct, frozen=True):
     """Maelstrom counts nodes from n0. For programs that rely on it, the last node takes that name."""
 
     @classmethod
-    def of(cls, given: Mapping[str, str] | None) -> Settings:
+    def parse(cls, given: Mapping[str, str] | None) -> Settings:
         """Parse the settings. Raises ValueError for a wrong value."""
         given = given or {}
         for field in msgspec.structs.fields(cls):
@@ -35,14 +35,14 @@ class Settings(msgspec.Struct, frozen=True):
                 raise ValueError(f"--setting={field.name}={given[field.name]}: must be {wanted}") from None
         return msgspec.convert(given, cls, strict=False)
 
-    def names(self, nodes: Sequence[str]) -> dict[str, str]:
+    def map_node_ids(self, nodes: Sequence[str]) -> dict[str, str]:
         """Map each of the harness's node names to the node's ID in Maelstrom's messages, in the order of
         `node_ids`."""
         if self.first == "n1":
             return {node: node for node in nodes}
         return {nodes[-1]: "n0"} | {node: node for node in nodes[:-1]}
 
-    def neighbours(self, names: Sequence[str]) -> dict[str, list[str]]:
+    def build_topology(self, names: Sequence[str]) -> dict[str, list[str]]:
         """Return each node's neighbours, for the `topology` message."""
         found: dict[str, list[str]] = {name: [] for name in names}
         for low, high in combinations(range(len(names)), 2):

@@ -12,7 +12,7 @@ import pytest
 from splitbrain.harness.systems import Options
 from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.systems.consul import Consul
-from splitbrain.harness.systems.consul_client import checked
+from splitbrain.harness.systems.consul_client import check_response
 from splitbrain.harness.systems.http import Answer
 from splitbrain.harness.systems.proconsul import Proconsul
 from splitbrain.impl.server.rate_limits import RETRY_LATER
@@ -48,7 +48,7 @@ def ok(body):
 )
 def test_only_an_error_that_proves_it_is_a_refusal(status, text, meaning):
     with pytest.raises(meaning):
-        checked(Answer(status, {}, text.encode()))
+        check_response(Answer(status, {}, text.encode()))
 
 
 @pytest.mark.parametrize(("system", "meaning"), [(Consul(), Indeterminate), (Proconsul(), Refused)])
@@ -124,6 +124,6 @@ def test_slower_raft_timing_stretches_the_bounds():
 @pytest.mark.parametrize("system", [Consul(), Proconsul()])
 def test_gossip_settings_reach_the_agent_and_void_the_bounds(system):
     options = replace(THREE, extra={"gossip_lan": '{"probe_interval":"9s","gossip_nodes":1}'})
-    pool = system._config(SimpleNamespace(address=str, home=str), options, "n1")["gossip_lan"]
+    pool = system._build_config(SimpleNamespace(address=str, home=str), options, "n1")["gossip_lan"]
     assert (pool["probe_interval"], pool["gossip_nodes"], pool["suspicion_mult"]) == ("9s", 1, 5)
     assert system.promises(THREE).keys() - system.promises(options).keys() == {"gossip", "events", "services"}

@@ -28,7 +28,7 @@ class Booting(Etcd):
     def __init__(self) -> None:
         self.known = {node: [0, 4, 5] for node in NODES}
 
-    async def _request(
+    async def _request_as_admin(
         self, cluster: Cluster, node: str, what: str, request: Any, *, decoded: bool = True
     ) -> Any:
         if self.known[node][0] == 0:
@@ -56,7 +56,7 @@ def test_the_gateway_omits_an_empty_value() -> None:
     response = SimpleNamespace(status=200, body=b'{"kvs": [{"key": "eA==", "mod_revision": "7"}]}')
     kv = EtcdKV(SimpleNamespace(request=AsyncMock(return_value=response)), serializable=False)
     assert asyncio.run(kv.read("x")) == ""
-    assert asyncio.run(kv.everything()) == {"x": ("", 7)}
+    assert asyncio.run(kv.read_all_keys()) == {"x": ("", 7)}
 
 
 @pytest.mark.parametrize("error", [b"user name is empty", b"user name not found"])

@@ -7,7 +7,7 @@ import base64
 from typing import Any
 from unittest.mock import AsyncMock
 
-from splitbrain.harness.systems.keys import Below, legible
+from splitbrain.harness.systems.keys import KeyPrefixClient, decode_base64_value
 
 
 class Store:
@@ -29,7 +29,7 @@ class Store:
 def test_a_client_below_a_prefix_neither_sees_nor_touches_other_keys() -> None:
     async def scenario() -> None:
         store = Store()
-        client = Below("splitbrain/7/", store)
+        client = KeyPrefixClient("splitbrain/7/", store)
         assert await client.read("r1") is None
         await client.write("r1", 5)
         assert await client.scan("r") == {"r1": 5}
@@ -41,14 +41,14 @@ def test_a_client_below_a_prefix_neither_sees_nor_touches_other_keys() -> None:
 
 def test_a_value_that_is_no_json_is_the_text_that_it_is() -> None:
     values = (b'{"a": 1}', b"not JSON", b"\xff", b"")
-    shown = [legible(base64.b64encode(value).decode()) for value in values]
+    shown = [decode_base64_value(base64.b64encode(value).decode()) for value in values]
     assert shown == [{"a": 1}, "not JSON", "\\xff", ""]
-    assert legible(None) == ""
+    assert decode_base64_value(None) == ""
 
 
 def test_logs_and_whole_transactions_are_below_the_prefix_too() -> None:
     store = AsyncMock()
-    client = Below("run/", store)
+    client = KeyPrefixClient("run/", store)
     for name in ("send", "poll", "commit_offset", "committed_offset", "nearest"):
         asyncio.run(getattr(client, name)("1"))
         getattr(store, name).assert_awaited_once_with("run/1")

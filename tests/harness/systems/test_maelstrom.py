@@ -158,7 +158,7 @@ def test_keys_are_integers_and_only_definite_errors_are_failures(code: int, rais
     [("grid", "bd ace b ae bd"), ("line", "b ac bd ce d"), ("tree2", "bc ade a b b")],
 )
 def test_topologies_are_maelstroms(topology: str, neighbours: str) -> None:
-    found = Settings.of({"topology": topology}).neighbours("abcde")
+    found = Settings.parse({"topology": topology}).build_topology("abcde")
     assert " ".join(map("".join, found.values())) == neighbours
 
 
@@ -171,16 +171,16 @@ def test_null_is_no_id() -> None:
 
 def test_a_wrong_setting_is_told_with_the_right_ones() -> None:
     with pytest.raises(ValueError, match="topology=ring: must be one of grid, line"):
-        Settings.of({"topology": "ring"})
+        Settings.parse({"topology": "ring"})
     with pytest.raises(ValueError, match="convergence=0: must be a number of seconds"):
-        Settings.of({"convergence": "0"})
+        Settings.parse({"convergence": "0"})
 
 
 def test_the_journal_puts_the_clocks_of_nodes_on_one_time_line() -> None:
     journal, one, other = Journal(), Clock(), Clock()
-    journal.delivered("a", other.read(502.0, now=2.0))
-    journal.sent("a", one.read(101.0, now=2.5), "n1", "n2", "its report was slow")
-    journal.sent("b", one.read(103.0, now=3.0), "n1", "n2", "lost")
+    journal.record_delivery("a", other.observe_timestamp(502.0, now=2.0))
+    journal.record_send("a", one.observe_timestamp(101.0, now=2.5), "n1", "n2", "its report was slow")
+    journal.record_send("b", one.observe_timestamp(103.0, now=3.0), "n1", "n2", "lost")
     assert [(step["at"], step["arrived"]) for step in journal.steps()] == [(1.0, 2.0), (3.0, None)]
 
 
@@ -196,7 +196,7 @@ def test_a_sequential_store_goes_only_forward_and_may_be_behind() -> None:
     services = Services()
 
     def ask(service: str, node: str, type_: str, **fields: Any) -> dict[str, Any]:
-        return services.answer(service, node, {"type": type_, "msg_id": 1, "key": "x", **fields})
+        return services.handle_request(service, node, {"type": type_, "msg_id": 1, "key": "x", **fields})
 
     for value in range(100):
         assert ask("seq-kv", "n1", "write", value=value)["type"] == "write_ok"
@@ -214,14 +214,14 @@ def test_services_treat_missing_fields_and_equality_as_maelstrom_does() -> None:
     services = Services()
 
     def ask(type_: str, **fields: Any) -> dict[str, Any]:
-        return services.answer("lin-kv", "n1", {"type": type_, "key": "x", **fields})
+        return services.handle_request("lin-kv", "n1", {"type": type_, "key": "x", **fields})
 
     assert ask("cas", to=1, create_if_not_exists=True)["type"] == "cas_ok"
     assert ask("cas", to=2, create_if_not_exists=True)["code"] == 22
     assert ask("cas", **{"from": True, "to": 2})["code"] == 22
     assert ask("write")["type"] == "write_ok"
     assert ask("read")["value"] is None
-    assert [services.answer("lin-tso", "n1", {"type": "ts"})["ts"] for _ in range(2)] == [0, 1]
+    assert [services.handle_request("lin-tso", "n1", {"type": "ts"})["ts"] for _ in range(2)] == [0, 1]
 
 
 @pytest.mark.parametrize(
@@ -238,7 +238,7 @@ def test_only_a_change_is_a_barrier_in_seq_kv(request_: dict[str, Any], is_barri
     for round_ in range(20):
 
         def ask(node: str, **body: Any) -> dict[str, Any]:
-            return services.answer("seq-kv", node, body)
+            return services.handle_request("seq-kv", node, body)
 
         ask("n1", type="write", key=round_, value="same")
         for value in range(50):

@@ -25,7 +25,7 @@ needs_mongod = pytest.mark.skipif(
 def kv(monkeypatch):
     from splitbrain.harness.systems import mongodb_client
 
-    monkeypatch.setattr(mongodb_client, "_driver", MagicMock())
+    monkeypatch.setattr(mongodb_client, "_get_shared_client", MagicMock())
     return mongodb_client.MongoKV("", "majority", "linearizable", is_stale=False)
 
 
@@ -93,8 +93,8 @@ def test_a_registers_promise_follows_the_concerns(settings, reads, expected):
 def test_settings_become_flags_and_fields():
     settings = {"shards": "2", "noscripting": "true", "setParameter.a": "1", "config.settings.b": "false"}
     options = options_of(3, **settings)
-    assert mongodb_settings.flags(options)[-2:] == ["--noscripting", "--setParameter=a=1"]
-    assert mongodb_settings.replica_set_fields(options)["settings"]["b"] is False
+    assert mongodb_settings.build_flags(options)[-2:] == ["--noscripting", "--setParameter=a=1"]
+    assert mongodb_settings.build_replica_set_config(options)["settings"]["b"] is False
 
 
 @pytest.mark.parametrize(

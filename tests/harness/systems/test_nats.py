@@ -13,7 +13,7 @@ import pytest
 from splitbrain.harness.systems import Options, nats_admin, nats_settings
 from splitbrain.harness.systems.clients import Disconnected, Indeterminate, Refused
 from splitbrain.harness.systems.nats import Nats
-from splitbrain.harness.systems.nats_client import NatsClient, outcomes
+from splitbrain.harness.systems.nats_client import NatsClient, translate_errors
 
 NODES = ("n1", "n2", "n3")
 
@@ -32,7 +32,7 @@ def test_only_what_no_server_has_taken_is_refused() -> None:
         (ConnectionResetError("reset by peer"), Indeterminate),
     )
     for error, outcome in expected:
-        with pytest.raises((Refused, Indeterminate)) as raised, outcomes():
+        with pytest.raises((Refused, Indeterminate)) as raised, translate_errors():
             raise error
         assert raised.type is outcome, error
 
@@ -85,7 +85,7 @@ needs_nats = pytest.mark.skipif(Nats().missing(with_settings()) is not None, rea
 
 def test_a_dotted_setting_joins_the_adapters_block():
     options = with_settings(sync_interval="Always", cluster__pool_size="1", stream__compression="s2")
-    text = nats_settings.render(options, name="n1", address="a", routes=[], store="data")
+    text = nats_settings.render_config(options, name="n1", address="a", routes=[], store="data")
     assert 'jetstream {\n  sync_interval: "always"\n  store_dir: "data"\n}' in text
     assert text.count("cluster {") == 1 and "  pool_size: 1\n" in text and "compression" not in text
 
@@ -136,7 +136,7 @@ def admin_of(monkeypatch, followers, last_seqs):
         log = {"name": "log", "state": state, "cluster": {"leader": "n1", "replicas": peers}}
         return {"status": "ok", "account_details": [{"stream_detail": [log]}]}
 
-    monkeypatch.setattr(nats_admin, "monitor", monitor)
+    monkeypatch.setattr(nats_admin, "fetch_monitoring_data", monitor)
     return nats_admin.Admin(SimpleNamespace(running=lambda _: True), with_settings())
 
 

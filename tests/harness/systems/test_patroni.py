@@ -51,12 +51,12 @@ def test_a_wrong_setting_is_named(settings, message):
 )
 def test_a_setting_that_this_version_would_ignore_is_refused(version, settings, is_accepted):
     program = ["sh", "-c", f"echo patroni {version}"]
-    assert (patroni_settings.find_mistake(options_of(3, **settings), program) is None) is is_accepted
+    assert (patroni_settings.find_setting_error(options_of(3, **settings), program) is None) is is_accepted
 
 
 def test_a_setting_is_a_path_in_the_dynamic_configuration():
     settings = {"ttl": "6", "postgresql.use_slots": "false", "postgresql.parameters.auto_explain.x": "1"}
-    made = patroni_settings.dynamic_configuration(options_of(3, synchronous_mode="strict", **settings))
+    made = patroni_settings.build_dynamic_configuration(options_of(3, synchronous_mode="strict", **settings))
     assert (made["ttl"], made["retry_timeout"], made["postgresql"]["use_slots"]) == (6, 2, False)
     assert made["postgresql"]["parameters"]["auto_explain.x"] == "1"
     assert made["synchronous_mode"] is made["synchronous_mode_strict"] is True

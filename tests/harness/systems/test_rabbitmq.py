@@ -14,9 +14,13 @@ import pytest
 from splitbrain.harness.systems import Options
 from splitbrain.harness.systems.clients import Disconnected, Indeterminate, Refused
 from splitbrain.harness.systems.rabbitmq import SETTLED, START, RabbitMQ
-from splitbrain.harness.systems.rabbitmq_client import outcomes
+from splitbrain.harness.systems.rabbitmq_client import translate_errors
 from splitbrain.harness.systems.rabbitmq_log import _Channel
-from splitbrain.harness.systems.rabbitmq_settings import find_unsupported, queue_arguments, render
+from splitbrain.harness.systems.rabbitmq_settings import (
+    build_queue_arguments,
+    find_unsupported_setting,
+    render_config,
+)
 
 NODES = ("n1", "n2", "n3")
 
@@ -31,10 +35,10 @@ def test_only_a_message_that_came_back_is_refused_once_it_was_sent() -> None:
         (ConnectionResetError("reset by peer"), Indeterminate),
     )
     for error, outcome in expected:
-        with pytest.raises((Refused, Indeterminate)) as raised, outcomes(Indeterminate):
+        with pytest.raises((Refused, Indeterminate)) as raised, translate_errors(Indeterminate):
             raise error
         assert raised.type is outcome, error
-    with pytest.raises(Disconnected), outcomes(Disconnected):
+    with pytest.raises(Disconnected), translate_errors(Disconnected):
         raise errors.ChannelClosedByBroker(404, "the queue is down")
 
 
@@ -70,7 +74,7 @@ def test_only_a_failed_boot_is_retried_though_it_exits_with_0(
 def test_a_setting_that_the_version_lacks_is_reported(
     version: str, setting: dict[str, str], message: str | None
 ) -> None:
-    found = find_unsupported(Options(NODES, servers=3, extra=setting), version)
+    found = find_unsupported_setting(Options(NODES, servers=3, extra=setting), version)
     assert found is None if message is None else message in str(found)
 
 
@@ -86,9 +90,9 @@ def test_a_broker_without_a_list_of_partitions_settles(tmp_path: Path) -> None:
 def test_a_setting_goes_to_the_configuration_or_to_the_queue():
     extra = {"net_ticktime": "9", "x-quorum-initial-group-size": "5", "log": "stream"}
     options = Options(NODES, servers=3, extra=extra)
-    text = render(options, ["rabbit@a"], "4.2.5")
+    text = render_config(options, ["rabbit@a"], "4.2.5")
     assert text.count("net_ticktime") == 1 and text.endswith("net_ticktime = 9\n")
-    assert queue_arguments(options, "quorum")["x-quorum-initial-group-size"] == 5
+    assert build_queue_arguments(options, "quorum")["x-quorum-initial-group-size"] == 5
 
 
 def test_weaker_settings_weaken_the_promises():

@@ -22,7 +22,7 @@ from splitbrain.harness.generator import Operation
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.systems import Options, redis_admin, unknown_setting
 from splitbrain.harness.systems.clients import Disconnected, Indeterminate, Refused
-from splitbrain.harness.systems.redis import Redis, RedisKV, serve
+from splitbrain.harness.systems.redis import Redis, RedisKV, build_start_script
 from splitbrain.workloads.data_types import CollectionClient, Log, MutableSet, PriorityQueue, Stack
 
 redis = pytest.importorskip("redis")
@@ -180,7 +180,7 @@ def test_the_server_accepts_its_search_space() -> None:
 
 def test_a_setting_reaches_the_server_as_text() -> None:
     options = Options(NODES, servers=3, extra={"a": "$(b) c", "wait": "1", "sentinel.d": "1"})
-    assert serve(options).endswith("../redis.conf --a '$(b)' c")
+    assert build_start_script(options).endswith("../redis.conf --a '$(b)' c")
 
 
 @pytest.mark.parametrize(
@@ -198,9 +198,9 @@ def test_a_copy_has_the_values_of_every_type(port: int) -> None:
     async def read() -> Any:
         cluster = SimpleNamespace(connect=connect)
         writes = [("SET", "a", "é"), ("RPUSH", "b", 2, 1), ("SADD", "c", "y", "x"), ("ZADD", "d", 1, "z")]
-        await redis_admin.call_all(cluster, "n1", writes, timeout=30)
+        await redis_admin.send_commands(cluster, "n1", writes, timeout=30)
         with pytest.raises(Refused, match="WRONGTYPE"):
-            await redis_admin.call(cluster, "n1", "GET", "b", timeout=30)
+            await redis_admin.send_command(cluster, "n1", "GET", "b", timeout=30)
         return {key: one.value for key, one in (await Redis().copy(cluster, None, "n1")).items()}
 
     assert asyncio.run(read()) == {"a": "é", "b": ["2", "1"], "c": ["x", "y"], "d": ["z", "1"]}

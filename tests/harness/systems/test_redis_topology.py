@@ -29,7 +29,8 @@ def migrated() -> Migrations:
 
 def compare(migrations: Migrations, *views: View) -> list[str]:
     copies = {
-        node: migrations.describe(one, NAMES, node) for node, one in zip(("n1", "n2"), views, strict=True)
+        node: migrations.describe_slot_owners(one, NAMES, node)
+        for node, one in zip(("n1", "n2"), views, strict=True)
     }
     return list(find_differences(copies))
 
@@ -58,7 +59,7 @@ def test_a_slot_without_an_owner_is_wrong_even_if_all_agree() -> None:
 @pytest.mark.parametrize(("seen", "is_wrong"), [((AFTER, AFTER), True), ((AFTER, BEFORE), False)])
 def test_a_migration_must_stay_once_every_node_has_seen_it(seen, is_wrong: bool) -> None:
     migrations = migrated()
-    migrations.confirm([view(*one) for one in seen])
+    migrations.mark_confirmed([view(*one) for one in seen])
     assert bool(compare(migrations, view(*BEFORE), view(*BEFORE))) is is_wrong
 
 
