@@ -89,7 +89,10 @@ class ZoneExplainer:
         name = self.history.keys[self.key]
         where = "" if name is None else f" on key {name}"
         guilty = int(self.columns.row[accused])
-        named = sorted([*rows, *self.failed])
+        ordering = self._find_reads_that_order_appends(operations)
+        if ordering:
+            summary += f" The order of the appends is known because {self._describe(ordering[0])}."
+        named = sorted({*rows, *self.failed, *self.columns.row[ordering].tolist()})
         details = {
             "kind": kind,
             "operations": [describe.describe(self.history, row) for row in named],
@@ -132,6 +135,41 @@ class ZoneExplainer:
                     found += chain
                     break
         return found if len(found) <= LINKS_MAX else []
+
+    def _find_reads_that_order_appends(self, shown: Sequence[int]) -> list[int]:
+        """Return the further reads that show which string each append in `shown` extended.
+
+        An append is checked as a compare-and-set, but its own call does not name the old string. Only a read
+        of its result, or of a longer string, does. If several appends have the same string, the last read
+        before that position and the first one after it show which of them it was.
+        """
+        if self.texts is None:
+            return []
+        columns = self.columns
+        reads = self.mine[columns.kind[self.mine] == READ]
+        found: list[int] = []
+        for append in sorted({one for one in shown if columns.kind[one] == CAS}, reverse=True):
+            later = reads[np.isin(columns.observed[reads], self._block_values(int(columns.written[append])))]
+            first_later = later[np.argsort(columns.finish[later])[:1]].tolist()
+            if self._has_equal_write(append):
+                earlier = reads[np.isin(columns.observed[reads], self._list_earlier_values(append))]
+                found += first_later + earlier[np.argsort(columns.start[earlier])[-1:]].tolist()
+            elif not np.isin(later, [*shown, *found]).any():
+                found += first_later
+        return [one for one in found if one not in shown]
+
+    def _has_equal_write(self, at: int) -> bool:
+        """Return whether another operation on the key wrote the same string as the operation `at`."""
+        ops, start = self.history.ops, self.columns.start
+        writers = self.mine[(self.columns.written[self.mine] >= 0) & (self.mine != at)]
+        return any(ops[int(start[one])].value == ops[int(start[at])].value for one in writers)
+
+    def _list_earlier_values(self, at: int) -> list[int]:
+        """Return the value that a compare-and-set expected, and the values from which that one derives."""
+        values = [int(self.columns.observed[at])]
+        while (writer := self.writers[values[-1]]) >= 0 and self.columns.kind[writer] == CAS:
+            values.append(int(self.columns.observed[writer]))
+        return values
 
     def _assumed_cas_rows(self, shown: Sequence[int]) -> list[int]:
         """Return the rows of the compare-and-sets that the diagram must assume to be legal.
@@ -228,6 +266,9 @@ class ZoneExplainer:
     def _explain_order_violation(self, finished: int, started: int) -> tuple[str, str, list[int]]:
         columns = self.columns
         finished = self._proving_operation(finished)
+        for writer in self._writer_of(finished):
+            if columns.start[writer] > columns.finish[finished]:  # a simpler violation than the one found
+                started = writer
         if columns.written[started] == columns.observed[finished]:
             summary = f"{self._describe(finished)} before that value was written: {self._describe(started)}."
             return "Read from the future", summary, [finished, started]
@@ -297,7 +338,7 @@ class ZoneExplainer:
                 f"And {old} is the older value: {self._describe(f_a)}. That completed "
                 f"before {self._describe(s_b)}."
             )
-        return kind, summary, [s_a, *self._writer_of(s_a), f_a, new_writer, f_b, s_b]
+        return kind, summary, [s_a, *self._writer_of(s_a), f_a, new_writer, f_b, *[s_b] * (f_a >= 0)]
 
     def _first_stale_observer(self, late: int, over: int) -> int:
         """Return the operation that best illustrates the stale read `late`.
@@ -426,7 +467,7 @@ class VersionExplainer:
         elif found == _versioned.BACKWARD:
             kind = "Versions against time"
             summary = f"{text[0]}, which completed before {text[1]}."
-            if accused in self._writer_of_read(shown[0]):  # it read a value that was not written yet
+            if self._is_read_before_its_write(shown[0]):
                 accused = shown[0]
         else:
             kind, summary = "Compare-and-set of another value", f"{text[0]}, but the version before it "
@@ -475,6 +516,11 @@ class VersionExplainer:
         same = np.flatnonzero(versions == self._reported_version(read))
         found: list[int] = writers[same if len(same) else np.flatnonzero(versions < 0)][:1].tolist()
         return found
+
+    def _is_read_before_its_write(self, at: int) -> bool:
+        """Return whether the operation read a written value, and completed before that write began."""
+        has_value = self.columns.kind[at] == READ and self.columns.observed[at] != self.key
+        return bool(has_value) and not self._writer_of_read(at)
 
     def _reported_version(self, at: int) -> int:
         return int(self.history.version[self.history.operations.complete[self.columns.row[at]]])

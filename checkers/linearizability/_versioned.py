@@ -28,6 +28,7 @@ Complexity: O(n log n).
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import NamedTuple
 
 import numpy as np
@@ -37,6 +38,7 @@ from splitbrain.checkers._common.register_columns import RegisterArrays, Registe
 from splitbrain.checkers._common.register_kinds import CAS, READ, WRITE
 from splitbrain.harness.history import History
 from splitbrain.harness.kernels.cache import njit
+from splitbrain.harness.verdict import Evidence
 
 IN_ORDER, TWO_WRITES, TWO_VALUES, NO_WRITE, BACKWARD, NOT_EXPECTED, UNDECIDED = range(7)
 """The result for a key, with the operations that show it:
@@ -73,6 +75,19 @@ def check_versions(history: History, columns: Registers) -> tuple[Bytes, Shorts]
     order = np.lexsort((columns.kind == READ, version, columns.key))
     found: tuple[Bytes, Shorts] = _check_keys(columns.arrays, version, order)
     return found
+
+
+def has_further_violation(history: History, columns: Registers, evidence: Evidence) -> bool:
+    """Return whether the operations in `evidence`, without the accused one, may contradict their versions.
+
+    The zone algorithm ignores versions, so its evidence can contain a second, unrelated violation.
+    """
+    invoked = history.operations.invoke[columns.row]
+    rest = columns.only(np.isin(invoked, evidence.operations) & (invoked != evidence.accused))
+    # A cas counts as a write if the evidence omits the write of the value that it expected.
+    is_assumed = (rest.kind == CAS) & (rest.observed != rest.key) & ~np.isin(rest.observed, rest.written)
+    versions = check_versions(history, replace(rest, kind=np.where(is_assumed, np.int8(WRITE), rest.kind)))
+    return versions is not None and bool((versions[0] != IN_ORDER).any())
 
 
 class CrashedOperations(NamedTuple):

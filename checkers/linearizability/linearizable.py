@@ -27,7 +27,8 @@ Semantics
 - `info` and unfinished operations may take effect at any time after their invocation, or never.
 - With `failed_cas="dropped"`, the default, a failed cas is ignored, as in Jepsen. With "observed", the
   register must have differed from the expected value at some moment during the cas, as in Porcupine.
-- Reported versions (`history.Op.version`) are checked too: each write must create a greater one.
+- Reported versions (`history.Op.version`) are checked too: each write must create a greater one. On a key
+  that `_versioned` leaves to the search, only the values are checked.
 - With `stale_reads`, a register's read may take effect at any time before it completes.
 
 If there are many violations, `checkers.linearizability._ranking` selects the ones to show.
@@ -256,6 +257,17 @@ class _Check:
                 words = VersionExplainer(self.history, columns, key)
                 return words.evidence(int(found[key]), shown[key].tolist())
 
+            def select_evidence(by_values: Candidate) -> Evidence:
+                first = by_values.evidence()
+                is_mixed = _versioned.has_further_violation(self.history, columns, first)
+                return evidence(by_values.key) if is_mixed else first
+
+            self.violations = [
+                replace(one, evidence=partial(select_evidence, one))
+                if _versioned.IN_ORDER < found[one.key] < _versioned.UNDECIDED
+                else one
+                for one in self.violations
+            ]
             for key in np.flatnonzero(sound & (found < _versioned.UNDECIDED)).tolist():
                 general[key] = False
                 if found[key] != _versioned.IN_ORDER:

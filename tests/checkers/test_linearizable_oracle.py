@@ -23,8 +23,11 @@ from splitbrain.harness.history import History, Op, OpType
 from tests.support.oracle import (
     Simulated,
     at_their_word,
+    register_counts,
+    register_step,
     registers_are_linearizable,
     shown_alone,
+    some_order,
     strings_are_linearizable,
     versioned_are_linearizable,
     without_the_accused,
@@ -139,9 +142,18 @@ def test_the_order_that_versions_give_agrees_with_every_order(choices: Choices, 
 @given(steps(40), st.booleans())
 def test_without_the_accused_versions_have_an_order(choices: Choices, unique: bool) -> None:
     history = Simulated(unique=unique, cas=True, versions=True).history(choices)
+    versions = check_versions(history, to_register_columns(history, "dropped"))
+    # The checker ignores the versions of a key that sorting cannot decide, and so does its evidence.
+    has_order = versions is not None and versions[0][0] < UNDECIDED
+    oracle = versioned_are_linearizable if has_order else registers_are_linearizable
     for one in Linearizable().check(history).evidence:
         assert one.accused in one.operations
-        assert versioned_are_linearizable(without_the_accused(history, one)), one
+        rest = without_the_accused(history, one)
+        if "whatever the value was before" in one.summary:  # the evidence starts in the middle of the history
+            values = {None} | {op.value[1] if op.f == "cas" else op.value for op in history.ops}
+            assert any(some_order(rest, value, register_step, register_counts("dropped")) for value in values)
+        else:
+            assert oracle(rest), one
 
 
 @EXHAUSTIVE
@@ -238,3 +250,26 @@ THREE_APPENDS_AND_A_READ_OF_FOUR = [
 @example(THREE_APPENDS_AND_A_READ_OF_FOUR, "ab", 5)
 def test_strings_agree_with_every_order(choices: Choices, pieces: str, lies: int) -> None:
     agree(strings_from(choices, pieces, lies), model="kv", oracle=strings_are_linearizable)
+
+
+def test_the_evidence_has_the_read_that_orders_an_append_after_a_put() -> None:
+    events = [
+        *(
+            ("invoke", 0, "put", "c"),
+            ("invoke", 1, "append", "d"),
+            ("ok", 0, "put", "c"),
+            ("ok", 1, "append", "d"),
+        ),
+        *(
+            ("invoke", 0, "get", None),
+            ("ok", 0, "get", "c"),
+            ("invoke", 0, "get", None),
+            ("ok", 0, "get", "cd"),
+        ),
+    ]
+    history = History(
+        [Op(at, at, kind, process, f, "k", value) for at, (kind, process, f, value) in enumerate(events)]
+    )
+    agree(history, model="kv", oracle=strings_are_linearizable)
+    [evidence] = Linearizable("kv").check(history).evidence
+    assert "The order of the appends is known because" in evidence.summary

@@ -230,7 +230,9 @@ def without_the_accused(history: History, one: Evidence) -> History:
     """What is shown of a violation of a register, but for the operation that is accused."""
     complete = next(end for begun, end in history.pairs() if begun.index == one.accused)
     mine = {one.accused, complete.index if complete is not None else None}
-    return at_their_word(history, [event for event in one.operations if event not in mine])
+    # The search stops at the accused's completion, when the operations that complete later are still open.
+    end = complete.index if complete is not None and one.kind == "no-order" else len(history)
+    return at_their_word(history, [event for event in one.operations if event not in mine and event < end])
 
 
 def at_their_word(history: History, events: list[int]) -> History:
@@ -241,10 +243,12 @@ def at_their_word(history: History, events: list[int]) -> History:
         writes = (op for op in map(history.ops.__getitem__, events) if op.type == "invoke" and op.f != "read")
         return {op.value[1] if op.f == "cas" else op.value for op in writes}
 
-    believed = written(range(len(history))) - written(events) - {None}
+    invocation = {end.index: begun.index for begun, end in history.pairs() if end is not None}
+    everywhere = written(range(len(history))) - {None}
     alone = []
-    for op in shown_alone(history, events).ops:
-        if op.f == "cas" and op.value[0] in believed:
+    for event, op in zip(events, shown_alone(history, events).ops, strict=True):
+        others = set(events) - {invocation.get(event, event)}  # cas(1, 1) does not explain its own 1
+        if op.f == "cas" and op.value[0] in everywhere - written(others):
             op = msgspec.structs.replace(op, f="write", value=op.value[1])
         alone.append(op)
     return History(alone)
