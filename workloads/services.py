@@ -132,6 +132,10 @@ class ServiceGenerator(msgspec.Struct, frozen=True):
     """The instances that are registered."""
     count: int = 0
     """How many registrations have been invoked."""
+    has_deregistered: bool | None = None
+    """Whether any deregistration has succeeded, or None before the first one completes."""
+    to_deregister: Instance | None = None
+    """An instance to deregister after the last heal, because faults defeated every earlier deregistration."""
 
     def op(self, context: Context) -> Step:
         process = context.some_free_process()
@@ -139,6 +143,9 @@ class ServiceGenerator(msgspec.Struct, frozen=True):
             return PENDING
         chance, time = context.random, context.time
         thread = process % context.concurrency
+        if (due := self.to_deregister) is not None and due.thread == thread:
+            again = msgspec.structs.replace(self, to_deregister=None, last_due=True)
+            return Operation("deregister", due.name, due.service, process, time), again
         last = self.last_due and time >= self.last_ns
         if self.count and not last and (time >= self.changing_ns or chance.random() >= CHANGES):
             return Operation("discover", None, chance.choice(SERVICES), process, time), self
@@ -155,12 +162,16 @@ class ServiceGenerator(msgspec.Struct, frozen=True):
         return register, msgspec.structs.replace(self, count=self.count + 1, last_due=last_due)
 
     def update(self, context: Context, event: Op) -> Generator:
-        if event.f != "register" or event.type == "invoke" or not isinstance(event.process, int):
+        if event.f == "discover" or event.type == "invoke" or not isinstance(event.process, int):
             return self
+        if event.f == "deregister":
+            return msgspec.structs.replace(self, has_deregistered=self.has_deregistered or event.type == "ok")
         # If the last registration fails, any client retries it: this client's agent may be dead.
         if event.type != "ok":
             return msgspec.structs.replace(self, last_due=self.last_due or event.time >= self.last_ns)
         new = Instance(event.process % context.concurrency, str(event.key), event.value)
+        if event.time >= self.last_ns and self.has_deregistered is False:
+            return msgspec.structs.replace(self, to_deregister=new, has_deregistered=None)
         return msgspec.structs.replace(self, running=(*self.running, new))
 
 

@@ -54,6 +54,22 @@ def test_after_the_last_heal_one_more_is_registered_by_whoever_can() -> None:
     assert registered[-1].type == "ok", "and then no more"
 
 
+def test_if_faults_defeat_every_deregistration_one_follows_the_last_heal() -> None:
+    healed_ns = 5 * 10**9
+
+    def complete(op: Op) -> Op:
+        fails = op.f == "deregister" and op.time < healed_ns
+        return msgspec.structs.replace(op, type="fail" if fails else "ok", time=op.time + 10_000_000)
+
+    paced = gen.clients(gen.limit(600, gen.stagger(0.02, ServiceGenerator(healed_ns // 2, healed_ns))))
+    events = simulate(paced, complete, concurrency=CONCURRENCY)
+    changes = [op for op in invocations(events) if op.f != "discover"]
+    assert "deregister" in {op.f for op in changes if op.time < healed_ns}
+    late = [op for op in changes if op.time >= healed_ns]
+    assert [op.f for op in late] == ["register", "deregister", "register"]
+    assert (late[0].process, late[0].value) == (late[1].process, late[1].value)
+
+
 def test_one_service_comes_and_goes_as_a_whole_and_the_others_have_several_instances() -> None:
     running: Counter[str] = Counter()
     seen: dict[str, set[int]] = {service: set() for service in SERVICES}
