@@ -33,10 +33,17 @@ def require(program):
 
 def install(directory, *arguments, python=sys.executable):
     """Install with pip into a new environment, and return the directory of its scripts."""
-    run(python, "-m", "venv", "--without-pip", "venv", cwd=directory)
+    run(python, "-m", "venv", "venv", cwd=directory)
     scripts = directory / "venv" / "bin"
-    pip = (sys.executable, "-m", "pip", "--python", scripts / "python")
-    run(*pip, "install", "--no-compile", "-c", ROOT / "requirements.lock", *arguments, cwd=directory)
+    run(
+        scripts / "pip",
+        "install",
+        "--no-compile",
+        "-c",
+        ROOT / "requirements.lock",
+        *arguments,
+        cwd=directory,
+    )
     return scripts
 
 
