@@ -52,9 +52,11 @@ def run_unfinished_hunts(
 ) -> list[Outcome]:
     """Run the night's unfinished hunts, and return the outcome of each hunt that ran a trial.
 
+    A hunt that had to stop early adds "setup failed". It stays unfinished, so a resumed night tries it again.
+
     Raises StoreError and KeyboardInterrupt.
     """
-    outcomes = []
+    outcomes: list[Outcome] = []
     for directory in night.list_hunts(writer.folder):
         with closing(RecordWriter(directory)) as hunt:
             record, spent_before = hunt.record, hunt.record.spent_seconds
@@ -66,9 +68,15 @@ def run_unfinished_hunts(
                 finally:
                     writer.record.spent_seconds += record.spent_seconds - spent_before
                     writer.save()
-            if any(entry.state != "skipped" for entry in record.entries):
+            if _has_begun_trial(record):
                 outcomes.append(summarize(record).outcome)
+            if record.finished is None:
+                outcomes.append("setup failed")
     return outcomes
+
+
+def _has_begun_trial(record: NightRecord) -> bool:
+    return any(entry.state != "skipped" for entry in record.entries)
 
 
 def _run_hunt(
@@ -87,11 +95,13 @@ def _run_hunt(
                 name: value(given, name) or "all" for name in ("system", "world", "workload", "nemesis")
             }
             record.entries.append(EntryRecord(**names, seed=hunt.seed, state="skipped", reason=str(error)))
-        record.finished = store.now()
+        if not _has_begun_trial(record):
+            record.finished = store.now()
         writer.save()
-    else:
-        for line in session.describe_result(record, root):
-            say(line)
+        if not summarize(record).conclusive_trial_count:
+            return
+    for line in session.describe_result(record, root):
+        say(line)
 
 
 def format_hunt_options(record: NightRecord) -> str:

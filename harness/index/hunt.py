@@ -14,6 +14,9 @@ from splitbrain.harness.run.checking import most_severe
 from splitbrain.harness.store import FAILED, KEPT, Outcome
 from splitbrain.harness.store.night import EntryRecord, NightRecord, TrialRecord
 
+_NOT_COUNTED = ("stopped by Ctrl-C", "the night's time budget ran out")
+"""The reasons for which a trial without a verdict is not counted, because they say nothing of the test."""
+
 
 @dataclass(frozen=True, slots=True)
 class FailureGroup:
@@ -124,8 +127,7 @@ def summarize(record: NightRecord) -> HuntSummary:
     happened: set[str] = set()
     for entry in record.entries:
         if not entry.trial_runs:
-            is_stopped = entry.reason.startswith("stopped by Ctrl-C")  # a resumed hunt does it again
-            if entry.state in ("skipped", "interrupted") and not is_stopped:
+            if entry.state in ("skipped", "interrupted") and not entry.reason.startswith(_NOT_COUNTED):
                 outcomes["unknown"] += 1
                 doubts[entry.reason].append(entry)
             continue

@@ -107,7 +107,8 @@ class Scheduler:
         self._spent_before, self._began = self.record.spent_seconds, time.monotonic()
         for entry in self.record.entries:
             if entry.state in ("running", "interrupted"):  # the night is being resumed
-                entry.state, entry.reason, entry.tried = "planned", "", 0
+                # A trial's first verdict is final, even if the hunt was killed before its reruns.
+                entry.state, entry.reason, entry.tried = "done" if entry.trial_runs else "planned", "", 0
         terminal: TextIO = sys.stdout
         try:
             while self._start_entries():

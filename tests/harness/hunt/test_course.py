@@ -4,6 +4,7 @@ import itertools
 import json
 import os
 import shutil
+from contextlib import closing
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -143,6 +144,29 @@ def test_a_resumed_hunt_keeps_its_trials_and_draws_the_same_ones(script, tmp_pat
     assert len(last(tmp_path).entries) == 5
 
 
+def test_a_trial_that_the_budget_left_no_time_for_is_not_counted(script, tmp_path):
+    script += [VALID, "Ctrl-C"]
+    assert main(HUNT) == 130
+    assert main(["hunt", "--resume", "--budget=1s"]) == 0
+    assert summarize(last(tmp_path)).outcomes == {"valid": 1}
+
+
+def mark_killed(directory):
+    """Change a hunt's record to what `kill -9` leaves between the first verdict and the end of its trial."""
+    with closing(record.RecordWriter(directory)) as writer:
+        writer.record.finished, writer.record.entries[0].state = None, "running"
+        writer.save()
+
+
+def test_a_trial_with_a_verdict_is_not_repeated_after_a_kill(script, tmp_path):
+    """The result counts a trial's first run, so it would leave out a failure of the repetition."""
+    assert main([*HUNT, "--trials=1"]) == 0
+    mark_killed(record.nights(Path("store"))[0])
+    script += [LOST]
+    assert main(["hunt", "--resume"]) == 0
+    assert [(one.state, one.outcomes) for one in last(tmp_path).entries] == [("done", ["valid"])]
+
+
 def test_a_stored_command_is_not_run_without_trust(script, capsys):
     assert main([*HUNT, "--trials=1", "--agent=my-store"]) == 0
     assert main(["hunt", "--resume", "--budget=1h", "--trials=1"]) == 64
@@ -202,6 +226,33 @@ def test_a_night_runs_the_hunts_of_its_plan_and_resumes_them(script, tmp_path, c
     outcomes = [summarize(hunt).outcomes for hunt in record.read_hunts(directory)]
     assert outcomes == [{"invalid": 1, "valid": 1}, {"valid": 2}]
     assert "--workload=set is over. 2 trials in" in Path("store/summary.md").read_text()
+
+
+def test_a_failure_before_a_kill_fails_a_night_that_is_resumed_without_time(script, tmp_path):
+    (tmp_path / "night.toml").write_text(PLAN.replace("trials = 2", "trials = 1"))
+    script += [LOST, VALID, VALID, VALID, "Ctrl-C"]
+    assert main(["night", "night.toml"]) == 130
+    mark_killed(record.list_hunts(record.nights(Path("store"))[0])[0])
+    assert main(["night", "--resume", "--budget=1s"]) == 1
+
+
+@pytest.mark.parametrize(("first", "code"), [([VALID], 5), ([LOST] * 4, 1)])
+def test_a_night_does_not_pass_if_a_hunt_stops_early(script, tmp_path, capsys, first, code):
+    (tmp_path / "night.toml").write_text(PLAN.replace("trials = 2", "trials = 10"))
+    script += [*first, *[VALID] * 4, *[DEAD] * 4]
+    assert main(["night", "night.toml"]) == code
+    printed = capsys.readouterr().out
+    assert "4 trials in a row did not start" in printed
+    assert ("FAILED: Lost" in printed) == (code == 1)
+
+
+def test_a_resumed_night_does_not_forget_that_a_hunt_stopped_early(script, tmp_path):
+    (tmp_path / "night.toml").write_text(PLAN.replace("trials = 2", "trials = 20"))
+    script += [*[VALID] * 9, *[DEAD] * 4, "Ctrl-C"]
+    assert main(["night", "night.toml"]) == 130
+    script += [DEAD] * 4
+    assert main(["night", "--resume"]) == 5
+    assert [len(one.entries) for one in record.read_hunts(record.nights(Path("store"))[0])] == [17, 20]
 
 
 def test_a_night_does_not_resume_a_hunt_of_a_stored_command_without_trust(script, tmp_path, capsys):
