@@ -91,7 +91,8 @@ class Process:
         with output.open("wb") as file:
             self._process = _start_interpreter(file) if server is None else server.fork(file)
         if job.entry.world == SIMULATED_WORLD:
-            os.setpriority(os.PRIO_PROCESS, self._process.pid, _NICE)
+            niceness = max(_NICE, os.getpriority(os.PRIO_PROCESS, 0))  # only root may lower it
+            os.setpriority(os.PRIO_PROCESS, self._process.pid, niceness)
         assert self._process.stdin is not None and self._process.stdout is not None
         self.stdin: IO[bytes] = self._process.stdin
         self.stdout: IO[bytes] = self._process.stdout

@@ -38,6 +38,7 @@ from splitbrain.harness import assembly, store
 from splitbrain.harness.execution import MissingDependency, execute
 from splitbrain.harness.night import import_path, plan, trial
 from splitbrain.harness.options import SIMULATED_WORLD, rerun, resolve
+from splitbrain.harness.run.checking import write_results_and_report
 from splitbrain.harness.run.crowding import CpuLoadMonitor
 from splitbrain.harness.run.recorder import Unwritable
 from splitbrain.harness.simulation import formatting, scenario, shrink, sweep
@@ -146,36 +147,55 @@ class EntryRunner:
         crowding = None
         if self._trial is not None and entry.world != SIMULATED_WORLD:
             crowding = CpuLoadMonitor(is_overbooked=self._trial.is_overbooked)
-        directory, results = execute(
-            test_record,
-            test,
-            world,
-            self._root,
-            sys.stdout,
-            began=on_run_started,
-            is_trial=self._trial is not None,
-            crowding=crowding,
-        )
-        done.seconds = round(time.monotonic() - began, 3)
-        if any(problem.kind == "interrupted" for problem in results.problems):
-            self._deadline = began  # the run has absorbed the Ctrl-C, and no rerun may follow
-        if (why := _explain_early_end(results)) is not None:
-            self._mark_interrupted(why)
-        else:
-            if failed is not None and failed.result.outcome != results.outcome:
-                self._store_failure(test_record, failed)
-            if self._trial is not None:
-                done.trial = trial.collect_statistics(directory, results, self._trial.events)
-            done.outcome = results.outcome
-            done.expected = entry.known is not None and entry.known.matches(results)
-            if entry.outcome is None or entry.outcome in store.KEPT:
-                entry.outcome, entry.summary = results.outcome, results.summary
+        try:
+            directory, results = execute(
+                test_record,
+                test,
+                world,
+                self._root,
+                sys.stdout,
+                began=on_run_started,
+                is_trial=self._trial is not None,
+                crowding=crowding,
+            )
+            done.seconds = round(time.monotonic() - began, 3)
+            if any(problem.kind == "interrupted" for problem in results.problems):
+                self._deadline = began  # the run has absorbed the Ctrl-C, and no rerun may follow
+            if (why := _explain_early_end(results)) is not None:
+                self._mark_interrupted(why)
+            else:
+                if failed is not None and failed.result.outcome != results.outcome:
+                    self._store_failure(test_record, failed)
+                self._record_outcome(done, directory, results)
+        except KeyboardInterrupt:
+            done.seconds = round(time.monotonic() - began, 3)
+            self._recover_stored_failure(done)
+            raise
         self._send_update(entry)
         if self._trial is not None:
             self._delete_unneeded_files(directory, results, done)
         return done
 
+    def _record_outcome(self, done: RunRecord, directory: Path, results: Results) -> None:
+        entry = self.entry
+        if self._trial is not None:
+            done.trial = trial.collect_statistics(directory, results, self._trial.events)
+        done.outcome = results.outcome
+        done.expected = entry.known is not None and entry.known.matches(results)
+        if entry.outcome is None or entry.outcome in store.KEPT:
+            entry.outcome, entry.summary = results.outcome, results.summary
+
     # --- In a hunt
+
+    def _recover_stored_failure(self, done: RunRecord) -> None:
+        """Record a trial's failure, and finish its report, if Ctrl-C came after the verdict was written."""
+        if self._trial is None or done.folder is None:
+            return
+        directory = self._root / done.folder
+        with suppress(store.StoreError, FileNotFoundError):
+            results = store.read_results(directory)
+            if results.outcome in store.FAILED:
+                self._record_outcome(done, directory, write_results_and_report(directory, results))
 
     def _run_trial(self) -> None:
         if not self._has_new_symptom(self._run_once(self._make_test_record())):
@@ -284,6 +304,7 @@ def main() -> None:
     """Run a worker process: read one `Job` from standard input, run it, and write its updates to standard
     output.
     """
+    signal.signal(signal.SIGINT, signal.default_int_handler)  # a script's background job ignores it
     import_path.restore_user_path()
     told = os.fdopen(os.dup(1), "wb")
     os.dup2(2, 1)

@@ -1,0 +1,67 @@
+"""A worker that is interrupted, or that inherits an unusual state from the hunt."""
+
+import os
+import signal
+import sys
+
+import pytest
+
+from splitbrain.harness import report
+from splitbrain.harness.night import plan, process, trial
+from splitbrain.harness.night.work import EntryRunner, Job, TrialContext
+from splitbrain.harness.options import parsed
+
+pytestmark = pytest.mark.skipif(sys.platform == "win32", reason="needs signals and priorities")
+
+
+@pytest.mark.parametrize(("module", "step"), [(report, "write"), (trial, "collect_statistics")])
+def test_ctrl_c_after_the_verdict_does_not_lose_a_failure(tmp_path, monkeypatch, module, step):
+    original = getattr(module, step)
+
+    def interrupt(*_):
+        monkeypatch.setattr(module, step, original)
+        raise KeyboardInterrupt
+
+    monkeypatch.setattr(module, step, interrupt)
+    words = ["--world=memory", "--system=memory", "--setting=fault=lose-writes", "--time-limit=0.5"]
+    entry = plan.build_entry(parsed([*words, "--rate=400", "--nemesis=none"]), "set", 1)
+    entry.state = "running"
+    context = TrialContext(known_causes=[], events={})
+    EntryRunner(Job(entry=entry, store=str(tmp_path), seconds=60, trial=context), lambda entry: None).run()
+    assert (entry.state, entry.outcomes) == ("done", ["invalid"])
+    assert (tmp_path / entry.trial_runs[0].folder / "report.html").exists()
+
+
+def test_a_worker_of_a_background_job_can_be_interrupted(tmp_path):
+    """A script's `splitbrain hunt &` ignores SIGINT, and its children inherit that."""
+    entry = plan.build_entry(parsed(["--world=memory", "--system=memory", "--time-limit=1"]), "set", 1)
+    entry.state = "running"
+    job = Job(entry=entry, store=str(tmp_path), seconds=60, trial=TrialContext(known_causes=[], events={}))
+    handler = signal.signal(signal.SIGINT, signal.SIG_IGN)
+    try:
+        worker = process.Process(job, tmp_path / "output")
+    finally:
+        signal.signal(signal.SIGINT, handler)
+    assert worker.receive_update().runs
+    worker.interrupt()
+    worker.acknowledge()
+    while (update := worker.receive_update()) is not None:
+        entry = update
+        worker.acknowledge()
+    worker.wait_for_exit()
+    assert entry.state == "interrupted"
+
+
+def test_a_simulated_worker_starts_under_nice(tmp_path, monkeypatch):
+    """Under `nice -n 19`, only root may set the niceness to 10."""
+
+    def set_priority(which, pid, niceness):
+        if niceness < 19:
+            raise PermissionError
+
+    monkeypatch.setattr(os, "getpriority", lambda which, pid: 19)
+    monkeypatch.setattr(os, "setpriority", set_priority)
+    job = Job(entry=plan.build_entry(parsed(["--world=sim"]), "set", 1), store=str(tmp_path), seconds=60)
+    worker = process.Process(job, tmp_path / "output")
+    worker._process.kill()
+    assert worker.wait_for_exit().startswith("its process was killed by SIGKILL")
