@@ -6,7 +6,7 @@ from dataclasses import dataclass, replace
 import pytest
 
 from benchmarks.known_bugs import __main__ as command
-from benchmarks.known_bugs import confirmation, results
+from benchmarks.known_bugs import confirmation, hunts, results
 from benchmarks.known_bugs.releases import InstallError, Release, _run
 from benchmarks.known_bugs.rows import ROWS, Row
 from splitbrain.harness import registry
@@ -64,6 +64,12 @@ def test_the_fixed_version_gets_five_times_the_runs_that_a_failure_needs(
     failure = results.Failure(seconds=1, options=[], evidence="", run="")
     assert confirmation.confirm(ROW, failure) is is_confirmed
     assert (failure.affected.runs, failure.fixed.runs) == (len(affected), fixed_runs)
+
+
+def test_a_hunt_that_was_killed_does_not_pass(tmp_path, monkeypatch):
+    monkeypatch.setattr(hunts, "SPLITBRAIN", ("sh", "-c", "kill -9 $$"))
+    monkeypatch.setattr(Release, "install", lambda self: None)
+    assert command.hunt_newest(["etcd"], tmp_path) == 137
 
 
 def test_a_failed_installation_names_the_command_and_its_log(tmp_path):

@@ -46,9 +46,10 @@ class Hunt:
         return "" if record is None else summarize(record).headline
 
     def run(self) -> int:
-        """Spend the whole budget, and return the hunt's exit code."""
+        """Spend the whole budget, and return the hunt's exit code, or 128 plus the signal that killed it."""
         with self._start() as process:
-            return process.wait()
+            code = process.wait()
+        return code if code >= 0 else 128 - code
 
     def find(self, rows: Mapping[Row, Result]) -> Iterator[tuple[Row, Failure]]:
         """Yield each row's first failure that was not rejected, hunting until all have one or time is up.
