@@ -7,8 +7,8 @@ Rules
 1. If the processors were saturated during a wait for the system, the wait is repeated.
 2. A system that recovers only then has no verdict on its liveness: the run gets a `crowded` problem.
 3. A system that does not recover in any of the waits has failed. Other trials end meanwhile, and the hunt
-   starts none on a saturated machine, so the load is not the hunt's. With `--jobs` it may be, and then the
-   run has no verdict.
+   refills a saturated machine only to one trial for each core, so the load is not the hunt's. With more
+   `--jobs` than cores it may be, and then the run has no verdict.
 4. A checker's time bound cannot be extended. If one is missed on a saturated machine, the run has no verdict.
 """
 
