@@ -125,11 +125,11 @@ class Availability:
 
 
 def _nodes_with_clients(pairs: Iterable[_Pair], heal: int, bound: int) -> tuple[str, ...]:
-    """Return the nodes whose recovery can be checked: those to which clients sent operations.
+    """Return the nodes whose recovery can be checked, because clients sent operations to them.
 
-    A node is left out if its very first operation began after `heal` and succeeded after `bound`. It had no
-    client until the final reads, so that late success says nothing about its recovery. If no node would
-    remain, none is left out.
+    A node is left out if its very first operation began after `heal` and succeeded after `bound`. Such a node
+    had no client until the final reads, so the late success says nothing about when it recovered. If that
+    would leave out every node, all are returned.
     """
     first: dict[str, _Pair] = {}
     for pair in pairs:

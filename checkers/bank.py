@@ -161,7 +161,8 @@ class Bank:
 
 
 def _count_unseen_transfers(history: History, reads: Sequence[tuple[int, Any]]) -> int:
-    """Return how many transfers succeeded although the balances never changed from one read to the next.
+    """Count the successful transfers that had no visible effect, because all reads returned the same
+    balances.
 
     Only transfers that completed before the last read began count. Return 0 if any two reads differ.
     """

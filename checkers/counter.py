@@ -212,8 +212,10 @@ def _compute_bounds_of_reads(
     """
 
     def before(at: NDArray[np.int64], chosen: NDArray[np.bool_], events: NDArray[np.int64]) -> NDArray[Any]:
-        """Return, for each event in `events`, the sum of the `chosen` additions before it. Addition i counts
-        from event at[i]."""
+        """Return, for each event in `events`, the total that the `chosen` additions had added before it.
+
+        Addition i is counted from event `at[i]` on.
+        """
         rows = np.flatnonzero(chosen)
         rows = rows[np.argsort(at[rows])]
         gained = np.zeros(len(rows) + 1, amount.dtype if len(amount) else np.int64)

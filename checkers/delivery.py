@@ -209,7 +209,7 @@ class _QueueHistory:
 
     @cached_property
     def enqueue_began_at(self) -> _Ints:
-        """Return the event at which each element's first enqueue began."""
+        """For each element, the event index at which its first enqueue began."""
         return self._earliest_per_element(self.put, self.history.operations.invoke[self.put_row])
 
     @cached_property

@@ -262,10 +262,10 @@ class Faults:
     def _unserved_majority_evidence(
         self, history: History, clients: _OperationIndex, effective: Sequence[Fault]
     ) -> Evidence | None:
-        """Find a period during a fault in which clients sent requests to a fully connected majority of the
-        servers.
+        """Return evidence that a fully connected majority of the servers got requests during a fault, but
+        served none.
 
-        Call this only if no operation succeeded during the faults. Return the period as evidence, or None.
+        Return None if there was no such period. Call this only if no operation succeeded during the faults.
         """
         others = [fault for fault in effective if not fault.effects.isolates]
         for condition in conditions(history):
@@ -308,9 +308,10 @@ def _explain_no_effect(done: Sequence[Fault]) -> str:
 
 
 def _find_missed_trigger(history: History, done: Sequence[Fault]) -> str | None:
-    """Return the name of a trigger that the faults waited for in vain (see `nemesis.moments`).
+    """Return the name of the cluster event that should have triggered the faults, if it never occurred.
 
-    Return None if no fault waited for a trigger, or if the trigger fired for any of them.
+    `nemesis.moments` defines these triggers. Return None if no fault waited for a trigger, or if the trigger
+    fired for any fault.
     """
     values = [fault.value for fault in done if isinstance(fault.value, dict) and "moment" in fault.value]
     if not all(value.get("missed") for value in values):
@@ -322,8 +323,10 @@ def _find_missed_trigger(history: History, done: Sequence[Fault]) -> str | None:
 
 
 def _describe_missed_triggers(effective: Sequence[Fault]) -> str | None:
-    """Return a sentence that says how many faults were injected although their trigger never fired, or None
-    if none was."""
+    """Return a sentence that counts the faults which were injected although their trigger never fired.
+
+    Return None if there were no such faults.
+    """
     values = [fault.value for fault in effective if isinstance(fault.value, dict) and "moment" in fault.value]
     missed = [value for value in values if value.get("missed")]
     if not missed:

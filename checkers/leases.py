@@ -149,9 +149,10 @@ def _parse(history: History) -> tuple[list[_Lease], list[_Read]]:
 
 
 def _check_keys(lease: _Lease, reads: Sequence[_Read]) -> Iterator[Anomaly]:
-    """Yield the first read that shows only some of the lease's keys, or shows one after its deletion.
+    """Yield the anomalies in how reads saw one lease's keys.
 
-    Also yield an anomaly if the lease expired early.
+    The keys must disappear together, must not reappear, and must not outlive a revocation. Only the first
+    read that breaks one of these rules is reported. An early expiry is reported too.
     """
     revocations = [call for call in lease.revocations if call.ended is not None]
     revoked = min(revocations, key=lambda call: call.last_index, default=None)
@@ -186,10 +187,10 @@ def _check_keys(lease: _Lease, reads: Sequence[_Read]) -> Iterator[Anomaly]:
 
 
 def _find_last_timely_renewal(lease: _Lease) -> Call:
-    """Return the last renewal in the unbroken series that began with the grant, or the grant if there is
-    none.
+    """Return the last renewal up to which the lease was certainly kept alive, or the grant if there is none.
 
-    The series breaks at the first renewal that was not acknowledged within the TTL of the one before.
+    The lease may have expired at the first renewal that was not acknowledged within the TTL of the one
+    before.
     """
     last = lease.grant
     for call in sorted((one for one in lease.renewals if one.ended), key=lambda one: one.last_index):

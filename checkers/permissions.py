@@ -59,9 +59,9 @@ class _Access(NamedTuple):
 
 
 class _Change(NamedTuple):
-    """One change to a role assignment, to a permission, or to the existence of a user or role.
+    """One change that affects access: a role was assigned, a permission was set, or something was removed.
 
-    `modes` has the access modes that it allows. Assigning a role allows "rw", and any removal allows "".
+    `modes` has the access modes that the change allows: "rw" for assigning a role, and "" for any removal.
     """
 
     call: Call
@@ -188,10 +188,10 @@ class _PermissionHistory:
 
 
 def _find_possible_outcomes(register: _Register, initial: str, access: _Access) -> _PossibleOutcomes:
-    """Return whether the changes to one assignment or permission may allow the access, and may deny it.
+    """Work out whether one role assignment or permission may have allowed the access, and may have denied it.
 
-    `register` lists those changes in the order of invocation. `initial` has the modes allowed before the
-    first.
+    Both are possible if it was changed concurrently. `register` lists its changes in the order of invocation,
+    and `initial` has the modes that it allowed before the first.
     """
     begun = [change for change in register if change.call.begun.index < access.call.last_index]
     done = [one.call for one in begun if one.call.ended and one.call.last_index < access.call.begun.index]

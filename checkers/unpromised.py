@@ -62,8 +62,7 @@ class Promise(Protocol):
 
 
 def limit_to_promise(checker: Checker, promise: Promise | None, nodes: Sequence[str]) -> Checker:
-    """Wrap `checker` so that a violation is `allowed` instead of `invalid` if the system does not promise
-    otherwise.
+    """Wrap `checker` so that it enforces only what the system promises. Other violations become `allowed`.
 
     `nodes` are the nodes of the cluster.
     """
@@ -162,10 +161,10 @@ class Exempted:
         return None
 
     def _groups_taken_down(self, fault: Fault, exemption: Exemption) -> Iterator[set[str]]:
-        """Yield the sets of nodes that the fault may have crashed at the same time.
+        """Yield each set of nodes that the fault may have crashed at the same time.
 
-        A kill yields one set, and a rolling restart one set per node. Only the nodes and the type of crash
-        that `exemption` names count.
+        A kill yields one set, and a rolling restart one set per node. Crashes count only if they match the
+        nodes and the type of crash in `exemption`.
         """
         kind = kind_of(fault.kind, fault.value)
         is_known = fault.kind in KINDS
@@ -183,7 +182,10 @@ class Exempted:
 
 @dataclass(frozen=True, slots=True)
 class AcknowledgedOnly:
-    """A checker of sets and registers, for a system that may show a write before that write is durable."""
+    """A wrapper that reports a checker's violation as `allowed` if only unacknowledged writes are involved.
+
+    It is for sets and registers in a system that may show a write before that write is durable.
+    """
 
     judge: Checker
 

@@ -14,8 +14,10 @@ from splitbrain.harness.verdict import Evidence
 
 
 class Call(NamedTuple):
-    """The invocation and completion of an operation that did not fail. `ended` is None if the outcome is
-    unknown."""
+    """An operation that succeeded or may have: its invocation `begun` and its completion `ended`.
+
+    `ended` is None if the outcome is unknown.
+    """
 
     begun: Op
     ended: Op | None

@@ -115,9 +115,9 @@ def to_register_columns(
 
 
 def _swap_initial_values(history: History, values: Values, initial: Mapping[int, int]) -> Values:
-    """Return the values with each register's initial value replaced by None, and None by the initial value.
+    """Return the values with each register's initial value and None swapped.
 
-    The checkers can then assume that every register starts as None.
+    After this renaming, the checkers can assume that every register starts as None.
     """
     if not initial:
         return values

@@ -26,7 +26,9 @@ _EDN = b"edn "
 
 
 def hashable(value: Any) -> Any:
-    """Return a dict key for the value. Equal values get equal keys."""
+    """Convert a value, which may be a list or a dict, to a form that can be a dict key. Equal values get
+    equal keys.
+    """
     if value.__class__ in _HASHED_AS_IS:
         return value
     try:

@@ -43,7 +43,10 @@ class Options:
 
 @dataclass(frozen=True)
 class Analysis:
-    """The result of an analysis. For each anomaly, `cases` has a few examples and `counts` has the total."""
+    """The result of checking a history of transactions for isolation anomalies.
+
+    For each anomaly that was found, `cases` has a few examples and `counts` has the total number.
+    """
 
     workload: Workload
     options: Options
@@ -142,8 +145,8 @@ def analyse_with(
 ) -> Analysis:
     """Check the transactions against the consistency models in `options`.
 
-    First look for cycles, and for anomalies that need no cycle, such as aborted reads. If none of these is
-    forbidden, `decider` checks each model with that model's own method.
+    First look for dependency cycles, and for anomalies that need no cycle, such as aborted reads. If that
+    finds nothing forbidden, an instance of `decider` runs the check that is specific to each model.
     """
     from splitbrain.checkers.elle import cases
     from splitbrain.checkers.elle._findings import NAMES

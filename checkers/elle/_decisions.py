@@ -15,8 +15,10 @@ if TYPE_CHECKING:
 
 
 class Decision(NamedTuple):
-    """The result of checking one consistency model. The model holds if `anomalies` and `doubt` are both
-    empty."""
+    """The result of checking one consistency model: the anomalies found, or why the check was inconclusive.
+
+    The model holds if `anomalies` and `doubt` are both empty.
+    """
 
     anomalies: dict[str, list[Case]]
     doubt: str
@@ -103,8 +105,10 @@ class DirectDecisions:
         return HOLDS
 
     def _decide_by_related_models(self, model: str) -> Decision:
-        """Decide a model that has no check of its own. It fails if a weaker model fails, and holds if a
-        stronger one holds."""
+        """Check a consistency model that has no algorithm of its own, by checking weaker and stronger models.
+
+        The model is violated if a weaker one is violated, and holds if a stronger one holds.
+        """
         for weaker in rules.weaker_decidable_models(model):
             if (decision := self.of(weaker)).anomalies:
                 return decision

@@ -76,13 +76,14 @@ def greedy_serial_order(
     number_of_keys: int,
     rank: NDArray[np.int64],
 ) -> NDArray[np.int64]:
-    """Simulate running the transactions one at a time, and return each node's position in that run.
+    """Guess a serial order by simulating the transactions one at a time. Return each graph node's position.
 
-    A node is ready once its predecessors in the graph have run, and so have all readers of the values that it
-    overwrites. The ready node with the lowest `rank` runs next. Ranks are 0, 1, and so on.
+    `rows` is the dependency graph. A node is ready once its predecessors in the graph have run, and so have
+    all readers of the values that it overwrites. The ready node with the lowest `rank` runs next. Ranks are
+    0, 1, and so on.
 
     Anti-dependencies (rw edges) within a cycle are ignored. If no node is ready, one with a low rank runs
-    anyway. Transaction t writes the keys keys[begin[t]:begin[t + 1]].
+    anyway. Transaction t writes the keys `keys[begin[t]:begin[t + 1]]`.
     """
     first, to, how = rows
     nodes, transactions = len(first) - 1, len(begin) - 1

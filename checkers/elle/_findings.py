@@ -38,7 +38,9 @@ NAMES = (
 
 
 class Findings(NamedTuple):
-    """The counts and first examples of the anomalies that are not cycles."""
+    """The anomalies found without a cycle search, such as aborted reads: a count and examples of
+    each type.
+    """
 
     counts: NDArray[np.int64]
     """The number of anomalies of each kind."""

@@ -36,8 +36,8 @@ def group_edges_by_source(
 ) -> tuple[NDArray[np.int64], NDArray[np.int32], NDArray[np.int8]]:
     """Convert a list of edges to compressed sparse row form, and return the arrays (first, to, how).
 
-    The edges that leave node v are at the positions first[v]:first[v + 1]. `to` has each edge's target, and
-    `how` has its byte from `edge`.
+    The edges that leave node v are at the positions `first[v]:first[v + 1]`. `to` has each edge's target, and
+    `how` has its type, such as ww or wr, copied from `edge`.
     """
     first = np.zeros(nodes + 1, np.int64)
     for i in range(len(source)):
@@ -123,10 +123,13 @@ def add_real_time_edges(
     target: NDArray[np.int32],
     edge: NDArray[np.int8],
 ) -> tuple[int, int]:
-    """Write the real-time edges into the arrays, and return the number of edges and the new number of nodes.
+    """Add edges so that each transaction precedes all those that began after it completed.
 
-    The arrays must have room for 3 edges per transaction. `invoke` is -1 for a transaction that is excluded,
-    and `complete` is -1 for one that never completed.
+    The edges are written into `source`, `target` and `edge`, which must have room for 3 edges per
+    transaction. They pass through new helper nodes, which keeps their number linear. Return the number of
+    edges and the new number of nodes.
+
+    `invoke` is -1 for a transaction that is excluded, and `complete` is -1 for one that never completed.
     """
     begins = np.full(events, -1, np.int32)
     ends = np.full(events, -1, np.int32)
@@ -185,11 +188,11 @@ def add_process_edges(
 def build_snapshot_isolation_graph(
     source: NDArray[np.int32], target: NDArray[np.int32], edge: NDArray[np.int8]
 ) -> tuple[NDArray[np.int32], NDArray[np.int32], NDArray[np.int8]]:
-    """Return a graph that has only the cycles that snapshot isolation forbids: those without two rw edges in
-    a row.
+    """Transform a dependency graph so that only the cycles that snapshot isolation forbids remain.
 
-    Each node v becomes two nodes. An rw edge (anti-dependency) enters node 2v + 1, which no rw edge leaves.
-    All other edges enter node 2v.
+    Snapshot isolation allows a cycle if it has two rw edges (anti-dependencies) in a row. To break those
+    cycles, each node v becomes two nodes. An rw edge enters node 2v + 1, which no rw edge leaves. All other
+    edges enter node 2v.
     """
     again_source = np.empty(2 * len(source), np.int32)
     again_target = np.empty(2 * len(source), np.int32)
@@ -255,8 +258,8 @@ def shortest_path(
     """Find a shortest path from `start` to `goal`. Return its length and the number of edges examined.
 
     The path uses only `allowed` edges, and stays in the strongly connected component of `goal`. Edges that
-    leave an auxiliary node do not count towards the length. The length is -1 if no path is shorter than
-    `limit`. Call `path_edges` to get the path itself.
+    leave a helper node (a node that is not a transaction) do not count towards the length. The length is -1
+    if no path is shorter than `limit`. Call `path_edges` to get the path itself.
     """
     first, to, how, cost, reached, by = rows.first, rows.to, rows.how, rows.cost, rows.reached, rows.by
     now, later = rows.now, rows.later

@@ -28,7 +28,10 @@ OWN, READ_YOUR_WRITES, MONOTONIC_READS, WRITES_FOLLOW_READS, LISTED, LINK, FIRST
 
 
 class ObservedVersions(NamedTuple):
-    """The versions that each read observed, and the order of versions that the reads prove."""
+    """The version of its key that each read returned, and what the reads prove about the order of versions.
+
+    A version is identified by the micro-operation that wrote it.
+    """
 
     found: NDArray[np.int64]
     """The version that the read found, or NOTHING. UNKNOWN if that is unclear, or for a write."""
@@ -42,10 +45,10 @@ class ObservedVersions(NamedTuple):
 
 
 class VersionConstraints(NamedTuple):
-    """Constraints of the form "version `source` is older than version `target`", one per row.
+    """A table of constraints of the form "version `source` is older than version `target`".
 
-    Each follows from a session guarantee (`why`) and from two micro-operations of one client (`before` and
-    `after`).
+    In each row, `why` is the session guarantee that imposes the constraint, such as read-your-writes.
+    `before` and `after` are the two reads or writes of one client to which that guarantee applies.
     """
 
     source: NDArray[np.int64]

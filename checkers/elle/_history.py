@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 
 
 class Write(NamedTuple):
-    """A write whose order relative to other writes of its key may be unknown."""
+    """A write whose position among the writes of its key may be unknown, with its transaction and readers."""
 
     micro: int
     transaction: int
@@ -36,7 +36,10 @@ class History(Protocol):
     def findings(self) -> _findings.Findings: ...
 
     @property
-    def happened(self) -> NDArray[np.bool_]: ...
+    def happened(self) -> NDArray[np.bool_]:
+        """A mask of the transactions that took effect: they are `ok`, or indeterminate with a write that was
+        read.
+        """
 
     @property
     def ordered(self) -> bool:
@@ -44,8 +47,9 @@ class History(Protocol):
 
     @property
     def disordered(self) -> str:
-        """The name of an anomaly that makes it impossible to order a key's versions, or "" if there is
-        none."""
+        """The names of the anomalies that leave the order of a key's versions undefined, or "" if none was
+        found.
+        """
 
     inferred_effort: ClassVar[int]
     """How many direct dependencies an inferred one counts as, when the simplest cycle is chosen."""
@@ -54,30 +58,32 @@ class History(Protocol):
     """Whether the absence of cycles proves that a valid execution exists."""
 
     @property
-    def edges(self) -> int: ...
+    def edges(self) -> int:
+        """The number of dependencies between transactions that the history shows."""
 
     @property
     def unfinished(self) -> bool:
         """Whether the inference of dependencies hit its work limit, so that some edges may be missing."""
 
     def suspect(self, level: int) -> tuple[History, int] | None:
-        """Return the part of the history that may have cycles, or None if the graph at `level` has none.
+        """Narrow the history down to the transactions that must be searched for dependency cycles.
 
-        Also return the lowest level at which to search that part. Level 0 has only data dependencies, level 1
-        adds process order, and level 2 real-time order.
+        `level` selects the edges: 0 is data dependencies only, 1 adds process order, and 2 adds real-time
+        order. Return None if that graph has no cycle. Otherwise return the narrowed history, and the lowest
+        level at which to search it.
         """
 
     def part(self, which: NDArray[np.bool_]) -> History:
-        """Return the analysis of only the selected transactions."""
+        """Return a new history that has only the transactions in the mask `which`."""
 
     def guide(self, level: int) -> graph.Graph:
-        """Return the dependency graph from which `witness.guess_serial_order` guesses an order of the
-        transactions."""
+        """Return the dependency graph to use for guessing a serial order (`witness.guess_serial_order`)."""
 
-    def graph(self, level: int) -> graph.Graph: ...
+    def graph(self, level: int) -> graph.Graph:
+        """Return the dependency graph. `level` 1 adds process order to it, and 2 adds real-time order."""
 
     def unordered(self) -> list[list[Write]]:
-        """Return, for each key, the writes whose order may be unknown."""
+        """Return the writes whose relative order the reads may not reveal, grouped by key."""
 
     def seen(self) -> ReadsAndWrites: ...
 

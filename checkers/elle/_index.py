@@ -19,11 +19,13 @@ def _hash_slot(key: int, value: int, mask: int) -> int:
 def build_table(
     key: NDArray[np.int64], value: NDArray[np.int64], happened: NDArray[np.int64], failed: NDArray[np.int64]
 ) -> tuple[NDArray[np.int32], int, int]:
-    """Build the hash table that maps (key, value) to the micro-operation that wrote it.
+    """Build a hash table that maps each (key, value) to the micro-operation that wrote it.
+
+    `happened` lists the writes that may have taken effect, and `failed` those that did not. A failed write
+    may have been retried, so it is entered only if no other write has its value.
 
     Return the table, and the first two writes in `happened` that have the same key and value. Both are -1 if
-    there is no such duplicate. A `failed` write may have been retried, so it is entered only if no other
-    write has its value.
+    there is no such duplicate.
     """
     capacity = 16
     while capacity < 2 * (len(happened) + len(failed)):
@@ -64,8 +66,11 @@ def find_writer(
 def find_adjacent_accesses(
     begin: NDArray[np.int64], key: NDArray[np.int64], writes: NDArray[np.bool_], keys: int
 ) -> tuple[NDArray[np.int32], NDArray[np.int32]]:
-    """Return, for each micro-operation, its transaction's previous access and next write of the same key, or
-    -1."""
+    """Link each micro-operation to its neighbours on the same key within its transaction.
+
+    Return two arrays: the previous read or write of that key, and the next write of it. An entry is -1 if
+    there is none.
+    """
     count = len(key)
     previous = np.full(count, -1, np.int32)
     overwritten = np.full(count, -1, np.int32)

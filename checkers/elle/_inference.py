@@ -46,7 +46,10 @@ CLOCK = 32
 
 
 class Chains(NamedTuple):
-    """A partition of transactions into chains, in which each transaction precedes the next."""
+    """A partition of the transactions into chains.
+
+    A chain is a sequence of transactions whose order is known, such as the transactions of one client.
+    """
 
     chain: NDArray[np.int32]
     """The chain of each transaction, or -1 if it is in none."""
@@ -56,10 +59,9 @@ class Chains(NamedTuple):
 
 @njit(cache=True, nogil=True)
 def real_time_chains(events: int, invoke: NDArray[np.int64], over: NDArray[np.int64]) -> Chains:
-    """Partition the transactions into as few chains as possible. In a chain, each ends before the next
-    begins.
+    """Partition the transactions into as few chains (sequences that do not overlap in time) as possible.
 
-    Transaction t begins at event invoke[t] and ends at event over[t]. `over` is -1 if its end is unknown.
+    Transaction t begins at event `invoke[t]` and ends at event `over[t]`, which is -1 if its end is unknown.
     """
     begins = np.full(events, -1, np.int32)
     following = np.full(len(invoke), -1, np.int32)  # a linked list of the transactions that end at one event
@@ -118,8 +120,8 @@ def path_chains(
 ) -> Chains:
     """Partition the transactions into chains, each of which is a path of `allowed` edges in the graph.
 
-    The choice is greedy: each transaction passes its chain on to its first successor that has none.
-    Transactions for which `lonely` is false get no chain.
+    Chains are built greedily: each is extended by the first successor that is not yet in a chain. Only the
+    transactions in the mask `lonely`, those that are on no cycle, are put into chains.
     """
     order = np.argsort(-component)
     chain = np.full(transactions, -1, np.int32)
@@ -157,10 +159,11 @@ class OrderedGraph(NamedTuple):
 
 @njit(cache=True, nogil=True)
 def fill_successor_clocks(walk: OrderedGraph, chains: Chains, block: int, clock: NDArray[np.int32]) -> None:
-    """Compute, for each node and chain, the earliest transaction of the chain that the node can reach.
+    """Fill `clock` with a vector clock for each graph node, which says what comes after that node.
 
-    clock[v, c] is set to that transaction's position in chain `block + c`, or to NEVER if there is none. A
-    node reaches itself.
+    The transactions are partitioned into ordered sequences, `chains`. `clock[v, c]` becomes the position, in
+    chain `block + c`, of the earliest transaction that node v can reach, or NEVER if there is none. A node
+    reaches itself.
     """
     first, to, component, order = walk.first, walk.to, walk.component, walk.order
     width = clock.shape[1]
@@ -189,10 +192,11 @@ def fill_successor_clocks(walk: OrderedGraph, chains: Chains, block: int, clock:
 
 @njit(cache=True, nogil=True)
 def fill_predecessor_clocks(walk: OrderedGraph, chains: Chains, block: int, clock: NDArray[np.int32]) -> None:
-    """Compute, for each node and chain, the latest transaction of the chain that can reach the node.
+    """Fill `clock` with a vector clock for each graph node, which says what comes before that node.
 
-    clock[v, c] is set to that transaction's position in chain `block + c`, or to -1 if there is none. A node
-    reaches itself.
+    The transactions are partitioned into ordered sequences, `chains`. `clock[v, c]` becomes the position, in
+    chain `block + c`, of the latest transaction that can reach node v, or -1 if there is none. A node reaches
+    itself.
     """
     first, to, component, order = walk.first, walk.to, walk.component, walk.order
     width = clock.shape[1]
@@ -226,10 +230,11 @@ def fill_predecessor_clocks(walk: OrderedGraph, chains: Chains, block: int, cloc
 
 
 class Writers(NamedTuple):
-    """The writers of each key, grouped by chain.
+    """An index of the transactions that write each key.
 
-    Key k has the groups segments[k]:segments[k + 1]. Group s belongs to chain[s], and has the transactions
-    first[s]:first[s + 1] in chain order.
+    The writers of a key are split into groups, one per chain (a sequence of transactions whose order is
+    known). Key k has the groups `segments[k]:segments[k + 1]`. Group s belongs to `chain[s]`, and has the
+    transactions `transaction[first[s]:first[s + 1]]` in chain order.
     """
 
     segments: NDArray[np.int64]
@@ -245,9 +250,10 @@ class Writers(NamedTuple):
 def group_writers(
     of: NDArray[np.int32], key: NDArray[np.int64], keys: int, transactions: int, chains: Chains
 ) -> Writers:
-    """Group the writing transactions by key and by chain. Transactions that are in no chain are left out.
+    """Build an index of the transactions that write each key, grouped by their chain in `chains`.
 
-    The input has one row per write: transaction of[i] wrote key[i].
+    The input has one row per write: transaction `of[i]` wrote `key[i]`. Transactions that are in no chain are
+    left out.
     """
     kept = chains.chain[of] >= 0
     of, key = of[kept], key[kept]
@@ -282,7 +288,7 @@ class PremiseReads(NamedTuple):
 
 
 class InferredEdges(NamedTuple):
-    """The edges that the inference added, and the read from which each follows."""
+    """Dependency edges that were inferred instead of observed, each with the read that implies it."""
 
     source: NDArray[np.int32]
     target: NDArray[np.int32]
@@ -311,11 +317,12 @@ def infer_rw_edges(
     clock: NDArray[np.int32], sums: NDArray[np.int64], kind: int, premise: int,
     inferred: InferredEdges, used: int,
 ) -> int:  # fmt: skip
-    """Apply the rule: if R read W's value of a key, and W precedes another writer W2, then R precedes W2.
+    """Infer anti-dependencies: a reader precedes the transactions that overwrite the value it read.
 
-    Append the edges from R to W2 to `inferred`, which has `used` edges, and return its new count. Edges that
-    the graph already implies are left out. The edges get the type `kind`. If that is WW instead of RW, an
-    edge is added only if R and W2 write a common key.
+    That is, if R read W's value of a key, and W precedes another writer W2, then R precedes W2. Append these
+    edges from R to W2 to `inferred`, which has `used` edges, and return its new count. Edges that the graph
+    already implies are left out. The edges get the type `kind`. If that is WW instead of RW, an edge is added
+    only if R and W2 write a common key.
 
     `clock` comes from `fill_successor_clocks`. `sums` has its row sums from the previous round, or NO_SUM, so
     that unchanged rows are skipped.
@@ -365,10 +372,12 @@ def infer_ww_edges(
     clock: NDArray[np.int32], sums: NDArray[np.int64], kind: int, premise: int,
     inferred: InferredEdges, used: int,
 ) -> int:  # fmt: skip
-    """Apply the rule: if R read W's value of a key, and another writer W2 precedes R, then W2 precedes W.
+    """Infer the order of writes: the write that a reader saw is newer than all others that precede the
+    reader.
 
-    Append the edges from W2 to W to `inferred`, which has `used` edges, and return its new count. Edges that
-    the graph already implies are left out. `clock` comes from `fill_predecessor_clocks`, and `sums` is as in
+    That is, if R read W's value of a key, and another writer W2 precedes R, then W2 precedes W. Append these
+    edges from W2 to W to `inferred`, which has `used` edges, and return its new count. Edges that the graph
+    already implies are left out. `clock` comes from `fill_predecessor_clocks`, and `sums` is as in
     `infer_rw_edges`.
     """
     now = row_sums(clock)
@@ -407,8 +416,10 @@ def infer_ww_edges(
 
 @njit(cache=True, nogil=True)
 def row_sums(clock: NDArray[np.int32]) -> NDArray[np.int64]:
-    """Return the sum of each row. Clocks change monotonically, so a row with an unchanged sum is
-    unchanged."""
+    """Return the sum of each row of a matrix of vector clocks, as a cheap way to detect changes.
+
+    Between rounds, the entries move in only one direction, so a row with an unchanged sum is unchanged.
+    """
     sums = np.zeros(len(clock), np.int64)
     for v in range(len(clock)):
         for c in range(clock.shape[1]):

@@ -43,7 +43,7 @@ from splitbrain.harness.history import FAIL, OK
 def apply_initial_values(
     transactions: Transactions, workload: Workload, initial: Any, *, complete: bool = True
 ) -> Transactions:
-    """Rewrite the reads as if every key had started empty (rule 4), and return the new transactions.
+    """Return a copy of the transactions whose reads are rewritten as if every key had started empty.
 
     For example, if list x starts as [1], a read of [1, 2] becomes a read of [2]. Raises BrokenHistory if a
     transaction writes an initial value, and NotTransactions if `initial` has an unknown key.
@@ -156,7 +156,10 @@ class _ValueEncoder:
 
 
 def _infer_initial_values(transactions: Transactions, complete: bool) -> dict[int, int]:
-    """Infer the initial value of each register that has one (rule 2)."""
+    """Infer registers' initial values from reads of values that no transaction had written.
+
+    Return a map from key code to value code. Rule 2 of the module docstring has the conditions.
+    """
     from splitbrain.checkers.linearizability._zones import intern_values
 
     key, of = transactions.key, transactions.writers

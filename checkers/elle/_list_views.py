@@ -52,7 +52,7 @@ def find_observed_writers(
 
 @njit(cache=True, nogil=True)
 def _find_identical_earlier_read(lists: ListColumns, seen: NDArray[np.int64], i: int) -> int:
-    """Return the transaction's previous read of the key if this read only repeats it, or -1."""
+    """Return the earlier read that read `i` repeats, of the same key in the same transaction, or -1."""
     if seen[i] == -1 or not lists.reads[i] or not lists.ok[lists.of[i]]:
         return -1
     before = lists.previous[i]
@@ -69,7 +69,11 @@ def find_observed_versions(
     seen: NDArray[np.int64],
     did: NDArray[np.bool_],
 ) -> ObservedVersions:
-    """Return the versions that the reads of lists observed, and the order of versions that they prove."""
+    """Find which version of its list each read returned, and what the reads prove about the order of
+    versions.
+
+    A version of a list is identified by the append of its last element.
+    """
     count = len(lists.key)
     found, left = np.full(count, UNKNOWN, np.int64), np.full(count, UNKNOWN, np.int64)
     for i in range(count):
@@ -120,7 +124,11 @@ def find_observed_versions(
 
 @njit(cache=True, nogil=True)
 def _version_at_length(lists: ListColumns, orders: VersionOrders, i: int, length: int) -> int:
-    """Return the version in which the key of read `i` had `length` elements."""
+    """Return the append that brought the list of read `i` to `length` elements, which identifies that
+    version.
+
+    Return NOTHING for the empty list, and UNKNOWN if no transaction appended that element.
+    """
     if length == 0:
         return NOTHING
     append = orders.order[orders.first[lists.key[i]] + length - 1]

@@ -57,7 +57,7 @@ FAR = 1 << 60
 
 
 class ListColumns(NamedTuple):
-    """The micro-operation columns of `checkers.elle.transactions`, with the index of their appends."""
+    """The reads and appends of a list-append history as parallel arrays, with a hash table of the appends."""
 
     begin: NDArray[np.int64]
     of: NDArray[np.int32]
@@ -77,7 +77,9 @@ class ListColumns(NamedTuple):
 
 
 class VersionOrders(NamedTuple):
-    """Each key's version order: the longest list that was read of it."""
+    """The order in which elements were appended to each key, taken from the longest list read from
+    that key.
+    """
 
     longest: NDArray[np.int64]
     """The micro-operation that read each key's longest list, or -1."""
@@ -130,7 +132,10 @@ def view_lengths(lists: ListColumns) -> NDArray[np.int64]:
 
 @njit(cache=True, nogil=True)
 def is_internally_inconsistent(lists: ListColumns, i: int) -> bool:
-    """Return whether a read differs from its transaction's previous read plus the appends since then."""
+    """Return whether read `i` contradicts its own transaction.
+
+    The read must return what the transaction last read from that key, followed by what it has appended since.
+    """
     appended = 0
     j = lists.previous[i]
     while j >= 0 and not lists.reads[j]:
@@ -199,8 +204,11 @@ def version_orders(lists: ListColumns, view: NDArray[np.int64], keys: int) -> Ve
 
 @njit(cache=True, nogil=True)
 def _follows_own_previous_append(lists: ListColumns, position: NDArray[np.int64], append: int) -> bool:
-    """Return whether an append directly follows its transaction's previous append to the key, if there is
-    one."""
+    """Return whether an element directly follows the one that its transaction appended to the list before it.
+
+    `append` is the micro-operation that appended the element. The result is True if it is the transaction's
+    first append to that key.
+    """
     before = lists.previous[append]
     while before >= 0 and lists.reads[before]:
         before = lists.previous[before]
@@ -237,7 +245,9 @@ def read_prefixes(lists: ListColumns, orders: VersionOrders, view: NDArray[np.in
 def effective_transactions(
     lists: ListColumns, orders: VersionOrders, seen: NDArray[np.int64]
 ) -> NDArray[np.bool_]:
-    """Return a mask of the `ok` transactions, and of the indeterminate ones whose appends were read."""
+    """Return a mask of the transactions that took effect: the `ok` ones, and indeterminate ones whose appends
+    were read.
+    """
     did = lists.ok.copy()
     for i in range(len(lists.key)):
         if orders.position[i] >= 0 and not lists.failed[lists.of[i]]:
@@ -254,7 +264,7 @@ def effective_transactions(
 def find_direct_anomalies(
     lists: ListColumns, orders: VersionOrders, seen: NDArray[np.int64], findings: Findings
 ) -> None:
-    """Record the anomalies that are not cycles in `findings`."""
+    """Find the anomalies that need no cycle search, such as aborted reads, and record them in `findings`."""
     last_seen_by = np.full(len(lists.key), -1, np.int64)
     for i in range(len(lists.key)):
         k = lists.key[i]
@@ -386,7 +396,10 @@ def add_dependency_edges(
     target: NDArray[np.int32],
     edge: NDArray[np.int8],
 ) -> tuple[int, int]:
-    """Write the dependencies into the arrays, and return the numbers of edges and nodes."""
+    """Write the ww, wr and rw dependencies between the transactions into `source`, `target` and `edge`.
+
+    Return the number of edges and the number of graph nodes.
+    """
     tails, tail_first = _find_unordered_appends(lists, orders, did)
     hubs, nodes = _allocate_auxiliary_nodes(tail_first, len(did))
     # For each position, the first transaction that happened and appended there or later.
@@ -470,8 +483,9 @@ TAIL_MAX = 4
 def max_edges(lists: ListColumns) -> int:
     """Return an upper bound on the number of edges that `add_dependency_edges` writes.
 
-    An append causes two edges, and four more if it is never read and its key uses auxiliary nodes. A read
-    causes one, and up to two for each of at most TAIL_MAX transactions whose appends are never read.
+    An append causes two edges, and four more if it is never read and its key needs helper nodes. A read
+    causes one edge, and up to two more for each of at most TAIL_MAX transactions whose appends are never
+    read.
     """
     return (2 + 2 * TAIL_MAX) * len(lists.key)
 
@@ -487,10 +501,11 @@ def _add_edges_between_unread_appends(
     used: int,
     transactions: int,
 ) -> int:
-    """Order the appends that no read saw, where an rw edge decides their order. Return the new edge count.
+    """Add ww edges between transactions whose appends to the same key were never read. Return the new edge
+    count.
 
-    Suppose that A and B both appended to one key unobserved, and that there is an rw edge from A to B. Then
-    add a ww edge from A to B, because the opposite order would be a G-single anomaly.
+    No read shows the order of such appends. But if transaction A missed an append of B (an rw edge from A to
+    B), A's append must be first, because the opposite order would be a G-single anomaly.
     """
     in_tail = np.zeros(transactions, np.bool_)
     in_tail[tails] = True
@@ -517,10 +532,10 @@ def _have_unread_appends_to_same_key(lists: ListColumns, orders: VersionOrders, 
 
 @njit(cache=True, nogil=True)
 def _isolation_assumed_by_edge(lists: ListColumns, t: int) -> int:
-    """Return the isolation level that must be assumed for an edge to transaction `t` to hold.
+    """Return the isolation level that is needed to conclude that transaction `t` committed.
 
-    That is NONE if `t` is `ok`. Otherwise it is READ_COMMITTED: a read of its append proves that it committed
-    only if there are no dirty reads.
+    If `t` is `ok`, no assumption is needed (NONE). Otherwise the only evidence is that its append was read,
+    which proves a commit only under READ_COMMITTED. Dependency edges to `t` record this assumption.
     """
     return NONE if lists.ok[t] else READ_COMMITTED
 
@@ -529,11 +544,10 @@ def _isolation_assumed_by_edge(lists: ListColumns, t: int) -> int:
 def _find_unordered_appends(
     lists: ListColumns, orders: VersionOrders, did: NDArray[np.bool_]
 ) -> tuple[NDArray[np.int32], NDArray[np.int64]]:
-    """Return, for each key, the transactions that took effect but whose appends are not in the key's longest
-    read.
+    """Find, for each key, the committed transactions whose appends are missing from the longest list read.
 
-    The result is (tails, first). The transactions of key k, called its tail, are tails[first[k]:first[k +
-    1]].
+    Return the arrays (tails, first). The transactions of key k, called its tail, are `tails[first[k]:first[k
+    + 1]]`.
     """
     keys = len(orders.longest)
     first = np.zeros(keys + 1, np.int64)
@@ -559,14 +573,14 @@ def _find_unordered_appends(
 
 @njit(cache=True, nogil=True)
 def _allocate_auxiliary_nodes(tail_first: NDArray[np.int64], nodes: int) -> tuple[NDArray[np.int64], int]:
-    """Allocate extra graph nodes, so that a reader needs few edges to precede many appends that were never
-    read.
+    """Allocate helper nodes that keep the number of edges linear when many appends to a key were never read.
 
-    A key gets 2m nodes if m transactions made such appends, and m exceeds TAIL_MAX. Return each key's first
-    extra node (its hub, or -1), and the new number of nodes.
+    Without them, each reader of the whole list would need an edge to each of the m transactions that made
+    those appends. If m exceeds TAIL_MAX, the key gets 2m nodes. The first is called its hub. Node hub + i
+    leads to the transactions from the i-th on, and node hub + m + i to those up to the i-th. So a reader that
+    is itself one of the m can reach all the others.
 
-    Node hub + i leads to those transactions from the i-th on, and node hub + m + i to those up to the i-th.
-    So a reader that is itself one of them can reach all the others.
+    Return each key's hub (or -1), and the new number of nodes.
     """
     hubs = np.full(len(tail_first) - 1, -1, np.int64)
     for k in range(len(hubs)):

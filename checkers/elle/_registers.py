@@ -34,7 +34,7 @@ read."""
 
 
 class RegisterColumns(NamedTuple):
-    """The micro-operation columns of `checkers.elle.transactions`, with the index of their writes."""
+    """The reads and writes of an rw-register history as parallel arrays, with a hash table of the writes."""
 
     of: NDArray[np.int32]
     """The transaction of each micro-operation."""
@@ -69,7 +69,9 @@ def find_read_sources(registers: RegisterColumns, nil: int) -> NDArray[np.int64]
 
 @njit(cache=True, nogil=True)
 def effective_transactions(registers: RegisterColumns, saw: NDArray[np.int64]) -> NDArray[np.bool_]:
-    """Return a mask of the `ok` transactions, and of the indeterminate ones whose writes were read."""
+    """Return a mask of the transactions that took effect: the `ok` ones, and indeterminate ones whose writes
+    were read.
+    """
     did = registers.ok.copy()
     for i in range(len(saw)):
         if saw[i] >= 0 and not registers.failed[registers.of[saw[i]]]:
@@ -81,7 +83,7 @@ def effective_transactions(registers: RegisterColumns, saw: NDArray[np.int64]) -
 def find_direct_anomalies(
     registers: RegisterColumns, saw: NDArray[np.int64], keys: int, findings: Findings
 ) -> None:
-    """Record the anomalies that are not dependency cycles in `findings`."""
+    """Find the anomalies that need no cycle search, such as aborted reads, and record them in `findings`."""
     count = len(saw)
     # per version, the first read that its transaction then overwrote
     reader = np.full(count + keys, -1, np.int64)
@@ -118,9 +120,9 @@ def find_direct_anomalies(
 
 @njit(cache=True, nogil=True)
 def _check_cyclic_versions(older: NDArray[np.int64], findings: Findings) -> None:
-    """Record a cyclic-versions anomaly for each cycle in `older`.
+    """Record a cyclic-versions anomaly wherever a register's values overwrite each other in a circle.
 
-    older[w] is the write whose value the transaction of write w read before it overwrote that value.
+    `older[w]` is the write that write w is known to have overwritten, because w's transaction read it first.
     """
     visited = np.full(len(older), -1, np.int64)
     for start in range(len(older)):

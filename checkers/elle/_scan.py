@@ -63,8 +63,11 @@ NOT_KNOWN, OPENED, CLOSED, BARE = range(4)
 
 
 class ScanState(NamedTuple):
-    """The scanner's output and state: columns of events, of their micro-operations, and of the lists they
-    read."""
+    """The state of the compiled parser of history files, with its output so far.
+
+    The output is arrays of events, of their micro-operations, and of the elements of the lists that were
+    read.
+    """
 
     type: NDArray[np.int8]
     """The event's type, coded as in `harness.history.History.type`."""
@@ -450,7 +453,11 @@ def _parse_events(
 
 @njit(cache=True, nogil=True)
 def _record_field_name(tape: ScanState, data: NDArray[np.uint8], token: int) -> int:
-    """Add a name to `tape.fields`, and return a status."""
+    """Add the field name in `token` to `tape.fields`, unless it is there already.
+
+    Return DONE on success, GROW if the table of strings is full, and UNSUPPORTED_INPUT if there are too many
+    fields.
+    """
     atom = _intern_atom(tape, data, token)
     if atom < 0:
         return GROW
@@ -589,7 +596,7 @@ def completions_match(
 
 @njit(cache=True, nogil=True)
 def rehash_atoms(tape: ScanState) -> None:
-    """Insert all atoms into the hash table, after it was enlarged and cleared."""
+    """Rebuild the hash table of interned strings (atoms), after it was enlarged and cleared."""
     slots = tape.atom_slots
     for atom in range(tape.used[ATOMS]):
         mixed = np.uint64(14695981039346656037)

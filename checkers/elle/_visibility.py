@@ -30,7 +30,9 @@ violation."""
 
 
 class CommitEdges(NamedTuple):
-    """Commit-order edges from `source` to `target`, each with the read that requires it."""
+    """Edges of the form "transaction `source` committed before `target`", each with the read that
+    implies it.
+    """
 
     source: NDArray[np.int32]
     target: NDArray[np.int32]
@@ -64,8 +66,8 @@ def _append_edge(older: CommitEdges, source: int, target: int, read: int) -> Com
 
 @njit(cache=True, nogil=True)
 def reads_from_edges(reads: PremiseReads, writers: Writers, at_once: bool) -> CommitEdges:
-    """Return the commit order that follows if a reader sees all writes of each transaction that it reads
-    from.
+    """Infer commit-order edges from atomic visibility: a reader of one write of a transaction sees all its
+    writes.
 
     For example, if R read x from W and y from V, and V also wrote x, then V committed before W. With
     `at_once`, this holds for all of R's reads. Otherwise it holds only if R read x after y.
@@ -120,10 +122,10 @@ def _add_writer_edges(
     later: NDArray[np.int64],
     keys: NDArray[np.int64],
 ) -> CommitEdges:
-    """Add commit-order edges from the transaction W whose value read `i` returned.
+    """Add the commit-order edges that follow because read `i` saw a write of some transaction W.
 
-    The reader may have read other keys that W also wrote. If such a read returned the value of another
-    transaction, then W committed before that transaction.
+    The reader then sees all of W's writes. So if it read another key that W wrote, and got the value of a
+    different transaction, W committed before that transaction.
     """
     writer = reads.writer[i]
     written = writers.keys[writers.begin[writer] : writers.begin[writer + 1]]
@@ -141,8 +143,9 @@ def _add_writer_edges(
 
 @njit(cache=True, nogil=True)
 def session_edges(reads: PremiseReads, writers: Writers, chains: Chains) -> CommitEdges:
-    """Return the commit order that follows if each transaction sees all earlier transactions of its
-    client."""
+    """Infer commit-order edges from the rule that a transaction sees all earlier transactions of
+    its client.
+    """
     older = empty_edges(len(reads.key) + 16)
     for i in range(len(reads.key)):
         reader, k = reads.reader[i], reads.key[i]
@@ -156,11 +159,12 @@ def session_edges(reads: PremiseReads, writers: Writers, chains: Chains) -> Comm
 
 @njit(cache=True, nogil=True)
 def fill_session_clocks(reads: PremiseReads, chains: Chains, block: int, clock: NDArray[np.int32]) -> None:
-    """Compute, for each transaction t and each client, the client's latest transaction that t has learned of.
+    """Fill `clock` with a vector clock for each transaction: the latest transaction of each client that it
+    knows of.
 
-    t learns of the transactions that it reads from, and of those that its own client read from earlier.
-    clock[t, c] is set to the position of the latest one in chain `block + c`, or to -1. Each chain is one
-    client. The transactions must be in invocation order.
+    Transaction t knows of the transactions that it reads from, and of those that its own client read from
+    earlier. `chains` has one sequence of transactions per client. `clock[t, c]` becomes the position of the
+    latest known one in chain `block + c`, or -1. The transactions must be in invocation order.
     """
     width = clock.shape[1]
     known = np.full((chains.number, width), -1, np.int32)
@@ -187,10 +191,11 @@ def add_clock_edges(
     block: int,
     clock: NDArray[np.int32],
 ) -> CommitEdges:
-    """Add the commit-order edges that follow from the vector clocks of the readers.
+    """Add commit-order edges: every write of a key that was visible to a reader precedes the write that it
+    read.
 
-    Reader r sees chain `block + c` up to position clock[r, c]. Any writer of a key that r sees committed
-    before the writer whose value r read.
+    The vector clocks say what was visible: reader r sees the transactions of chain `block + c` up to position
+    `clock[r, c]`.
     """
     for i in range(len(reads.key)):
         reader, k = reads.reader[i], reads.key[i]
@@ -210,10 +215,11 @@ def add_clock_edges(
 def _add_last_writer_edge(
     older: CommitEdges, reads: PremiseReads, writers: Writers, i: int, s: int, until: int
 ) -> CommitEdges:
-    """Add a commit-order edge from the last writer that read `i` could see to the writer whose value it
+    """Add an edge which says that the last write visible to read `i` committed before the write that it
     returned.
 
-    Only the writers in group `s` of `writers` are considered, up to position `until` in their chain.
+    The visible writes are those in group `s` of `writers`, up to position `until` in their chain. No edge is
+    added if there is none, or if the read returned that very write.
     """
     low, high = writers.first[s], writers.first[s + 1]
     at = low + np.searchsorted(writers.position[low:high], until, side="right") - 1

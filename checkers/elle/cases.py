@@ -113,8 +113,9 @@ def case_from_component(columns: Transactions, name: str, members: list[int]) ->
 
 
 def cases_from_findings(columns: Transactions, findings: _findings.Findings) -> dict[str, list[Case]]:
-    """Describe the first few examples of each anomaly that is not a cycle. Return them by the anomaly's
-    name."""
+    """Build a few examples of each anomaly that needs no cycle, such as aborted reads, keyed by the anomaly's
+    name.
+    """
     cases: dict[str, list[Case]] = {}
     for kind, name in enumerate(NAMES):
         shown = findings.shown[kind, : min(int(findings.counts[kind]), _findings.EXAMPLES_MAX)].tolist()
@@ -124,10 +125,11 @@ def cases_from_findings(columns: Transactions, findings: _findings.Findings) -> 
 
 
 class _Finding:
-    """One occurrence of an anomaly that is not a cycle, with methods that describe it.
+    """One occurrence of an anomaly that needs no cycle, such as an aborted read, with methods that describe
+    it.
 
-    `micro` is the micro-operation at fault. Depending on the anomaly, `other` is a second micro-operation or
-    a position in the list that was read.
+    `micro` is the offending read or write. Depending on the anomaly, `other` is a second read or write, or a
+    position in the list that was read.
     """
 
     def __init__(self, columns: Transactions, name: str, micro: int, other: int) -> None:

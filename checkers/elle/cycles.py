@@ -78,19 +78,23 @@ _REQUIRED_EDGES = {
 
 
 def anomaly_name(family: str, level: int) -> str:
-    """Return the anomaly's name for a family of cycles and a level, such as "G-single-item-realtime"."""
+    """Return Elle's name for a type of cycle, such as "G-single-item-realtime".
+
+    `family` is the base type, such as "G-single". `level` 1 adds the suffix "-process", and 2 adds
+    "-realtime".
+    """
     item = "-item" if family in ("G-single", "G-nonadjacent", "G2") else ""
     return family + item + LEVELS[level]
 
 
 def inferable_anomalies() -> list[str]:
-    """Return the anomalies that inferred edges can cause."""
+    """Return the names of the cycle anomalies whose detection can depend on inferring the order of writes."""
     return [anomaly_name(family, level) for family in FAMILIES[2:] for level in range(len(LEVELS))]
 
 
 @dataclass(frozen=True, slots=True)
 class Step:
-    """An edge of a cycle."""
+    """One edge of a dependency cycle: its source transaction, its type, and the isolation that it assumes."""
 
     transaction: int
     """The source of the edge."""
@@ -172,10 +176,10 @@ def find_cycles(graph: Graph, level: int, timeout_ms: int, inferred_effort: int,
 
 
 def _is_implied_by_reported_cycle(family: str, level: int, seen: set[str]) -> bool:
-    """Return whether `seen` has an anomaly that makes it redundant to report this type of cycle.
+    """Return whether an anomaly that was already reported (`seen`) makes a cycle of this type redundant.
 
-    That is one of the same or a more severe type, at the same or a lower level. For example, G0 covers
-    G1c-realtime.
+    A reported cycle does so if it is at least as severe, and needs no more process or real-time order
+    (`level`). For example, G0 makes G1c-realtime redundant.
     """
     worse = FAMILIES[: FAMILIES.index(family) + 1]
     return bool(seen.intersection(anomaly_name(one, at) for one in worse for at in range(level + 1)))
@@ -218,8 +222,10 @@ def _search_component(
 
 
 def _has_order_edge(steps: tuple[Step, ...], level: int) -> bool:
-    """Return whether the cycle has a process edge (at level 1) or a real-time edge (at level 2). True at
-    level 0."""
+    """Return whether the cycle uses the kind of edge that `level` adds to the graph.
+
+    Level 1 adds process order, and level 2 real-time order. Level 0 adds nothing, so the result is then True.
+    """
     order = {1: PROCESS, 2: REALTIME}.get(level)
     return order is None or any(step.kind == order for step in steps)
 
@@ -279,8 +285,12 @@ class _CyclicComponents:
         return np.logical_or.reduceat(cyclic, starts)
 
     def search(self, family: str, part: int, steps: int) -> tuple[tuple[Step, ...], int]:
-        """Return the shortest cycle of the type `family` in component `part`, and how many of the search
-        `steps` are left."""
+        """Find the shortest cycle of the type `family`, such as "G1c", in the strongly connected component
+        `part`.
+
+        The search examines about `steps` edges at most. Return the cycle, or () if none was found, and the
+        unused steps.
+        """
         doubled = family == "G-nonadjacent"
         rows = self.doubled if doubled else self.plain
         component = self._components[family if family != "G-single" else "G2"]
@@ -299,8 +309,9 @@ class _CyclicComponents:
     def _edges_to_steps(
         self, rows: _graph.SparseGraph, edges: NDArray[np.int64], doubled: bool
     ) -> tuple[Step, ...]:
-        """Convert a cycle's edges to steps between transactions. A path through auxiliary nodes is one
-        step."""
+        """Convert a cycle's edges to steps from transaction to transaction, skipping the graph's helper
+        nodes.
+        """
         steps: list[Step] = []
         for at in edges.tolist():
             node = self.nodes[rows.origin[at] // (2 if doubled else 1)]
@@ -311,7 +322,11 @@ class _CyclicComponents:
 
 
 def normalize_cycle(steps: list[Step]) -> tuple[Step, ...]:
-    """Normalize a cycle: merge consecutive order edges, and start at the transaction that began first."""
+    """Return the cycle in a canonical form for reports.
+
+    Runs of process edges and of real-time edges are merged, and the cycle starts at the transaction that
+    began first.
+    """
     return tuple(_rotate_to_first_transaction(_merge_order_edges(steps)))
 
 

@@ -12,7 +12,11 @@ __all__ = ["HOLDS", "Decision", "Decisions"]
 
 
 class Decisions(DirectDecisions):
-    """Decides all models for one history. Prefix consistency takes a second analysis, of a derived one."""
+    """Checks any consistency model against one history, and caches the results.
+
+    It extends `DirectDecisions` with prefix consistency, which is checked on a transformed copy of the
+    history.
+    """
 
     def _decide(self, model: str) -> Decision:
         if rules.RULES[model].method == "split transactions" and not self.acyclic:

@@ -20,8 +20,10 @@ order."""
 
 
 def highest_level(anomalies: Iterable[str]) -> int:
-    """Return which order edges are needed to find all these anomalies: none (0), process (1) or real time
-    (2)."""
+    """Return the level of dependency graph that is needed to find all these anomalies.
+
+    Level 0 has only data dependencies, level 1 adds process order, and level 2 adds real-time order.
+    """
     names = list(anomalies)
     return max(
         level
@@ -67,7 +69,9 @@ class Graph:
 def with_order_edges(
     graph: Graph, level: int, transactions: Transactions, happened: NDArray[np.bool_]
 ) -> Graph:
-    """Return the graph with the order edges of a level: none (0), process (1) or real time (2)."""
+    """Return the graph with edges added for process order (`level` 1) or real-time order (2). Level 0 adds
+    none.
+    """
     if level == 0:
         return graph
     from splitbrain.checkers.elle import _graph

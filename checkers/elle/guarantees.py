@@ -109,10 +109,11 @@ def find_violations(history: History, models: Collection[str]) -> dict[str, list
 
 
 def implying_model(models: Collection[str]) -> str:
-    """Return "PRAM" or "causal": the stronger model that is used to check these session guarantees across
+    """Return the consistency model, "PRAM" or "causal", by which these session guarantees are checked across
     keys.
 
-    Return "" if none is needed, because the guarantees constrain only reads or only writes.
+    That model implies the guarantees. Return "" if they need no such check, because they constrain only reads
+    or only writes.
     """
     if OF_READS.isdisjoint(models) or OF_READS.issuperset(models):
         return ""
@@ -120,8 +121,11 @@ def implying_model(models: Collection[str]) -> str:
 
 
 def check_across_keys(history: History, models: Collection[str]) -> tuple[dict[str, list[Case]], str]:
-    """Check the guarantees across keys (rule 5). Return the violations, and the reason if the result is
-    unknown."""
+    """Check that the session guarantees `models` also hold between operations on different keys.
+
+    Return the violations by anomaly name, and the reason why the check was inconclusive, or "". See rule 5 of
+    the module docstring.
+    """
     from splitbrain.checkers.elle import visibility
 
     model = implying_model(models)
@@ -173,10 +177,10 @@ def _missing_append_constraints(
 def _cross_key_constraints(
     history: History, observed: _guarantees.ObservedVersions, models: Collection[str]
 ) -> list[VersionConstraints]:
-    """Return the constraints that order a client's writes across keys (rule 3).
+    """Return the ordering constraints that monotonic-writes and writes-follow-reads impose across keys.
 
-    Each read gets an auxiliary node for everything that its client has read so far. These nodes are numbered
-    after the micro-operations and the keys.
+    Each read gets a helper node that stands for everything that its client has read so far. These nodes are
+    numbered after the micro-operations and the keys.
     """
     transactions, happened = history.transactions, history.happened
     of = transactions.writers
@@ -224,9 +228,10 @@ def _concatenate_constraints(parts: Sequence[VersionConstraints]) -> VersionCons
 def _with_known_constraints(
     made: VersionConstraints, observed: _guarantees.ObservedVersions, micros: int
 ) -> VersionConstraints:
-    """Return `made` plus the constraints that hold under every session guarantee.
+    """Return the version-order constraints `made`, plus those that hold regardless of any session guarantee.
 
-    A key's initial state is its oldest version, and a list's versions follow the order of its elements.
+    These say that a key's initial state is its oldest version, and that a list's versions follow the order of
+    its elements.
     """
     nothing = np.flatnonzero(made.target >= micros)
     older, newer = observed.older, observed.newer

@@ -26,7 +26,7 @@ from splitbrain.harness.history import OK
 
 @dataclass(frozen=True)
 class ListAppend:
-    """The analysis of one list-append history. Implements `_history.History`."""
+    """A list-append history with the dependencies between its transactions. Implements `_history.History`."""
 
     inferred_effort: ClassVar[int] = 1
     unfinished: ClassVar[bool] = False
@@ -86,14 +86,17 @@ class ListAppend:
 
     @property
     def disordered(self) -> str:
-        """The names of the anomalies that make it impossible to order a list's versions, or "" if there are
-        none."""
+        """The names of the anomalies that leave the order of a list's versions undefined, or "" if none was
+        found.
+        """
         kinds = (_findings.INCOMPATIBLE, _findings.DUPLICATE, _findings.GARBAGE)
         return " and ".join(_findings.NAMES[kind] for kind in kinds if self.findings.counts[kind])
 
     def part_to_search(self, level: int) -> tuple[ListAppend, int] | None:
-        """Return None if the graph at `level` has no cycle. Otherwise return the history and the lowest level
-        to search."""
+        """Return the history to search for dependency cycles, and the lowest graph level at which to search.
+
+        For lists, that is always the whole history and level 0. Return None if `graph(level)` has no cycle.
+        """
         return None if cycles.is_acyclic(self.graph(level)) else (self, 0)
 
     def unordered_writes(self) -> list[list[Write]]:
@@ -132,16 +135,15 @@ class ListAppend:
         return ListReasons(self)
 
     def select_transactions(self, which: NDArray[np.bool_]) -> ListAppend:
-        """Return the analysis of only the selected transactions."""
+        """Return a new history that has only the transactions in the mask `which`."""
         return ListAppend.of(self.transactions.take(which))
 
     def guide_graph(self, level: int) -> Graph:
-        """Return the dependency graph from which `witness.guess_serial_order` guesses an order of the
-        transactions."""
+        """Return the dependency graph to use for guessing a serial order (`witness.guess_serial_order`)."""
         return self.graph(level)
 
     def graph(self, level: int) -> Graph:
-        """Return the dependency graph with the order edges of `level`."""
+        """Return the dependency graph. `level` 1 adds process order to it, and 2 adds real-time order."""
         return with_order_edges(self.dependencies, level, self.transactions, self.happened)
 
     # The names that the `History` protocol requires.

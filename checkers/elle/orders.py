@@ -63,7 +63,9 @@ class SearchLimitExceeded(Exception):
 
 
 def group_writes_by_key(writes: dict[tuple[int, int], Write]) -> list[list[Write]]:
-    """Group writes, indexed by (key, transaction), by key. Keys with a single write are dropped."""
+    """Return a list of writes for each key that has at least two. `writes` is indexed by (key,
+    transaction).
+    """
     keys: dict[int, list[Write]] = {}
     for (key, _), write in writes.items():
         keys.setdefault(key, []).append(write)
@@ -103,9 +105,10 @@ class ConditionalCycle:
 
 @dataclass(frozen=True, slots=True)
 class _Refutation:
-    """A proof that the assumed orders of writes in `uses` cannot all be right.
+    """A proof that a set of assumptions about the order of writes, `uses`, is contradictory.
 
-    However the other writes are ordered, one of the cycles in `wrong` results.
+    The proof is a list of dependency cycles, `wrong`. Under those assumptions, every order of the remaining
+    writes produces one of them.
     """
 
     wrong: tuple[ConditionalCycle, ...]
@@ -116,9 +119,9 @@ class _Refutation:
         return cls((wrong,), frozenset(wrong.supposed.values()))
 
     def combine_branches(self, other: _Refutation, pair: _Pair) -> _Refutation:
-        """Merge the proof that "A before B" leads to a cycle with the proof that "B before A" does.
+        """Combine the proofs that both orders of two writes lead to a cycle into a single proof.
 
-        `pair` has these two assumptions. The merged proof depends on neither.
+        `pair` has the two assumptions, "A before B" and "B before A". The combined proof depends on neither.
         """
         return _Refutation(self.wrong + other.wrong, (self.uses | other.uses) - set(pair))
 
@@ -179,8 +182,9 @@ def _refute_starting_from_guessed_order(
 
 
 def _sort_writes_by_guessed_order(turn: NDArray[np.int64], history: History) -> list[list[Write]]:
-    """Return, for each key, the writes of unknown order, sorted by the guessed positions of their
-    transactions (`turn`)."""
+    """Sort each key's unordered writes by a guessed serial order. `turn` has each transaction's position in
+    it.
+    """
     return [sorted(writes, key=lambda write: turn[write.transaction]) for writes in history.unordered()]
 
 
@@ -256,8 +260,11 @@ class _WriteOrderSearch:
     def _adjacency_arrays(
         self, graph: Graph
     ) -> tuple[NDArray[np.int64], NDArray[np.int32], NDArray[np.int8]]:
-        """Return, in compressed sparse row form, a graph that has only the cycles that this search must
-        avoid."""
+        """Return the graph to search, in compressed sparse row form.
+
+        It is filtered and transformed so that every cycle in it is of the forbidden type or a more severe
+        one.
+        """
         kept = cycles.ALLOWED[self._family][graph.edge]
         edges = graph.source[kept], graph.target[kept], graph.edge[kept]
         if self._twice:
@@ -312,10 +319,10 @@ class _WriteOrderSearch:
     def _add_forced_orders(
         self, known: _TransitiveClosure, undecided: Sequence[_Pair], forced: list[_ForcedOrders]
     ) -> tuple[_TransitiveClosure, Sequence[_Pair], _Refutation | None]:
-        """Decide each pair of writes for which one order would close a cycle, by choosing the other (rule 2).
+        """Fix the order of each pair of writes for which the opposite order would create a cycle.
 
         Repeat until no such pair is left, and record the choices in `forced`. Return the new transitive
-        closure, the pairs that are still undecided, and a refutation if both orders of some pair close a
+        closure, the pairs that are still undecided, and a refutation if both orders of some pair create a
         cycle.
         """
         news = True
@@ -350,7 +357,10 @@ class _WriteOrderSearch:
     def _try_both_orders(
         self, known: _TransitiveClosure, undecided: Sequence[_Pair], depth: int
     ) -> _Refutation | None:
-        """Try both orders of the first undecided pair (rule 3). Return a refutation, or None."""
+        """Branch on the first undecided pair of writes: assume each of its two orders in turn, and search on.
+
+        Return a proof that both orders lead to a cycle, or None if one of them does not.
+        """
         if depth == DEPTH_MAX:
             raise SearchLimitExceeded(f"{UNOBSERVED_ORDER}, and there are too many to try them all")
         pair, *rest = undecided
@@ -369,9 +379,10 @@ class _WriteOrderSearch:
     def _find_closed_cycle(
         self, known: _TransitiveClosure, supposition: AssumedOrder
     ) -> Callable[[], ConditionalCycle] | None:
-        """Test whether any one edge of the assumed order would close a cycle, and return None if not.
+        """Check whether assuming this order of two writes would create a cycle, and return None if not.
 
-        Otherwise return a function that builds the cycle, so that it is built only if it is needed.
+        Each edge of the assumption is tested on its own. If one creates a cycle, return a function that
+        builds that cycle, so that the work is done only if the cycle is needed.
         """
         for edge in supposition.edges:
             for source, target in self._to_search_graph_edges(edge):
@@ -383,8 +394,11 @@ class _WriteOrderSearch:
     def _add_assumption(
         self, known: _TransitiveClosure, supposition: AssumedOrder
     ) -> _TransitiveClosure | ConditionalCycle:
-        """Add an assumption to the closure, or return the cycle that it closes. Return `known` if nothing
-        changes."""
+        """Return the transitive closure `known`, extended by an assumed order of two writes.
+
+        If the assumption creates a cycle, return that cycle instead. If it adds nothing new, return `known`
+        itself.
+        """
         after = known
         for edge in supposition.edges:
             for source, target in self._to_search_graph_edges(edge):

@@ -23,7 +23,9 @@ ANOMALY = "no-prefix"
 
 
 def find_violations(history: History) -> tuple[dict[str, list[Case]], str]:
-    """Return the violations of prefix consistency, and the reason if the result is unknown."""
+    """Check prefix consistency. Return the violations by anomaly name, and why the check was inconclusive, or
+    "".
+    """
     workload: Workload = "list-append" if (history.transactions.kind == APPEND).any() else "rw-register"
     options = Options(("strong-session-serializable",), ())
     found = analyse_with(DirectDecisions, _split_transactions(history), workload, options)
@@ -32,8 +34,10 @@ def find_violations(history: History) -> tuple[dict[str, list[Case]], str]:
 
 
 def _split_transactions(history: History) -> Transactions:
-    """Split each transaction in two: first its reads, without those of its own writes, and then its
-    writes."""
+    """Split each transaction into a read-only transaction followed by a write-only one.
+
+    Reads of the transaction's own writes are dropped.
+    """
     transactions, seen = history.transactions, history.seen()
     chosen = np.concatenate([seen.reads.micro, np.flatnonzero(transactions.kind != READ)])
     half = 2 * (np.searchsorted(transactions.begin, chosen, side="right") - 1)
@@ -58,7 +62,9 @@ def _split_transactions(history: History) -> Transactions:
 
 
 def _translate_case(transactions: Transactions, of_halves: Case) -> Case:
-    """Translate a case about split transactions back to the original ones."""
+    """Rewrite an anomaly found among the halves from `_split_transactions` in terms of the original
+    transactions.
+    """
     chosen = sorted({half // 2 for half in of_halves.transactions})
     names = TransactionNames(transactions, chosen)
     who = "; ".join(f"{name}: {transaction_text(transactions, one)}" for one, name in names.items())

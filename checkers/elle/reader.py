@@ -48,10 +48,10 @@ def read(
 
 
 def _is_worth_scanning(path: Path) -> bool:
-    """Return whether to read the file with the fast compiled scanner: whether it is large and appears to hold
-    events.
+    """Return whether the file should be read with the fast compiled scanner.
 
-    Other files go to the general reader, which checks their syntax more strictly.
+    It should if it is large and appears to hold events. Other files go to the general reader, which checks
+    their syntax more strictly.
     """
     if not path.is_file():  # a pipe cannot be read twice
         return False

@@ -38,7 +38,9 @@ SUMS_MAX = 256
 
 @dataclass(frozen=True)
 class RwRegister:
-    """The analysis of one rw-register history. Implements `_history.History`."""
+    """An rw-register history with the dependencies between its transactions. Implements
+    `_history.History`.
+    """
 
     inferred_effort: ClassVar[int] = 4
     explained: ClassVar[bool] = False
@@ -112,10 +114,11 @@ class RwRegister:
         return bool(self.cut_short)
 
     def part_to_search(self, level: int) -> tuple[RwRegister, int] | None:
-        """Return the part of the history that may have cycles, or None if the graph at `level` has none.
+        """Narrow the history down to the transactions that must be searched for dependency cycles.
 
-        Also return the lowest level at which to search that part. Level 0 has only data dependencies, level 1
-        adds process order, and level 2 real-time order.
+        `level` selects the edges: 0 is data dependencies only, 1 adds process order, and 2 adds real-time
+        order. Return None if that graph has no cycle. Otherwise return the narrowed history, and the lowest
+        level at which to search it.
         """
         if not self.infers:
             return None if cycles.is_acyclic(self.graph(level)) else (self, 0)
@@ -139,8 +142,8 @@ class RwRegister:
         return self, 0 if len(chosen) <= PART_MAX else level
 
     def _add_neighbours(self, chosen: NDArray[np.bool_]) -> NDArray[np.bool_]:
-        """Return the mask `chosen`, extended by the transactions that read from a chosen one or that a chosen
-        one read from.
+        """Return the mask of transactions `chosen`, extended by their direct readers and the writers that
+        they read.
 
         The transactions that ran during the same period are added too, unless there are more than PART_MAX.
         """
@@ -156,7 +159,9 @@ class RwRegister:
         return around | meanwhile if meanwhile.sum() <= PART_MAX else around
 
     def graph(self, level: int) -> Graph:
-        """Return the graph of all dependencies that can be inferred at `level`."""
+        """Infer and return the dependency graph. `level` 1 adds process order to it, and 2 adds real-time
+        order.
+        """
         if not self.infers:
             return with_order_edges(self.known, level, self.transactions, self.happened)
         inference = self.inferences[level] = Inference(self, level)
@@ -167,12 +172,11 @@ class RwRegister:
         return inference.graph
 
     def select_transactions(self, which: NDArray[np.bool_]) -> RwRegister:
-        """Return the analysis of only the selected transactions."""
+        """Return a new history that has only the transactions in the mask `which`."""
         return RwRegister.of(self.transactions.take(which))
 
     def guide_graph(self, level: int) -> Graph:
-        """Return the dependency graph from which `witness.guess_serial_order` guesses an order of the
-        transactions."""
+        """Return the dependency graph to use for guessing a serial order (`witness.guess_serial_order`)."""
         return self.guides.get(level) or with_order_edges(self.known, level, self.transactions, self.happened)
 
     def _record_if_unfinished(self, inference: Inference) -> None:
@@ -180,7 +184,7 @@ class RwRegister:
             self.cut_short.append(inference.level)
 
     def final_writes(self) -> NDArray[np.int64]:
-        """Return the last write of each key by each transaction that happened."""
+        """Return the writes of committed transactions, except those that the same transaction overwrote."""
         registers = self.registers
         return np.flatnonzero(~registers.reads & (registers.overwritten < 0) & self.happened[registers.of])
 
@@ -199,7 +203,9 @@ class RwRegister:
         return ObservedVersions(saw, saw, none, none, np.zeros_like(saw))
 
     def unordered_writes(self) -> list[list[Write]]:
-        """Return, per key, the final write of each transaction."""
+        """Return each transaction's last write of each key, grouped by key. Reads of a register do not reveal
+        their order.
+        """
         registers = self.registers
         final = self.final_writes()
         readers: dict[tuple[int, int], list[int]] = {}
@@ -252,10 +258,11 @@ class Inference:
         self._writers = _group_writers(history, self._chains)
 
     def infer_to_fixed_point(self, premise: int) -> None:
-        """Infer edges until no new one follows. `premise` is the isolation that the inference may assume.
+        """Infer dependency edges in rounds, until a round finds no new edge.
 
-        With SERIALIZABLE, any path shows that one transaction precedes another. With CONSISTENT_VIEW, only a
-        path without rw edges does. Inferred rw edges then lead to no further edges, so they are added last.
+        `premise` is the isolation level that the inference may assume. With SERIALIZABLE, any path in the
+        graph shows that one transaction precedes another. With CONSISTENT_VIEW, only a path without rw edges
+        does. Inferred rw edges then lead to no further edges, so they are added last.
         """
         every = np.ones(_graph.KINDS * (SERIALIZABLE + 1), np.bool_)
         if premise == SERIALIZABLE:
@@ -278,9 +285,10 @@ class Inference:
     def _run_round(
         self, premise: int, allowed: NDArray[np.bool_], rules: tuple[_Rule, ...], sums: _Sums
     ) -> bool:
-        """Apply the rules once, and return whether an edge was added.
+        """Apply each inference rule once, and return whether that added an edge to the graph.
 
-        `sums` has the clock sums by rule and block (see `_inference.infer_rw_edges`).
+        `sums` carries checksums of the vector clocks from round to round, so that transactions whose clocks
+        have not changed are skipped (see `_inference.infer_rw_edges`).
         """
         graph, chains = self.graph, self._chains
         self._work -= len(graph.edge) * chains.number * len(rules)
@@ -476,7 +484,9 @@ class RegisterReasons:
     def _explain_path(
         self, names: TransactionNames, level: int, number: int, start: int, goal: int, depth: int
     ) -> str:
-        """Explain why `start` precedes `goal`, using only the edges known before round `number`."""
+        """Explain why transaction `start` precedes `goal`, using only edges from before the inference round
+        `number`.
+        """
         inference = self.history.inferences[level]
         graph, made = inference.graph, inference.rounds[number]
         if (level, number) not in self._ways:

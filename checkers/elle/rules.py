@@ -125,7 +125,7 @@ CONCUR 2017.
 
 
 def weaker_decidable_models(model: str) -> Iterator[str]:
-    """Yield the strongest of the models that are weaker than `model` and can be checked directly."""
+    """Yield the strongest models that are weaker than `model` and have a checking algorithm of their own."""
     implied = {
         name for name in consistency.implied_models(model) - {model} if RULES[name].method != "other models"
     }

@@ -14,8 +14,10 @@ from splitbrain.checkers.elle.transactions import Transactions
 
 @dataclass(frozen=True, slots=True)
 class ReadsAndWrites:
-    """The input of the visibility checks: a history's reads, and each transaction's last write of each
-    key."""
+    """The reads of a history with the writer that each saw, and each transaction's last write of each key.
+
+    The checks in `visibility` and `witness` work on this form, which is the same for lists and registers.
+    """
 
     reads: PremiseReads
     """The reads with their writers, sorted by reader and then in execution order."""

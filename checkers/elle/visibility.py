@@ -56,7 +56,9 @@ class WorkLimitExceeded(Exception):
 
 
 class VisibilityRule(NamedTuple):
-    """A model's visibility rule, and the anomaly that violates it."""
+    """A consistency model's definition of which writes a transaction must see, and the name of its
+    violation.
+    """
 
     anomaly: str
     sessions: bool
@@ -106,8 +108,9 @@ class _VisibilityGraphs:
         return _inference.process_chains(process, self.happened, int(process.max(initial=-1)) + 1)
 
     def single_chain(self) -> Chains:
-        """Return a `Chains` that puts all transactions into one group, for models that do not distinguish
-        clients."""
+        """Return a partition with all transactions in one chain, for models that do not distinguish
+        clients.
+        """
         count = len(self.transactions)
         return Chains(np.zeros(count, np.int32), np.arange(count, dtype=np.int32), 1)
 
@@ -285,7 +288,7 @@ class _VisibilityExplainer:
 
 
 def _visibility_path(look: _VisibilityGraphs, start: int, goal: int) -> list[Step]:
-    """Return a short path along which `start` became visible to `goal`."""
+    """Return a short path of wr and process edges that shows why transaction `goal` must see `start`."""
     process, reads = look.transactions.process, look.seen.reads
     if look.sessions and process[start] == process[goal]:
         return [Step(start, PROCESS, 0)]

@@ -40,7 +40,9 @@ _EVERY = np.ones(KINDS * (SERIALIZABLE + 1), np.bool_)
 
 
 def guess_serial_order(history: History, graph: Graph) -> NDArray[np.int64]:
-    """Return the position of each of the graph's nodes in a greedy serial execution."""
+    """Guess a serial order of the transactions by simulating them. Return each graph node's
+    position in it.
+    """
     transactions, seen = history.transactions, history.seen()
     count = len(transactions)
     rows = _graph.group_edges_by_source(graph.nodes, graph.source, graph.target, graph.edge)
@@ -94,7 +96,9 @@ def search_acyclic_order(history: History, family: str, level: int, settle: Orde
 
 
 def _build_dependency_graph(history: History, turn: NDArray[np.int64], level: int) -> Graph:
-    """Return the graph of all dependencies, given that the writes happened in the order `turn`."""
+    """Return the complete dependency graph for a guessed serial order. `turn` has each transaction's
+    position.
+    """
     transactions, seen = history.transactions, history.seen()
     count, reads = len(transactions), seen.reads
     of, key = seen.writers(transactions)
@@ -119,7 +123,10 @@ def _build_dependency_graph(history: History, turn: NDArray[np.int64], level: in
 def _find_cycles(
     history: History, turn: NDArray[np.int64], family: str, level: int
 ) -> _CyclesOfGuessedOrder | None:
-    """Return the cycles that result if the writes happened in the order `turn`, or None if there are none."""
+    """Return the dependency cycles that a guessed serial order causes, or None if there are none.
+
+    `turn` has each transaction's position in that order.
+    """
     graph = _build_dependency_graph(history, turn, level)
     edges, nodes, copies = (graph.source, graph.target, graph.edge), graph.nodes, 1
     if family == "G-nonadjacent":
@@ -146,10 +153,11 @@ class _CyclesOfGuessedOrder:
     def transactions_near_cycles(
         self, turn: NDArray[np.int64], near: int
     ) -> Iterator[tuple[NDArray[np.bool_], NDArray[np.bool_]]]:
-        """Yield, for each cycle, the transactions to reorder in order to remove it, as two masks.
+        """Yield, for each cycle, the transactions around it, which must be reordered to remove it.
 
-        The second mask has the transactions within `near` positions of the cycle in the order `turn`. The
-        first mask has these and the transactions that they read from.
+        Each item is a pair of masks, (context, movable). `movable` has the transactions within `near`
+        positions of the cycle in the guessed order `turn`. `context` also has the transactions that they read
+        from.
         """
         count, reads = len(self.happened), self.reads
         done = np.zeros(count, np.bool_)

@@ -240,8 +240,8 @@ def _graceful_leaves(history: History) -> Iterator[GracefulLeave]:
 
 
 def _apply_leave(known: list[Condition], departure: GracefulLeave) -> Iterator[Condition]:
-    """Yield the cluster states in `known`, changed so that the departed node is dead between its leave and
-    its rejoin.
+    """Yield the timeline of cluster states `known`, with a node marked as dead from its leave until it
+    rejoins.
 
     While the leave or the rejoin is in progress, the node may or may not be running. Such a period is
     replaced by two states of zero length: one with the node and one without.

@@ -141,10 +141,11 @@ class _DiscoveryCheck:
                 )
 
     def check_stable_period(self, stretch: ConditionInterval, component: frozenset[str]) -> None:
-        """Check the lookups at the nodes in `component`, which were connected to each other throughout
-        `stretch`.
+        """Check the service lookups made during a period, `stretch`, in which the nodes in `component` stayed
+        connected.
 
-        Lookups that began in the first `bound` seconds of `stretch` may be out of date, and are not checked.
+        Only lookups at those nodes count. Those that began in the first `bound` seconds may be out of date,
+        and are not checked.
         """
         bound_ns = self.bound * 1e9
         inside = [

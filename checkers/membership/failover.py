@@ -144,10 +144,10 @@ class _FailoverCheck:
     def measure_outages(
         self, answers: Sequence[tuple[Op, Op]], stretch: ConditionInterval, component: frozenset[str]
     ) -> None:
-        """Measure how long the clients of each reachable datacenter went without finding an instance during
-        `stretch`.
+        """Measure the longest time during `stretch` for which a reachable datacenter's clients found no
+        instance.
 
-        The longest such gap so far is kept in `without`, in seconds.
+        The longest such outage so far is kept in `self.without`, in seconds.
         """
         for datacenter in self.checker.datacenters.values():
             if datacenter.has_server_majority_in(component):

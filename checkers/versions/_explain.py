@@ -60,9 +60,10 @@ class VersionDescriber:
         return int(self.history.operations.invoke[self.known.registers.row[operation]])
 
     def with_observed_writes(self, operations: list[int], accused: int) -> list[int]:
-        """Return `operations`, followed by the writes of the values that they read.
+        """Return `operations`, followed by the writes of the values that they read, as context for the
+        evidence.
 
-        The write that the faulty operation `accused` read is not added.
+        The read of the offending operation, `accused`, adds no write.
         """
         observed = [int(self.known.registers.observed[one]) for one in operations if one not in (-1, accused)]
         return [*operations, *(self.writer(version) for version in observed if version >= 0)]

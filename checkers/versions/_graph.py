@@ -118,7 +118,10 @@ def _shortest_cycle_through(start: int, after: dict[int, list[tuple[int, int]]])
 
 @njit(cache=True, nogil=True)
 def in_or_between_cycles(source: Column, target: Column, vertices: int) -> NDArray[np.bool_]:
-    """Return a mask of the vertices that remain after repeatedly removing all sources, and then all sinks."""
+    """Return a mask of the vertices that lie on a cycle, or on a path from one cycle to another.
+
+    They are the ones that remain after repeatedly removing all sources, and then all sinks.
+    """
     left = np.ones(vertices, np.bool_)
     for _ in range(2):
         waiting = np.zeros(vertices, np.int64)
@@ -200,14 +203,15 @@ def real_time_edges(
 def session_edges(
     rows: Column, place: Column, push: Column, check: Column, versions: int, vertices: int
 ) -> tuple[Column, Column, Column, int]:
-    """Build the edges for one session guarantee, such as read-your-writes.
+    """Build the edges of the version-order graph that one session guarantee, such as read-your-writes,
+    requires.
 
-    Operation i sets a lower bound, the version push[i], for the later operations of its session on that key.
-    Its own version check[i] must not be older than any earlier bound. For read-your-writes, `push` is the
-    version written and `check` the version read. Either is -1 if the operation has none.
+    Each operation i has two versions, either of which may be -1. `push[i]` becomes a lower bound for the
+    later operations of its session on that key. `check[i]` must not be older than any earlier bound. For
+    read-your-writes, `push` is the version written and `check` the version read. `rows` lists the operations
+    by session and key, and then in order of time.
 
-    `rows` lists the operations by session and key, and then in order of time. Return the sources, targets and
-    labels of the edges, and the new number of vertices.
+    Return the sources, targets and labels of the edges, and the new number of vertices.
     """
     source, target, label = np.empty(64, np.int64), np.empty(64, np.int64), np.empty(64, np.int64)
     count = 0
@@ -369,10 +373,9 @@ def _extend_clock_along_cas_chain(
     session: Column,
     position: Column,
 ) -> None:
-    """Extend the vector clock of a version that a compare-and-set wrote, by the clock of the version that it
-    replaced.
+    """Merge into a version's vector clock the clocks of the versions that it replaced by compare-and-set.
 
-    That version may also come from a compare-and-set, so the whole chain is followed.
+    The replaced version may itself come from a compare-and-set, so the whole chain is followed.
     """
     chain = [version]
     while True:

@@ -154,10 +154,11 @@ def count_versions_behind(
     finish: NDArray[np.int64],
     horizon: int,
 ) -> tuple[NDArray[np.int64], NDArray[np.int64]]:
-    """Return lower and upper bounds on how many versions each read was behind. `value` has the versions read.
+    """Return lower and upper bounds on how many newer versions existed at the time of each read.
 
-    The function makes one sweep. Each key's versions are ranked by the start of their writes, and a Fenwick
-    tree over the ranks holds those that have certainly taken effect.
+    `value` has the version that each read returned. The function sweeps over the events once. Each key's
+    versions are ranked by the start of their writes, and a Fenwick tree over the ranks holds those that have
+    certainly taken effect.
     """
     repeated, key, writer, since, by, _ = order
     keys, versions = len(repeated), len(key)

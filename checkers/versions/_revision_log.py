@@ -67,7 +67,9 @@ class Read(NamedTuple):
     """For a read with a limit, the number of keys that the store counted."""
 
     def covers(self, key: str) -> bool:
-        """Return whether `key` is within the read's limit, so that the read must show it if it exists."""
+        """Return whether this read must show `key` if it exists, because the read's limit did not
+        cut it off.
+        """
         return self.limit is None or len(self.items) < self.limit or key <= max(self.items, default="")
 
 
@@ -241,12 +243,14 @@ class Log:
                 self._first_unplaced_put.setdefault(key, write.call.begun.index)
 
     def known_revisions(self) -> list[tuple[int, Call]]:
-        """Return each revision whose write is known, with an operation that shows it, in order."""
+        """Return (revision, an operation that observed it) for each revision whose write is known,
+        in order.
+        """
         witnesses = {one.revision: one.witness for one in self._ordered if one.revision in self._owners}
         return list(witnesses.items())
 
     def count_bounds(self, read: Read) -> tuple[int, int]:
-        """Return how many of the read's keys existed at its revision, at least and at most."""
+        """Return a lower and an upper bound on how many keys matched the read at its revision."""
         certain, possible = 0, set[str]()
         for key in self.keys(read.selection):
             last = self.last_change(key, read.at)
@@ -278,7 +282,7 @@ class Log:
         return (changes[place] for place in places)
 
     def may_be_deleted(self, put: Change, revision: int, witness: Call) -> bool:
-        """Whether a delete of unknown outcome may have come after the put, up to this revision."""
+        """Return whether a delete of unknown outcome may have removed the key of `put` by this revision."""
         taken = bisect_right(self._acknowledged, revision) - bisect_right(self._acknowledged, put.revision)
         return taken < revision - put.revision and self._has_unknown_delete(put.key, witness)
 

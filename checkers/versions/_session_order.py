@@ -24,13 +24,13 @@ RYW, MR, MW, WFR, PREFIX = range(5)
 def find_regressing_pairs(
     operations: RegisterArrays, seen: VersionFacts, one_sequence: bool
 ) -> tuple[NDArray[np.int64], NDArray[np.int64], NDArray[np.int64]]:
-    """Find the operations that regress behind an earlier operation of their session.
+    """Find the operations that saw or wrote an older version than an earlier operation of their session did.
 
     `one_sequence` means that version numbers are comparable across keys. Return three arrays:
 
-    - per guarantee and operation, the earlier operation that it contradicts, or -1;
+    - per session guarantee and operation, the earlier operation that it contradicts, or -1;
     - per operation, an earlier read of the same value if a read of another value came in between, or -1;
-    - per guarantee, the number of operations that had an earlier one to compare with.
+    - per session guarantee, the number of operations that had an earlier one to compare with.
     """
     start, finish, horizon = operations.start, operations.finish, operations.horizon
     (

@@ -36,10 +36,10 @@ class ForcedStaleReads:
 def find_forced_stale_reads(
     history: History, servers: Sequence[str], nodes: Sequence[str]
 ) -> ForcedStaleReads:
-    """Find the reads that a node on the minority side of a partition answered after the majority had written
-    the key.
+    """Find the reads that had to be stale because of a partition.
 
-    The history must consist of reads, writes and compare-and-sets.
+    A node on the minority side answered such a read after the majority had written the key. The history must
+    consist of reads, writes and compare-and-sets.
     """
     found = [np.zeros(0, np.int64)]
     cut = False

@@ -234,8 +234,11 @@ def _check_absence(log: Log, key: str, revision: int, call: Call) -> Iterator[An
 
 
 def _check_event_order(log: Log, watch: Watch) -> Iterator[Anomaly]:
-    """Yield the watch's first event that is unrequested, duplicated, out of order or split from its
-    revision."""
+    """Yield an anomaly for the first event that a watch delivered wrongly.
+
+    An event is wrong if the watch did not request it, if it is a duplicate or out of order, or if it arrives
+    in another notification than the rest of its revision.
+    """
     delivered: dict[tuple[int, str], Change] = {}
     previous: Change | None = None
     for notification in watch.notifications:
@@ -266,7 +269,11 @@ def _revision_before_start(watch: Watch) -> int:
 
 
 def _check_missed_events(log: Log, watch: Watch) -> Iterator[Anomaly]:
-    """Yield the first change that the watch skipped: it delivered another of the same or a later revision."""
+    """Yield an anomaly for the first change that a watch skipped.
+
+    A change is skipped if the watch did not deliver it, but delivered another of the same or a later
+    revision.
+    """
     events = [event for one in watch.notifications for event in one.events]
     delivered = {(event.revision, event.key) for event in events}
     last = max((event.revision for event in events), default=0)
@@ -303,7 +310,11 @@ def _check_progress_and_cancellation(log: Log, watch: Watch) -> Iterator[Anomaly
 
 
 def _check_progress_start(log: Log, watch: Watch) -> Iterator[Anomaly]:
-    """Yield the first progress notification below `start - 1`. A client would resume too early from it."""
+    """Yield an anomaly if a watch reports progress up to a revision that is older than its start revision
+    minus 1.
+
+    A client that resumed from that revision would start too early. Only the first such report is yielded.
+    """
     for call, _, progress, _ in watch.notifications:
         if progress is not None and watch.start is not None and progress < watch.start - 1:
             text = f"{watch} reported progress to revision {progress}, which is before its start"

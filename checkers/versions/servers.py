@@ -125,10 +125,9 @@ class Servers:
 
 
 class Incarnations:
-    """Tells which incarnation of a server was running at a given event. Each restart begins a new
-    incarnation.
+    """An index of which incarnation of each server was running at a given event.
 
-    An operation belongs to the incarnation in which it was invoked.
+    Each restart begins a new incarnation. An operation belongs to the incarnation in which it was invoked.
     """
 
     def __init__(self, history: History, nodes: Sequence[str]) -> None:

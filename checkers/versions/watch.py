@@ -196,11 +196,11 @@ def _find_changes_that_should_wake(
     index: NDArray[np.int64],
     shown: NDArray[np.int64],
 ) -> tuple[NDArray[np.int64], NDArray[np.int64]]:
-    """Find, for each watch, the change that should have woken it.
+    """Find, for each blocking query (watch), the write that should have made it return.
 
-    That is the first version to take effect that is newer than the index which the watch waits on. A version
-    is newer if its number is greater, or if it certainly overwrote the version with that index. Return the
-    events by which these versions had taken effect, and the versions.
+    A watch waits for a version that is newer than a given index. A version is newer if its number is greater,
+    or if it certainly overwrote the version with that index. The first such version to take effect should
+    wake the watch. Return the events by which these versions had taken effect, and the versions.
     """
     columns = known.registers
     place = np.searchsorted(columns.row, row)  # meaningful only for watches that returned

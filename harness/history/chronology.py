@@ -16,9 +16,9 @@ _REMEDY = "sort the lines, or pass --field=time=index or --ignore-field=index"
 
 
 def check_indices(table: EventTable, indices: list[Any]) -> None:
-    """Raise BrokenHistory if the events' index fields contradict the order of the file's lines.
+    """Raise BrokenHistory if the events' `index` fields contradict the order of the file's lines.
 
-    That is no error if the events have timestamps, because those then determine the order.
+    The contradiction is ignored if the events have timestamps, because those then determine the order.
     """
     known = [index for index in indices if index is not None and index != -1]
     if set(map(type, known)) <= {int} and all(map(int.__lt__, known, known[1:])):

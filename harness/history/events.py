@@ -286,7 +286,10 @@ def _pairing_key(f: str | None, key: Any, value: Any) -> str:
 
 
 def _add_invocations(table: EventTable) -> None:
-    """Add invocations to a history that has only completions (rule 4)."""
+    """Make up an invocation for each operation, if the history has only completions.
+
+    Each operation is assumed to begin when the previous one of its process ended.
+    """
     if "invoke" in table.type or set(table.process) == {NEMESIS}:
         return
     following: dict[int, list[int]] = {}  # the events that are invoked after each event; -1: before all
@@ -325,7 +328,10 @@ def _match_invocations(table: EventTable) -> list[int]:
 
 
 def _renumber_after_info(table: EventTable) -> None:
-    """Give a new number to each process that continues after an `info` (rule 7)."""
+    """Give a new process number to each client that continues after an operation of unknown outcome (`info`).
+
+    That operation stays open, and a process may have only one open operation.
+    """
     crashed = set(compress(table.process, map("info".__eq__, table.type))) - {NEMESIS}
     if not crashed:
         return
@@ -386,8 +392,8 @@ def _as_key_value_pair(f: str, value: Any) -> tuple[Any, Any] | None:
 def _has_key_value_pairs(table: EventTable, clients: list[bool]) -> bool:
     """Guess whether the events' values are `[key value]` tuples, as jepsen.independent writes them.
 
-    The sign is that reads are invoked with `[key nil]`. If only some writes have tuples, the answer is True,
-    and `_split_key_value_pairs` rejects the others.
+    They are taken to be if reads are invoked with `[key nil]`. The result is also True if only some writes
+    have tuples. `_split_key_value_pairs` then rejects the others.
     """
     has_reads = False
     for at in compress(range(len(table)), map(READS.__contains__, table.f)):

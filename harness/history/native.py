@@ -39,10 +39,10 @@ class _ForeignFormat(Exception):
 
 
 def read_run(path: Path, keep: bool) -> History | None:
-    """Read the history of a stored splitbrain run.
+    """Read the history of a stored splitbrain run with the fast reader.
 
-    Return None if an operation such as a cas is `ok` but returned `false`. The reader for all formats must
-    interpret that.
+    Return None if an operation such as a cas is `ok` but returned `false`. The caller must then use the
+    general reader, which interprets such results.
     """
     history = History.read(path, keep=keep, load=files.load, inspect=partial(json_text.check_limits, path))
     return None if _has_ok_returning_false(history) else history

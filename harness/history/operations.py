@@ -239,7 +239,10 @@ def _name_numeric_functions(fields: Fields, f: list[Any], warnings: list[str]) -
 def _determine_outcomes(
     fields: Fields, f: list[Any], end: list[Any], error: list[Any], warnings: list[str]
 ) -> list[str]:
-    """Return the outcome of each operation: "ok", "fail" or "info" (rules 2 and 3)."""
+    """Return the outcome of each operation: "ok", "fail" or "info" (unknown).
+
+    Rules 2 and 3 of the module docstring say how missing ends, errors and `ok: false` are interpreted.
+    """
     ok, unknown = parsed_column(fields, "ok"), parsed_column(fields, "unknown")
     reports_ok = {one for one, succeeded in zip(f, ok, strict=True) if succeeded}
     if not any(name.startswith("output.") for name in fields.names_with_role("ok")):
@@ -305,8 +308,9 @@ def _extract_arguments_and_results(fields: Fields, f: list[Any]) -> tuple[list[A
 
 
 def _assign_processes(fields: Fields, start: list[int], end: list[int], warnings: list[str]) -> list[Any]:
-    """Return the process of each operation. Overlapping operations of a client get separate processes (rule
-    4)."""
+    """Return a process for each operation. If operations of one client overlap, they get separate
+    processes.
+    """
     process: list[Any] = [
         NEMESIS if normalize_word(one) == NEMESIS else one for one in parsed_column(fields, "process")
     ]

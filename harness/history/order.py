@@ -24,10 +24,10 @@ Order = NDArray[np.int64]
 def order_by_time(
     time: NDArray[np.int64], process: NDArray[np.int64], type_: NDArray[np.int8], *, other: bool = False
 ) -> Order:
-    """Return the events in time order, with invocations first among equal timestamps.
+    """Return the event indices sorted by time, with invocations first among equal timestamps.
 
-    The result is empty if the timestamps of some process go back. `other` reverses the order of the processes
-    wherever that order is arbitrary.
+    The result is empty if the timestamps of some process decrease. Where ties leave the order of processes
+    arbitrary, `other` selects the opposite order.
     """
     own = np.argsort(process, kind="stable")
     same = process[own][1:] == process[own][:-1]
@@ -52,11 +52,11 @@ def order_by_time(
 def order_with_ties_concurrent(
     time: NDArray[np.int64], process: NDArray[np.int64], type_: NDArray[np.int8]
 ) -> Order:
-    """Return an order of the events in which operations overlap wherever equal timestamps hide their order.
+    """Return an order of the events that treats operations as concurrent if their timestamps are tied.
 
-    At each such timestamp, all invocations are moved before all completions. So operations of one process may
-    overlap in the result. The events must already be sorted by `order_by_time`. The result is empty if no
-    timestamp is ambiguous.
+    Wherever equal timestamps hide the true order, all invocations are moved before all completions. So
+    operations of one process may overlap in the result. The events must already be sorted by `order_by_time`.
+    The result is empty if no timestamp is ambiguous.
     """
     clients = np.flatnonzero(process >= 0)
     if not len(clients):

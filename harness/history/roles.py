@@ -157,9 +157,10 @@ def _members_named(record: Mapping[Any, Any], name: str) -> list[Any]:
 
 
 def is_inert(name: str) -> bool:
-    """Return whether an extra field with this name is safe to ignore in an otherwise complete event.
+    """Return whether an unrecognised field with this name can safely be ignored in an otherwise complete
+    event.
 
-    It is not safe if the name suggests a standard field, as "result" or "timestamp" do.
+    It cannot if the name suggests a standard field, as "result" or "timestamp" do.
     """
     plain = normalize_name(name)
     if plain in ("type", *EVENT) or re.fullmatch(f"{_TYPE_FIELDS}|{EVENT['time']}|{EVENT['f']}", plain):
@@ -389,10 +390,11 @@ class Fields:
     def _check_for_unrecognised_value_field(
         self, valueless: Mapping[str, list[int]], valued: Mapping[str, list[int]]
     ) -> None:
-        """Raise BrokenHistory if a function never has a value, and an unrecognised field seems to hold it.
+        """Raise BrokenHistory if the values of some function, such as "write", seem to be in an unrecognised
+        field.
 
-        `valueless` maps such functions to the positions of their records. `valued` does so for the other
-        functions.
+        `valueless` maps each function whose events never have a value to the positions of its records.
+        `valued` does the same for the other functions.
         """
         valueless = {f: rows for f, rows in valueless.items() if f not in _WITHOUT_VALUE}
         if not valueless:
@@ -410,7 +412,9 @@ class Fields:
                     raise self.ambiguous_field_error(found[name], name, role)
 
     def _first_record_with_each_field(self, rows: Iterable[int], names: Collection[Any]) -> dict[Any, int]:
-        """Map each field in `names` to the first of the records `rows` in which it is not empty."""
+        """Return, for each field in `names`, the first record among `rows` in which that field is
+        not empty.
+        """
         found: dict[Any, int] = {}
         for at in rows:
             for name, value in self.records.maps[at].items():

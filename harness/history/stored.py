@@ -39,7 +39,7 @@ It does not see the lines that `harness.history.lines` parses.
 
 @dataclass(frozen=True, slots=True)
 class Events:
-    """The rows and columns from which a `History` is built."""
+    """The raw data of a `History`: its events as `Op` objects, and the same events as numpy columns."""
 
     rows: Sequence[Op]
     columns: Columns

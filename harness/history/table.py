@@ -74,9 +74,9 @@ class EventTable:
 
 
 def parsed_column(fields: Fields, role: str) -> list[Any]:
-    """Return each record's value for a role such as "key". The text of CSV cells is parsed, so "7" becomes 7.
+    """Return each record's value for a standard field such as "key", whatever the file calls that field.
 
-    Raises BrokenHistory, LimitExceeded.
+    The text of CSV cells is parsed, so "7" becomes 7. Raises BrokenHistory, LimitExceeded.
     """
     column, records = fields.column(role), fields.records
     if not records.untyped or not fields.has_role(role):
@@ -97,9 +97,10 @@ def parsed_column(fields: Fields, role: str) -> list[Any]:
 
 
 def string_column(fields: Fields, role: str) -> list[Any]:
-    """Return each record's value for a role such as "value", but leave CSV cells as strings.
+    """Return each record's value for a standard field such as "value", without parsing the text of CSV cells.
 
-    The `kv` model needs this, because "7" is a string to it. An empty cell becomes None.
+    The `kv` model needs this, because its values are strings even if they look like numbers. An empty cell
+    becomes None.
     """
     column = fields.column(role)
     return [cell or None for cell in column] if fields.records.untyped else column
@@ -156,9 +157,9 @@ def normalize_function_name(f: str | None, options: ReadOptions) -> str | None:
 
 
 def function_synonyms(functions: Collection[str], options: ReadOptions) -> dict[str, str]:
-    """Map the functions that the model lacks to synonyms that it has, such as {"get": "read"}.
+    """Return how to rename the history's functions so that the model knows them, such as {"get": "read"}.
 
-    Return {} if any of them has no such synonym.
+    Return {} if some function is unknown to the model and has no synonym that the model knows.
     """
     model = options.model_functions
     unknown = sorted(f for f in functions if f not in model)

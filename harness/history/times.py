@@ -110,7 +110,7 @@ def _refuse_midnight_crossing(
     """Raise BrokenHistory if times of day seem to cross midnight, because sorting would put the next day
     first.
 
-    The sign is a jump of more than 12 hours.
+    A jump of more than 12 hours is taken as such a crossing.
     """
     known = [(at, time) for at, time in enumerate(times) if time is not None]
     for (_, before), (at, time) in pairwise(known):
