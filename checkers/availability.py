@@ -50,13 +50,15 @@ class Availability:
         }
         heal = last_heal_ns(history)
         if heal is None:
-            return self._unknown_verdict(
+            return self._build_unknown_verdict(
                 "The cluster was not whole at the end: recovery cannot be judged.", details
             )
         bound = heal + int(self.recovery * 1e9)
-        nodes = self.nodes or _nodes_with_clients(pairs, heal, bound)
+        nodes = self.nodes or _find_nodes_with_clients(pairs, heal, bound)
         if not nodes:
-            return self._unknown_verdict("No client talked to any node: there is nothing to judge.", details)
+            return self._build_unknown_verdict(
+                "No client talked to any node: there is nothing to judge.", details
+            )
         if not any(is_fault(begun.f) for begun, _ in history.nemesis):
             details["note"] = "there was no fault; the time counts from the start of the run"
         recovered: dict[str, float] = {}
@@ -74,7 +76,7 @@ class Availability:
             elif not tried or int(history.time[-1]) < bound:
                 silent.append(node)
             else:
-                evidence.append(self._evidence_of_unrecovered_node(node, tried, heal))
+                evidence.append(self._build_unrecovered_node_evidence(node, tried, heal))
         details["recovered seconds"] = recovered
         if evidence:
             names = ", ".join(str(one.details["node"]) for one in evidence)
@@ -87,7 +89,7 @@ class Availability:
                 details=details,
             )
         if silent:
-            return self._unknown_verdict(
+            return self._build_unknown_verdict(
                 f"Recovery cannot be judged: on {', '.join(silent)} nothing succeeded after the last heal at "
                 f"{heal / 1e9:.3f} s, and clients did not try until the bound of "
                 f"{self.recovery:g} s had passed.",
@@ -104,7 +106,7 @@ class Availability:
             details=details,
         )
 
-    def _evidence_of_unrecovered_node(self, node: str, tried: list[_Pair], heal: int) -> Evidence:
+    def _build_unrecovered_node_evidence(self, node: str, tried: list[_Pair], heal: int) -> Evidence:
         last, answer = tried[-1]
         ended = f"{answer.type}: {answer.error}" if answer is not None else "no answer"
         return Evidence(
@@ -118,13 +120,13 @@ class Availability:
             details={"node": node, "tried": len(tried)},
         )
 
-    def _unknown_verdict(self, summary: str, details: dict[str, Any]) -> Verdict:
+    def _build_unknown_verdict(self, summary: str, details: dict[str, Any]) -> Verdict:
         return Verdict(
             checker=self.name, valid="unknown", outcome="liveness", summary=summary, details=details
         )
 
 
-def _nodes_with_clients(pairs: Iterable[_Pair], heal: int, bound: int) -> tuple[str, ...]:
+def _find_nodes_with_clients(pairs: Iterable[_Pair], heal: int, bound: int) -> tuple[str, ...]:
     """Return the nodes whose recovery can be checked, because clients sent operations to them.
 
     A node is left out if its very first operation began after `heal` and succeeded after `bound`. Such a node

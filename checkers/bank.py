@@ -61,8 +61,8 @@ class Bank:
         return "bank"
 
     def check(self, history: History) -> Verdict:
-        if strange := set(history.fs) & _invoked_functions(history) - {"read", "transfer"}:
-            return _unknown_verdict(
+        if strange := set(history.fs) & _list_invoked_functions(history) - {"read", "transfer"}:
+            return _build_unknown_verdict(
                 f"Not judged: a bank has read and transfer, not {', '.join(sorted(strange))}."
             )
         operations = history.operations
@@ -73,11 +73,11 @@ class Bank:
         ]
         for row, value in reads:
             if not isinstance(value, dict):
-                return _unknown_verdict(
+                return _build_unknown_verdict(
                     f"Not judged: {describe.describe(history, row)}: that is no map of balances."
                 )
         if not reads:
-            return _unknown_verdict("There is nothing to judge: no read succeeded.")
+            return _build_unknown_verdict("There is nothing to judge: no read succeeded.")
         _, first = min(reads, key=lambda read: int(operations.complete[read[0]]))
         accounts = set(first)
         total = (
@@ -93,9 +93,9 @@ class Bank:
         evidence = [
             Evidence(
                 kind=describe.slug(kind),
-                summary=f"{kind}: {describe.process_text(history, row)} {what} "
-                f"({describe.time_text(history, event)}).",
-                operations=describe.event_indices(history, [row]),
+                summary=f"{kind}: {describe.format_process(history, row)} {what} "
+                f"({describe.format_event_time(history, event)}).",
+                operations=describe.list_event_indices(history, [row]),
                 details={"kind": kind},
             )
             for kind, rows in errors.items()
@@ -112,7 +112,7 @@ class Bank:
             valid = "unknown"
             row, what = rounded[0]
             summary = (
-                f"Not decided: {describe.process_text(history, row)} {what}, "
+                f"Not decided: {describe.format_process(history, row)} {what}, "
                 f"and {len(rounded)} of {len(reads)} reads "
                 "are off by so little that rounding may explain it. Use whole numbers, such as cents."
             )
@@ -173,7 +173,7 @@ def _count_unseen_transfers(history: History, reads: Sequence[tuple[int, Any]]) 
     return int(earlier.sum() - earlier[rows].sum())
 
 
-def _invoked_functions(history: History) -> set[str]:
+def _list_invoked_functions(history: History) -> set[str]:
     """Return the functions that clients invoked."""
     return {history.fs[f] for f in set(history.operations.f.tolist())}
 
@@ -182,5 +182,5 @@ def _filter_numbers(values: Iterable[Any]) -> list[float]:
     return [value for value in values if is_number(value)]
 
 
-def _unknown_verdict(summary: str) -> Verdict:
+def _build_unknown_verdict(summary: str) -> Verdict:
     return Verdict(checker="bank", valid="unknown", summary=summary)

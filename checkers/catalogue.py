@@ -88,26 +88,26 @@ def checker_named(name: str, elle_command: str | None = None, initial: Any = Non
         case "comments":
             from splitbrain.checkers.comments import Comments
 
-            _has_option(argument)
+            _parse_flag_argument(argument)
             return Comments()
         case "sequential":
             from splitbrain.checkers.sequential import Sequential
 
-            _has_option(argument)
+            _parse_flag_argument(argument)
             return Sequential()
         case "set-full":
             from splitbrain.checkers.set_full import SetFull
 
-            return SetFull(linearizable=_has_option(argument, "linearizable"), initial=initial)
+            return SetFull(linearizable=_parse_flag_argument(argument, "linearizable"), initial=initial)
         case "set-final":
             from splitbrain.checkers.set import Set
 
-            _has_option(argument)
+            _parse_flag_argument(argument)
             return Set(initial)
         case "counter-bounds":
             from splitbrain.checkers.counter import Counter
 
-            _has_option(argument)
+            _parse_flag_argument(argument)
             return Counter(initial)
         case "delivery":
             from splitbrain.checkers.delivery import parse_delivery_checker
@@ -116,7 +116,7 @@ def checker_named(name: str, elle_command: str | None = None, initial: Any = Non
         case "unique-ids":
             from splitbrain.checkers.unique_ids import UniqueIds
 
-            return UniqueIds(increasing=_has_option(argument, "increasing"))
+            return UniqueIds(increasing=_parse_flag_argument(argument, "increasing"))
         case "locks":
             from splitbrain.checkers.locks import Locks
 
@@ -130,7 +130,7 @@ def checker_named(name: str, elle_command: str | None = None, initial: Any = Non
         case "servers":
             from splitbrain.checkers.versions.servers import Servers
 
-            return Servers(one_sequence=_has_option(argument, "one-sequence"), initial=initial)
+            return Servers(one_sequence=_parse_flag_argument(argument, "one-sequence"), initial=initial)
         case "staleness":
             from splitbrain.checkers.versions.staleness import Staleness
 
@@ -159,7 +159,7 @@ def checker_named(name: str, elle_command: str | None = None, initial: Any = Non
         case "permissions":
             from splitbrain.checkers.permissions import Permissions
 
-            _has_option(argument)
+            _parse_flag_argument(argument)
             return Permissions()
         case "gossip":
             from splitbrain.checkers.membership.gossip import Gossip
@@ -178,7 +178,7 @@ def checker_named(name: str, elle_command: str | None = None, initial: Any = Non
         case "indexes":
             from splitbrain.checkers.membership.indexes import Indexes
 
-            return Indexes(fresh=not _has_option(argument, "stale"))
+            return Indexes(fresh=not _parse_flag_argument(argument, "stale"))
         case "coordinates":
             from splitbrain.checkers.membership.coordinates import Coordinates
 
@@ -188,7 +188,7 @@ def checker_named(name: str, elle_command: str | None = None, initial: Any = Non
             return None
 
 
-def _has_option(argument: str, word: str = "") -> bool:
+def _parse_flag_argument(argument: str, word: str = "") -> bool:
     """Return True if `argument` is `word`, and False if it is empty. Raises ValueError for any other
     argument."""
     if argument not in ("", word):

@@ -43,10 +43,10 @@ class Comments:
         operations = history.operations
         fs = [history.fs[f] for f in operations.f]
         if strange := set(fs) - {"write", "read"}:
-            return self._unknown_verdict(
+            return self._build_unknown_verdict(
                 f"Not judged: comments have write and read, not {', '.join(sorted(strange))}."
             )
-        values = [_hashable_value(value) for value in history.arguments(operations)]
+        values = [_to_hashable(value) for value in history.arguments(operations)]
         # For each value: the first write that may have stored it, and the first acknowledged write.
         writer: dict[Any, int] = {}
         known: dict[Any, int] = {}
@@ -69,11 +69,11 @@ class Comments:
             if fs[row] != "read" or operations.outcome[row] != OK:
                 continue
             if not isinstance(value, list | tuple | None):
-                return self._unknown_verdict(
+                return self._build_unknown_verdict(
                     f"Not judged: {describe.describe(history, row)}: that is no set of values."
                 )
             reads += 1
-            seen = {_hashable_value(one) for one in value or ()}
+            seen = {_to_hashable(one) for one in value or ()}
             written = [one for one in seen if one in writer]
             if not written:
                 continue
@@ -84,10 +84,10 @@ class Comments:
                 wrong += 1
                 if len(evidence) < EVIDENCE_MAX:
                     evidence.append(
-                        self._evidence_of_missed_writes(history, row, values, missing, writer[last])
+                        self._build_missed_writes_evidence(history, row, values, missing, writer[last])
                     )
         if not reads or not writer:
-            return self._unknown_verdict(
+            return self._build_unknown_verdict(
                 "There is nothing to judge: no read succeeded, or nothing was written."
             )
         return Verdict(
@@ -100,7 +100,7 @@ class Comments:
             details={"reads": reads, "wrong": wrong},
         )
 
-    def _evidence_of_missed_writes(
+    def _build_missed_writes_evidence(
         self, history: History, read: int, values: list[Any], missing: list[int], later: int
     ) -> Evidence:
         """Build the evidence for a read that saw the write `later` but not the earlier writes in
@@ -109,18 +109,18 @@ class Comments:
         more = f" (and {len(missing) - 1} more)" if len(missing) > 1 else ""
         return Evidence(
             kind="missing",
-            summary=f"{describe.process_text(history, read)} saw "
+            summary=f"{describe.format_process(history, read)} saw "
             f"{values[later]} and not {values[first]}{more}, "
             f"which was written before: {describe.describe(history, first)}, "
             f"then {describe.describe(history, later)}.",
-            operations=describe.event_indices(history, [first, later, read]),
+            operations=describe.list_event_indices(history, [first, later, read]),
             details={"kind": "Missing", "missing": len(missing)},
         )
 
-    def _unknown_verdict(self, summary: str) -> Verdict:
+    def _build_unknown_verdict(self, summary: str) -> Verdict:
         return Verdict(checker=self.name, valid="unknown", summary=summary)
 
 
-def _hashable_value(value: Any) -> Any:
+def _to_hashable(value: Any) -> Any:
     """Return a hashable form of the value."""
     return value if isinstance(value, int | str | None) else str(value)

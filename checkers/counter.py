@@ -37,7 +37,7 @@ from splitbrain.checkers._common.decimals import (
     to_exact_number,
     to_json_number,
 )
-from splitbrain.checkers._common.initial_values import specified_initial_values
+from splitbrain.checkers._common.initial_values import resolve_specified_initial_values
 from splitbrain.checkers._common.register_columns import NotARegister
 from splitbrain.harness.history import FAIL, OK, History
 from splitbrain.harness.verdict import Evidence, Models, Validity, Verdict
@@ -67,7 +67,7 @@ class Counter:
         certain = (operations.outcome == OK) & (not self.stale_reads)
         fs = [history.fs[f] for f in operations.f]
         if strange := set(fs) - {"add", "read"}:
-            return self._unknown_verdict(
+            return self._build_unknown_verdict(
                 f"Not judged: a counter has add and read, not {', '.join(sorted(strange))}."
             )
         amounts, results = history.arguments(operations), history.results(operations)
@@ -79,16 +79,18 @@ class Counter:
         for row in np.flatnonzero(adds | reads).tolist():
             value = amounts[row] if adds[row] else results[row]
             if not is_number(value):
-                return self._unknown_verdict(
+                return self._build_unknown_verdict(
                     f"Not judged: {describe.describe(history, row)}: that is no number."
                 )
         if not reads.any():
             late = "" if self.converges is None else f", {self.converges:g} s after the last addition"
-            return self._unknown_verdict(f"There is nothing to judge: no read succeeded{late}.", reads=0)
+            return self._build_unknown_verdict(
+                f"There is nothing to judge: no read succeeded{late}.", reads=0
+            )
         try:
-            first = specified_initial_values(history, self.initial)
+            first = resolve_specified_initial_values(history, self.initial)
         except NotARegister as error:
-            return self._unknown_verdict(f"Not judged: {error}.")
+            return self._build_unknown_verdict(f"Not judged: {error}.")
         evidence: list[Evidence] = []
         wrong = doubtful = 0
         by_key = np.argsort(operations.key, kind="stable")
@@ -126,7 +128,7 @@ class Counter:
                     Evidence(
                         kind="out-of-bounds",
                         summary=f"{describe.describe(history, row)}, but {bounds}.",
-                        operations=describe.event_indices(history, [row]),
+                        operations=describe.list_event_indices(history, [row]),
                         key=history.keys[key],
                         details={"kind": "Out of bounds"},
                     )
@@ -151,7 +153,7 @@ class Counter:
             details={"reads": total, "adds": int(adds.sum()), "out of bounds": wrong},
         )
 
-    def _unknown_verdict(self, summary: str, **details: int) -> Verdict:
+    def _build_unknown_verdict(self, summary: str, **details: int) -> Verdict:
         return Verdict(checker=self.name, valid="unknown", summary=summary, details=dict(details))
 
 
@@ -211,7 +213,9 @@ def _compute_bounds_of_reads(
     unknown.
     """
 
-    def before(at: NDArray[np.int64], chosen: NDArray[np.bool_], events: NDArray[np.int64]) -> NDArray[Any]:
+    def sum_additions_before(
+        at: NDArray[np.int64], chosen: NDArray[np.bool_], events: NDArray[np.int64]
+    ) -> NDArray[Any]:
         """Return, for each event in `events`, the total that the `chosen` additions had added before it.
 
         Addition i is counted from event `at[i]` on.
@@ -224,6 +228,6 @@ def _compute_bounds_of_reads(
 
     certain = over >= 0
     up, down = amount > 0, amount < 0
-    low = before(over, certain & up, read_begun) + before(begun, down, read_over)
-    high = before(begun, up, read_over) + before(over, certain & down, read_begun)
+    low = sum_additions_before(over, certain & up, read_begun) + sum_additions_before(begun, down, read_over)
+    high = sum_additions_before(begun, up, read_over) + sum_additions_before(over, certain & down, read_begun)
     return low, high

@@ -76,7 +76,7 @@ class Delivery:
         counts: Counter[str] = Counter()
         for queue in queues:
             counts.update(queue.counts)
-        evidence = [one for queue in queues for one in queue.evidence(self.guarantee)]
+        evidence = [one for queue in queues for one in queue.collect_evidence(self.guarantee)]
         validities: list[Validity] = ["valid"]
         if evidence:
             validities.append("invalid")
@@ -210,19 +210,23 @@ class _QueueHistory:
     @cached_property
     def enqueue_began_at(self) -> _Ints:
         """For each element, the event index at which its first enqueue began."""
-        return self._earliest_per_element(self.put, self.history.operations.invoke[self.put_row])
+        return self._find_earliest_event_per_element(self.put, self.history.operations.invoke[self.put_row])
 
     @cached_property
     def dequeue_began_at(self) -> _Ints:
         """For each element, the earliest invocation of a dequeue or drain that returned it, as an event
         index."""
-        return self._earliest_per_element(self.taken, self.history.operations.invoke[self.take_row])
+        return self._find_earliest_event_per_element(
+            self.taken, self.history.operations.invoke[self.take_row]
+        )
 
     @cached_property
     def delivered_at(self) -> _Ints:
-        return self._earliest_per_element(self.taken, self.history.operations.complete[self.take_row])
+        return self._find_earliest_event_per_element(
+            self.taken, self.history.operations.complete[self.take_row]
+        )
 
-    def _earliest_per_element(self, elements: _Ints, events: _Ints) -> _Ints:
+    def _find_earliest_event_per_element(self, elements: _Ints, events: _Ints) -> _Ints:
         first = np.full(self.elements, len(self.history), np.int64)
         np.minimum.at(first, elements, events)
         return first
@@ -326,25 +330,25 @@ class _QueueHistory:
             "reordered": 0 if self.order == "none" else len(self.overtaken_elements),
         }
 
-    def evidence(self, guarantee: Guarantee) -> list[Evidence]:
+    def collect_evidence(self, guarantee: Guarantee) -> list[Evidence]:
         found: list[Evidence] = []
         if self.is_phantom.any():
-            found.append(self._phantom_evidence(np.flatnonzero(self.is_phantom)))
+            found.append(self._build_phantom_evidence(np.flatnonzero(self.is_phantom)))
         if self.lost_count and guarantee != "at-most-once":
             found.append(
-                self._lost_evidence(
+                self._build_loss_evidence(
                     np.flatnonzero((self.undelivered_counts > 0) & self.is_followed_by_empty_dequeue)
                 )
             )
         if self.is_duplicated.any() and guarantee != "at-least-once":
-            found.append(self._duplicate_evidence(np.flatnonzero(self.is_duplicated)))
+            found.append(self._build_duplicate_evidence(np.flatnonzero(self.is_duplicated)))
         if self.order != "none" and len(self.overtaken_elements):
-            found.append(self._reordering_evidence(self.overtaken_elements))
+            found.append(self._build_reordering_evidence(self.overtaken_elements))
         return found
 
-    def _phantom_evidence(self, elements: _Ints) -> Evidence:
+    def _build_phantom_evidence(self, elements: _Ints) -> Evidence:
         one = int(elements[0])
-        taken, puts = self._dequeue_rows(one)[0], self._enqueue_rows(one)
+        taken, puts = self._find_dequeue_rows(one)[0], self._find_enqueue_rows(one)
         why = "it was never enqueued"
         if puts:
             why = f"that was enqueued only later: {self._describe_operation(puts[0])}"
@@ -352,9 +356,9 @@ class _QueueHistory:
             "phantom", f"{self._describe_operation(taken)}, but {why}", [taken, *puts], elements
         )
 
-    def _lost_evidence(self, elements: _Ints) -> Evidence:
+    def _build_loss_evidence(self, elements: _Ints) -> Evidence:
         one = int(elements[0])
-        puts, takes = self._enqueue_rows(one), self._dequeue_rows(one)
+        puts, takes = self._find_enqueue_rows(one), self._find_dequeue_rows(one)
         empty = int(self.empty_row[np.argmax(self.history.operations.invoke[self.empty_row])])
         text = (
             f"{self._describe_operation(puts[-1])} and it was never "
@@ -368,25 +372,25 @@ class _QueueHistory:
             )
         return self._build_evidence("lost", text, [*puts, *takes, empty], elements)
 
-    def _duplicate_evidence(self, elements: _Ints) -> Evidence:
+    def _build_duplicate_evidence(self, elements: _Ints) -> Evidence:
         one = int(elements[0])
-        puts, takes = self._enqueue_rows(one), self._dequeue_rows(one)
+        puts, takes = self._find_enqueue_rows(one), self._find_dequeue_rows(one)
         text = f"{' and '.join(map(self._describe_operation, takes[:3]))}, but it was enqueued " + (
             "once" if len(puts) == 1 else f"{len(puts)} times"
         )
         return self._build_evidence("duplicated", text, [*puts, *takes], elements)
 
-    def _reordering_evidence(self, elements: _Ints) -> Evidence:
+    def _build_reordering_evidence(self, elements: _Ints) -> Evidence:
         operations = self.history.operations
         late = int(elements[0])
-        put, take = self._enqueue_rows(late)[0], self._dequeue_rows(late)[0]
+        put, take = self._find_enqueue_rows(late)[0], self._find_dequeue_rows(late)[0]
         later = operations.invoke[self.put_row] > operations.complete[put]
         if self.order == "producer":
             later &= operations.process[self.put_row] == operations.process[put]
         for early in self.put[later].tolist():
-            takes = self._dequeue_rows(early)
+            takes = self._find_dequeue_rows(early)
             if takes and operations.complete[takes[0]] < operations.invoke[take]:
-                other = self._enqueue_rows(early)[0]
+                other = self._find_enqueue_rows(early)[0]
                 text = (
                     f"{self._describe_operation(take)} after "
                     f"{self._describe_operation(takes[0])}, but it was enqueued first: "
@@ -395,10 +399,10 @@ class _QueueHistory:
                 return self._build_evidence("reordered", text, [put, other, takes[0], take], elements)
         raise AssertionError("an element was overtaken by none")
 
-    def _enqueue_rows(self, element: int) -> list[int]:
+    def _find_enqueue_rows(self, element: int) -> list[int]:
         return [int(row) for row in self.put_row[self.put == element]]
 
-    def _dequeue_rows(self, element: int) -> list[int]:
+    def _find_dequeue_rows(self, element: int) -> list[int]:
         """Return the rows that delivered the element, in order of completion."""
         rows = self.take_row[self.taken == element]
         return [int(row) for row in rows[np.argsort(self.history.operations.complete[rows], kind="stable")]]
@@ -414,7 +418,7 @@ class _QueueHistory:
         return Evidence(
             kind=describe.slug(kind),
             summary=f"{kind.capitalize()}{where}: {text}{more}.",
-            operations=describe.event_indices(self.history, rows),
+            operations=describe.list_event_indices(self.history, rows),
             key=key,
             details={
                 "kind": kind,

@@ -89,13 +89,13 @@ class Faults:
         missing = [" or ".join(sorted(asked)) for asked in self.asked if not asked & kinds]
         cut_short = not len(history) or int(history.time[-1]) < self.time_limit * 1e9
         if (moment := _find_missed_trigger(history, done)) is not None and not cut_short:
-            return self._untested_verdict(
+            return self._build_untested_verdict(
                 f"The moment never came: {moment}. No fault was tested at that moment. Compare it with the "
                 "nodes' logs, or raise --time-limit.",
                 details,
             )
         if missing and not cut_short:
-            return self._untested_verdict(
+            return self._build_untested_verdict(
                 f"No {' and no '.join(missing)} took effect, and there was to be one: this run shows nothing "
                 "of how the system bears it." + _explain_no_effect(done),
                 details,
@@ -103,13 +103,10 @@ class Faults:
         if not effective:
             summary = "The run was ended before the first fault." if missing else "There was no fault."
             return Verdict(checker=self.name, valid="valid", summary=summary, details=details)
-        during = [clients.count(begin_ns, end_ns) for begin_ns, end_ns in _fault_intervals(effective)]
+        during = [clients.count(begin_ns, end_ns) for begin_ns, end_ns in _merge_fault_intervals(effective)]
         begun, served = sum(one.begun for one in during), sum(one.ok for one in during)
-        if (
-            not served
-            and (unserved := self._unserved_majority_evidence(history, clients, effective)) is not None
-        ):
-            return self._untested_verdict(
+        if not served and (unserved := self._find_unserved_majority(history, clients, effective)) is not None:
+            return self._build_untested_verdict(
                 "No operation succeeded during the faults, although a majority of the servers was connected: "
                 "the system was not tested under faults.",
                 details,
@@ -118,7 +115,7 @@ class Faults:
         over_ns = max(fault.end_ns for fault in effective)
         tried = clients.count(0, over_ns).begun  # some workloads send requests only after the faults
         if tried and (first_ns := clients.first_ok_ns) is not None and first_ns > over_ns:
-            return self._untested_verdict(
+            return self._build_untested_verdict(
                 f"The first operation succeeded at {first_ns / 1e9:.1f} s, and the last fault was over at "
                 f"{over_ns / 1e9:.1f} s: the system had nothing yet that a fault could take from it.",
                 details,
@@ -128,16 +125,16 @@ class Faults:
         faults_ = "1 fault" if len(effective) == 1 else f"{len(effective):,} faults"
         summary = f"{faults_}. During faults, {served:,} of {begun:,} operations succeeded."
         if untested := " ".join(
-            filter(None, (self._warn_if_no_failover(effective), _describe_unverified_faults(effective)))
+            filter(None, (self._describe_missing_failover(effective), _describe_unverified_faults(effective)))
         ):
             details["untested"] = untested
             summary += f" {untested}"
         return Verdict(checker=self.name, valid="valid", summary=summary, details=details)
 
-    def _warn_if_no_failover(self, effective: Sequence[Fault]) -> str | None:
+    def _describe_missing_failover(self, effective: Sequence[Fault]) -> str | None:
         """Return a warning if faults separated the leader from a majority, but no new leader was ever
         seen."""
-        aimed = [(fault, others) for fault in effective if (others := self._leader_candidates(fault))]
+        aimed = [(fault, others) for fault in effective if (others := self._find_leader_candidates(fault))]
         if not aimed or any(node in others for fault, others in aimed for _, node in fault.leaders):
             return None
         longest = max(fault.end_ns - fault.begin_ns for fault, _ in aimed) / 1e9
@@ -149,7 +146,7 @@ class Faults:
             "system needs longer, raise --interval and --time-limit."
         )
 
-    def _leader_candidates(self, fault: Fault) -> frozenset[str]:
+    def _find_leader_candidates(self, fault: Fault) -> frozenset[str]:
         """Return the servers that can elect a new leader while this fault isolates the old one.
 
         The set is empty if the fault is not aimed at the leader, or leaves no majority connected.
@@ -163,7 +160,7 @@ class Faults:
         # Only the first datacenter is asked for its leader. Of two servers, either may be the one cut off.
         return largest if self._is_majority(largest) and len(largest) < len(self.servers) else frozenset()
 
-    def _untested_verdict(self, summary: str, details: dict[str, Any], *evidence: Evidence) -> Verdict:
+    def _build_untested_verdict(self, summary: str, details: dict[str, Any], *evidence: Evidence) -> Verdict:
         return Verdict(
             checker=self.name,
             valid="unknown",
@@ -191,7 +188,7 @@ class Faults:
             node for at, nodes in down.items() if fault.begin_ns <= at < fault.end_ns for node in nodes
         }
         sides = []
-        for name, nodes in self._partition_sides(fault, down.get(fault.begin_ns, frozenset())):
+        for name, nodes in self._list_partition_sides(fault, down.get(fault.begin_ns, frozenset())):
             count = clients.count(fault.begin_ns, fault.end_ns, nodes)
             side = {"side": name, "nodes": list(nodes), "begun": count.begun, "ok": count.ok}
             if count.first_ok_ns is not None:
@@ -209,7 +206,9 @@ class Faults:
             "leaders": [[round((at - fault.begin_ns) / 1e9, 3), node] for at, node in fault.leaders],
         }
 
-    def _partition_sides(self, fault: Fault, down: frozenset[str]) -> Iterator[tuple[str, Sequence[str]]]:
+    def _list_partition_sides(
+        self, fault: Fault, down: frozenset[str]
+    ) -> Iterator[tuple[str, Sequence[str]]]:
         """Yield a name and the nodes for each group into which the fault divides the cluster.
 
         Nodes that are dead or paused do not count towards a majority.
@@ -259,7 +258,7 @@ class Faults:
 
     # --- Whether a majority could have gone on
 
-    def _unserved_majority_evidence(
+    def _find_unserved_majority(
         self, history: History, clients: _OperationIndex, effective: Sequence[Fault]
     ) -> Evidence | None:
         """Return evidence that a fully connected majority of the servers got requests during a fault, but
@@ -344,7 +343,7 @@ def _describe_unverified_faults(effective: Sequence[Fault]) -> str | None:
     return f"{len(reasons)} of the faults were not verified: {reasons[0]}." if reasons else None
 
 
-def _fault_intervals(effective: Sequence[Fault]) -> list[tuple[int, int]]:
+def _merge_fault_intervals(effective: Sequence[Fault]) -> list[tuple[int, int]]:
     """Return the merged intervals, in nanoseconds, during which any fault was active."""
     found: list[tuple[int, int]] = []
     for fault in effective:  # sorted by start time

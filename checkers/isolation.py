@@ -60,10 +60,12 @@ class Isolation:
         stronger = {
             name for name in consistency.MODELS if promised <= consistency.implied_models(name)
         } - promised
-        held, broken = [STRICTEST] if strict.valid == "valid" else [], _ruled_out_models(strict)
+        held, broken = [STRICTEST] if strict.valid == "valid" else [], _get_ruled_out_models(strict)
         if strict.valid == "invalid" and isinstance(judge, InProcessTransactions):
             held, broken = _check_stronger_models(judge, stronger, broken, history)
-        models = Models(promised=sorted(promised), held=held, broken=_weakest_models(stronger & broken))
+        models = Models(
+            promised=sorted(promised), held=held, broken=_select_weakest_models(stronger & broken)
+        )
         if strict.valid != "invalid":
             return msgspec.structs.replace(found, models=models)
         kinds = dict.fromkeys(str(one.details["kind"]) for one in strict.evidence)
@@ -82,7 +84,7 @@ def _check_model(judge: Transactions | InProcessTransactions, model: str, histor
     return replace(judge, consistency_models=(model,)).check(history)
 
 
-def _ruled_out_models(verdict: Verdict) -> set[str]:
+def _get_ruled_out_models(verdict: Verdict) -> set[str]:
     return {*verdict.details.get("not", ()), *verdict.details.get("also not", ())}
 
 
@@ -99,13 +101,13 @@ def _check_stronger_models(
         if name in broken or any(name in consistency.implied_models(other) for other in held):
             continue
         verdict = _check_model(judge, name, history)
-        broken = broken | _ruled_out_models(verdict)
+        broken = broken | _get_ruled_out_models(verdict)
         if verdict.valid == "valid":
             held.append(name)
     return sorted(held), broken
 
 
-def _weakest_models(names: set[str]) -> list[str]:
+def _select_weakest_models(names: set[str]) -> list[str]:
     """Return the models that imply no other model in `names`."""
     return sorted(one for one in names if not (names - {one}) & consistency.implied_models(one))
 

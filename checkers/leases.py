@@ -34,7 +34,12 @@ from typing import NamedTuple
 
 import msgspec
 
-from splitbrain.checkers._common.calls import Anomaly, Call, first_anomaly_of_each_kind, locate_errors
+from splitbrain.checkers._common.calls import (
+    Anomaly,
+    Call,
+    add_location_to_errors,
+    report_first_anomaly_of_each_kind,
+)
 from splitbrain.harness.faults.kinds import CLOCK
 from splitbrain.harness.faults.timeline import last_heal_ns
 from splitbrain.harness.history import History
@@ -48,7 +53,7 @@ _DOUBTFUL_NS = 20 * 10**9
 little longer, but not for every system's grace."""
 
 
-class _Grant(msgspec.Struct):
+class _GrantValue(msgspec.Struct):
     ttl: float
     keys: frozenset[str] = frozenset()
 
@@ -86,7 +91,7 @@ class Leases:
 
     def check(self, history: History) -> Verdict:
         try:
-            leases, reads = _parse(history)
+            leases, reads = _parse_leases_and_reads(history)
         except ValueError as error:
             return Verdict(checker=self.name, valid="unknown", summary=f"{error}.")
         healed = last_heal_ns(history)
@@ -102,7 +107,7 @@ class Leases:
         anomalies.sort(key=lambda one: one.last_index)
         skewed = next((begun.index for begun, _ in history.nemesis if begun.f == CLOCK.start), math.inf)
         violations = [a for a in anomalies if a.kind not in (_EARLY, _OVERDUE) or a.last_index < skewed]
-        evidence = first_anomaly_of_each_kind(violations or anomalies)
+        evidence = report_first_anomaly_of_each_kind(violations or anomalies)
         renewals = sum(call.ended is not None for lease in leases for call in lease.renewals)
         details = {"leases": len(granted), "renewals": renewals, "reads": len(reads)}
         if anomalies:
@@ -124,7 +129,7 @@ class Leases:
         return Verdict(checker=self.name, valid="valid", summary=summary, details=details)
 
 
-def _parse(history: History) -> tuple[list[_Lease], list[_Read]]:
+def _parse_leases_and_reads(history: History) -> tuple[list[_Lease], list[_Read]]:
     """Return the leases, and the reads in the order of their invocation. Raises ValueError."""
     leases: dict[object, _Lease] = {}
     reads: list[_Read] = []
@@ -132,14 +137,14 @@ def _parse(history: History) -> tuple[list[_Lease], list[_Read]]:
         if ended is not None and ended.type == "fail":
             continue
         call = Call(begun, ended if ended is not None and ended.type == "ok" else None)
-        with locate_errors(history, begun):
+        with add_location_to_errors(history, begun):
             if begun.f == "read" and call.ended is not None:
                 reads.append(_Read(call, msgspec.convert(call.ended.value, frozenset[str])))
             elif begun.f == "grant":
                 if begun.key in leases:
                     raise ValueError("its lease was granted before")
-                asked = msgspec.convert(begun.value, _Grant)
-                ttl = asked.ttl if call.ended is None else msgspec.convert(call.ended.value, _Grant).ttl
+                asked = msgspec.convert(begun.value, _GrantValue)
+                ttl = asked.ttl if call.ended is None else msgspec.convert(call.ended.value, _GrantValue).ttl
                 leases[begun.key] = _Lease(call, asked.keys, int(ttl * 1e9))
             elif begun.f in ("renew", "revoke"):
                 if (lease := leases.get(begun.key)) is None:

@@ -84,12 +84,12 @@ class Locks:
         evidence: list[Evidence] = []
         for lock, (pairs, _) in zip(locks, overlaps, strict=True):
             if self.fencing:
-                evidence += lock.evidence_of_wrong_tokens()
+                evidence += lock.check_fencing_tokens()
             if exclusive and pairs:
-                evidence.append(lock.overlap_evidence(*pairs[0]))
+                evidence.append(lock.build_overlap_evidence(*pairs[0]))
             if self.free_seconds is not None:
-                evidence += lock.evidence_of_stuck_lock(
-                    _first_success_after_heal_ns(history), self.free_seconds
+                evidence += lock.check_for_stuck_lock(
+                    _find_first_success_after_heal_ns(history), self.free_seconds
                 )
         overlapping = sum(len(pairs) for pairs, _ in overlaps)
         validities: list[Validity] = ["valid"]
@@ -128,7 +128,7 @@ class Locks:
         )
 
 
-def _first_success_after_heal_ns(history: History) -> int | None:
+def _find_first_success_after_heal_ns(history: History) -> int | None:
     """Return the time of the first success after the last heal, or None."""
     heal_ns = last_heal_ns(history)
     if heal_ns is None:
@@ -212,9 +212,9 @@ class _LockHistory:
             longest = sorted((*longest, hold), key=lambda one: int(self.end[one]))[-places:]
         return found, seconds
 
-    def overlap_evidence(self, others: list[int], hold: int) -> Evidence:
+    def build_overlap_evidence(self, others: list[int], hold: int) -> Evidence:
         if len(others) == 1:
-            return self._two_holders_evidence(others[0], hold)
+            return self._build_two_holders_evidence(others[0], hold)
         held = "; ".join(self._describe_operation(self.acquire[one]) for one in others)
         text = (
             f"{self._describe_operation(self.acquire[hold])}, but all {len(others)} places were taken: {held}"
@@ -223,7 +223,7 @@ class _LockHistory:
             "too many holders", text, [int(self.acquire[one]) for one in (*others, hold)]
         )
 
-    def _two_holders_evidence(self, one: int, other: int) -> Evidence:
+    def _build_two_holders_evidence(self, one: int, other: int) -> Evidence:
         text = (
             f"{self._describe_operation(self.acquire[other])}, but the lock was held: "
             f"{self._describe_operation(self.acquire[one])}"
@@ -231,13 +231,13 @@ class _LockHistory:
         if self.release[one] >= 0 and self.end[one] == self.history.operations.invoke[self.release[one]]:
             text += f", until {self._describe_operation(self.release[one])}"
         elif self.end[one] < len(self.history):
-            text += f", with a lease until {describe.time_text(self.history, int(self.end[one]))}"
+            text += f", with a lease until {describe.format_event_time(self.history, int(self.end[one]))}"
         else:
             text += ", and did not release it"
         rows = [int(row) for hold in (one, other) for row in (self.acquire[hold], self.release[hold])]
         return self._build_evidence("two holders at once", text, [row for row in rows if row >= 0])
 
-    def evidence_of_wrong_tokens(self) -> list[Evidence]:
+    def check_fencing_tokens(self) -> list[Evidence]:
         """Return evidence of wrong fencing tokens.
 
         A token is wrong if two processes were given it, or if it was issued, accepted or observed after a
@@ -259,9 +259,9 @@ class _LockHistory:
             for one, other in find_decreases(operations.invoke[rows], operations.complete[rows], tokens)[:1]:
                 text = f"{self._describe_operation(rows[other])}, after {self._describe_operation(rows[one])}"
                 found.append(self._build_evidence(kind, text, [int(rows[one]), int(rows[other])]))
-        return found + self._evidence_of_stale_observation()
+        return found + self._check_observed_tokens()
 
-    def evidence_of_stuck_lock(self, since_ns: int | None, free_seconds: float) -> list[Evidence]:
+    def check_for_stuck_lock(self, since_ns: int | None, free_seconds: float) -> list[Evidence]:
         """Return evidence of an acquire that was refused when no process could still hold the lock."""
         if since_ns is None:
             return []
@@ -276,7 +276,7 @@ class _LockHistory:
         text = f"{self._describe_operation(row)}, although for {seconds:.1f} s no client had acquired it"
         return [self._build_evidence("lock is not free", text, [row])]
 
-    def _evidence_of_stale_observation(self) -> list[Evidence]:
+    def _check_observed_tokens(self) -> list[Evidence]:
         """Return evidence of an `observe` operation that returned an old fencing token after a newer one had
         been seen."""
         operations = self.history.operations
@@ -299,7 +299,7 @@ class _LockHistory:
         return Evidence(
             kind=describe.slug(kind),
             summary=f"{kind.capitalize()}{where}: {description}.",
-            operations=describe.event_indices(self.history, rows),
+            operations=describe.list_event_indices(self.history, rows),
             key=self.key,
             details={"kind": kind, "operations": [self._describe_operation(row) for row in rows]},
         )

@@ -123,8 +123,8 @@ def _find_long_forks(history: History, reads: list[_Read]) -> list[Evidence]:
         gained = [key for key, value in more.items() if value is not None and less[key] is None]
         if missed:
             summary = (
-                f"{describe.process_text(history, one)} saw {missed[0]} and not {gained[0]}, and "
-                f"{describe.process_text(history, other)} saw {gained[0]} "
+                f"{describe.format_process(history, one)} saw {missed[0]} and not {gained[0]}, and "
+                f"{describe.format_process(history, other)} saw {gained[0]} "
                 f"and not {missed[0]}: they disagree which "
                 "was written first."
             )
@@ -132,7 +132,7 @@ def _find_long_forks(history: History, reads: list[_Read]) -> list[Evidence]:
                 Evidence(
                     kind="long-fork",
                     summary=summary,
-                    operations=describe.event_indices(history, [one, other]),
+                    operations=describe.list_event_indices(history, [one, other]),
                     details={"kind": "Long fork", "keys": [missed[0], gained[0]]},
                 )
             )

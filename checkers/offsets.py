@@ -46,10 +46,10 @@ class Offsets:
             pairs[begun.key].append((begun, ended))
         logs = [_LogHistory(of_key) for of_key in pairs.values()]
         anomalies = sorted(
-            (one for log in logs for one in log.anomalies()), key=lambda one: one.last_event_index
+            (one for log in logs for one in log.find_anomalies()), key=lambda one: one.last_event_index
         )
         counts = Counter(one.kind for one in anomalies)
-        evidence = [next(one for one in anomalies if one.kind == kind).evidence() for kind in counts]
+        evidence = [next(one for one in anomalies if one.kind == kind).to_evidence() for kind in counts]
         sent, unread = sum(len(log.sends) for log in logs), sum(log.count_unread_messages() for log in logs)
         valid: Validity = "unknown"
         if evidence:
@@ -77,7 +77,7 @@ class _SuccessfulOperation(NamedTuple):
         node = f" on {self.begun.node}" if self.begun.node else ""
         return f"the {self.begun.f} of process {self.begun.process}{node} at {self.ended.time / 1e9:.3f} s"
 
-    def records(self) -> list[_LogRecord]:
+    def list_records(self) -> list[_LogRecord]:
         value = self.ended.value
         shown = [value] if self.begun.f == "send" else value["records"]
         return [_LogRecord(offset, hashable(message), self) for offset, message in shown]
@@ -101,7 +101,7 @@ class _Anomaly(NamedTuple):
     def last_event_index(self) -> int:
         return max(one.ended.index for one in self.operations)
 
-    def evidence(self) -> Evidence:
+    def to_evidence(self) -> Evidence:
         key = self.operations[0].begun.key
         return Evidence(
             kind=describe.slug(self.kind),
@@ -112,7 +112,7 @@ class _Anomaly(NamedTuple):
         )
 
 
-def _conflict_anomaly(kind: str, one: _LogRecord, other: _LogRecord) -> _Anomaly:
+def _build_conflict_anomaly(kind: str, one: _LogRecord, other: _LogRecord) -> _Anomaly:
     return _Anomaly(kind, f"{one}, but {other}", (one.witness, other.witness))
 
 
@@ -131,12 +131,12 @@ class _LogHistory:
             for begun, ended in pairs
             if begun.f == "send" and (ended is None or ended.type != "fail")
         }
-        self.sends = [one.records()[0] for one in self.done if one.begun.f == "send"]
-        self.polls = [(one, one.records()) for one in self.done if one.begun.f in ("poll", "drain")]
+        self.sends = [one.list_records()[0] for one in self.done if one.begun.f == "send"]
+        self.polls = [(one, one.list_records()) for one in self.done if one.begun.f in ("poll", "drain")]
         self.polled = [record for _, records in self.polls for record in records]
         self.at = {record.offset: record for record in reversed(self.sends + self.polled)}
 
-    def anomalies(self) -> Iterator[_Anomaly]:
+    def find_anomalies(self) -> Iterator[_Anomaly]:
         for find in (
             self._find_offset_conflicts,
             self._find_nonmonotonic_offsets,
@@ -161,16 +161,16 @@ class _LogHistory:
                 continue
             seen.add(record[:2])
             if (other := self.at[record.offset]).message != record.message:
-                yield _conflict_anomaly("inconsistent offset", other, record)
+                yield _build_conflict_anomaly("inconsistent offset", other, record)
             if (other := first.setdefault(record.message, record)).offset != record.offset:
-                yield _conflict_anomaly("duplicate", other, record)
+                yield _build_conflict_anomaly("duplicate", other, record)
 
     def _find_nonmonotonic_offsets(self) -> Iterator[_Anomaly]:
         last: dict[int | str, _LogRecord] = {}
         for send in self.sends:
             process = send.witness.begun.process
             if process in last and send.offset < last[process].offset:
-                yield _conflict_anomaly("nonmonotonic send", last[process], send)
+                yield _build_conflict_anomaly("nonmonotonic send", last[process], send)
             last[process] = send
         for poll, records in self.polls:
             start, offsets = poll.ended.value["from"], [record.offset for record in records]
@@ -194,7 +194,7 @@ class _LogHistory:
         known, polled = sorted(self.at), -1
         for one in self.done:
             if one.begun.f == "poll":
-                polled = max([polled, *(record.offset for record in one.records())])
+                polled = max([polled, *(record.offset for record in one.list_records())])
             elif one.begun.f == "resume" and one.ended.value is not None:
                 place = bisect_right(known, polled)
                 if place < len(known) and known[place] < one.ended.value:

@@ -88,7 +88,7 @@ class SetFollower:
         seen = one.seen.get(element)
         if seen is not None and (not attempts or seen < attempts[0]):
             return _build_violation(
-                op, "unexpected", f"{_element_text(element)} had been read at event {seen}"
+                op, "unexpected", f"{_format_element(element)} had been read at event {seen}"
             )
         return None
 
@@ -97,16 +97,18 @@ class SetFollower:
         view = set(elements)
         if len(view) < len(elements):
             twice = next(element for element in elements if elements.count(element) > 1)
-            return _build_violation(op, "duplicated", f"it shows {_element_text(twice)} more than once")
+            return _build_violation(op, "duplicated", f"it shows {_format_element(twice)} more than once")
         if not view <= one.attempts.keys():
             strange = next(element for element in elements if element not in one.attempts)
             return _build_violation(
-                op, "unexpected", f"it shows {_element_text(strange)}, which no client had added"
+                op, "unexpected", f"it shows {_format_element(strange)}, which no client had added"
             )
         if self._linearizable and not view.issuperset(islice(one.known, known)):
             missing = next(element for element in one.known if element not in view)
             return _build_violation(
-                op, "missing", f"{_element_text(missing)} is missing, though it was known when the read began"
+                op,
+                "missing",
+                f"{_format_element(missing)} is missing, though it was known when the read began",
             )
         if not view <= one.known.keys():
             new = [element for element in elements if element not in one.known]
@@ -115,7 +117,7 @@ class SetFollower:
         return None
 
 
-def _element_text(element: Any) -> str:
+def _format_element(element: Any) -> str:
     return describe.value_text(from_hashable(element))
 
 

@@ -63,17 +63,17 @@ class Performance:
             mine = operations.f == f
             good = mine & ok
             series[history.fs[f]] = {
-                "ok": _rates_per_window(at[good], count, window),
-                "fail": _rates_per_window(at[mine & (operations.outcome == FAIL)], count, window),
-                "info": _rates_per_window(
+                "ok": _compute_rates_per_window(at[good], count, window),
+                "fail": _compute_rates_per_window(at[mine & (operations.outcome == FAIL)], count, window),
+                "info": _compute_rates_per_window(
                     at[mine & done & ~ok & (operations.outcome != FAIL)], count, window
                 ),
                 "latency ms": quantiles(latency_ms[good]),
-                "latency ms over time": _quantiles_per_window(latency_ms[good], at[good], count),
+                "latency ms over time": _compute_quantiles_per_window(latency_ms[good], at[good], count),
             }
         overall = quantiles(latency_ms[ok])
         rate = float(ok.sum()) / seconds
-        text = ", ".join(f"{_percentile_label(q)} {ms:.1f} ms" for q, ms in overall.items())
+        text = ", ".join(f"{_format_percentile(q)} {ms:.1f} ms" for q, ms in overall.items())
         return Verdict(
             checker=self.name,
             valid="valid",
@@ -88,18 +88,18 @@ class Performance:
         )
 
 
-def _percentile_label(quantile: str) -> str:
+def _format_percentile(quantile: str) -> str:
     """Format a quantile as "p50", "p99" or "max"."""
     return "max" if float(quantile) == 1 else f"p{100 * float(quantile):g}"
 
 
-def _rates_per_window(at: NDArray[np.int64], count: int, window: float) -> list[float]:
+def _compute_rates_per_window(at: NDArray[np.int64], count: int, window: float) -> list[float]:
     """Return the operations per second in each window. `at` has the window in which each operation ended."""
     rates: list[float] = (np.bincount(at, minlength=count) / window).round(3).tolist()
     return rates
 
 
-def _quantiles_per_window(
+def _compute_quantiles_per_window(
     latency_ms: NDArray[np.float64], at: NDArray[np.int64], count: int
 ) -> dict[str, list[float | None]]:
     """Return each latency quantile per window, or None for a window in which no operation ended."""

@@ -30,7 +30,12 @@ from typing import Literal, NamedTuple
 
 import msgspec
 
-from splitbrain.checkers._common.calls import Anomaly, Call, first_anomaly_of_each_kind, locate_errors
+from splitbrain.checkers._common.calls import (
+    Anomaly,
+    Call,
+    add_location_to_errors,
+    report_first_anomaly_of_each_kind,
+)
 from splitbrain.harness.history import History
 from splitbrain.harness.verdict import Validity, Verdict
 
@@ -58,7 +63,7 @@ class _Access(NamedTuple):
     is_permitted: bool
 
 
-class _Change(NamedTuple):
+class _PermissionChange(NamedTuple):
     """One change that affects access: a role was assigned, a permission was set, or something was removed.
 
     `modes` has the access modes that the change allows: "rw" for assigning a role, and "" for any removal.
@@ -68,7 +73,7 @@ class _Change(NamedTuple):
     modes: str
 
 
-_Register = list[_Change]
+_Register = list[_PermissionChange]
 
 
 class _PossibleOutcomes(NamedTuple):
@@ -97,8 +102,8 @@ class Permissions:
             policy = _PermissionHistory(history)
         except ValueError as error:
             return Verdict(checker=self.name, valid="unknown", summary=f"{error}.")
-        evidence = first_anomaly_of_each_kind(
-            one for access in policy.accesses for one in policy.check(access)
+        evidence = report_first_anomaly_of_each_kind(
+            one for access in policy.accesses for one in policy.check_access(access)
         )
         permitted = sum(access.is_permitted for access in policy.accesses)
         denied = len(policy.accesses) - permitted
@@ -125,26 +130,30 @@ class _PermissionHistory:
         """By ("user", name) or ("role", name)."""
         for begun, ended in history.pairs():
             if ended is None or ended.type != "fail":
-                with locate_errors(history, begun):
-                    self._add(Call(begun, ended if ended is not None and ended.type == "ok" else None))
+                with add_location_to_errors(history, begun):
+                    self._record_call(
+                        Call(begun, ended if ended is not None and ended.type == "ok" else None)
+                    )
 
-    def _add(self, call: Call) -> None:
+    def _record_call(self, call: Call) -> None:
         argument = call.begun.value
         match call.begun.f:
             case "assign":
                 assign = msgspec.convert(argument, _AssignArgument)
-                self._roles[assign.user].setdefault(assign.role, []).append(_Change(call, "rw"))
+                self._roles[assign.user].setdefault(assign.role, []).append(_PermissionChange(call, "rw"))
             case "permit":
                 permit = msgspec.convert(argument, _PermitArgument)
-                change = _Change(call, permit.modes)
+                change = _PermissionChange(call, permit.modes)
                 self._permissions[permit.role].setdefault(permit.prefix, []).append(change)
             case "remove":
                 names = msgspec.convert(argument, dict[Literal["user", "role"], str])
                 if len(names) == 2:
-                    self._roles[names["user"]].setdefault(names["role"], []).append(_Change(call, ""))
+                    self._roles[names["user"]].setdefault(names["role"], []).append(
+                        _PermissionChange(call, "")
+                    )
                 else:
                     for subject in names.items():
-                        self._removals[subject].append(_Change(call, ""))
+                        self._removals[subject].append(_PermissionChange(call, ""))
             case "access" if call.ended is not None:
                 key, request = (
                     msgspec.convert(call.begun.key, str),
@@ -152,7 +161,7 @@ class _PermissionHistory:
                 )
                 self.accesses.append(_Access(call, key, request, msgspec.convert(call.ended.value, bool)))
 
-    def check(self, access: _Access) -> Iterator[Anomaly]:
+    def check_access(self, access: _Access) -> Iterator[Anomaly]:
         chains = list(self._evaluate_permissions(access))
         verb = "read" if access.request.mode == "r" else "write"
         what = f"{access.request.user} to {verb} {access.key}"

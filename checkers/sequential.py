@@ -43,7 +43,7 @@ class Sequential:
             if operations.outcome[row] != OK or history.fs[operations.f[row]] != "read":
                 continue
             if not isinstance(value, list) or len(value) != 2 or not isinstance(value[1], list):
-                return self._unknown_verdict(
+                return self._build_unknown_verdict(
                     f"Not judged: {describe.describe(history, row)}: that is no [key, values]."
                 )
             key, parts = value
@@ -52,10 +52,10 @@ class Sequential:
             if any(there) and not all(there[there.index(True) :]):
                 counts["bad"] += 1
                 if len(evidence) < EVIDENCE_MAX:
-                    evidence.append(self._evidence_of_missed_insert(history, row, key, parts, there))
+                    evidence.append(self._build_missed_insert_evidence(history, row, key, parts, there))
         reads = counts["all"] + counts["some"] + counts["none"]
         if not reads:
-            return self._unknown_verdict("There is nothing to judge: no read succeeded.")
+            return self._build_unknown_verdict("There is nothing to judge: no read succeeded.")
         return Verdict(
             checker=self.name,
             valid="invalid" if evidence else "valid",
@@ -66,19 +66,19 @@ class Sequential:
             details=dict(counts),
         )
 
-    def _evidence_of_missed_insert(
+    def _build_missed_insert_evidence(
         self, history: History, row: int, key: Any, parts: list[Any], there: list[bool]
     ) -> Evidence:
         seen = there.index(True)
         missing = there.index(False, seen)
         return Evidence(
             kind="missing",
-            summary=f"{describe.process_text(history, row)} read key {key}, "
+            summary=f"{describe.format_process(history, row)} read key {key}, "
             f"newest insert first: {parts}; it saw "
             f"number {len(parts) - seen} and not number {len(parts) - missing}, which was inserted before.",
-            operations=describe.event_indices(history, [row]),
+            operations=describe.list_event_indices(history, [row]),
             details={"kind": "Missing"},
         )
 
-    def _unknown_verdict(self, summary: str) -> Verdict:
+    def _build_unknown_verdict(self, summary: str) -> Verdict:
         return Verdict(checker=self.name, valid="unknown", summary=summary)

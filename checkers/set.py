@@ -25,7 +25,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from splitbrain.checkers._common import describe
-from splitbrain.checkers._common.initial_values import specified_initial_values
+from splitbrain.checkers._common.initial_values import resolve_specified_initial_values
 from splitbrain.checkers._common.register_columns import NotARegister
 from splitbrain.checkers._common.values import from_hashable, hashable
 from splitbrain.harness.history import FAIL, OK, History
@@ -51,29 +51,29 @@ class Set:
         operations = history.operations
         fs = [history.fs[f] for f in operations.f]
         if strange := set(fs) - {"add", "read"}:
-            return self._unknown_verdict(
+            return self._build_unknown_verdict(
                 f"Not judged: a set has add and read, not {', '.join(sorted(strange))}."
             )
         rows_of: dict[int, list[int]] = {}
         for row, key in enumerate(operations.key.tolist()):
             rows_of.setdefault(key, []).append(row)
         if not rows_of:
-            return self._unknown_verdict("There is nothing to judge: no client did anything.")
+            return self._build_unknown_verdict("There is nothing to judge: no client did anything.")
         arguments = history.arguments(operations)
         try:
-            first = specified_initial_values(history, self.initial)
+            first = resolve_specified_initial_values(history, self.initial)
         except NotARegister as error:
-            return self._unknown_verdict(f"Not judged: {error}.")
+            return self._build_unknown_verdict(f"Not judged: {error}.")
         sets: list[_LastReadAnalysis] = []
         for key, rows in sorted(rows_of.items()):
             reads = [row for row in rows if fs[row] == "read" and operations.outcome[row] == OK]
             if reads:
-                if why := describe.non_list_error(history, int(operations.complete[reads[-1]])):
-                    return self._unknown_verdict(why)
-                adds = [(row, _canonical_json(arguments[row])) for row in rows if fs[row] == "add"]
+                if why := describe.check_read_is_list(history, int(operations.complete[reads[-1]])):
+                    return self._build_unknown_verdict(why)
+                adds = [(row, _to_canonical_json(arguments[row])) for row in rows if fs[row] == "add"]
                 sets.append(
                     _analyse_last_read(
-                        history, adds, reads[-1], [_canonical_json(one) for one in first.get(key) or ()]
+                        history, adds, reads[-1], [_to_canonical_json(one) for one in first.get(key) or ()]
                     )
                 )
         unread = len(rows_of) - len(sets)
@@ -84,7 +84,7 @@ class Set:
             "recovered": sum(one.recovered for one in sets),
             "not looked for": sum(one.not_looked_for for one in sets),
         }
-        evidence = [shown for one in sets for shown in _evidence_from_last_read(history, one)]
+        evidence = [shown for one in sets for shown in _collect_last_read_evidence(history, one)]
         valid: Validity = "valid"
         if evidence:
             valid = "invalid"
@@ -113,7 +113,7 @@ class Set:
             details=dict(counts),
         )
 
-    def _unknown_verdict(self, summary: str) -> Verdict:
+    def _build_unknown_verdict(self, summary: str) -> Verdict:
         return Verdict(checker=self.name, valid="unknown", summary=summary)
 
 
@@ -152,7 +152,7 @@ def _analyse_last_read(
             known = acknowledged.setdefault(element, row)
             if operations.complete[row] < operations.complete[known]:
                 acknowledged[element] = row
-    seen = {_canonical_json(element) for element in history.ops[over].value or ()}
+    seen = {_to_canonical_json(element) for element in history.ops[over].value or ()}
     missing = {element: row for element, row in acknowledged.items() if element not in seen}
     lost = [element for element, row in missing.items() if operations.complete[row] < begins]
     unexpected = [
@@ -172,14 +172,14 @@ def _analyse_last_read(
     )
 
 
-def _evidence_from_last_read(history: History, read: _LastReadAnalysis) -> Iterator[Evidence]:
+def _collect_last_read_evidence(history: History, read: _LastReadAnalysis) -> Iterator[Evidence]:
     operations = history.operations
     key = history.keys[operations.key[read.row]]
-    when = describe.time_text(history, int(operations.complete[read.row]))
+    when = describe.format_event_time(history, int(operations.complete[read.row]))
     last_read = f"the last read{'' if key is None else f' of {key}'} ({when})"
 
-    def evidence(kind: str, summary: str, rows: list[int]) -> Evidence:
-        events = describe.event_indices(history, rows)
+    def build_evidence(kind: str, summary: str, rows: list[int]) -> Evidence:
+        events = describe.list_event_indices(history, rows)
         return Evidence(
             kind=describe.slug(kind),
             summary=f"{kind}: {summary}",
@@ -191,17 +191,19 @@ def _evidence_from_last_read(history: History, read: _LastReadAnalysis) -> Itera
     for element in read.lost[:EVIDENCE_MAX]:
         row = read.acknowledged[element]
         added = describe.describe(history, row)
-        yield evidence("Lost", f"{added}, and {last_read} has no {element}.", [row, read.row])
+        yield build_evidence("Lost", f"{added}, and {last_read} has no {element}.", [row, read.row])
     for element in read.gone[:EVIDENCE_MAX]:
-        yield evidence("Lost", f"{element} was an initial element, and {last_read} lacks it.", [read.row])
+        yield build_evidence(
+            "Lost", f"{element} was an initial element, and {last_read} lacks it.", [read.row]
+        )
     for element in read.unexpected[:EVIDENCE_MAX]:
         by = read.added_by.get(element)
         why = "no client added it" if by is None else describe.describe(history, by)
         rows = [read.row] if by is None else [by, read.row]
-        yield evidence("Unexpected", f"{last_read} has {element}: {why}.", rows)
+        yield build_evidence("Unexpected", f"{last_read} has {element}: {why}.", rows)
 
 
-def _canonical_json(element: Any) -> str:
+def _to_canonical_json(element: Any) -> str:
     """Return an element as canonical JSON, so that equal elements have equal text."""
     if isinstance(element, float) and element.is_integer():
         element = int(element)

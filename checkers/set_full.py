@@ -32,7 +32,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from splitbrain.checkers._common import describe
-from splitbrain.checkers._common.initial_values import specified_initial_values
+from splitbrain.checkers._common.initial_values import resolve_specified_initial_values
 from splitbrain.checkers._common.quantiles import quantiles
 from splitbrain.checkers._common.register_columns import NotARegister
 from splitbrain.checkers._common.values import from_hashable, hashable
@@ -61,7 +61,7 @@ class SetFull:
     def name(self) -> str:
         return "set-full"
 
-    def _convergence_deadline_ns(self, history: History) -> float | None:
+    def _compute_convergence_deadline_ns(self, history: History) -> float | None:
         """Return the time in nanoseconds after which no node may lag, or None if the lag is unbounded."""
         if self.converges is None:
             return None
@@ -73,7 +73,7 @@ class SetFull:
         try:
             first = {
                 history.keys[key]: held
-                for key, held in specified_initial_values(history, self.initial).items()
+                for key, held in resolve_specified_initial_values(history, self.initial).items()
             }
         except NotARegister as error:
             return Verdict(checker=self.name, valid="unknown", summary=f"Not judged: {error}.")
@@ -82,23 +82,23 @@ class SetFull:
             if (
                 shown
                 and completion is not None
-                and (strange := describe.non_list_error(history, completion.index))
+                and (strange := describe.check_read_is_list(history, completion.index))
             ):
                 return Verdict(checker=self.name, valid="unknown", summary=strange)
             if invoke.f in ("add", "read"):
                 if invoke.key not in sets:
                     sets[invoke.key] = _SetHistory(invoke.key, history, first.get(invoke.key) or ())
                 sets[invoke.key].record_operation(invoke, completion)
-        settled = self._convergence_deadline_ns(history)
+        settled = self._compute_convergence_deadline_ns(history)
         for one in sets.values():
-            one.classify_elements(settled)
+            one.compare_reads_with_adds(settled)
         total: Counter[str] = Counter()
         evidence: list[Evidence] = []
         latencies: list[float] = []
         for one in sets.values():
             total.update(one.counts)
             latencies += one.stable_latencies
-            evidence += one.evidence(self.linearizable)
+            evidence += one.collect_evidence(self.linearizable)
         validities: list[Validity] = ["valid"]
         if evidence:
             validities.append("invalid")
@@ -218,7 +218,7 @@ class _SetHistory:
         if element.known is None or completion.index < element.known:
             element.known, element.acknowledged = completion.index, completion
 
-    def classify_elements(self, settled: float | None) -> None:
+    def compare_reads_with_adds(self, settled: float | None) -> None:
         views: list[tuple[Op, Op, set[Any]]] = []
         for invoke, completion in self.reads:
             values = [hashable(value) for value in completion.value or ()]
@@ -279,15 +279,15 @@ class _SetHistory:
                 last = one.missing[-1][0].index if one.missing else one.known
                 self.stable_latencies.append(float(time[last] - time[one.known]) / 1e9)
 
-    def evidence(self, linearizable: bool) -> list[Evidence]:
+    def collect_evidence(self, linearizable: bool) -> list[Evidence]:
         found: list[Evidence] = []
         lost = [one for one in self.elements.values() if one.is_lost]
         if lost:
-            found.append(self._evidence_of_missing_elements("lost", "Lost", lost))
+            found.append(self._build_missing_elements_evidence("lost", "Lost", lost))
         if linearizable:
             stale = [one for one in self.elements.values() if one.missing and not one.is_lost]
             if stale:
-                found.append(self._evidence_of_missing_elements("stale", "Stale read", stale))
+                found.append(self._build_missing_elements_evidence("stale", "Stale read", stale))
         if self.unexpected:
             token, invoke, completion = self.unexpected[0]
             element = self.elements.get(token)
@@ -323,7 +323,7 @@ class _SetHistory:
             )
         return found
 
-    def _evidence_of_missing_elements(
+    def _build_missing_elements_evidence(
         self, kind: str, word: str, elements: Sequence[_ElementTimeline]
     ) -> Evidence:
         one = elements[0]
@@ -355,7 +355,7 @@ class _SetHistory:
         )
 
     def _format_time(self, op: Op) -> str:
-        return describe.time_text(self.history, op.index)
+        return describe.format_event_time(self.history, op.index)
 
     def _format_client(self, op: Op) -> str:
         return f" (client at {op.node})" if op.node else f" (process {op.process})"

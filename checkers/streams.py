@@ -77,7 +77,7 @@ class StreamContents:
             summary = "There is nothing to check: no message was acknowledged."
         elif not complete:
             summary = f"No client read the stream to its end, so {count:,} messages may be lost or not."
-        elif stream.is_in_doubt and any(stream.find_missing()):
+        elif stream.is_in_doubt and any(stream.find_missing_messages()):
             summary = "Messages are missing, but a read of unknown outcome may have consumed them."
         else:
             nodes = ", ".join(sorted({str(scan.begin.node) for scan in complete}))
@@ -143,7 +143,7 @@ class _Record(NamedTuple):
 
 
 @dataclass(slots=True)
-class _Scan:
+class _StreamScan:
     begin: Op
     end: Op
     records: list[_Record] = field(default_factory=list)
@@ -157,7 +157,7 @@ class _Scan:
     def __str__(self) -> str:
         return f"the read that began {_describe_node_and_time(self.begin)}"
 
-    def extend(self, end: Op) -> None:
+    def add_batch(self, end: Op) -> None:
         self.end = end
         for offset, message in end.value["records"]:
             self.records.append(_Record(offset, message, end))
@@ -170,11 +170,11 @@ class _StreamHistory:
     def __init__(self, history: History, is_consumed: bool) -> None:
         self.sent: dict[Any, Op] = {}
         self.acknowledged: dict[Any, _Record] = {}
-        self.scans: list[_Scan] = []
+        self.scans: list[_StreamScan] = []
         self.absences: list[tuple[Op, Op]] = []
         """The reads that found no stream."""
         self.is_in_doubt = False
-        current: dict[Any, _Scan] = {}
+        current: dict[Any, _StreamScan] = {}
         for begin, end in history.pairs():
             if begin.f in _PUBLISHES and (end is None or end.type != "fail"):
                 self.sent.update(dict.fromkeys(begin.value, begin))
@@ -188,14 +188,14 @@ class _StreamHistory:
             elif begin.f == "read":
                 reader = None if is_consumed else begin.process
                 if reader not in current or (end.value["first"] and not is_consumed):
-                    current[reader] = _Scan(begin, end)
+                    current[reader] = _StreamScan(begin, end)
                     self.scans.append(current[reader])
-                current[reader].extend(end)
+                current[reader].add_batch(end)
 
     def find_anomalies(self) -> Iterator[_Anomaly]:
         yield from self._find_vanished_stream()
         if not self.is_in_doubt:
-            yield from self.find_missing()
+            yield from self.find_missing_messages()
         yield from self._find_offset_conflicts()
         for scan in self.scans:
             yield from self._find_extra_messages(scan)
@@ -215,7 +215,7 @@ class _StreamHistory:
             )
             yield _Anomaly("vanished", None, text, (last.event, begin, end))
 
-    def find_missing(self) -> Iterator[_Anomaly]:
+    def find_missing_messages(self) -> Iterator[_Anomaly]:
         for scan in self.scans:
             for message, record in self.acknowledged.items() if scan.is_complete else ():
                 if message in scan.by_message or record.event.index > scan.begin.index:
@@ -231,7 +231,7 @@ class _StreamHistory:
         read: dict[int, _Record] = {}
         for record in (record for scan in self.scans for record in scan.records):
             if record.offset is not None:
-                yield from _compare_records("divergent", read.setdefault(record.offset, record), record)
+                yield from _check_same_message("divergent", read.setdefault(record.offset, record), record)
         for scan in self.scans:
             offsets = {record.offset for record in scan.records if record.offset is not None}
             end = max(offsets, default=-1)
@@ -241,9 +241,9 @@ class _StreamHistory:
                     yield _Anomaly("divergent", record.message, text, (record.event, scan.begin, scan.end))
         for record in self.acknowledged.values():
             if record.offset is not None:
-                yield from _compare_records("misplaced", record, read.setdefault(record.offset, record))
+                yield from _check_same_message("misplaced", record, read.setdefault(record.offset, record))
 
-    def _find_extra_messages(self, scan: _Scan) -> Iterator[_Anomaly]:
+    def _find_extra_messages(self, scan: _StreamScan) -> Iterator[_Anomaly]:
         for record in scan.records:
             message, event = record.message, record.event
             if self.sent.get(message, event).index >= event.index:
@@ -253,7 +253,7 @@ class _StreamHistory:
                 text += "" if record.offset is None else f" at offset {record.offset}"
                 yield _Anomaly("duplicated", message, text, (first.event, event))
 
-    def _find_reordering(self, scan: _Scan) -> Iterator[_Anomaly]:
+    def _find_reordering(self, scan: _StreamScan) -> Iterator[_Anomaly]:
         newest: tuple[Op, _Record] | None = None  # of the records so far, the one that was sent last
         previous: _Record | None = None
         for record in scan.by_message.values():
@@ -270,7 +270,7 @@ class _StreamHistory:
                 newest = sent, record
 
 
-def _compare_records(kind: str, one: _Record, other: _Record) -> Iterator[_Anomaly]:
+def _check_same_message(kind: str, one: _Record, other: _Record) -> Iterator[_Anomaly]:
     if one.message != other.message:
         yield _Anomaly(kind, one.message, f"{one}, but {other}", (one.event, other.event))
 

@@ -53,7 +53,7 @@ class TotalAvailability:
         first = Evidence(
             kind="unserved",
             summary=f"{describe.describe(history, unserved[0])}.",
-            operations=describe.event_indices(history, unserved[:1]),
+            operations=describe.list_event_indices(history, unserved[:1]),
         )
         summary = f"{len(unserved)} of {count} operations{scope} were not served: {first.summary}"
         return Verdict(checker=self.name, valid="invalid", summary=summary, evidence=[first])

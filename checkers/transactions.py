@@ -75,7 +75,7 @@ class Transactions:
 
     def check(self, history: History) -> Verdict:
         if not len(history.operations):
-            return _unknown_verdict("There is nothing to judge: no client did anything.")
+            return _build_unknown_verdict("There is nothing to judge: no client did anything.")
         if history.by_time and self.command is None:  # the exported file cannot express `by_time`
             return InProcessTransactions(self.workload, self.consistency_models, self.initial).check(history)
         with tempfile.TemporaryDirectory(prefix="splitbrain-") as folder:
@@ -95,7 +95,7 @@ class Transactions:
             else self
         )
 
-    def _command_words(self) -> list[str]:
+    def _build_command(self) -> list[str]:
         if self.command is None:
             command = [
                 sys.executable,
@@ -114,7 +114,7 @@ class Transactions:
         options = ["--model", self.workload, "--consistency-models", models, "--verbose", str(file)]
         try:
             process = subprocess.Popen(
-                [*self._command_words(), *options],
+                [*self._build_command(), *options],
                 stdout=subprocess.PIPE,
                 stderr=subprocess.PIPE,
                 text=True,
@@ -123,18 +123,20 @@ class Transactions:
                 | {"PYTHONPATH": os.pathsep.join(path for path in (str(ROOT), *sys.path) if path)},
             )
         except OSError as error:
-            return _unknown_verdict(f"Not judged: {self._command_words()[0]} cannot be run: {error}.")
+            return _build_unknown_verdict(f"Not judged: {self._build_command()[0]} cannot be run: {error}.")
         with process:
             self._apply_resource_limits(process.pid)
             try:
                 output, errors = self._wait_for_output(process)
             except subprocess.TimeoutExpired:
                 process.kill()
-                return _unknown_verdict(
+                return _build_unknown_verdict(
                     f"Not decided within {self.time_limit:g} s: a shorter history would be."
                 )
         verdict = self._verdict_from_output(output, errors, process.returncode)
-        return msgspec.structs.replace(verdict, summary=_restore_source_names(verdict.summary, file, history))
+        return msgspec.structs.replace(
+            verdict, summary=_translate_file_locations(verdict.summary, file, history)
+        )
 
     def _wait_for_output(self, process: subprocess.Popen[str]) -> tuple[str, str]:
         """Wait for the subprocess, and return its stdout and stderr.
@@ -184,9 +186,9 @@ class Transactions:
             if "MemoryError" in errors:
                 why = "was out of memory"
             if last.startswith("elle-py: "):
-                return _unknown_verdict(f"Not judged: {last.removeprefix('elle-py: ')}.")
-            return _unknown_verdict(
-                f"Not judged: {self._command_words()[0]} {why}{': ' + last if last else ''}"
+                return _build_unknown_verdict(f"Not judged: {last.removeprefix('elle-py: ')}.")
+            return _build_unknown_verdict(
+                f"Not judged: {self._build_command()[0]} {why}{': ' + last if last else ''}"
             )
         if "verdict" in analysis:
             return msgspec.convert(analysis["verdict"], Verdict)
@@ -246,20 +248,20 @@ class InProcessTransactions:
         try:
             return analysis.analyse(from_history(history), self.workload, options).verdict()
         except NotTransactions as error:
-            return _unknown_verdict(f"Not judged: {error}.")
+            return _build_unknown_verdict(f"Not judged: {error}.")
 
 
-def _unknown_verdict(summary: str) -> Verdict:
+def _build_unknown_verdict(summary: str) -> Verdict:
     return Verdict(checker="transactions", valid="unknown", summary=summary)
 
 
-def _restore_source_names(text: str, file: Path, history: History) -> str:
+def _translate_file_locations(text: str, file: Path, history: History) -> str:
     """Replace the temporary file's name and line numbers in `text` by those of the history's source."""
 
-    def line(found: re.Match[str]) -> str:
+    def translate_location(found: re.Match[str]) -> str:
         return f"{found[1].replace(str(file), history.source)}{history.line(int(found[2]) - 1)}"
 
-    return re.sub(rf"({re.escape(str(file))}:|on line )(\d+)", line, text)
+    return re.sub(rf"({re.escape(str(file))}:|on line )(\d+)", translate_location, text)
 
 
 def _anomaly_to_evidence(name: str, case: dict[str, Any]) -> Evidence:

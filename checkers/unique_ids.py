@@ -99,7 +99,7 @@ def _build_evidence(history: History, kind: str, rows: list[int] | tuple[int, in
     return Evidence(
         kind=describe.slug(kind),
         summary=f"{kind.capitalize()}{where}: {joined}.",
-        operations=describe.event_indices(history, list(rows)),
+        operations=describe.list_event_indices(history, list(rows)),
         key=key,
         details={"kind": kind, "operations": text},
     )

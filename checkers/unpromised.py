@@ -109,7 +109,9 @@ class Exempted:
 
     def check(self, history: History) -> Verdict:
         verdict = self._check_safety(history)
-        fatal = self._first_exempting_fault(history, [one for one in self.exemptions if not one.recovers])
+        fatal = self._find_first_exempting_fault(
+            history, [one for one in self.exemptions if not one.recovers]
+        )
         if fatal is None:
             return verdict
         details = {**verdict.details, "recovery exempt from": fatal.begin_ns / 1e9}
@@ -119,13 +121,13 @@ class Exempted:
         found = self.judge.check(history)
         if (
             not _is_violation(found)
-            or (fault := self._first_exempting_fault(history, self.exemptions)) is None
+            or (fault := self._find_first_exempting_fault(history, self.exemptions)) is None
         ):
             return found
         invented = [
             one for one in found.evidence if str(one.details.get("kind")).lower() in _UNWRITTEN_VALUE_KINDS
         ]
-        if invented := invented or list(islice(_reads_of_unwritten_values(history), 1)):
+        if invented := invented or list(islice(_find_reads_of_unwritten_values(history), 1)):
             return msgspec.structs.replace(found, summary=invented[0].summary, evidence=invented)
         # Both tests are needed. A prefix alone can mistake a lagging read for a loss, and evidence alone can
         # rest on an order of versions that was inferred from reads after the fault.
@@ -137,7 +139,7 @@ class Exempted:
         when = f"{fault.kind} at {fault.begin_ns / 1e9:.1f} s"
         return _mark_allowed(found, f"The promise does not cover what follows the fault {when}.")
 
-    def _first_exempting_fault(self, history: History, exemptions: Sequence[Exemption]) -> Fault | None:
+    def _find_first_exempting_fault(self, history: History, exemptions: Sequence[Exemption]) -> Fault | None:
         """Return the first fault that voids the system's guarantee, or None.
 
         A fault does so if it brings the number of crashed nodes up to the `count` of an exemption. Nodes that
@@ -150,17 +152,17 @@ class Exempted:
                 down = {
                     node
                     for one in lasting
-                    for group in self._groups_taken_down(one, exemption)
+                    for group in self._list_nodes_crashed_together(one, exemption)
                     for node in group
                 }
                 if any(
                     len(down | group) >= exemption.count
-                    for group in self._groups_taken_down(fault, exemption)
+                    for group in self._list_nodes_crashed_together(fault, exemption)
                 ):
                     return fault
         return None
 
-    def _groups_taken_down(self, fault: Fault, exemption: Exemption) -> Iterator[set[str]]:
+    def _list_nodes_crashed_together(self, fault: Fault, exemption: Exemption) -> Iterator[set[str]]:
         """Yield each set of nodes that the fault may have crashed at the same time.
 
         A kill yields one set, and a rolling restart one set per node. Crashes count only if they match the
@@ -203,7 +205,7 @@ class AcknowledgedOnly:
         return _mark_allowed(found, "Only writes that were never acknowledged are affected.")
 
 
-def _reads_of_unwritten_values(history: History) -> Iterator[Evidence]:
+def _find_reads_of_unwritten_values(history: History) -> Iterator[Evidence]:
     """Yield the reads of a register that return a value which no client has tried to write to it."""
     invocations = [invoke for invoke, _ in history.pairs()]
     if not {invoke.f for invoke in invocations} <= {"read", "write", "cas"}:
@@ -237,18 +239,20 @@ def _hide_unacknowledged_writes(history: History) -> History:
             written = invoke.value[1] if invoke.f == "cas" else invoke.value
             begun.setdefault((invoke.key, hashable(written)), invoke.index)
 
-    def is_unknown(op: Op, value: Any) -> bool:
+    def is_unacknowledged(op: Op, value: Any) -> bool:
         # A read that ended before the write began stays, and is a violation.
         return value is not None and begun.get((op.key, hashable(value)), op.index) < op.index
 
-    def hide(op: Op) -> Op:
+    def hide_in_read(op: Op) -> Op:
         if op.f != "read" or op.type != "ok":
             return op
         if isinstance(op.value, list):
-            return msgspec.structs.replace(op, value=[one for one in op.value if not is_unknown(op, one)])
-        return msgspec.structs.replace(op, type="fail", value=None) if is_unknown(op, op.value) else op
+            return msgspec.structs.replace(
+                op, value=[one for one in op.value if not is_unacknowledged(op, one)]
+            )
+        return msgspec.structs.replace(op, type="fail", value=None) if is_unacknowledged(op, op.value) else op
 
-    return History(map(hide, history.ops))
+    return History(map(hide_in_read, history.ops))
 
 
 def _is_violation(verdict: Verdict) -> bool:

@@ -26,7 +26,7 @@ class Call(NamedTuple):
         node = f" on {self.begun.node}" if self.begun.node else ""
         return f"the {self.begun.f} of process {self.begun.process}{node} at {self.begun.time / 1e9:.3f} s"
 
-    def shares_node(self, other: Call) -> bool:
+    def is_on_same_node(self, other: Call) -> bool:
         return self.begun.node is not None and self.begun.node == other.begun.node
 
     @property
@@ -51,7 +51,7 @@ class Anomaly(NamedTuple):
         return max(call.last_index for call in self.calls)
 
 
-def first_anomaly_of_each_kind(anomalies: Iterable[Anomaly]) -> list[Evidence]:
+def report_first_anomaly_of_each_kind(anomalies: Iterable[Anomaly]) -> list[Evidence]:
     """Return the first anomaly of each kind as evidence, in the given order."""
     first: dict[str, Anomaly] = {}
     for anomaly in anomalies:
@@ -68,7 +68,7 @@ def first_anomaly_of_each_kind(anomalies: Iterable[Anomaly]) -> list[Evidence]:
 
 
 @contextmanager
-def locate_errors(history: History, begun: Op) -> Iterator[None]:
+def add_location_to_errors(history: History, begun: Op) -> Iterator[None]:
     """Turn an error in parsing an operation into a ValueError that names its file and line."""
     try:
         yield

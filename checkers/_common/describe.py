@@ -32,22 +32,24 @@ def plain_text(value: Any) -> str:
     if value is None:
         return "nothing"
     if not isinstance(value, str):
-        return _element_text(value)
+        return _format_element(value)
     return json.dumps(value, ensure_ascii=False) if _NEEDS_QUOTES.fullmatch(value) else value
 
 
-def _element_text(value: Any) -> str:
+def _format_element(value: Any) -> str:
     """Format an element of a collection: as JSON, except for EDN's keywords, sets and maps."""
     if isinstance(value, str):
         return value if _KEYWORD.fullmatch(value) else json.dumps(value)
     if isinstance(value, edn.Pairs):
-        return "{" + ", ".join(f"{_element_text(key)}: {_element_text(one)}" for key, one in value) + "}"
+        return "{" + ", ".join(f"{_format_element(key)}: {_format_element(one)}" for key, one in value) + "}"
     if isinstance(value, list | tuple):
-        text = ", ".join(map(_element_text, value))
+        text = ", ".join(map(_format_element, value))
         return f"#{{{text}}}" if isinstance(value, edn.Set) else f"[{text}]"
     if isinstance(value, dict):
         return (
-            "{" + ", ".join(f"{_element_text(key)}: {_element_text(one)}" for key, one in value.items()) + "}"
+            "{"
+            + ", ".join(f"{_format_element(key)}: {_format_element(one)}" for key, one in value.items())
+            + "}"
         )
     return json.dumps(value)
 
@@ -55,24 +57,24 @@ def _element_text(value: Any) -> str:
 _KEYWORD = re.compile(r':[^"\s\\]+')
 
 
-def type_mismatch_hint(value: Any, written: Iterable[Any]) -> str:
+def describe_type_mismatch(value: Any, written: Iterable[Any]) -> str:
     """Return a hint for a message if `value` differs from a written value only in its type, or else "".
 
     If "1" was read and 1 was written, the hint is ", only 1 (a string is not a number)".
     """
     for other in written:
-        if _type_name(other) != _type_name(value) and _text_ignoring_type(other) == _text_ignoring_type(
-            value
-        ):
-            return f", only {value_text(other)} (a {_type_name(value)} is not a {_type_name(other)})"
+        if _describe_type(other) != _describe_type(value) and _format_without_type(
+            other
+        ) == _format_without_type(value):
+            return f", only {value_text(other)} (a {_describe_type(value)} is not a {_describe_type(other)})"
     return ""
 
 
-def _text_ignoring_type(value: Any) -> str:
+def _format_without_type(value: Any) -> str:
     return value.removeprefix(":") if isinstance(value, str) else json.dumps(value)
 
 
-def _type_name(value: Any) -> str:
+def _describe_type(value: Any) -> str:
     if isinstance(value, str):
         return "keyword" if value.startswith(":") else "string"
     if isinstance(value, list):
@@ -80,14 +82,14 @@ def _type_name(value: Any) -> str:
     return "number" if type(value) in (int, float) else "map" if isinstance(value, dict) else "constant"
 
 
-def time_text(history: History, event: int) -> str:
+def format_event_time(history: History, event: int) -> str:
     """Format an event's time in seconds since the run began, or its index if the history has no times."""
     if len(history) and history.time[-1] > 0:
         return f"{history.time[event] / 1e9:.3f} s"
     return f"event {event}"
 
 
-def process_text(history: History, row: int) -> str:
+def format_process(history: History, row: int) -> str:
     operations = history.operations
     op = history.ops[int(operations.invoke[row])]
     return f"process {op.process}" + (f" on {op.node}" if op.node else "")
@@ -105,11 +107,12 @@ def describe(history: History, row: int) -> str:
     ok = outcome == OK
     did = _describe_success(op, history.ops[complete].value) if ok else _describe_attempt(op)
     if complete < 0 or not (ok or outcome == FAIL):
-        return f"{process_text(history, row)} {did} (from {time_text(history, invoke)}, outcome unknown)"
+        began = format_event_time(history, invoke)
+        return f"{format_process(history, row)} {did} (from {began}, outcome unknown)"
     failed = ", failed" if outcome == FAIL else ""
     return (
-        f"{process_text(history, row)} {did} ({time_text(history, invoke)} "
-        f"to {time_text(history, complete)}{failed})"
+        f"{format_process(history, row)} {did} ({format_event_time(history, invoke)} "
+        f"to {format_event_time(history, complete)}{failed})"
     )
 
 
@@ -178,7 +181,7 @@ def _describe_attempt(op: Op) -> str:
     return f"tried to {op.f}" + ("" if op.value is None else f" {value_text(op.value)}")
 
 
-def non_list_error(history: History, event: int) -> str:
+def check_read_is_list(history: History, event: int) -> str:
     """Check that the read of a set at index `event` returned a list or None. Return an error message, or
     ""."""
     value = history.ops[event].value
@@ -188,7 +191,7 @@ def non_list_error(history: History, event: int) -> str:
     return f"Not judged: {where}: a set is read as the list of its elements, not as {value_text(value)}."
 
 
-def event_indices(history: History, rows: list[int]) -> list[int]:
+def list_event_indices(history: History, rows: list[int]) -> list[int]:
     """Return the sorted indices of the invocations and completions of the operations at `rows`."""
     operations = history.operations
     both = {int(column[row]) for row in rows for column in (operations.invoke, operations.complete)}

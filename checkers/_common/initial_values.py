@@ -32,7 +32,7 @@ from splitbrain.harness.history import FAIL, History
 from splitbrain.harness.verdict import Verdict
 
 
-def specified_initial_values(history: History, initial: Any) -> dict[int, Any]:
+def resolve_specified_initial_values(history: History, initial: Any) -> dict[int, Any]:
     """Return the initial value that the user gave for each key, indexed by position in `history.keys`.
 
     `initial` is one value for all keys, or a map from key to value. If it is INFER_INITIAL, the user gave
@@ -58,7 +58,7 @@ def match_initial_keys(initial: Mapping[Any, Any], names: Collection[Any]) -> di
         if name not in names and number in names and number not in initial:
             name = number
         if name not in names:
-            known = describe.type_mismatch_hint(name, names)
+            known = describe.describe_type_mismatch(name, names)
             description = describe.value_text(name)
             raise NotARegister(
                 f"there is no key {description}{known}, though it is told what that held at first"
@@ -76,11 +76,11 @@ def infer_initial_values(history: History, columns: Registers) -> dict[int, Any]
     written = np.full(columns.values, columns.horizon, np.int64)
     writes = columns.written >= 0
     np.minimum.at(written, columns.written[writes], columns.start[writes])
-    early = _observers_before_first_write(columns)
+    early = _find_reads_before_first_write(columns)
     early = early[columns.finish[early] < written[columns.observed[early]]]
     if (columns.observed[early] < columns.keys).any():
         return None
-    tried = _first_failed_writes(history) if len(early) else {}
+    tried = _find_first_failed_writes(history) if len(early) else {}
     found: dict[int, Any] = {}
     early = early[np.argsort(columns.finish[early], kind="stable")]
     for at in early[np.unique(columns.observed[early], return_index=True)[1]].tolist():
@@ -90,17 +90,17 @@ def infer_initial_values(history: History, columns: Registers) -> dict[int, Any]
     return found
 
 
-def candidate_initial_values(
+def find_candidate_initial_values(
     history: History, columns: Registers, keys: Collection[int]
 ) -> dict[int, list[Any]]:
     """Return the values that each of the registers `keys` may have held at the start.
 
     These are the values observed by operations that began before any write completed.
     """
-    early = _observers_before_first_write(columns)
+    early = _find_reads_before_first_write(columns)
     early = early[(columns.observed[early] >= columns.keys) & np.isin(columns.key[early], list(keys))]
     found: dict[int, dict[Any, Any]] = {key: {} for key in keys}
-    tried = _first_failed_writes(history)
+    tried = _find_first_failed_writes(history)
     for at in early.tolist():
         key, value = int(columns.key[at]), observed_value(history, columns, at)
         if columns.finish[at] < tried.get((key, hashable(value)), columns.horizon + 1):
@@ -108,7 +108,7 @@ def candidate_initial_values(
     return {key: list(values.values()) for key, values in found.items()}
 
 
-def _observers_before_first_write(columns: Registers) -> NDArray[np.int64]:
+def _find_reads_before_first_write(columns: Registers) -> NDArray[np.int64]:
     """Return the operations that observed a value and began before any write to their key completed."""
     over = np.full(columns.keys, columns.horizon, np.int64)
     writes = columns.written >= 0
@@ -124,7 +124,7 @@ def observed_value(history: History, columns: Registers, at: int) -> Any:
     return history.ops[int(operations.complete[row])].value
 
 
-def _first_failed_writes(history: History) -> dict[tuple[int, Any], int]:
+def _find_first_failed_writes(history: History) -> dict[tuple[int, Any], int]:
     """Return the invocation index of the first failed write of each (key, value)."""
     operations = history.operations
     writes: NDArray[np.bool_] = np.array([f in ("write", "cas") for f in history.fs], np.bool_)
@@ -139,7 +139,7 @@ def _first_failed_writes(history: History) -> dict[tuple[int, Any], int]:
     return found
 
 
-def note_initial_values(verdict: Verdict, initial: Mapping[int | str | None, Any]) -> Verdict:
+def annotate_with_initial_values(verdict: Verdict, initial: Mapping[int | str | None, Any]) -> Verdict:
     """Return a copy of the verdict that says which initial values it assumes.
 
     `initial` maps keys to their inferred values. A passing verdict becomes unknown if those values differ

@@ -70,17 +70,17 @@ class Registers:
     def arrays(self) -> RegisterArrays:
         return RegisterArrays(*(getattr(self, name) for name in RegisterArrays._fields))
 
-    def take(self, keys: Sequence[int]) -> Registers:
+    def select_keys(self, keys: Sequence[int]) -> Registers:
         """Return the operations on these keys."""
-        return self.only(np.isin(self.key, keys))
+        return self.select_operations(np.isin(self.key, keys))
 
     def with_stale_reads_allowed(self) -> Registers:
         """Return a copy in which every read starts before all other events, so that it may be arbitrarily
         stale."""
         start = np.where(self.kind == READ, -1, self.start)
-        return replace(self, start=start).only(np.argsort(start, kind="stable"))
+        return replace(self, start=start).select_operations(np.argsort(start, kind="stable"))
 
-    def only(self, which: NDArray[Any]) -> Registers:
+    def select_operations(self, which: NDArray[Any]) -> Registers:
         """Return the operations selected by a boolean mask or an array of positions."""
         columns = ("row", "kind", "key", "observed", "written", "start", "finish")
         return replace(self, **{name: getattr(self, name)[which] for name in columns})
@@ -145,7 +145,7 @@ def _build_columns(
     )  # fmt: skip
     trouble, columns, total = selected[0], selected[1:8], selected[8]
     if trouble == register_kernels.NO_PAIR:
-        raise _malformed_cas_error(history, int(operations.invoke[columns[0][-1]]))
+        raise _build_malformed_cas_error(history, int(operations.invoke[columns[0][-1]]))
     if trouble == register_kernels.OTHER_VALUE:
         return None
     return Registers(*columns, keys=keys, values=total, horizon=len(history))
@@ -165,10 +165,10 @@ def _encode_values(
     for i in np.flatnonzero(compares).tolist():
         pair = olds[i]
         if not isinstance(pair, list | tuple) or len(pair) != 2:
-            raise _malformed_cas_error(history, int(events[i]))
+            raise _build_malformed_cas_error(history, int(events[i]))
         olds[i] = pair[0]
         news.append(pair[1])
-    codes = _value_codes([*olds, *news, *initial.values()])
+    codes = _assign_value_codes([*olds, *news, *initial.values()])
     count = len(history)
     coded = Values(np.zeros(count, np.int8), np.zeros(count, np.int64), np.zeros(count, np.int64))
     coded.kind[events] = np.where(compares, PAIR, PLAIN)
@@ -179,12 +179,12 @@ def _encode_values(
     )
 
 
-def _malformed_cas_error(history: History, event: int) -> NotARegister:
+def _build_malformed_cas_error(history: History, event: int) -> NotARegister:
     value = history.ops[event].value
     return NotARegister(f"event {event}: a cas takes [old, new], not {value!r}"[:200])
 
 
-def _value_codes(values: list[Any]) -> NDArray[np.int64]:
+def _assign_value_codes(values: list[Any]) -> NDArray[np.int64]:
     """Return an integer code for each value. Equal values get equal codes, and None gets NOTHING."""
     codes: dict[Any, int] = {None: NOTHING}
     return np.array([codes.setdefault(hashable(value), len(codes)) for value in values], np.int64)

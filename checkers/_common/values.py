@@ -34,9 +34,9 @@ def hashable(value: Any) -> Any:
     try:
         text = msgspec.json.encode(value, order="deterministic")
     except TypeError:  # an EDN map with keys that are not strings
-        return _edn_key(value)
+        return _encode_as_edn_key(value)
     if value.__class__ in _EDN_ONLY or (text.rfind(b"[") > 0 and _has_edn_collection(value)):
-        return _edn_key(value)
+        return _encode_as_edn_key(value)
     return msgspec.json.encode(_normalize_floats(value), order="deterministic") if b"." in text else text
 
 
@@ -49,7 +49,7 @@ def from_hashable(hashed: Any) -> Any:
     return msgspec.json.decode(hashed)
 
 
-def _edn_key(value: Any) -> bytes:
+def _encode_as_edn_key(value: Any) -> bytes:
     return _EDN + edn.dumps(_normalize_floats(value)).encode()
 
 

@@ -82,7 +82,7 @@ class Analysis:
         return Verdict(
             checker=checker,
             valid=self.valid,
-            summary=self._summary(ruled_out),
+            summary=self._build_summary(ruled_out),
             evidence=[case.evidence() for case in (one_of_each + rest)[:EVIDENCE_MAX]],
             details={
                 "workload": self.workload,
@@ -100,7 +100,7 @@ class Analysis:
             },
         )
 
-    def _summary(self, ruled_out: list[str]) -> str:
+    def _build_summary(self, ruled_out: list[str]) -> str:
         promised = ", ".join(self.options.models) or ", ".join(self.options.anomalies)
         count = len(self.transactions)
         if self.valid == "invalid":
@@ -131,7 +131,7 @@ class Analysis:
         provided = []
         first = self.transactions.initial if self.options.initial is INFER_INITIAL else {}
         if first:
-            keys, name = self.transactions.keys, self.transactions.name
+            keys, name = self.transactions.keys, self.transactions.decode_value
             held = [f"{keys[key]} = {name(value)}" for key, value in list(first.items())[:3]]
             more = ", ..." if len(first) > 3 else ""
             provided.append(f"if what was read and never written was there at first: {', '.join(held)}{more}")
@@ -172,10 +172,12 @@ def analyse_with(
     if not forbidden.intersection(found):
         decisions = decider(history, {*found, *unsure}, circles.highest, circles.explained)
         models = dict.fromkeys(map(consistency.canonical_model_name, options.models))
-        if not history.edges:  # without dependencies, a transaction can still violate a session guarantee
+        if (
+            not history.edge_count
+        ):  # without dependencies, a transaction can still violate a session guarantee
             models = {model: None for model in models if rules.RULES[model].method == "guarantee"}
         for model in models:
-            decided = decisions.of(model)
+            decided = decisions.check_model(model)
             counts |= dict.fromkeys(decided.anomalies, 1)  # a lower bound
             found |= decided.anomalies
             if decided.doubt:
@@ -198,7 +200,7 @@ def analyse_with(
         counts=counts,
         unsure=tuple(sorted(unsure)),
         doubts=tuple(dict.fromkeys(doubts)),
-        nothing=_explain_why_nothing_to_check(transactions, history.edges),
+        nothing=_explain_why_nothing_to_check(transactions, history.edge_count),
         details=circles.details,
     )
 
@@ -240,7 +242,7 @@ def _find_cycles(history: History, forbidden: Collection[str], timeout_ms: int) 
     unsure: list[str] = []
     details: dict[str, Any] = {}
     highest = highest_level(forbidden)
-    suspicion = history.suspect(highest)
+    suspicion = history.part_to_search(highest)
     suspect, lowest = suspicion or (history, highest + 1)
     known: dict[int, dict[str, int]] = {}
     for level in range(lowest, highest + 1):
@@ -254,7 +256,7 @@ def _find_cycles(history: History, forbidden: Collection[str], timeout_ms: int) 
             for name, members in cyclic.proven.items()
         ]
         details |= {"components": cyclic.components, "largest component": cyclic.largest}
-    if history.unfinished or suspect.unfinished:
+    if history.is_inference_incomplete or suspect.is_inference_incomplete:
         unsure += [name for name in cycles.inferable_anomalies() if name not in unsure]
     return _CycleSearchResult(found, unsure, highest, suspicion is None and history.explained, details)
 

@@ -45,7 +45,7 @@ class DirectDecisions:
     history."""
     decided: dict[str, Decision] = field(default_factory=dict)
 
-    def of(self, model: str) -> Decision:
+    def check_model(self, model: str) -> Decision:
         """Return the result of checking the consistency model. Each model is checked only once."""
         if model not in self.decided:
             self.decided[model] = self._decide(model)
@@ -54,14 +54,14 @@ class DirectDecisions:
     def _decide(self, model: str) -> Decision:
         method = rules.RULES[model].method
         if method == "guarantee":
-            return self._decide_guarantee(model)
+            return self._check_session_guarantee(model)
         if self.acyclic or method == "cycles":
             return HOLDS
         assert method != "split transactions", f"{model} needs `decision.Decisions`"
         if method == "other models":
-            return self._decide_by_related_models(model)
+            return self._check_by_related_models(model)
         try:
-            if model == "causal-cerone" and self.of("causal") == HOLDS:
+            if model == "causal-cerone" and self.check_model("causal") == HOLDS:
                 # the variant with sessions is much cheaper to check, and nearly always holds too
                 return HOLDS
             if method == "visibility":
@@ -84,43 +84,44 @@ class DirectDecisions:
         promised.sort(key=lambda name: name not in models)
         if not promised or any(len(those) == len(promised) for those in implied.values()):
             return HOLDS  # one model already implies all the guarantees
-        if any(self.of(model) != HOLDS for model in (*models, *promised)):
+        if any(self.check_model(model) != HOLDS for model in (*models, *promised)):
             return HOLDS  # a single model already reports the problem
         if broken := guarantees.find_violations(self.history, promised):
             return Decision(broken, "")
         stronger = guarantees.implying_model(promised)
         of_transactions = any(those and model not in promised for model, those in implied.items())
-        if not stronger or (of_transactions and self.of(stronger) == HOLDS):
+        if not stronger or (of_transactions and self.check_model(stronger) == HOLDS):
             return HOLDS
         decision = Decision(*guarantees.check_across_keys(self.history, promised))
         if of_transactions and decision == HOLDS:  # it holds only for the individual operations
             return Decision({}, guarantees.explain_undecided(promised))
         return decision
 
-    def _decide_guarantee(self, model: str) -> Decision:
+    def _check_session_guarantee(self, model: str) -> Decision:
         if broken := guarantees.find_violations(self.history, [model]):
             return Decision(broken, "")
-        if why := self.history.disordered:
+        if why := self.history.ordering_anomalies:
             return Decision({}, f"after {why}, the order of a list's versions is undefined")
         return HOLDS
 
-    def _decide_by_related_models(self, model: str) -> Decision:
+    def _check_by_related_models(self, model: str) -> Decision:
         """Check a consistency model that has no algorithm of its own, by checking weaker and stronger models.
 
         The model is violated if a weaker one is violated, and holds if a stronger one holds.
         """
         for weaker in rules.weaker_decidable_models(model):
-            if (decision := self.of(weaker)).anomalies:
+            if (decision := self.check_model(weaker)).anomalies:
                 return decision
-        if model in rules.BY_CYCLES_IF_ORDERED and self.history.ordered:
+        if model in rules.BY_CYCLES_IF_ORDERED and self.history.is_write_order_known:
             return HOLDS
         for stronger in rules.stronger_decidable_models(model):
             forbidden = consistency.forbidden_anomalies([stronger])
             if highest_level(forbidden) > self.highest or forbidden.intersection(self.excluded):
                 continue
-            if self.of(stronger) == HOLDS:
+            if self.check_model(stronger) == HOLDS:
                 return HOLDS
         return Decision({}, f"{model} has no rule of its own here, and no stronger model holds that has one")
 
     # Earlier names.
     together = check_guarantees_together
+    of = check_model

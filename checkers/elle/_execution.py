@@ -9,14 +9,14 @@ import numpy as np
 from numpy.typing import NDArray
 
 from splitbrain.checkers.elle._graph import KINDS, RW
-from splitbrain.checkers.elle._inference import PremiseReads
+from splitbrain.checkers.elle._inference import ReadTable
 from splitbrain.harness.kernels.cache import njit
 
 
 class DatabaseState(NamedTuple):
     """The simulated database state after the transactions that were executed so far."""
 
-    reads: PremiseReads
+    reads: ReadTable
     reads_of: NDArray[np.int64]
     """The reads of transaction t are those from reads_of[t] to reads_of[t + 1]."""
     begin: NDArray[np.int64]
@@ -31,8 +31,8 @@ class DatabaseState(NamedTuple):
 
 
 @njit(cache=True, nogil=True)
-def _initial_database_state(
-    reads: PremiseReads, begin: NDArray[np.int64], keys: NDArray[np.int64], number_of_keys: int
+def _build_initial_state(
+    reads: ReadTable, begin: NDArray[np.int64], keys: NDArray[np.int64], number_of_keys: int
 ) -> DatabaseState:
     readers, unread = np.zeros(len(keys), np.int64), np.zeros(number_of_keys, np.int64)
     for i in range(len(reads.key)):
@@ -67,10 +67,10 @@ def _find_key_with_pending_readers(store: DatabaseState, node: int) -> int:
 
 
 @njit(cache=True, nogil=True)
-def greedy_serial_order(
+def simulate_serial_execution(
     rows: tuple[NDArray[np.int64], NDArray[np.int32], NDArray[np.int8]],
     component: NDArray[np.int32],
-    reads: PremiseReads,
+    reads: ReadTable,
     begin: NDArray[np.int64],
     keys: NDArray[np.int64],
     number_of_keys: int,
@@ -94,7 +94,7 @@ def greedy_serial_order(
                 waits_for[to[i]] += 1
     by_rank = np.empty(nodes, np.int64)
     by_rank[rank] = np.arange(nodes)
-    store = _initial_database_state(reads, begin, keys, number_of_keys)
+    store = _build_initial_state(reads, begin, keys, number_of_keys)
     # per key, a list of the transactions that wait to overwrite it
     held = np.full(number_of_keys, -1, np.int64)
     following = np.full(nodes, -1, np.int64)

@@ -49,7 +49,7 @@ class Findings(NamedTuple):
     read."""
 
 
-def empty_findings() -> Findings:
+def allocate_findings() -> Findings:
     return Findings(np.zeros(len(NAMES), np.int64), np.full((len(NAMES), EXAMPLES_MAX, 2), -1, np.int64))
 
 

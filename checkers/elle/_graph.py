@@ -228,7 +228,7 @@ class SparseGraph(NamedTuple):
 
 
 @njit(cache=True, nogil=True)
-def make_searchable(first: NDArray[np.int64], to: NDArray[np.int32], how: NDArray[np.int8]) -> SparseGraph:
+def build_sparse_graph(first: NDArray[np.int64], to: NDArray[np.int32], how: NDArray[np.int8]) -> SparseGraph:
     nodes = len(first) - 1
     origin = np.empty(len(to), np.int32)
     for v in range(nodes):
@@ -247,7 +247,7 @@ def make_searchable(first: NDArray[np.int64], to: NDArray[np.int32], how: NDArra
 
 
 @njit(cache=True, nogil=True)
-def shortest_path(
+def find_shortest_path(
     rows: SparseGraph,
     component: NDArray[np.int32],
     start: int,
@@ -259,7 +259,7 @@ def shortest_path(
 
     The path uses only `allowed` edges, and stays in the strongly connected component of `goal`. Edges that
     leave a helper node (a node that is not a transaction) do not count towards the length. The length is -1
-    if no path is shorter than `limit`. Call `path_edges` to get the path itself.
+    if no path is shorter than `limit`. Call `trace_path_edges` to get the path itself.
     """
     first, to, how, cost, reached, by = rows.first, rows.to, rows.how, rows.cost, rows.reached, rows.by
     now, later = rows.now, rows.later
@@ -300,8 +300,8 @@ def shortest_path(
 
 
 @njit(cache=True, nogil=True)
-def path_edges(rows: SparseGraph, start: int, goal: int) -> NDArray[np.int64]:
-    """Return the edges of the path that `shortest_path` has just found."""
+def trace_path_edges(rows: SparseGraph, start: int, goal: int) -> NDArray[np.int64]:
+    """Return the edges of the path that `find_shortest_path` has just found."""
     length = 0
     v = goal
     while v != start:
@@ -317,7 +317,7 @@ def path_edges(rows: SparseGraph, start: int, goal: int) -> NDArray[np.int64]:
 
 
 @njit(cache=True, nogil=True)
-def shortest_cycle(
+def find_shortest_cycle(
     rows: SparseGraph,
     component: NDArray[np.int32],
     candidates: NDArray[np.int64],
@@ -339,9 +339,13 @@ def shortest_cycle(
         start, goal = rows.to[i], rows.origin[i]
         if component[start] != component[goal]:
             continue
-        length, taken = shortest_path(rows, component, start, goal, allowed, best - 1)
+        length, taken = find_shortest_path(rows, component, start, goal, allowed, best - 1)
         steps -= taken + 1
         if length >= 0:
             best = length + 1
-            found = np.concatenate((np.array([i]), path_edges(rows, start, goal)))
+            found = np.concatenate((np.array([i]), trace_path_edges(rows, start, goal)))
     return found, max(steps, 0)
+
+
+# Earlier names.
+shortest_cycle = find_shortest_cycle

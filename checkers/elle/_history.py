@@ -42,11 +42,11 @@ class History(Protocol):
         """
 
     @property
-    def ordered(self) -> bool:
+    def is_write_order_known(self) -> bool:
         """Whether the reads determine the order of all writes."""
 
     @property
-    def disordered(self) -> str:
+    def ordering_anomalies(self) -> str:
         """The names of the anomalies that leave the order of a key's versions undefined, or "" if none was
         found.
         """
@@ -58,14 +58,14 @@ class History(Protocol):
     """Whether the absence of cycles proves that a valid execution exists."""
 
     @property
-    def edges(self) -> int:
+    def edge_count(self) -> int:
         """The number of dependencies between transactions that the history shows."""
 
     @property
-    def unfinished(self) -> bool:
+    def is_inference_incomplete(self) -> bool:
         """Whether the inference of dependencies hit its work limit, so that some edges may be missing."""
 
-    def suspect(self, level: int) -> tuple[History, int] | None:
+    def part_to_search(self, level: int) -> tuple[History, int] | None:
         """Narrow the history down to the transactions that must be searched for dependency cycles.
 
         `level` selects the edges: 0 is data dependencies only, 1 adds process order, and 2 adds real-time
@@ -73,20 +73,34 @@ class History(Protocol):
         level at which to search it.
         """
 
-    def part(self, which: NDArray[np.bool_]) -> History:
+    def select_transactions(self, which: NDArray[np.bool_]) -> History:
         """Return a new history that has only the transactions in the mask `which`."""
 
-    def guide(self, level: int) -> graph.Graph:
+    def guide_graph(self, level: int) -> graph.Graph:
         """Return the dependency graph to use for guessing a serial order (`witness.guess_serial_order`)."""
 
     def graph(self, level: int) -> graph.Graph:
         """Return the dependency graph. `level` 1 adds process order to it, and 2 adds real-time order."""
 
-    def unordered(self) -> list[list[Write]]:
+    def unordered_writes(self) -> list[list[Write]]:
         """Return the writes whose relative order the reads may not reveal, grouped by key."""
 
-    def seen(self) -> ReadsAndWrites: ...
+    def reads_and_writes(self) -> ReadsAndWrites:
+        """Return the reads with the writer that each saw, and each transaction's last write of each key."""
 
-    def observed(self) -> ObservedVersions: ...
+    def observed_versions(self) -> ObservedVersions:
+        """Return the version that each read saw, and what the reads prove about the order of versions."""
 
     def explainer(self) -> cases.Explainer: ...
+
+    if not TYPE_CHECKING:  # Earlier names. A type checker allows no aliases in a protocol.
+        ordered = is_write_order_known
+        disordered = ordering_anomalies
+        edges = edge_count
+        unfinished = is_inference_incomplete
+        suspect = part_to_search
+        part = select_transactions
+        guide = guide_graph
+        unordered = unordered_writes
+        seen = reads_and_writes
+        observed = observed_versions

@@ -9,14 +9,14 @@ from splitbrain.harness.kernels.cache import njit
 
 
 @njit(cache=True, nogil=True)
-def _hash_slot(key: int, value: int, mask: int) -> int:
+def _compute_hash_slot(key: int, value: int, mask: int) -> int:
     mixed = np.uint64(value) * np.uint64(0x9E3779B97F4A7C15) + np.uint64(key)
     mixed = (mixed ^ (mixed >> np.uint64(29))) * np.uint64(0xBF58476D1CE4E5B9)
     return int(np.int64((mixed ^ (mixed >> np.uint64(32))) & np.uint64(mask)))
 
 
 @njit(cache=True, nogil=True)
-def build_table(
+def build_write_table(
     key: NDArray[np.int64], value: NDArray[np.int64], happened: NDArray[np.int64], failed: NDArray[np.int64]
 ) -> tuple[NDArray[np.int32], int, int]:
     """Build a hash table that maps each (key, value) to the micro-operation that wrote it.
@@ -35,7 +35,7 @@ def build_table(
     for n in range(len(happened) + len(failed)):
         certain = n < len(happened)
         i = happened[n] if certain else failed[n - len(happened)]
-        slot = _hash_slot(key[i], value[i], capacity - 1)
+        slot = _compute_hash_slot(key[i], value[i], capacity - 1)
         while slots[slot] >= 0:
             other = slots[slot]
             if value[other] == value[i] and key[other] == key[i]:
@@ -53,7 +53,7 @@ def find_writer(
     slots: NDArray[np.int32], key: NDArray[np.int64], value: NDArray[np.int64], of_key: int, of_value: int
 ) -> int:
     """Return the micro-operation that writes this value to this key, or -1."""
-    slot = _hash_slot(of_key, of_value, len(slots) - 1)
+    slot = _compute_hash_slot(of_key, of_value, len(slots) - 1)
     while slots[slot] >= 0:
         other = slots[slot]
         if value[other] == of_value and key[other] == of_key:

@@ -58,7 +58,7 @@ class Chains(NamedTuple):
 
 
 @njit(cache=True, nogil=True)
-def real_time_chains(events: int, invoke: NDArray[np.int64], over: NDArray[np.int64]) -> Chains:
+def partition_by_real_time(events: int, invoke: NDArray[np.int64], over: NDArray[np.int64]) -> Chains:
     """Partition the transactions into as few chains (sequences that do not overlap in time) as possible.
 
     Transaction t begins at event `invoke[t]` and ends at event `over[t]`, which is -1 if its end is unknown.
@@ -96,7 +96,7 @@ def real_time_chains(events: int, invoke: NDArray[np.int64], over: NDArray[np.in
 
 
 @njit(cache=True, nogil=True)
-def process_chains(process: NDArray[np.int64], did: NDArray[np.bool_], processes: int) -> Chains:
+def partition_by_process(process: NDArray[np.int64], did: NDArray[np.bool_], processes: int) -> Chains:
     chain = np.full(len(process), -1, np.int32)
     position = np.zeros(len(process), np.int32)
     length = np.zeros(processes, np.int32)
@@ -109,7 +109,7 @@ def process_chains(process: NDArray[np.int64], did: NDArray[np.bool_], processes
 
 
 @njit(cache=True, nogil=True)
-def path_chains(
+def partition_into_paths(
     first: NDArray[np.int64],
     to: NDArray[np.int32],
     how: NDArray[np.int8],
@@ -145,7 +145,7 @@ def path_chains(
 # --- Clocks --------------------------------------------------------------------------------------------
 
 
-class OrderedGraph(NamedTuple):
+class TopologicallySortedGraph(NamedTuple):
     """A graph together with a reverse topological order of its components."""
 
     first: NDArray[np.int64]
@@ -158,7 +158,9 @@ class OrderedGraph(NamedTuple):
 
 
 @njit(cache=True, nogil=True)
-def fill_successor_clocks(walk: OrderedGraph, chains: Chains, block: int, clock: NDArray[np.int32]) -> None:
+def fill_successor_clocks(
+    walk: TopologicallySortedGraph, chains: Chains, block: int, clock: NDArray[np.int32]
+) -> None:
     """Fill `clock` with a vector clock for each graph node, which says what comes after that node.
 
     The transactions are partitioned into ordered sequences, `chains`. `clock[v, c]` becomes the position, in
@@ -191,7 +193,9 @@ def fill_successor_clocks(walk: OrderedGraph, chains: Chains, block: int, clock:
 
 
 @njit(cache=True, nogil=True)
-def fill_predecessor_clocks(walk: OrderedGraph, chains: Chains, block: int, clock: NDArray[np.int32]) -> None:
+def fill_predecessor_clocks(
+    walk: TopologicallySortedGraph, chains: Chains, block: int, clock: NDArray[np.int32]
+) -> None:
     """Fill `clock` with a vector clock for each graph node, which says what comes before that node.
 
     The transactions are partitioned into ordered sequences, `chains`. `clock[v, c]` becomes the position, in
@@ -229,7 +233,7 @@ def fill_predecessor_clocks(walk: OrderedGraph, chains: Chains, block: int, cloc
 # --- The rules -----------------------------------------------------------------------------------------
 
 
-class Writers(NamedTuple):
+class WritersByKey(NamedTuple):
     """An index of the transactions that write each key.
 
     The writers of a key are split into groups, one per chain (a sequence of transactions whose order is
@@ -249,7 +253,7 @@ class Writers(NamedTuple):
 
 def group_writers(
     of: NDArray[np.int32], key: NDArray[np.int64], keys: int, transactions: int, chains: Chains
-) -> Writers:
+) -> WritersByKey:
     """Build an index of the transactions that write each key, grouped by their chain in `chains`.
 
     The input has one row per write: transaction `of[i]` wrote `key[i]`. Transactions that are in no chain are
@@ -263,7 +267,7 @@ def group_writers(
     row = row[order]
     starts = np.flatnonzero(np.diff(row, prepend=-1))
     begin = np.searchsorted(of, np.arange(transactions + 1))
-    return Writers(
+    return WritersByKey(
         segments=np.searchsorted(row[starts] // number, np.arange(keys + 1)),
         chain=(row[starts] % number).astype(np.int32),
         first=np.append(starts, len(row)).astype(np.int64),
@@ -274,7 +278,7 @@ def group_writers(
     )
 
 
-class PremiseReads(NamedTuple):
+class ReadTable(NamedTuple):
     """A table of reads, with the key, the reading transaction and the writing transaction of each.
 
     The order of writes is inferred from these reads.
@@ -298,7 +302,7 @@ class InferredEdges(NamedTuple):
 
 
 @njit(cache=True, nogil=True)
-def _has_common_key(writers: Writers, one: int, other: int) -> bool:
+def _have_common_written_key(writers: WritersByKey, one: int, other: int) -> bool:
     """Return whether two transactions write a common key."""
     i, j = writers.begin[one], writers.begin[other]
     while i < writers.begin[one + 1] and j < writers.begin[other + 1]:
@@ -313,7 +317,7 @@ def _has_common_key(writers: Writers, one: int, other: int) -> bool:
 
 @njit(cache=True, nogil=True)
 def infer_rw_edges(
-    reads: PremiseReads, writers: Writers, chains: Chains, lonely: NDArray[np.bool_], block: int,
+    reads: ReadTable, writers: WritersByKey, chains: Chains, lonely: NDArray[np.bool_], block: int,
     clock: NDArray[np.int32], sums: NDArray[np.int64], kind: int, premise: int,
     inferred: InferredEdges, used: int,
 ) -> int:  # fmt: skip
@@ -327,7 +331,7 @@ def infer_rw_edges(
     `clock` comes from `fill_successor_clocks`. `sums` has its row sums from the previous round, or NO_SUM, so
     that unchanged rows are skipped.
     """
-    now = row_sums(clock)
+    now = sum_clock_rows(clock)
     for i in range(len(reads.key)):
         reader, writer = reads.reader[i], reads.writer[i]
         unchanged = writer >= 0 and now[writer] == sums[writer]
@@ -352,7 +356,7 @@ def infer_rw_edges(
             known = clock[reader, chain - block] <= writers.position[at]
             if known or other == reader or not lonely[other] or used == len(inferred.source):
                 continue
-            if kind != RW and not _has_common_key(writers, reader, other):
+            if kind != RW and not _have_common_written_key(writers, reader, other):
                 continue
             inferred.source[used], inferred.target[used] = reader, other
             certain = writer < 0 and kind == RW
@@ -368,7 +372,7 @@ def infer_rw_edges(
 
 @njit(cache=True, nogil=True)
 def infer_ww_edges(
-    reads: PremiseReads, writers: Writers, chains: Chains, lonely: NDArray[np.bool_], block: int,
+    reads: ReadTable, writers: WritersByKey, chains: Chains, lonely: NDArray[np.bool_], block: int,
     clock: NDArray[np.int32], sums: NDArray[np.int64], kind: int, premise: int,
     inferred: InferredEdges, used: int,
 ) -> int:  # fmt: skip
@@ -380,7 +384,7 @@ def infer_ww_edges(
     already implies are left out. `clock` comes from `fill_predecessor_clocks`, and `sums` is as in
     `infer_rw_edges`.
     """
-    now = row_sums(clock)
+    now = sum_clock_rows(clock)
     for i in range(len(reads.key)):
         reader, writer = reads.reader[i], reads.writer[i]
         unchanged = now[reader] == sums[reader]
@@ -415,7 +419,7 @@ def infer_ww_edges(
 
 
 @njit(cache=True, nogil=True)
-def row_sums(clock: NDArray[np.int32]) -> NDArray[np.int64]:
+def sum_clock_rows(clock: NDArray[np.int32]) -> NDArray[np.int64]:
     """Return the sum of each row of a matrix of vector clocks, as a cheap way to detect changes.
 
     Between rounds, the entries move in only one direction, so a row with an unchanged sum is unchanged.
@@ -425,3 +429,7 @@ def row_sums(clock: NDArray[np.int32]) -> NDArray[np.int64]:
         for c in range(clock.shape[1]):
             sums[v] += clock[v, c]
     return sums
+
+
+# Earlier names.
+Writers = WritersByKey

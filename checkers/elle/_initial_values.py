@@ -59,8 +59,8 @@ def apply_initial_values(
     else:
         codes = _ValueEncoder(transactions)
         first = {
-            key: codes.of(value)
-            for key, value in _initial_values_by_key(transactions, initial)
+            key: codes.encode(value)
+            for key, value in _resolve_initial_values(transactions, initial)
             if value is not None
         }
         transactions = replace(transactions, atoms=codes.names)
@@ -79,8 +79,8 @@ def apply_initial_values(
 def _strip_initial_elements(transactions: Transactions, initial: Any) -> Transactions:
     codes = _ValueEncoder(transactions)
     first = {
-        key: [codes.of(element) for element in value]
-        for key, value in _initial_values_by_key(transactions, initial)
+        key: [codes.encode(element) for element in value]
+        for key, value in _resolve_initial_values(transactions, initial)
         if value
     }
     transactions = replace(transactions, atoms=codes.names)
@@ -105,17 +105,17 @@ def _refuse_written_initial_values(transactions: Transactions, held: NDArray[np.
     values."""
     failed = (transactions.outcome == FAIL)[transactions.writers]
     for micro in np.flatnonzero(held & (transactions.kind != READ) & ~failed)[:1].tolist():
-        event = transactions.event(transactions.transaction_of(micro))
+        event = transactions.event_index(transactions.transaction_of(micro))
         name = transactions.keys[transactions.key[micro]]
         why = (
             f"{transactions.original_value(micro)} is written to key {name}, "
             "which held it at first: every value must "
             "be written once, so that a read identifies its write"
         )
-        raise transactions.broken(event, why)
+        raise transactions.build_error(event, why)
 
 
-def _initial_values_by_key(transactions: Transactions, initial: Any) -> Sequence[tuple[int, Any]]:
+def _resolve_initial_values(transactions: Transactions, initial: Any) -> Sequence[tuple[int, Any]]:
     """Return the specified initial value of each key, as (key code, value) pairs."""
     names = transactions.keys
     if not isinstance(initial, dict):
@@ -140,7 +140,7 @@ class _ValueEncoder:
         self.names = list(transactions.atoms)
         self.codes = {name: ATOM + code for code, name in enumerate(self.names)}
 
-    def of(self, value: Any) -> int:
+    def encode(self, value: Any) -> int:
         if value is None:
             return NIL
         if isinstance(value, float) and value.is_integer():

@@ -9,7 +9,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from splitbrain.checkers.elle._guarantees import NOTHING, UNKNOWN, ObservedVersions
-from splitbrain.checkers.elle._lists import NOWHERE, ListColumns, VersionOrders, last_observed_append
+from splitbrain.checkers.elle._lists import NOWHERE, ListColumns, VersionOrders, find_last_observed_append
 from splitbrain.harness.kernels.cache import njit
 
 
@@ -34,7 +34,7 @@ def find_observed_writers(
     count = 0
     for i in range(len(lists.key)):
         if seen[i] >= 0:
-            append = last_observed_append(lists, orders, view, seen, did, i)
+            append = find_last_observed_append(lists, orders, view, seen, did, i)
             if (append < 0 and seen[i] > 0) or (append >= 0 and lists.of[append] == lists.of[i]):
                 continue  # it saw only appends that never happened, or its own
             writers[count] = -1 if append < 0 else lists.of[append]
@@ -90,11 +90,11 @@ def find_observed_versions(
                     mine += 1
             j = lists.previous[j]
         if seen[i] >= 0:  # otherwise it only repeats the previous read
-            last = _version_at_length(lists, orders, i, seen[i])
+            last = _find_version_of_length(lists, orders, i, seen[i])
             others = seen[i]
             while others > 0 and _is_own_append(lists, orders, i, others - 1):
                 others -= 1  # it read its own later append
-            found[i] = _version_at_length(lists, orders, i, others)
+            found[i] = _find_version_of_length(lists, orders, i, others)
         while before >= 0 and not lists.reads[before]:
             before = lists.previous[before]
         left[i] = own if mine else last if seen[i] >= 0 else left[before]
@@ -123,7 +123,7 @@ def find_observed_versions(
 
 
 @njit(cache=True, nogil=True)
-def _version_at_length(lists: ListColumns, orders: VersionOrders, i: int, length: int) -> int:
+def _find_version_of_length(lists: ListColumns, orders: VersionOrders, i: int, length: int) -> int:
     """Return the append that brought the list of read `i` to `length` elements, which identifies that
     version.
 

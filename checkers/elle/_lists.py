@@ -71,7 +71,7 @@ class ListColumns(NamedTuple):
     ok: NDArray[np.bool_]
     failed: NDArray[np.bool_]
     slots: NDArray[np.int32]
-    """The hash table from (key, element) to its append. See `_index.build_table`."""
+    """The hash table from (key, element) to its append. See `_index.build_write_table`."""
     previous: NDArray[np.int32]
     overwritten: NDArray[np.int32]
 
@@ -103,7 +103,7 @@ class VersionOrders(NamedTuple):
 
 
 @njit(cache=True, nogil=True)
-def view_lengths(lists: ListColumns) -> NDArray[np.int64]:
+def measure_reads_without_own_appends(lists: ListColumns) -> NDArray[np.int64]:
     """Return the length of each list that was read, not counting the reader's own appends at its end.
 
     For example, the length is 2 if a transaction appends 3 and then reads [1, 2, 3]. The elements [1, 2] are
@@ -145,7 +145,7 @@ def is_internally_inconsistent(lists: ListColumns, i: int) -> bool:
     count = lists.high[i] - low
     if j >= 0:
         before = lists.high[j] - lists.low[j]
-        if count != before + appended or _common_prefix_length(lists, i, j, before) < before:
+        if count != before + appended or _measure_common_prefix(lists, i, j, before) < before:
             return True
     if count < appended:
         return True
@@ -158,7 +158,7 @@ def is_internally_inconsistent(lists: ListColumns, i: int) -> bool:
 
 
 @njit(cache=True, nogil=True)
-def version_orders(lists: ListColumns, view: NDArray[np.int64], keys: int) -> VersionOrders:
+def build_version_orders(lists: ListColumns, view: NDArray[np.int64], keys: int) -> VersionOrders:
     longest = np.full(keys, -1, np.int64)
     certain = np.zeros(keys, np.int64)
     for i in range(len(lists.key)):
@@ -171,7 +171,7 @@ def version_orders(lists: ListColumns, view: NDArray[np.int64], keys: int) -> Ve
         k = lists.key[i]
         if view[i] < 0 or lists.high[i] - lists.low[i] <= length[k]:
             continue
-        if certain[k] == 0 or _common_prefix_length(lists, i, known[k], certain[k]) == certain[k]:
+        if certain[k] == 0 or _measure_common_prefix(lists, i, known[k], certain[k]) == certain[k]:
             longest[k], length[k] = i, lists.high[i] - lists.low[i]
     first = np.zeros(keys + 1, np.int64)
     first[1:] = np.cumsum(length)
@@ -196,14 +196,14 @@ def version_orders(lists: ListColumns, view: NDArray[np.int64], keys: int) -> Ve
                     failure[k] = min(failure[k], at)
         for at in range(length[k]):
             append = order[first[k] + at]
-            if append >= 0 and not _follows_own_previous_append(lists, position, append):
+            if append >= 0 and not _is_next_to_previous_append(lists, position, append):
                 torn[k] = at
                 break
     return VersionOrders(longest, first, certain, order, position, garbage, failure, duplicate, torn)
 
 
 @njit(cache=True, nogil=True)
-def _follows_own_previous_append(lists: ListColumns, position: NDArray[np.int64], append: int) -> bool:
+def _is_next_to_previous_append(lists: ListColumns, position: NDArray[np.int64], append: int) -> bool:
     """Return whether an element directly follows the one that its transaction appended to the list before it.
 
     `append` is the micro-operation that appended the element. The result is True if it is the transaction's
@@ -216,7 +216,7 @@ def _follows_own_previous_append(lists: ListColumns, position: NDArray[np.int64]
 
 
 @njit(cache=True, nogil=True)
-def _common_prefix_length(lists: ListColumns, one: int, other: int, most: int) -> int:
+def _measure_common_prefix(lists: ListColumns, one: int, other: int, most: int) -> int:
     """Return the length of the common prefix of two lists that were read, up to `most`."""
     for at in range(most):
         if lists.elements[lists.low[one] + at] != lists.elements[lists.low[other] + at]:
@@ -225,7 +225,9 @@ def _common_prefix_length(lists: ListColumns, one: int, other: int, most: int) -
 
 
 @njit(cache=True, nogil=True)
-def read_prefixes(lists: ListColumns, orders: VersionOrders, view: NDArray[np.int64]) -> NDArray[np.int64]:
+def match_reads_to_longest_list(
+    lists: ListColumns, orders: VersionOrders, view: NDArray[np.int64]
+) -> NDArray[np.int64]:
     """Check that each list that was read is a prefix of the longest list that was read of its key.
 
     Only the first view[i] elements of read i are compared. The result for that read is view[i] if they are a
@@ -234,7 +236,7 @@ def read_prefixes(lists: ListColumns, orders: VersionOrders, view: NDArray[np.in
     seen = np.full(len(lists.key), -2, np.int64)
     for i in range(len(lists.key)):
         if view[i] > 0:
-            whole = _common_prefix_length(lists, i, orders.longest[lists.key[i]], view[i]) == view[i]
+            whole = _measure_common_prefix(lists, i, orders.longest[lists.key[i]], view[i]) == view[i]
             seen[i] = view[i] if whole else -1
         elif view[i] == 0:
             seen[i] = 0
@@ -242,7 +244,7 @@ def read_prefixes(lists: ListColumns, orders: VersionOrders, view: NDArray[np.in
 
 
 @njit(cache=True, nogil=True)
-def effective_transactions(
+def find_effective_transactions(
     lists: ListColumns, orders: VersionOrders, seen: NDArray[np.int64]
 ) -> NDArray[np.bool_]:
     """Return a mask of the transactions that took effect: the `ok` ones, and indeterminate ones whose appends
@@ -261,7 +263,7 @@ def effective_transactions(
 
 
 @njit(cache=True, nogil=True)
-def find_direct_anomalies(
+def record_non_cycle_anomalies(
     lists: ListColumns, orders: VersionOrders, seen: NDArray[np.int64], findings: Findings
 ) -> None:
     """Find the anomalies that need no cycle search, such as aborted reads, and record them in `findings`."""
@@ -279,7 +281,7 @@ def find_direct_anomalies(
             continue
         if seen[i] == -1:
             record_finding(findings, INCOMPATIBLE, i, orders.longest[k])
-            _check_elements(lists, findings, i, last_seen_by)
+            _check_elements_of_divergent_read(lists, findings, i, last_seen_by)
             continue
         at = orders.first[k]
         if seen[i] > orders.garbage[k]:
@@ -336,7 +338,9 @@ def _check_duplicated_own_append(
 
 
 @njit(cache=True, nogil=True)
-def _check_elements(lists: ListColumns, findings: Findings, i: int, last_seen_by: NDArray[np.int64]) -> None:
+def _check_elements_of_divergent_read(
+    lists: ListColumns, findings: Findings, i: int, last_seen_by: NDArray[np.int64]
+) -> None:
     """Record the anomalies in the elements of read `i`, which is not a prefix of the longest read of its
     key."""
     append = -1
@@ -427,7 +431,7 @@ def add_dependency_edges(
         for at in range(tail_first[k], tail_first[k + 1]):
             if certain >= 0 and certain != tails[at]:
                 source[used], target[used] = certain, tails[at]
-                edge[used] = WW + KINDS * _isolation_assumed_by_edge(lists, tails[at])
+                edge[used] = WW + KINDS * _find_isolation_proving_commit(lists, tails[at])
                 used += 1
             if last != certain and last != tails[at]:
                 source[used], target[used], edge[used] = last, tails[at], WW + KINDS * CONSISTENT_VIEW
@@ -440,7 +444,7 @@ def add_dependency_edges(
             continue
         t = lists.of[i]
         k = lists.key[i]
-        append = last_observed_append(lists, orders, view, seen, did, i)
+        append = find_last_observed_append(lists, orders, view, seen, did, i)
         if append >= 0 and lists.of[append] != t:
             source[used], target[used], edge[used] = lists.of[append], t, WR
             used += 1
@@ -480,7 +484,7 @@ TAIL_MAX = 4
 
 
 @njit(cache=True, nogil=True)
-def max_edges(lists: ListColumns) -> int:
+def max_edge_count(lists: ListColumns) -> int:
     """Return an upper bound on the number of edges that `add_dependency_edges` writes.
 
     An append causes two edges, and four more if it is never read and its key needs helper nodes. A read
@@ -531,7 +535,7 @@ def _have_unread_appends_to_same_key(lists: ListColumns, orders: VersionOrders, 
 
 
 @njit(cache=True, nogil=True)
-def _isolation_assumed_by_edge(lists: ListColumns, t: int) -> int:
+def _find_isolation_proving_commit(lists: ListColumns, t: int) -> int:
     """Return the isolation level that is needed to conclude that transaction `t` committed.
 
     If `t` is `ok`, no assumption is needed (NONE). Otherwise the only evidence is that its append was read,
@@ -614,7 +618,7 @@ def _link_auxiliary_nodes(
 
 
 @njit(cache=True, nogil=True)
-def last_observed_append(
+def find_last_observed_append(
     lists: ListColumns,
     orders: VersionOrders,
     view: NDArray[np.int64],
@@ -636,3 +640,8 @@ def last_observed_append(
         if append >= 0 and did[lists.of[append]]:
             return int(append)
     return -1
+
+
+# Earlier names.
+version_orders = build_version_orders
+read_prefixes = match_reads_to_longest_list

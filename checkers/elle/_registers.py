@@ -29,8 +29,8 @@ from splitbrain.checkers.elle._index import find_writer
 from splitbrain.harness.kernels.cache import njit
 
 NOTHING, NOWHERE, NOT_READ = -1, -2, -3
-"""Special results of `find_read_sources`: the initial state, a value that was never written, and not an `ok`
-read."""
+"""Special results of `find_observed_writes`: the initial state, a value that was never written, and not an
+`ok` read."""
 
 
 class RegisterColumns(NamedTuple):
@@ -49,7 +49,7 @@ class RegisterColumns(NamedTuple):
 
 
 @njit(cache=True, nogil=True)
-def find_read_sources(registers: RegisterColumns, nil: int) -> NDArray[np.int64]:
+def find_observed_writes(registers: RegisterColumns, nil: int) -> NDArray[np.int64]:
     """Return, for each read, the micro-operation that wrote the value it returned.
 
     The entry is NOTHING for a read of nil, and NOWHERE if no transaction wrote the value. It is NOT_READ for
@@ -68,7 +68,7 @@ def find_read_sources(registers: RegisterColumns, nil: int) -> NDArray[np.int64]
 
 
 @njit(cache=True, nogil=True)
-def effective_transactions(registers: RegisterColumns, saw: NDArray[np.int64]) -> NDArray[np.bool_]:
+def find_effective_transactions(registers: RegisterColumns, saw: NDArray[np.int64]) -> NDArray[np.bool_]:
     """Return a mask of the transactions that took effect: the `ok` ones, and indeterminate ones whose writes
     were read.
     """
@@ -80,7 +80,7 @@ def effective_transactions(registers: RegisterColumns, saw: NDArray[np.int64]) -
 
 
 @njit(cache=True, nogil=True)
-def find_direct_anomalies(
+def record_non_cycle_anomalies(
     registers: RegisterColumns, saw: NDArray[np.int64], keys: int, findings: Findings
 ) -> None:
     """Find the anomalies that need no cycle search, such as aborted reads, and record them in `findings`."""

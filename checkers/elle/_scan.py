@@ -326,7 +326,7 @@ def _parse_events(
                 if type_ >= 0:
                     return UNSUPPORTED_INPUT, where
                 if kind == _NAME:
-                    type_ = _type_code(payload)
+                    type_ = _encode_event_type(payload)
             elif name == _PROCESS:
                 if process != -2:
                     return UNSUPPORTED_INPUT, where
@@ -352,7 +352,7 @@ def _parse_events(
                 if kind != _NAME:
                     return UNSUPPORTED_INPUT, where
                 if payload == 0 or payload != last_f:  # rare: transactions usually all have the same f
-                    last_f, last_atom = payload, _intern_atom(tape, data, at)
+                    last_f, last_atom = payload, _intern_string(tape, data, at)
                     if last_atom < 0:
                         return GROW, where
                 f = last_atom
@@ -383,7 +383,7 @@ def _parse_events(
                     used[FULL] = MICRO
                     return GROW, where
                 last = number[here]
-                kinds[micro] = _function_code(number[here + 1])
+                kinds[micro] = _encode_function_name(number[here + 1])
                 if kinds[micro] < 0:
                     return UNSUPPORTED_INPUT, where
                 here += 2
@@ -392,7 +392,7 @@ def _parse_events(
                 if kind == _NOTHING:
                     keys[micro] = NIL
                 elif kind == _NAME:
-                    keys[micro] = _intern_atom(tape, data, here)
+                    keys[micro] = _intern_string(tape, data, here)
                     if keys[micro] < 0:
                         return GROW, where
                 elif kind != _INTEGER:
@@ -414,7 +414,7 @@ def _parse_events(
                             if kind == _NOTHING:
                                 found = NIL
                             elif kind == _NAME:
-                                found = _intern_atom(tape, data, element)
+                                found = _intern_string(tape, data, element)
                                 if found < 0:
                                     return GROW, where
                             else:
@@ -426,7 +426,7 @@ def _parse_events(
                 elif kind == _INTEGER:
                     values[micro] = number[here]
                 elif kind == _NAME:
-                    values[micro] = _intern_atom(tape, data, here)
+                    values[micro] = _intern_string(tape, data, here)
                     if values[micro] < 0:
                         return GROW, where
                 elif kind != _NOTHING:
@@ -458,7 +458,7 @@ def _record_field_name(tape: ScanState, data: NDArray[np.uint8], token: int) -> 
     Return DONE on success, GROW if the table of strings is full, and UNSUPPORTED_INPUT if there are too many
     fields.
     """
-    atom = _intern_atom(tape, data, token)
+    atom = _intern_string(tape, data, token)
     if atom < 0:
         return GROW
     count = tape.used[FIELDS]
@@ -473,7 +473,7 @@ def _record_field_name(tape: ScanState, data: NDArray[np.uint8], token: int) -> 
 
 
 @njit(cache=True, nogil=True)
-def _type_code(name: int) -> int:
+def _encode_event_type(name: int) -> int:
     """Return 0 for "invoke", 1 for "ok", 2 for "fail", 3 for "info", or else -1.
 
     `name` is an integer into which the bytes of the word are packed.
@@ -488,7 +488,7 @@ def _type_code(name: int) -> int:
 
 
 @njit(cache=True, nogil=True)
-def _function_code(name: int) -> int:
+def _encode_function_name(name: int) -> int:
     """Return READ, WRITE or APPEND for the name of a micro-operation, or else -1.
 
     `name` is an integer into which the bytes of the word are packed.
@@ -501,7 +501,7 @@ def _function_code(name: int) -> int:
 
 
 @njit(cache=True, nogil=True)
-def _intern_atom(tape: ScanState, data: NDArray[np.uint8], token: int) -> int:
+def _intern_string(tape: ScanState, data: NDArray[np.uint8], token: int) -> int:
     """Return the code of a string or keyword token, and add it to the table of strings (atoms) if it is new.
 
     The code is ATOM plus its index in the table. Return -1 if the table is full.
@@ -572,7 +572,7 @@ def pair_events(
 
 
 @njit(cache=True, nogil=True)
-def completions_match(
+def do_completions_match_invocations(
     tape: ScanState, invoke: NDArray[np.int64], complete: NDArray[np.int64], outcome: NDArray[np.int8]
 ) -> bool:
     """Return whether each `ok` transaction completed with the micro-operations that it was invoked with.
@@ -595,7 +595,7 @@ def completions_match(
 
 
 @njit(cache=True, nogil=True)
-def rehash_atoms(tape: ScanState) -> None:
+def rebuild_string_table(tape: ScanState) -> None:
     """Rebuild the hash table of interned strings (atoms), after it was enlarged and cleared."""
     slots = tape.atom_slots
     for atom in range(tape.used[ATOMS]):

@@ -21,7 +21,7 @@ from typing import NamedTuple
 import numpy as np
 from numpy.typing import NDArray
 
-from splitbrain.checkers.elle._inference import Chains, PremiseReads, Writers
+from splitbrain.checkers.elle._inference import Chains, ReadTable, WritersByKey
 from splitbrain.harness.kernels.cache import njit
 
 NOTHING = -1
@@ -37,13 +37,13 @@ class CommitEdges(NamedTuple):
     source: NDArray[np.int32]
     target: NDArray[np.int32]
     read: NDArray[np.int64]
-    """The row of the read in `PremiseReads`."""
+    """The row of the read in `ReadTable`."""
     used: NDArray[np.int64]
     """A one-element array with the number of edges."""
 
 
 @njit(cache=True, nogil=True)
-def empty_edges(room: int) -> CommitEdges:
+def allocate_commit_edges(room: int) -> CommitEdges:
     return CommitEdges(
         np.empty(room, np.int32), np.empty(room, np.int32), np.empty(room, np.int64), np.zeros(1, np.int64)
     )
@@ -55,7 +55,7 @@ def _append_edge(older: CommitEdges, source: int, target: int, read: int) -> Com
     that."""
     at = older.used[0]
     if at == len(older.source):
-        more = empty_edges(2 * at + 16)
+        more = allocate_commit_edges(2 * at + 16)
         more.source[:at], more.target[:at], more.read[:at] = older.source, older.target, older.read
         more.used[0] = at
         older = more
@@ -65,14 +65,14 @@ def _append_edge(older: CommitEdges, source: int, target: int, read: int) -> Com
 
 
 @njit(cache=True, nogil=True)
-def reads_from_edges(reads: PremiseReads, writers: Writers, at_once: bool) -> CommitEdges:
+def infer_atomic_visibility_edges(reads: ReadTable, writers: WritersByKey, at_once: bool) -> CommitEdges:
     """Infer commit-order edges from atomic visibility: a reader of one write of a transaction sees all its
     writes.
 
     For example, if R read x from W and y from V, and V also wrote x, then V committed before W. With
     `at_once`, this holds for all of R's reads. Otherwise it holds only if R read x after y.
     """
-    older = empty_edges(len(reads.key) + 16)
+    older = allocate_commit_edges(len(reads.key) + 16)
     later = np.full(len(writers.segments) - 1, -1, np.int64)  # by key, the next read of the transaction
     keys = np.empty(len(reads.key), np.int64)
     newest = np.full(len(writers.begin), -1, np.int64)  # by writer, the last reader that was looked at
@@ -100,7 +100,7 @@ def reads_from_edges(reads: PremiseReads, writers: Writers, at_once: bool) -> Co
                 if at_once and reads.writer[following] >= 0:
                     older = _append_edge(older, reads.writer[following], writer, i)
             if first[i - low]:
-                older = _add_writer_edges(older, reads, writers, i, later, keys[:count])
+                older = _add_edges_from_observed_writer(older, reads, writers, i, later, keys[:count])
             if at_once:
                 continue
             if following < 0:
@@ -114,10 +114,10 @@ def reads_from_edges(reads: PremiseReads, writers: Writers, at_once: bool) -> Co
 
 
 @njit(cache=True, nogil=True)
-def _add_writer_edges(
+def _add_edges_from_observed_writer(
     older: CommitEdges,
-    reads: PremiseReads,
-    writers: Writers,
+    reads: ReadTable,
+    writers: WritersByKey,
     i: int,
     later: NDArray[np.int64],
     keys: NDArray[np.int64],
@@ -142,23 +142,23 @@ def _add_writer_edges(
 
 
 @njit(cache=True, nogil=True)
-def session_edges(reads: PremiseReads, writers: Writers, chains: Chains) -> CommitEdges:
+def infer_session_edges(reads: ReadTable, writers: WritersByKey, chains: Chains) -> CommitEdges:
     """Infer commit-order edges from the rule that a transaction sees all earlier transactions of
     its client.
     """
-    older = empty_edges(len(reads.key) + 16)
+    older = allocate_commit_edges(len(reads.key) + 16)
     for i in range(len(reads.key)):
         reader, k = reads.reader[i], reads.key[i]
         begin, end = writers.segments[k], writers.segments[k + 1]
         s = begin + np.searchsorted(writers.chain[begin:end], chains.chain[reader])
         if s == end or writers.chain[s] != chains.chain[reader]:
             continue
-        older = _add_last_writer_edge(older, reads, writers, i, s, chains.position[reader] - 1)
+        older = _add_edge_from_last_visible_writer(older, reads, writers, i, s, chains.position[reader] - 1)
     return older
 
 
 @njit(cache=True, nogil=True)
-def fill_session_clocks(reads: PremiseReads, chains: Chains, block: int, clock: NDArray[np.int32]) -> None:
+def fill_session_clocks(reads: ReadTable, chains: Chains, block: int, clock: NDArray[np.int32]) -> None:
     """Fill `clock` with a vector clock for each transaction: the latest transaction of each client that it
     knows of.
 
@@ -183,10 +183,10 @@ def fill_session_clocks(reads: PremiseReads, chains: Chains, block: int, clock: 
 
 
 @njit(cache=True, nogil=True)
-def add_clock_edges(
+def add_edges_from_vector_clocks(
     older: CommitEdges,
-    reads: PremiseReads,
-    writers: Writers,
+    reads: ReadTable,
+    writers: WritersByKey,
     chains: Chains,
     block: int,
     clock: NDArray[np.int32],
@@ -207,13 +207,13 @@ def add_clock_edges(
             until = clock[reader, chain - block]
             if chain == chains.chain[reader]:
                 until = chains.position[reader] - 1
-            older = _add_last_writer_edge(older, reads, writers, i, s, until)
+            older = _add_edge_from_last_visible_writer(older, reads, writers, i, s, until)
     return older
 
 
 @njit(cache=True, nogil=True)
-def _add_last_writer_edge(
-    older: CommitEdges, reads: PremiseReads, writers: Writers, i: int, s: int, until: int
+def _add_edge_from_last_visible_writer(
+    older: CommitEdges, reads: ReadTable, writers: WritersByKey, i: int, s: int, until: int
 ) -> CommitEdges:
     """Add an edge which says that the last write visible to read `i` committed before the write that it
     returned.

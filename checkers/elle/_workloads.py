@@ -12,7 +12,7 @@ def find_dependencies(transactions: Transactions, workload: Workload, infers: bo
     if workload == "list-append":
         from splitbrain.checkers.elle.lists import ListAppend
 
-        return ListAppend.of(transactions)
+        return ListAppend.from_transactions(transactions)
     from splitbrain.checkers.elle.registers import RwRegister
 
-    return RwRegister.of(transactions, infers)
+    return RwRegister.from_transactions(transactions, infers)

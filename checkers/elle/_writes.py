@@ -23,7 +23,7 @@ class WriteIndex(NamedTuple):
     failed: NDArray[np.bool_]
     """Whether each transaction failed."""
     slots: NDArray[np.int32]
-    """The hash table of `_index.build_table`."""
+    """The hash table of `_index.build_write_table`."""
     previous: NDArray[np.int32]
     overwritten: NDArray[np.int32]
     """The next write of the same key in the same transaction, or -1. `previous` is the previous access."""
@@ -34,7 +34,7 @@ def index_writes(transactions: Transactions) -> WriteIndex:
     of = transactions.writers.astype(np.int32)
     reads = transactions.kind == READ
     failed = transactions.outcome == FAIL
-    slots, first, second = _index.build_table(
+    slots, first, second = _index.build_write_table(
         transactions.key,
         transactions.value,
         np.flatnonzero(~reads & ~failed[of]),
@@ -49,11 +49,11 @@ def index_writes(transactions: Transactions) -> WriteIndex:
 
 def duplicate_append_error(transactions: Transactions, one: int, other: int, micro: int) -> Exception:
     key = transactions.keys[transactions.key[micro]]
-    value = transactions.name(int(transactions.value[micro]))
+    value = transactions.decode_value(int(transactions.value[micro]))
     where = (
         "twice" if one == other else f"here and on line {transactions.line(int(transactions.invoke[one]))}"
     )
-    return transactions.broken(
+    return transactions.build_error(
         int(transactions.invoke[other]),
         f"{value} is written to key {key} {where}: every value must be written once, so that a read "
         "identifies its write",

@@ -54,7 +54,7 @@ def _case_to_json(case: Case) -> dict[str, Any]:
 
 
 def _operation_to_json(transactions: Transactions, transaction: int) -> dict[str, Any]:
-    event = transactions.event(transaction)
+    event = transactions.event_index(transaction)
     outcome = {OK: "ok", FAIL: "fail"}.get(int(transactions.outcome[transaction]), "info")
     return {
         "index": event,

@@ -44,7 +44,7 @@ class Case:
         if self.edges:
             details["cycle"] = [
                 {
-                    "op": columns.event(transaction),
+                    "op": columns.event_index(transaction),
                     "text": transaction_text(columns, transaction),
                     "edge": edge,
                     "why": reason.why,
@@ -120,11 +120,11 @@ def cases_from_findings(columns: Transactions, findings: _findings.Findings) -> 
     for kind, name in enumerate(NAMES):
         shown = findings.shown[kind, : min(int(findings.counts[kind]), _findings.EXAMPLES_MAX)].tolist()
         if shown:
-            cases[name] = [_CASE_BUILDERS[kind](_Finding(columns, name, *pair)) for pair in shown]
+            cases[name] = [_CASE_BUILDERS[kind](_NonCycleAnomaly(columns, name, *pair)) for pair in shown]
     return cases
 
 
-class _Finding:
+class _NonCycleAnomaly:
     """One occurrence of an anomaly that needs no cycle, such as an aborted read, with methods that describe
     it.
 
@@ -147,7 +147,7 @@ class _Finding:
 
     def format_element(self, at: int) -> str:
         """Format the element at position `at` of the list that was read."""
-        return str(self.columns.name(int(self.columns.elements[self.columns.low[self.micro] + at])))
+        return str(self.columns.decode_value(int(self.columns.elements[self.columns.low[self.micro] + at])))
 
     @property
     def is_list(self) -> bool:
@@ -159,9 +159,9 @@ class _Finding:
         columns, key = self.columns, int(self.columns.key[self.micro])
         if self.is_list:
             gone = columns.elements[columns.low[self.micro] + self.other] == LACKS_INITIAL
-            return value_text([columns.name(one) for one in columns.lists[key]]) if gone else ""
+            return value_text([columns.decode_value(one) for one in columns.lists[key]]) if gone else ""
         missed = columns.initial.get(key) == columns.value[self.micro]
-        return value_text(columns.name(columns.initial[key])) if missed else ""
+        return value_text(columns.decode_value(columns.initial[key])) if missed else ""
 
     @property
     def read_description(self) -> str:
@@ -170,7 +170,7 @@ class _Finding:
     def describe_read(self, micro: int) -> str:
         """Describe a read: its process, event, key and value."""
         columns, transaction = self.columns, self.columns.transaction_of(micro)
-        who = f"process {columns.process[transaction]} (event {columns.event(transaction)})"
+        who = f"process {columns.process[transaction]} (event {columns.event_index(transaction)})"
         return f"{who} read {self.key} = {self.format_value(micro)}"
 
     def build_case(self, summary: str, *others: int) -> Case:
@@ -178,7 +178,7 @@ class _Finding:
         return Case(self.columns, self.name, summary, tuple(chosen))
 
 
-def _internal_case(found: _Finding) -> Case:
+def _describe_internal_inconsistency(found: _NonCycleAnomaly) -> Case:
     columns = found.columns
     did = {0: "read", 1: "wrote", 2: "appended"}[int(columns.kind[found.other])]
     return found.build_case(
@@ -188,7 +188,7 @@ def _internal_case(found: _Finding) -> Case:
     )
 
 
-def _future_read_case(found: _Finding) -> Case:
+def _describe_future_read(found: _NonCycleAnomaly) -> Case:
     return found.build_case(
         f"{found.read_description}, and only after that did the "
         f"same transaction write {found.format_value(found.other)}: "
@@ -196,7 +196,7 @@ def _future_read_case(found: _Finding) -> Case:
     )
 
 
-def _aborted_read_case(found: _Finding) -> Case:
+def _describe_aborted_read(found: _NonCycleAnomaly) -> Case:
     writer = found.columns.transaction_of(found.other)
     return found.build_case(
         f"{found.read_description}, in which {found.format_value(found.other)} "
@@ -206,7 +206,7 @@ def _aborted_read_case(found: _Finding) -> Case:
     )
 
 
-def _intermediate_read_case(found: _Finding) -> Case:
+def _describe_intermediate_read(found: _NonCycleAnomaly) -> Case:
     writer = found.columns.transaction_of(found.other)
     return found.build_case(
         f"{found.read_description}: an intermediate state of another transaction, which wrote again after "
@@ -215,20 +215,20 @@ def _intermediate_read_case(found: _Finding) -> Case:
     )
 
 
-def _garbage_read_case(found: _Finding) -> Case:
+def _describe_garbage_read(found: _NonCycleAnomaly) -> Case:
     if first := found.missing_initial_value:
         return found.build_case(f"{found.read_description}, although {found.key} held {first} at first")
     what = f"{found.format_element(found.other)}, " if found.is_list else ""
     return found.build_case(f"{found.read_description}: {what}which no transaction wrote")
 
 
-def _duplicate_element_case(found: _Finding) -> Case:
+def _describe_duplicate_element(found: _NonCycleAnomaly) -> Case:
     return found.build_case(
         f"{found.read_description}, in which {found.format_element(found.other)} appears twice"
     )
 
 
-def _incompatible_order_case(found: _Finding) -> Case:
+def _describe_incompatible_order(found: _NonCycleAnomaly) -> Case:
     if found.columns.kind[found.other] != READ:
         writer = found.columns.transaction_of(found.other)
         return found.build_case(
@@ -245,7 +245,7 @@ def _incompatible_order_case(found: _Finding) -> Case:
     )
 
 
-def _dirty_update_case(found: _Finding) -> Case:
+def _describe_dirty_update(found: _NonCycleAnomaly) -> Case:
     aborted = found.columns.transaction_of(found.other)
     return found.build_case(
         f"{found.key} has {found.format_value(found.micro)} after "
@@ -255,7 +255,7 @@ def _dirty_update_case(found: _Finding) -> Case:
     )
 
 
-def _lost_update_case(found: _Finding) -> Case:
+def _describe_lost_update(found: _NonCycleAnomaly) -> Case:
     other = found.columns.transaction_of(found.other)
     return found.build_case(
         f"two transactions both read {found.key} = "
@@ -266,7 +266,7 @@ def _lost_update_case(found: _Finding) -> Case:
     )
 
 
-def _cyclic_versions_case(found: _Finding) -> Case:
+def _describe_cyclic_versions(found: _NonCycleAnomaly) -> Case:
     return found.build_case(
         f"{found.key} went from {found.format_value(found.other)} "
         f"to {found.format_value(found.micro)}, each written by a "
@@ -275,17 +275,17 @@ def _cyclic_versions_case(found: _Finding) -> Case:
     )
 
 
-_CASE_BUILDERS: dict[int, Callable[[_Finding], Case]] = {
-    _findings.INTERNAL: _internal_case,
-    _findings.FUTURE_READ: _future_read_case,
-    _findings.G1A: _aborted_read_case,
-    _findings.G1B: _intermediate_read_case,
-    _findings.GARBAGE: _garbage_read_case,
-    _findings.DUPLICATE: _duplicate_element_case,
-    _findings.INCOMPATIBLE: _incompatible_order_case,
-    _findings.DIRTY_UPDATE: _dirty_update_case,
-    _findings.LOST_UPDATE: _lost_update_case,
-    _findings.CYCLIC_VERSIONS: _cyclic_versions_case,
+_CASE_BUILDERS: dict[int, Callable[[_NonCycleAnomaly], Case]] = {
+    _findings.INTERNAL: _describe_internal_inconsistency,
+    _findings.FUTURE_READ: _describe_future_read,
+    _findings.G1A: _describe_aborted_read,
+    _findings.G1B: _describe_intermediate_read,
+    _findings.GARBAGE: _describe_garbage_read,
+    _findings.DUPLICATE: _describe_duplicate_element,
+    _findings.INCOMPATIBLE: _describe_incompatible_order,
+    _findings.DIRTY_UPDATE: _describe_dirty_update,
+    _findings.LOST_UPDATE: _describe_lost_update,
+    _findings.CYCLIC_VERSIONS: _describe_cyclic_versions,
 }
 
 

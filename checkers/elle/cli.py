@@ -110,7 +110,13 @@ def _build_parser() -> argparse.ArgumentParser:
     )
     add = parser.add_argument
     add("files", nargs="*", metavar="FILE")
-    add("-m", "--model", choices=[*_CHECKERS, *TRANSACTIONS], metavar="MODEL", help=", ".join(_model_names()))
+    add(
+        "-m",
+        "--model",
+        choices=[*_CHECKERS, *TRANSACTIONS],
+        metavar="MODEL",
+        help=", ".join(_list_model_names()),
+    )
     add(
         "-f",
         "--format",
@@ -256,7 +262,9 @@ def _check_file(file: str, options: Options) -> int:
     """Check one file, print the result, and return its exit code. Raises BrokenHistory, OSError."""
     if options.format is not None:
         _check_format(file, options.format)
-    files.refuse_bomb(files.resolve_history_path(Path(file)))  # before Numba is loaded, which takes as long
+    files.refuse_decompression_bomb(
+        files.resolve_history_path(Path(file))
+    )  # before Numba is loaded, which takes as long
     _announce_kernel_compilation()
     warnings: list[str] = []
     try:
@@ -268,7 +276,7 @@ def _check_file(file: str, options: Options) -> int:
     except MemoryError:
         _print_error(f"{file}: out of memory")
         verdict, analysis = None, {"valid?": "unknown", "error": "out of memory"}
-    result = "unknown" if verdict is None else _result_text(options.model, verdict)
+    result = "unknown" if verdict is None else _format_result(options.model, verdict)
     if options.json:
         import json
 
@@ -298,7 +306,7 @@ def _check_format(file: str, wanted: str) -> None:
         raise BrokenHistory(file, 1, f"not {wanted.upper()}: {head[:40]!r}")
 
 
-def _result_text(model: str, verdict: Verdict) -> str:
+def _format_result(model: str, verdict: Verdict) -> str:
     if model == "counter" and verdict.details.get("reads") == 0:
         return "true"  # elle-cli accepts a counter without reads; `splitbrain check` says unknown
     return _RESULTS[verdict.valid]
@@ -320,7 +328,9 @@ def _check_transactions(file: str, options: Options, warnings: list[str]) -> tup
         workload: Workload = "list-append" if options.model == "list-append" else "rw-register"
         found = analysis.analyse(reader.read(file, options.reading, warnings.append), workload, chosen)
         if found.valid == "invalid" and found.transactions.by_time:
-            found = _confirm_in_any_order(formats.read_with(file, options.reading), workload, chosen, found)
+            found = _confirm_despite_tied_timestamps(
+                formats.read_with(file, options.reading), workload, chosen, found
+            )
     except NotTransactions as error:
         verdict = Verdict(checker="transactions", valid="unknown", summary=f"Not judged: {error}.")
         return verdict, _verdict_to_elle_json(verdict)
@@ -332,7 +342,7 @@ def _check_transactions(file: str, options: Options, warnings: list[str]) -> tup
     return found.verdict(), artifacts.to_elle_json(found)
 
 
-def _confirm_in_any_order(
+def _confirm_despite_tied_timestamps(
     history: History, workload: Workload, options: AnalysisOptions, found: Analysis
 ) -> Analysis:
     """Check that the violation in `found` does not depend on the order of events with equal timestamps.
@@ -344,10 +354,10 @@ def _confirm_in_any_order(
     from splitbrain.checkers.elle.analysis import analyse
     from splitbrain.checkers.elle.transactions import from_history
 
-    def judge(history: History) -> Analysis:
+    def analyse_reordered(history: History) -> Analysis:
         return analyse(from_history(history), workload, options)
 
-    sure, _ = confirm_in_any_order(judge, history, found)
+    sure, _ = confirm_in_any_order(analyse_reordered, history, found)
     return replace(found, cases={}, doubts=(UNDECIDED,)) if sure is None else sure
 
 
@@ -380,72 +390,72 @@ def _verdict_to_elle_json(verdict: Verdict) -> dict[str, Any]:
 # --- The other models ----------------------------------------------------------------------------------
 
 
-def _bank_checker(options: Options) -> Checker:
+def _build_bank_checker(options: Options) -> Checker:
     from splitbrain.checkers.bank import Bank
 
     return Bank(options.total_amount, options.negative_balances)
 
 
-def _cas_register_checker(options: Options) -> Checker:
+def _build_cas_register_checker(options: Options) -> Checker:
     from splitbrain.checkers.linearizability.linearizable import Linearizable
 
     return Linearizable("cas-register", initial=options.initial)
 
 
-def _comments_checker(options: Options) -> Checker:
+def _build_comments_checker(options: Options) -> Checker:
     from splitbrain.checkers.comments import Comments
 
     return Comments()
 
 
-def _counter_checker(options: Options) -> Checker:
+def _build_counter_checker(options: Options) -> Checker:
     from splitbrain.checkers.counter import Counter
 
     return Counter(options.initial)
 
 
-def _long_fork_checker(options: Options) -> Checker:
+def _build_long_fork_checker(options: Options) -> Checker:
     from splitbrain.checkers.long_fork import LongFork
 
     return LongFork(options.group_size)
 
 
-def _mutex_checker(options: Options) -> Checker:
+def _build_mutex_checker(options: Options) -> Checker:
     from splitbrain.checkers.linearizability.linearizable import Linearizable
 
     return Linearizable("mutex", initial=options.initial)
 
 
-def _sequential_checker(options: Options) -> Checker:
+def _build_sequential_checker(options: Options) -> Checker:
     from splitbrain.checkers.sequential import Sequential
 
     return Sequential()
 
 
-def _set_checker(options: Options) -> Checker:
+def _build_set_checker(options: Options) -> Checker:
     from splitbrain.checkers.set import Set
 
     return Set(options.initial)
 
 
-def _set_full_checker(options: Options) -> Checker:
+def _build_set_full_checker(options: Options) -> Checker:
     from splitbrain.checkers.set_full import SetFull
 
     return SetFull(initial=options.initial)
 
 
 _CHECKERS: Mapping[str, Callable[[Options], Checker]] = {
-    "bank": _bank_checker,
-    "cas-register": _cas_register_checker,
-    "comments": _comments_checker,
-    "counter": _counter_checker,
-    "long-fork": _long_fork_checker,
-    "mutex": _mutex_checker,
-    "sequential": _sequential_checker,
-    "set": _set_checker,
-    "set-full": _set_full_checker,
+    "bank": _build_bank_checker,
+    "cas-register": _build_cas_register_checker,
+    "comments": _build_comments_checker,
+    "counter": _build_counter_checker,
+    "long-fork": _build_long_fork_checker,
+    "mutex": _build_mutex_checker,
+    "sequential": _build_sequential_checker,
+    "set": _build_set_checker,
+    "set-full": _build_set_full_checker,
 }
 
 
-def _model_names() -> list[str]:
+def _list_model_names() -> list[str]:
     return sorted([*_CHECKERS, *TRANSACTIONS])

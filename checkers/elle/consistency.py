@@ -149,7 +149,7 @@ FORBIDS: Mapping[str, tuple[str, ...]] = {
 """The anomalies that each model forbids in addition to those of its weaker models."""
 
 
-def _with_suffixes(plain: Mapping[str, tuple[str, ...]]) -> dict[str, tuple[str, ...]]:
+def _add_process_and_realtime_variants(plain: Mapping[str, tuple[str, ...]]) -> dict[str, tuple[str, ...]]:
     """Extend the table of which anomaly implies which to the "-process" and "-realtime" variants.
 
     For example, if G0 implies G1c, then G0-process implies G1c-process. G0-process also implies G0-realtime,
@@ -164,7 +164,7 @@ def _with_suffixes(plain: Mapping[str, tuple[str, ...]]) -> dict[str, tuple[str,
 
 
 ANOMALY_IMPLIES: Mapping[str, tuple[str, ...]] = {
-    **_with_suffixes(
+    **_add_process_and_realtime_variants(
         {
             "G0": ("G1c",),
             "G1c": ("G1",),

@@ -146,12 +146,12 @@ def find_cycles(graph: Graph, level: int, timeout_ms: int, inferred_effort: int,
     """
     parts = _CyclicComponents(graph)
     found = Cycles(components=len(parts.bounds) - 1, largest=parts.largest)
-    exists = {family: parts.has_cycles(family) for family in FAMILIES if family != "G-single"}
+    exists = {family: parts.mark_components_with_cycle(family) for family in FAMILIES if family != "G-single"}
     searched = set(range(min(len(parts.bounds) - 1, COMPONENTS_MAX)))
     for having in exists.values():  # also show the kinds that only larger components have
         searched.update((COMPONENTS_MAX + np.flatnonzero(having[COMPONENTS_MAX:])[:EACH_KIND_MAX]).tolist())
     for part in sorted(searched):
-        members = parts.members(part)
+        members = parts.list_transactions(part)
         shown: dict[str, int] = {}
         for t in members:
             shown |= known.get(t, {})
@@ -167,7 +167,7 @@ def find_cycles(graph: Graph, level: int, timeout_ms: int, inferred_effort: int,
     for family, having in exists.items():
         if having.any() and not _is_implied_by_reported_cycle(family, level, seen):
             name = CYCLE_EXISTS[family, LEVELS[level]]
-            found.proven[name] = parts.members(int(having.argmax()))
+            found.proven[name] = parts.list_transactions(int(having.argmax()))
     # A component with a G-nonadjacent cycle that was not searched may also have a G-single.
     left = set(np.flatnonzero(exists["G-nonadjacent"]).tolist()) - searched
     if left and not _is_implied_by_reported_cycle("G-single", level, seen):
@@ -210,8 +210,8 @@ def _search_component(
         )
         if easier_than is not None and easier_than <= EASY_EFFORT_MAX:
             continue
-        cycle, steps = parts.search(family, part, steps)
-        effort = _difficulty_score(cycle, inferred_effort)
+        cycle, steps = parts.find_shortest_cycle(family, part, steps)
+        effort = _score_cycle_complexity(cycle, inferred_effort)
         if cycle and (easier_than is None or (effort <= easier_than and _has_order_edge(cycle, level))):
             here.add(name)
             shown[name] = effort
@@ -230,7 +230,7 @@ def _has_order_edge(steps: tuple[Step, ...], level: int) -> bool:
     return order is None or any(step.kind == order for step in steps)
 
 
-def _difficulty_score(steps: tuple[Step, ...], inferred: int) -> int:
+def _score_cycle_complexity(steps: tuple[Step, ...], inferred: int) -> int:
     """Return a score for how hard the cycle is to follow: its length, with inferred edges weighted more."""
     return sum(1 if step.premise < CONSISTENT_VIEW else inferred for step in steps)
 
@@ -259,18 +259,18 @@ class _CyclicComponents:
         number[self.nodes] = np.arange(len(self.nodes), dtype=np.int32)
         inside = (number[graph.source] >= 0) & (component[graph.source] == component[graph.target])
         edges = (number[graph.source[inside]], number[graph.target[inside]], graph.edge[inside])
-        self.plain = _graph.make_searchable(*_graph.group_edges_by_source(len(self.nodes), *edges))
-        self.doubled = _graph.make_searchable(
+        self.plain = _graph.build_sparse_graph(*_graph.group_edges_by_source(len(self.nodes), *edges))
+        self.doubled = _graph.build_sparse_graph(
             *_graph.group_edges_by_source(2 * len(self.nodes), *_graph.build_snapshot_isolation_graph(*edges))
         )
         self._components: dict[str, NDArray[np.int32]] = {}
 
-    def members(self, part: int) -> list[int]:
+    def list_transactions(self, part: int) -> list[int]:
         """Return the transactions of a component."""
         nodes = self.nodes[self.bounds[part] : self.bounds[part + 1]]
         return [int(node) for node in nodes if node < self.graph.transactions]
 
-    def has_cycles(self, family: str) -> NDArray[np.bool_]:
+    def mark_components_with_cycle(self, family: str) -> NDArray[np.bool_]:
         """Return, for each component, whether it has a cycle of the type `family`, such as "G1c", or of a
         more severe type."""
         rows = self.doubled if family == "G-nonadjacent" else self.plain
@@ -284,7 +284,7 @@ class _CyclicComponents:
             return np.zeros(0, np.bool_)
         return np.logical_or.reduceat(cyclic, starts)
 
-    def search(self, family: str, part: int, steps: int) -> tuple[tuple[Step, ...], int]:
+    def find_shortest_cycle(self, family: str, part: int, steps: int) -> tuple[tuple[Step, ...], int]:
         """Find the shortest cycle of the type `family`, such as "G1c", in the strongly connected component
         `part`.
 
@@ -301,7 +301,7 @@ class _CyclicComponents:
         # Try the weakest premises first, because such cycles are the easiest to understand.
         for premise in range(READ_COMMITTED, SERIALIZABLE + 1):
             allowed = ALLOWED[family] & (premise >= _PREMISE)
-            edges, steps = _graph.shortest_cycle(rows, component, candidates, allowed, 2, steps)
+            edges, steps = _graph.find_shortest_cycle(rows, component, candidates, allowed, 2, steps)
             if len(edges) or not steps or (allowed == ALLOWED[family]).all():
                 break
         return self._edges_to_steps(rows, edges, doubled), steps

@@ -50,7 +50,7 @@ class Graph:
     target: NDArray[np.int32]
     edge: NDArray[np.int8]
 
-    def only(self, chosen: NDArray[np.bool_]) -> Graph:
+    def select_edges(self, chosen: NDArray[np.bool_]) -> Graph:
         """Return the graph with only the edges that the mask selects."""
         edges = self.source[chosen], self.target[chosen], self.edge[chosen]
         return Graph(self.transactions, self.nodes, *edges)
@@ -64,6 +64,9 @@ class Graph:
             np.concatenate([self.target, other.target]),
             np.concatenate([self.edge, other.edge]),
         )
+
+    # Earlier names.
+    only = select_edges
 
 
 def with_order_edges(

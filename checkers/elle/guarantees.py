@@ -84,7 +84,7 @@ def find_violations(history: History, models: Collection[str]) -> dict[str, list
         return {}
     of = transactions.writers
     process = intern_values(np.zeros(len(transactions), np.int32), transactions.process)
-    observed = history.observed()
+    observed = history.observed_versions()
     writes = (transactions.kind != READ) & history.happened[of]
     place = intern_values(process[of].astype(np.int32), transactions.key)
     made = _guarantees.find_version_constraints(
@@ -95,16 +95,16 @@ def find_violations(history: History, models: Collection[str]) -> dict[str, list
         made = _concatenate_constraints(
             [
                 _select_constraints_by_reason(made, [OWN, WRITES_FOLLOW_READS]),
-                *_missing_append_constraints(transactions, writes, place),
+                *_build_missing_append_constraints(transactions, writes, place),
             ]
         )
     else:
         demanded.append(OWN)  # rule 1
-    edges = _with_known_constraints(
+    edges = _add_unconditional_constraints(
         _select_constraints_by_reason(made, demanded), observed, len(transactions.kind)
     )
     if len(transactions.keys) > 1:
-        edges = _concatenate_constraints([edges, *_cross_key_constraints(history, observed, models)])
+        edges = _concatenate_constraints([edges, *_build_cross_key_constraints(history, observed, models)])
     return {anomaly: cases} if (cases := _find_cycles(transactions, edges, anomaly)) else {}
 
 
@@ -156,7 +156,7 @@ def explain_undecided(models: Collection[str]) -> str:
     )
 
 
-def _missing_append_constraints(
+def _build_missing_append_constraints(
     transactions: Transactions, appends: NDArray[np.bool_], place: Micros
 ) -> Iterator[VersionConstraints]:
     """Yield constraints for the list reads that lack an element which the same client appended or read
@@ -174,7 +174,7 @@ def _missing_append_constraints(
         yield _build_constraints(past[read], len(place) + transactions.key[read], why, past[read], read)
 
 
-def _cross_key_constraints(
+def _build_cross_key_constraints(
     history: History, observed: _guarantees.ObservedVersions, models: Collection[str]
 ) -> list[VersionConstraints]:
     """Return the ordering constraints that monotonic-writes and writes-follow-reads impose across keys.
@@ -225,7 +225,7 @@ def _concatenate_constraints(parts: Sequence[VersionConstraints]) -> VersionCons
     return VersionConstraints._make(np.concatenate(columns) for columns in zip(*parts, strict=True))
 
 
-def _with_known_constraints(
+def _add_unconditional_constraints(
     made: VersionConstraints, observed: _guarantees.ObservedVersions, micros: int
 ) -> VersionConstraints:
     """Return the version-order constraints `made`, plus those that hold regardless of any session guarantee.
@@ -259,11 +259,13 @@ def _find_cycles(transactions: Transactions, edges: VersionConstraints, anomaly:
     cases = []
     for part in np.flatnonzero(sizes > 1)[:SHOWN_MAX].tolist():
         inside = np.flatnonzero((component[source] == part) & (component[target] == part))
-        rows = _graph.make_searchable(
+        rows = _graph.build_sparse_graph(
             *_graph.group_edges_by_source(nodes, source[inside], target[inside], edges.why[inside])
         )
         candidates = np.arange(len(inside))
-        found, _ = _graph.shortest_cycle(rows, component, candidates, every, 2, cycles.STEPS_PER_MS * 1000)
+        found, _ = _graph.find_shortest_cycle(
+            rows, component, candidates, every, 2, cycles.STEPS_PER_MS * 1000
+        )
         steps = []
         for at in found.tolist():
             same = (source == rows.origin[at]) & (target == rows.to[at]) & (edges.why == rows.how[at])
@@ -287,16 +289,15 @@ def _build_case(
         key = transactions.keys[transactions.key[after]]
         if why == LISTED:
             text.append(
-                f"{key} had {_original_value(transactions, before)} "
-                f"before {_original_value(transactions, after)}"
+                f"{key} had {_decode_value(transactions, before)} before {_decode_value(transactions, after)}"
             )
         elif why != FIRST:
             text.append(
                 f"process {transactions.process[one]} "
                 f"{_describe_micro_operation(transactions, before)} (event "
-                f"{transactions.event(one)}), and after that "
+                f"{transactions.event_index(one)}), and after that "
                 f"{_describe_micro_operation(transactions, after)} (event "
-                f"{transactions.event(other)})"
+                f"{transactions.event_index(other)})"
             )
     return Case(transactions, anomaly, "; ".join(text), tuple(sorted(who)))
 
@@ -309,8 +310,8 @@ def _describe_micro_operation(transactions: Transactions, micro: int) -> str:
     return f"{'read' if f == 'r' else 'wrote'} {key} = {value_text(value)}"
 
 
-def _original_value(transactions: Transactions, micro: int) -> Any:
-    return transactions.name(int(transactions.value[micro]))
+def _decode_value(transactions: Transactions, micro: int) -> Any:
+    return transactions.decode_value(int(transactions.value[micro]))
 
 
 # Earlier names.

@@ -13,7 +13,7 @@ from numpy.typing import NDArray
 
 from splitbrain.checkers.elle import _findings, _graph, _list_views, _lists, cycles
 from splitbrain.checkers.elle._guarantees import ObservedVersions
-from splitbrain.checkers.elle._inference import PremiseReads
+from splitbrain.checkers.elle._inference import ReadTable
 from splitbrain.checkers.elle._writes import duplicate_append_error, index_writes
 from splitbrain.checkers.elle.cycles import Step
 from splitbrain.checkers.elle.graph import KIND_NAMES, Graph, with_order_edges
@@ -29,22 +29,23 @@ class ListAppend:
     """A list-append history with the dependencies between its transactions. Implements `_history.History`."""
 
     inferred_effort: ClassVar[int] = 1
-    unfinished: ClassVar[bool] = False
+    is_inference_incomplete: ClassVar[bool] = False
     explained: ClassVar[bool] = True
     transactions: Transactions
     lists: _lists.ListColumns
     orders: _lists.VersionOrders
     view: NDArray[np.int64]
-    """The number of other transactions' elements that each read found. See `_lists.view_lengths`."""
+    """The number of other transactions' elements that each read found. See
+    `_lists.measure_reads_without_own_appends`."""
     prefix: NDArray[np.int64]
     """The same length if the view is a prefix of its key's order, and otherwise negative
-    (`_lists.read_prefixes`)."""
+    (`_lists.match_reads_to_longest_list`)."""
     happened: NDArray[np.bool_]
     findings: _findings.Findings
     dependencies: Graph
 
     @classmethod
-    def of(cls, transactions: Transactions) -> ListAppend:
+    def from_transactions(cls, transactions: Transactions) -> ListAppend:
         """Analyse the transactions. Raises BrokenHistory if an element is appended twice."""
         keys = len(transactions.keys)
         of, reads, failed, slots, previous, overwritten = index_writes(transactions)
@@ -63,29 +64,29 @@ class ListAppend:
             previous=previous,
             overwritten=overwritten,
         )
-        view = _lists.view_lengths(lists)
-        orders = _lists.version_orders(lists, view, keys)
-        seen = _lists.read_prefixes(lists, orders, view)
-        happened = _lists.effective_transactions(lists, orders, seen)
-        findings = _findings.empty_findings()
-        _lists.find_direct_anomalies(lists, orders, seen, findings)
-        room = _lists.max_edges(lists)
+        view = _lists.measure_reads_without_own_appends(lists)
+        orders = _lists.build_version_orders(lists, view, keys)
+        seen = _lists.match_reads_to_longest_list(lists, orders, view)
+        happened = _lists.find_effective_transactions(lists, orders, seen)
+        findings = _findings.allocate_findings()
+        _lists.record_non_cycle_anomalies(lists, orders, seen, findings)
+        room = _lists.max_edge_count(lists)
         source, target, edge = np.empty(room, np.int32), np.empty(room, np.int32), np.empty(room, np.int8)
         used, nodes = _lists.add_dependency_edges(lists, orders, view, seen, happened, source, target, edge)
         graph = Graph(len(transactions), nodes, source[:used], target[:used], edge[:used])
         return cls(transactions, lists, orders, view, seen, happened, findings, graph)
 
     @property
-    def edges(self) -> int:
+    def edge_count(self) -> int:
         return len(self.dependencies.edge)
 
     @property
-    def ordered(self) -> bool:
+    def is_write_order_known(self) -> bool:
         """Whether the reads determine the order of all appends."""
         return not self.unordered_writes()
 
     @property
-    def disordered(self) -> str:
+    def ordering_anomalies(self) -> str:
         """The names of the anomalies that leave the order of a list's versions undefined, or "" if none was
         found.
         """
@@ -120,10 +121,12 @@ class ListAppend:
         kind, premise = graph.edge % _graph.KINDS, graph.edge // _graph.KINDS
         proven = ((kind == _graph.WR) | (kind == _graph.WW)) & (premise <= _graph.READ_COMMITTED)
         return ReadsAndWrites(
-            PremiseReads(reads, lists.key[reads], lists.of[reads], writers),
+            ReadTable(reads, lists.key[reads], lists.of[reads], writers),
             length,
             np.flatnonzero(~lists.reads & (lists.overwritten < 0) & self.happened[lists.of]),
-            replace(graph.only(proven), nodes=graph.transactions),  # no such edge touches a tail's hub
+            replace(
+                graph.select_edges(proven), nodes=graph.transactions
+            ),  # no such edge touches a tail's hub
         )
 
     def observed_versions(self) -> ObservedVersions:
@@ -136,7 +139,7 @@ class ListAppend:
 
     def select_transactions(self, which: NDArray[np.bool_]) -> ListAppend:
         """Return a new history that has only the transactions in the mask `which`."""
-        return ListAppend.of(self.transactions.take(which))
+        return ListAppend.from_transactions(self.transactions.select(which))
 
     def guide_graph(self, level: int) -> Graph:
         """Return the dependency graph to use for guessing a serial order (`witness.guess_serial_order`)."""
@@ -146,13 +149,18 @@ class ListAppend:
         """Return the dependency graph. `level` 1 adds process order to it, and 2 adds real-time order."""
         return with_order_edges(self.dependencies, level, self.transactions, self.happened)
 
-    # The names that the `History` protocol requires.
+    # Earlier names.
     suspect = part_to_search
     unordered = unordered_writes
     seen = reads_and_writes
     observed = observed_versions
     part = select_transactions
     guide = guide_graph
+    ordered = is_write_order_known
+    disordered = ordering_anomalies
+    unfinished = is_inference_incomplete
+    edges = edge_count
+    of = from_transactions
 
 
 @dataclass(frozen=True)
@@ -178,14 +186,14 @@ class ListReasons:
 
     def _explain_ww(self, a: int, b: int, one: str, other: str) -> Reason:
         position = self.history.orders.position
-        for micro in self._micro_operations(b, reads=False):
-            for before in self._micro_operations(a, reads=False):
-                if self._key(before) != self._key(micro):
+        for micro in self._list_micro_operations(b, reads=False):
+            for before in self._list_micro_operations(a, reads=False):
+                if self._decode_key(before) != self._decode_key(micro):
                     continue
                 key, value, earlier = (
-                    self._key(micro),
-                    self._original_value(micro),
-                    self._original_value(before),
+                    self._decode_key(micro),
+                    self._decode_value(micro),
+                    self._decode_value(before),
                 )
                 if position[micro] > position[before] >= 0:
                     return Reason(
@@ -206,13 +214,13 @@ class ListReasons:
         raise AssertionError("a ww edge follows from two appends")
 
     def _explain_wr(self, a: int, b: int, one: str, other: str) -> Reason:
-        for micro in self._micro_operations(b, reads=True):
+        for micro in self._list_micro_operations(b, reads=True):
             history = self.history
-            append = _lists.last_observed_append(
+            append = _lists.find_last_observed_append(
                 history.lists, history.orders, history.view, history.prefix, history.happened, micro
             )
             if append >= 0 and history.lists.of[append] == a:
-                key, value = self._key(micro), self._original_value(append)
+                key, value = self._decode_key(micro), self._decode_value(append)
                 return Reason(
                     f"{other} read {one}'s {value} in {key}",
                     key,
@@ -223,29 +231,29 @@ class ListReasons:
 
     def _explain_rw(self, a: int, b: int, one: str, other: str) -> Reason:
         history = self.history
-        for read in self._micro_operations(a, reads=True):
-            for micro in self._micro_operations(b, reads=False):
+        for read in self._list_micro_operations(a, reads=True):
+            for micro in self._list_micro_operations(b, reads=False):
                 if history.lists.key[micro] != history.lists.key[read] or history.prefix[read] < 0:
                     continue
                 position = history.orders.position[micro]
                 if position < 0 or position >= history.prefix[read]:
-                    key, value = self._key(micro), self._original_value(micro)
+                    key, value = self._decode_key(micro), self._decode_value(micro)
                     saw = self.transactions.original_list(read)
                     why = f"{one} read {key} = {value_text(saw)}, without {other}'s {value}"
                     return Reason(why, key, saw, value)
         raise AssertionError("an rw edge follows from a read and an append")
 
-    def _micro_operations(self, transaction: int, *, reads: bool) -> list[int]:
+    def _list_micro_operations(self, transaction: int, *, reads: bool) -> list[int]:
         """Return the transaction's reads, or its appends if `reads` is false."""
         begin = self.transactions.begin
         span = range(int(begin[transaction]), int(begin[transaction + 1]))
         return [micro for micro in span if bool(self.history.lists.reads[micro]) == reads]
 
-    def _key(self, micro: int) -> Any:
+    def _decode_key(self, micro: int) -> Any:
         return self.transactions.keys[self.transactions.key[micro]]
 
-    def _original_value(self, micro: int) -> Any:
-        return self.transactions.name(int(self.transactions.value[micro]))
+    def _decode_value(self, micro: int) -> Any:
+        return self.transactions.decode_value(int(self.transactions.value[micro]))
 
 
 # Earlier names.

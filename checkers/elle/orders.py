@@ -115,7 +115,7 @@ class _Refutation:
     uses: frozenset[AssumedOrder]
 
     @classmethod
-    def of(cls, wrong: ConditionalCycle) -> _Refutation:
+    def from_cycle(cls, wrong: ConditionalCycle) -> _Refutation:
         return cls((wrong,), frozenset(wrong.supposed.values()))
 
     def combine_branches(self, other: _Refutation, pair: _Pair) -> _Refutation:
@@ -141,7 +141,9 @@ def find_anomalies(history: History, forbidden: Collection[str]) -> dict[str, li
                 continue
             attempt = witness.search_acyclic_order(history, family, level, find_acyclic_order)
             try:
-                refuted = [] if attempt.explained else _refutation_cases(history, family, level, attempt)
+                refuted = (
+                    [] if attempt.explained else _find_unavoidable_cycles(history, family, level, attempt)
+                )
             except SearchLimitExceeded:
                 if found:  # whether there is also a more severe anomaly stays open
                     return found
@@ -153,7 +155,9 @@ def find_anomalies(history: History, forbidden: Collection[str]) -> dict[str, li
     return found
 
 
-def _refutation_cases(history: History, family: str, level: int, attempt: witness.OrderAttempt) -> list[Case]:
+def _find_unavoidable_cycles(
+    history: History, family: str, level: int, attempt: witness.OrderAttempt
+) -> list[Case]:
     """Return examples which show that every order of the writes causes a cycle of the type `family`.
 
     Return [] if some order causes none. Raises SearchLimitExceeded.
@@ -163,7 +167,7 @@ def _refutation_cases(history: History, family: str, level: int, attempt: witnes
             history, _refute_starting_from_guessed_order(attempt.turn, history, family, level)
         )
     if attempt.stuck is not None:
-        part = history.part(attempt.stuck)
+        part = history.select_transactions(attempt.stuck)
         if wrong := _refute_starting_from_guessed_order(
             attempt.turn[np.flatnonzero(attempt.stuck)], part, family, level
         ):
@@ -185,7 +189,9 @@ def _sort_writes_by_guessed_order(turn: NDArray[np.int64], history: History) -> 
     """Sort each key's unordered writes by a guessed serial order. `turn` has each transaction's position in
     it.
     """
-    return [sorted(writes, key=lambda write: turn[write.transaction]) for writes in history.unordered()]
+    return [
+        sorted(writes, key=lambda write: turn[write.transaction]) for writes in history.unordered_writes()
+    ]
 
 
 def refute_all_orders(
@@ -199,7 +205,7 @@ def refute_all_orders(
     search = _WriteOrderSearch(graph, family, level)
     if not search.is_acyclic():
         raise SearchLimitExceeded("the search for cycles was cut short")
-    proof = search.refute(search.initial_closure(), search.list_order_choices(keys), 0)
+    proof = search.refute_remaining_orders(search.build_initial_closure(), search.list_order_choices(keys), 0)
     return proof.wrong if proof else ()
 
 
@@ -215,14 +221,14 @@ def find_acyclic_order(
     if not search.is_acyclic():
         return None
     try:
-        search.refute(
-            search.initial_closure(),
+        search.refute_remaining_orders(
+            search.build_initial_closure(),
             search.list_order_choices(_sort_writes_by_guessed_order(turn, history)),
             0,
         )
     except SearchLimitExceeded:
         return None
-    return None if search.explained is None else search.topological_order(search.explained)
+    return None if search.explained is None else search.sort_topologically(search.explained)
 
 
 class _TransitiveClosure(NamedTuple):
@@ -252,12 +258,12 @@ class _WriteOrderSearch:
         self._left = WORK_MAX
         self.explained: _TransitiveClosure | None = None
         """The closure under a complete set of assumptions without a cycle, once one is found."""
-        self._rows = self._adjacency_arrays(graph)
+        self._rows = self._build_adjacency_arrays(graph)
         first, to, how = self._rows
         ways = list(zip(to.tolist(), how.tolist(), strict=True))
         self._out = [ways[low:high] for low, high in pairwise(first.tolist())]
 
-    def _adjacency_arrays(
+    def _build_adjacency_arrays(
         self, graph: Graph
     ) -> tuple[NDArray[np.int64], NDArray[np.int32], NDArray[np.int8]]:
         """Return the graph to search, in compressed sparse row form.
@@ -276,7 +282,7 @@ class _WriteOrderSearch:
     def is_acyclic(self) -> bool:
         return _graph.strongly_connected_components(*self._rows, _EVERY)[1] == len(self._out)
 
-    def initial_closure(self) -> _TransitiveClosure:
+    def build_initial_closure(self) -> _TransitiveClosure:
         """Return the transitive closure of the graph without assumptions."""
         reach = [0] * len(self._out)
         component, _ = _graph.strongly_connected_components(*self._rows, _EVERY)
@@ -293,14 +299,16 @@ class _WriteOrderSearch:
         pairs = (pair for writes in keys for pair in combinations(writes, 2))
         return [(AssumedOrder(one, other), AssumedOrder(other, one)) for one, other in pairs]
 
-    def topological_order(self, known: _TransitiveClosure) -> list[int]:
+    def sort_topologically(self, known: _TransitiveClosure) -> list[int]:
         """Return the transactions in topological order, by sorting on the number of nodes that each
         reaches."""
         copies = 2 if self._twice else 1
         leads_to = [known.reach[copies * node].bit_count() for node in range(self._graph.transactions)]
         return sorted(range(self._graph.transactions), key=lambda node: -leads_to[node])
 
-    def refute(self, known: _TransitiveClosure, undecided: Sequence[_Pair], depth: int) -> _Refutation | None:
+    def refute_remaining_orders(
+        self, known: _TransitiveClosure, undecided: Sequence[_Pair], depth: int
+    ) -> _Refutation | None:
         """Try to prove that every way of ordering the `undecided` pairs of writes causes a cycle.
 
         Return the proof, or None if some way causes no cycle. Raises SearchLimitExceeded.
@@ -313,7 +321,7 @@ class _WriteOrderSearch:
             self.explained = known
         for pair, right, opposite in reversed(forced):
             if proof is not None and right in proof.uses:
-                proof = proof.combine_branches(_Refutation.of(opposite()), pair)
+                proof = proof.combine_branches(_Refutation.from_cycle(opposite()), pair)
         return proof
 
     def _add_forced_orders(
@@ -331,12 +339,17 @@ class _WriteOrderSearch:
             still: list[_Pair] = []
             for pair in left:
                 one, other = pair
-                wrong, otherwise = self._find_closed_cycle(known, one), self._find_closed_cycle(known, other)
+                wrong, otherwise = (
+                    self._find_cycle_from_assumption(known, one),
+                    self._find_cycle_from_assumption(known, other),
+                )
                 if wrong is not None and otherwise is not None:
                     return (
                         known,
                         still,
-                        _Refutation.of(wrong()).combine_branches(_Refutation.of(otherwise()), pair),
+                        _Refutation.from_cycle(wrong()).combine_branches(
+                            _Refutation.from_cycle(otherwise()), pair
+                        ),
                     )
                 if wrong is not None:
                     right, opposite = other, wrong
@@ -348,7 +361,7 @@ class _WriteOrderSearch:
                 forced.append((pair, right, opposite))
                 after = self._add_assumption(known, right)
                 if isinstance(after, ConditionalCycle):
-                    return known, still, _Refutation.of(after)
+                    return known, still, _Refutation.from_cycle(after)
                 news = news or after is not known
                 known = after
             undecided = still
@@ -368,15 +381,15 @@ class _WriteOrderSearch:
         for supposition in pair:
             after = self._add_assumption(known, supposition)
             if isinstance(after, ConditionalCycle):
-                proof: _Refutation | None = _Refutation.of(after)
+                proof: _Refutation | None = _Refutation.from_cycle(after)
             else:
-                proof = self.refute(after, rest, depth + 1)
+                proof = self.refute_remaining_orders(after, rest, depth + 1)
             if proof is None or supposition not in proof.uses:
                 return proof
             proofs.append(proof)
         return proofs[0].combine_branches(proofs[1], pair)
 
-    def _find_closed_cycle(
+    def _find_cycle_from_assumption(
         self, known: _TransitiveClosure, supposition: AssumedOrder
     ) -> Callable[[], ConditionalCycle] | None:
         """Check whether assuming this order of two writes would create a cycle, and return None if not.
@@ -513,7 +526,7 @@ class _AssumptionExplainer:
         columns, first = self.transactions, supposition.first
         key = columns.keys[columns.key[first.micro]]
         value, later = (
-            columns.name(int(columns.value[write.micro])) for write in (first, supposition.second)
+            columns.decode_value(int(columns.value[write.micro])) for write in (first, supposition.second)
         )
         text = _describe_assumption(columns, names, supposition)
         if step.kind == WW:
@@ -524,7 +537,7 @@ class _AssumptionExplainer:
 
 def _describe_assumption(columns: Transactions, names: TransactionNames, supposition: AssumedOrder) -> str:
     one, other = (
-        f"{names[write.transaction]}'s {columns.name(int(columns.value[write.micro]))}"
+        f"{names[write.transaction]}'s {columns.decode_value(int(columns.value[write.micro]))}"
         for write in (supposition.first, supposition.second)
     )
     return f"{one} came before {other} in {columns.keys[columns.key[supposition.first.micro]]}"

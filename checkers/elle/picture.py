@@ -48,7 +48,7 @@ class _Box:
     def centre(self) -> tuple[float, float]:
         return self.x + self.width / 2, self.y + self.height / 2
 
-    def edge(self, towards: tuple[float, float]) -> tuple[float, float]:
+    def find_border_point(self, towards: tuple[float, float]) -> tuple[float, float]:
         """Return the point at which a line from the centre to `towards` leaves the box."""
         x, y = self.centre
         dx, dy = towards[0] - x, towards[1] - y
@@ -63,7 +63,7 @@ def cycle_svg(case: Case) -> str:
     """Return the diagram of a cycle as an SVG document."""
     transactions = case.columns
     names = dict(case.names)
-    texts = [_box_lines(transactions, names[one], one) for one in case.transactions]
+    texts = [_format_box_lines(transactions, names[one], one) for one in case.transactions]
     boxes = _lay_out_boxes(texts)
     bottom = max(box.y + box.height for box in boxes) + 2 * _PAD
     reasons = [
@@ -97,9 +97,9 @@ def cycle_svg(case: Case) -> str:
     return "\n".join([*parts, "</svg>\n"])
 
 
-def _box_lines(transactions: Transactions, name: str, transaction: int) -> list[str]:
+def _format_box_lines(transactions: Transactions, name: str, transaction: int) -> list[str]:
     """Return the text of a transaction's box: a title, and one line per micro-operation."""
-    process, event = transactions.process[transaction], transactions.event(transaction)
+    process, event = transactions.process[transaction], transactions.event_index(transaction)
     lines = [f"{name}  process {process}, event {event}"]
     micro = [f"{f} {key} {value_text(value)}" for f, key, value in transactions.micro_operations(transaction)]
     if len(micro) > _LINES_MAX:
@@ -135,24 +135,26 @@ def _lay_out_boxes(texts: Sequence[list[str]]) -> list[_Box]:
     ]
 
 
-def _arrow_endpoints(boxes: list[_Box], number: int) -> tuple[tuple[float, float], tuple[float, float]]:
+def _compute_arrow_endpoints(
+    boxes: list[_Box], number: int
+) -> tuple[tuple[float, float], tuple[float, float]]:
     one, other = boxes[number], boxes[(number + 1) % len(boxes)]
     if len(boxes) > 2:
-        return one.edge(other.centre), other.edge(one.centre)
+        return one.find_border_point(other.centre), other.find_border_point(one.centre)
     # With two boxes, draw the forward arrow above the backward one.
     shift = (-1 if number == 0 else 1) * min(one.height, other.height) / 4
-    (x1, y1), (x2, y2) = one.edge(other.centre), other.edge(one.centre)
+    (x1, y1), (x2, y2) = one.find_border_point(other.centre), other.find_border_point(one.centre)
     return (x1, y1 + shift), (x2, y2 + shift)
 
 
 def _draw_arrow(boxes: list[_Box], number: int, edge: str) -> str:
-    (x1, y1), (x2, y2) = _arrow_endpoints(boxes, number)
+    (x1, y1), (x2, y2) = _compute_arrow_endpoints(boxes, number)
     colour = _COLOURS.get(edge, "#777")
     return f'<path d="M{x1:.1f} {y1:.1f} L{x2:.1f} {y2:.1f}" stroke="{colour}" marker-end="url(#{edge})"/>'
 
 
 def _draw_label(boxes: list[_Box], number: int, edge: str) -> str:
-    (x1, y1), (x2, y2) = _arrow_endpoints(boxes, number)
+    (x1, y1), (x2, y2) = _compute_arrow_endpoints(boxes, number)
     x, y = (x1 + x2) / 2, (y1 + y2) / 2 + 4
     colour = _COLOURS.get(edge, "#777")
     at = f'x="{x:.1f}" y="{y:.1f}" text-anchor="middle"'

@@ -29,7 +29,10 @@ def find_violations(history: History) -> tuple[dict[str, list[Case]], str]:
     workload: Workload = "list-append" if (history.transactions.kind == APPEND).any() else "rw-register"
     options = Options(("strong-session-serializable",), ())
     found = analyse_with(DirectDecisions, _split_transactions(history), workload, options)
-    cases = [_translate_case(history.transactions, found.cases[name][0]) for name in found.broken]
+    cases = [
+        _map_case_to_original_transactions(history.transactions, found.cases[name][0])
+        for name in found.broken
+    ]
     return ({ANOMALY: cases} if cases else {}), "; ".join(found.doubts + found.unsure)
 
 
@@ -38,7 +41,7 @@ def _split_transactions(history: History) -> Transactions:
 
     Reads of the transaction's own writes are dropped.
     """
-    transactions, seen = history.transactions, history.seen()
+    transactions, seen = history.transactions, history.reads_and_writes()
     chosen = np.concatenate([seen.reads.micro, np.flatnonzero(transactions.kind != READ)])
     half = 2 * (np.searchsorted(transactions.begin, chosen, side="right") - 1)
     half += transactions.kind[chosen] != READ
@@ -61,7 +64,7 @@ def _split_transactions(history: History) -> Transactions:
     )
 
 
-def _translate_case(transactions: Transactions, of_halves: Case) -> Case:
+def _map_case_to_original_transactions(transactions: Transactions, of_halves: Case) -> Case:
     """Rewrite an anomaly found among the halves from `_split_transactions` in terms of the original
     transactions.
     """

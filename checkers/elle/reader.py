@@ -38,7 +38,9 @@ def read(
     NotTransactions, BrokenHistory, LimitExceeded, OSError.
     """
     path, options = files.resolve_history_path(Path(path)), options or ReadOptions()
-    scanned = _scan(path, warn) if not options.changes_content and _is_worth_scanning(path) else None
+    scanned = (
+        _read_with_scanner(path, warn) if not options.changes_content and _should_use_scanner(path) else None
+    )
     if scanned is not None:
         return scanned
     history = formats.read_with(path, options)
@@ -47,7 +49,7 @@ def read(
     return from_history(history)
 
 
-def _is_worth_scanning(path: Path) -> bool:
+def _should_use_scanner(path: Path) -> bool:
     """Return whether the file should be read with the fast compiled scanner.
 
     It should if it is large and appears to hold events. Other files go to the general reader, which checks
@@ -55,13 +57,13 @@ def _is_worth_scanning(path: Path) -> bool:
     """
     if not path.is_file():  # a pipe cannot be read twice
         return False
-    files.refuse_bomb(path)  # before its events fill the memory
+    files.refuse_decompression_bomb(path)  # before its events fill the memory
     with files.open_unpacked(path) as file:
         head = file.read(SCAN_BYTES)
     return len(head) == SCAN_BYTES and b"}" in head[SCAN_BYTES // 2 :]
 
 
-def _scan(path: Path, warn: Callable[[str], None] = lambda warning: None) -> Transactions | None:
+def _read_with_scanner(path: Path, warn: Callable[[str], None] = lambda warning: None) -> Transactions | None:
     """Read the file with the compiled scanner. Return None if it needs the general reader."""
     from splitbrain.checkers.elle import _scan
 
@@ -94,19 +96,20 @@ def _scan(path: Path, warn: Callable[[str], None] = lambda warning: None) -> Tra
         return None
     transactions = _build_transactions(path, tape)
     skipped = [
-        _atom_bytes(tape, atom).removeprefix(":") for atom in tape.fields[: tape.used[_scan.FIELDS]].tolist()
+        _decode_interned_string(tape, atom).removeprefix(":")
+        for atom in tape.fields[: tape.used[_scan.FIELDS]].tolist()
     ]
     skipped = [name for name in skipped if name not in ("version", "exception")]
-    if transactions is None or not all(map(roles.is_inert, skipped)):
+    if transactions is None or not all(map(roles.is_safe_to_ignore, skipped)):
         return None
     if transactions.by_time:
         warn(f"{path}: times go back; the times decide")
-    for warning in roles.ignored_warning(path, skipped):
+    for warning in roles.describe_ignored_fields(path, skipped):
         warn(warning)
     return transactions
 
 
-def _atom_bytes(tape: ScanState, atom: int) -> str:
+def _decode_interned_string(tape: ScanState, atom: int) -> str:
     from splitbrain.checkers.elle._scan import ATOM
 
     at = atom - ATOM
@@ -174,7 +177,7 @@ def _grow_scan_state(tape: ScanState, share: float) -> ScanState:
         larger["atom_slots"][:] = -1
     grown = tape._replace(**larger)
     if full == _scan.ATOMS:
-        _scan.rehash_atoms(grown)
+        _scan.rebuild_string_table(grown)
     return grown
 
 
@@ -207,7 +210,7 @@ def _build_transactions(path: Path, tape: ScanState) -> Transactions | None:
     complete = partner[invoke]
     outcome = np.where(complete >= 0, type_[complete], np.int8(OPEN)).astype(np.int8)
     value_event = np.where(outcome == OK, complete, invoke)
-    if (count[value_event] == _scan.NO_TRANSACTION).any() or not _scan.completions_match(
+    if (count[value_event] == _scan.NO_TRANSACTION).any() or not _scan.do_completions_match_invocations(
         tape, invoke, complete, outcome
     ):
         return None
@@ -241,12 +244,12 @@ def _build_transactions(path: Path, tape: ScanState) -> Transactions | None:
             [atoms[one - _scan.ATOM] if one >= _scan.ATOM else one for one in first.tolist()]
         ),
         atoms=strip_keyword_colons(atoms),
-        line=partial(_line_number, path, tape.offset[:events].copy()),
+        line=partial(_find_line_number, path, tape.offset[:events].copy()),
         by_time=sorts,
     )
 
 
-def _line_number(path: Path, offsets: NDArray[np.int64], event: int) -> int:
+def _find_line_number(path: Path, offsets: NDArray[np.int64], event: int) -> int:
     """Return the line number of an event, by counting the newlines before its offset."""
     with files.open_unpacked(path) as file:
         return file.read(int(offsets[event])).count(b"\n") + 1

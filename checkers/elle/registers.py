@@ -44,12 +44,12 @@ class RwRegister:
 
     inferred_effort: ClassVar[int] = 4
     explained: ClassVar[bool] = False
-    ordered: ClassVar[bool] = False
-    disordered: ClassVar[str] = ""
+    is_write_order_known: ClassVar[bool] = False
+    ordering_anomalies: ClassVar[str] = ""
     transactions: Transactions
     registers: _registers.RegisterColumns
     saw: NDArray[np.int64]
-    """The write that each read saw; see `_registers.find_read_sources`."""
+    """The write that each read saw; see `_registers.find_observed_writes`."""
     reads: NDArray[np.int64]
     """The micro-operations that inference starts from."""
     happened: NDArray[np.bool_]
@@ -66,7 +66,7 @@ class RwRegister:
     """The levels at which the inference stopped at WORK_MAX or ROUNDS_MAX."""
 
     @classmethod
-    def of(cls, transactions: Transactions, infers: bool = True) -> RwRegister:
+    def from_transactions(cls, transactions: Transactions, infers: bool = True) -> RwRegister:
         """Analyse the transactions. Raises BrokenHistory if a value is written twice."""
         keys = len(transactions.keys)
         of, is_read, failed, slots, previous, overwritten = index_writes(transactions)
@@ -81,10 +81,10 @@ class RwRegister:
             previous=previous,
             overwritten=overwritten,
         )
-        saw = _registers.find_read_sources(registers, NIL)
-        happened = _registers.effective_transactions(registers, saw)
-        findings = _findings.empty_findings()
-        _registers.find_direct_anomalies(registers, saw, keys, findings)
+        saw = _registers.find_observed_writes(registers, NIL)
+        happened = _registers.find_effective_transactions(registers, saw)
+        findings = _findings.allocate_findings()
+        _registers.record_non_cycle_anomalies(registers, saw, keys, findings)
         count = int(is_read.sum())
         source, target, edge = np.empty(count, np.int32), np.empty(count, np.int32), np.empty(count, np.int8)
         used, reads = _registers.add_wr_edges(registers, saw, happened, source, target, edge)
@@ -93,7 +93,7 @@ class RwRegister:
         return cls(transactions, registers, saw, reads, happened, findings, known, infers=infers)
 
     @property
-    def edges(self) -> int:
+    def edge_count(self) -> int:
         """The number of reads that show a dependency between two transactions.
 
         Such a read either saw another transaction's write, or found a key empty that another transaction
@@ -110,7 +110,7 @@ class RwRegister:
         return int(((self.saw[self.reads] >= 0) | others).sum())
 
     @property
-    def unfinished(self) -> bool:
+    def is_inference_incomplete(self) -> bool:
         return bool(self.cut_short)
 
     def part_to_search(self, level: int) -> tuple[RwRegister, int] | None:
@@ -131,17 +131,17 @@ class RwRegister:
         if not chosen.any():
             return None
         for _ in range(NEIGHBOURS_MAX):
-            chosen = self._add_neighbours(chosen)
+            chosen = self._add_related_transactions(chosen)
             if chosen.sum() > len(chosen) // 2:
                 break
-            history = RwRegister.of(self.transactions.take(chosen))
+            history = RwRegister.from_transactions(self.transactions.select(chosen))
             closer = Inference(history, level)
             closer.infer_to_fixed_point(SERIALIZABLE)
             if len(cycles.transactions_on_cycles(closer.graph)):
                 return history, 0
         return self, 0 if len(chosen) <= PART_MAX else level
 
-    def _add_neighbours(self, chosen: NDArray[np.bool_]) -> NDArray[np.bool_]:
+    def _add_related_transactions(self, chosen: NDArray[np.bool_]) -> NDArray[np.bool_]:
         """Return the mask of transactions `chosen`, extended by their direct readers and the writers that
         they read.
 
@@ -173,7 +173,7 @@ class RwRegister:
 
     def select_transactions(self, which: NDArray[np.bool_]) -> RwRegister:
         """Return a new history that has only the transactions in the mask `which`."""
-        return RwRegister.of(self.transactions.take(which))
+        return RwRegister.from_transactions(self.transactions.select(which))
 
     def guide_graph(self, level: int) -> Graph:
         """Return the dependency graph to use for guessing a serial order (`witness.guess_serial_order`)."""
@@ -221,13 +221,18 @@ class RwRegister:
     def explainer(self) -> RegisterReasons:
         return RegisterReasons(self)
 
-    # The names that the `History` protocol requires.
+    # Earlier names.
     suspect = part_to_search
     part = select_transactions
     guide = guide_graph
     seen = reads_and_writes
     observed = observed_versions
     unordered = unordered_writes
+    unfinished = is_inference_incomplete
+    ordered = is_write_order_known
+    disordered = ordering_anomalies
+    edges = edge_count
+    of = from_transactions
 
 
 @dataclass(frozen=True, slots=True)
@@ -266,16 +271,18 @@ class Inference:
         """
         every = np.ones(_graph.KINDS * (SERIALIZABLE + 1), np.bool_)
         if premise == SERIALIZABLE:
-            self._repeat_rounds(premise, every, (("overwriters", RW), ("overwritten", WW)))
+            self._run_rounds_until_stable(premise, every, (("overwriters", RW), ("overwritten", WW)))
             return
         plain = every & (np.arange(len(every)) % _graph.KINDS != RW)
         # Also infer rw edges first: later rounds skip the transactions that are already on a cycle.
         sums: _Sums = {}
         self._run_round(premise, plain, (("overwriters", RW),), sums)
-        self._repeat_rounds(premise, plain, (("overwriters", WW), ("overwritten", WW)))
+        self._run_rounds_until_stable(premise, plain, (("overwriters", WW), ("overwritten", WW)))
         self._run_round(premise, plain, (("overwriters", RW),), sums)
 
-    def _repeat_rounds(self, premise: int, allowed: NDArray[np.bool_], rules: tuple[_Rule, ...]) -> None:
+    def _run_rounds_until_stable(
+        self, premise: int, allowed: NDArray[np.bool_], rules: tuple[_Rule, ...]
+    ) -> None:
         sums: _Sums = {}
         for _ in range(ROUNDS_MAX):
             if not self._run_round(premise, allowed, rules, sums):
@@ -300,7 +307,9 @@ class Inference:
         lonely = (
             np.bincount(component, minlength=count)[component] == 1
         )  # skip nodes on a cycle, from which anything would follow
-        walk = _inference.OrderedGraph(*rows, allowed, component, np.argsort(component, kind="stable"))
+        walk = _inference.TopologicallySortedGraph(
+            *rows, allowed, component, np.argsort(component, kind="stable")
+        )
         room = 4 * len(self._reads.key) + 1024
         inferred = _inference.InferredEdges(
             np.empty(room, np.int32),
@@ -358,9 +367,9 @@ _Rule = tuple[Literal["overwriters", "overwritten"], int]
 """A rule of `checkers.elle._inference`, and the kind of edge that it adds."""
 
 
-def _build_read_table(history: RwRegister, reads: NDArray[np.int64]) -> _inference.PremiseReads:
+def _build_read_table(history: RwRegister, reads: NDArray[np.int64]) -> _inference.ReadTable:
     registers, writes = history.registers, history.saw[reads]
-    return _inference.PremiseReads(
+    return _inference.ReadTable(
         micro=reads,
         key=registers.key[reads],
         reader=registers.of[reads],
@@ -375,21 +384,23 @@ def _build_chains(history: RwRegister, level: int, graph: Graph) -> _inference.C
         every = np.ones(_graph.KINDS, np.bool_)
         component, count = _graph.strongly_connected_components(*rows, every)
         lonely = np.bincount(component, minlength=count)[component] == 1
-        return _inference.path_chains(*rows, every, component, lonely & history.happened, len(transactions))
+        return _inference.partition_into_paths(
+            *rows, every, component, lonely & history.happened, len(transactions)
+        )
     if level == 1:
         from splitbrain.checkers.linearizability._zones import intern_values
 
         process = intern_values(np.zeros(len(transactions), np.int32), transactions.process)
-        return _inference.process_chains(process, history.happened, int(process.max(initial=-1)) + 1)
+        return _inference.partition_by_process(process, history.happened, int(process.max(initial=-1)) + 1)
     # An indeterminate transaction has committed by the time that one of its readers completes.
     over = np.where(transactions.outcome == OK, transactions.complete, transactions.events)
     np.minimum.at(over, history.known.source, transactions.complete[history.known.target])
     over = np.where(history.happened & (over < transactions.events), over, -1)
     invoke = np.where(history.happened, transactions.invoke, -1)
-    return _inference.real_time_chains(transactions.events, invoke, over)
+    return _inference.partition_by_real_time(transactions.events, invoke, over)
 
 
-def _group_writers(history: RwRegister, chains: _inference.Chains) -> _inference.Writers:
+def _group_writers(history: RwRegister, chains: _inference.Chains) -> _inference.WritersByKey:
     final = history.final_writes()
     of, key = history.registers.of[final], history.registers.key[final]
     return _inference.group_writers(
@@ -425,10 +436,10 @@ class RegisterReasons:
         return self._explain_inferred(names, level, step, to, depth)
 
     def _explain_wr(self, names: TransactionNames, a: int, b: int) -> Reason:
-        for micro in self._micro_operations(b):
+        for micro in self._list_micro_operations(b):
             write = int(self.history.saw[micro])
             if write >= 0 and self.history.registers.of[write] == a:
-                key, value = self._key(micro), self._original_value(micro)
+                key, value = self._decode_key(micro), self._decode_value(micro)
                 return Reason(f"{names[b]} read {key} = {value}, which {names[a]} wrote", key, value, value)
         raise AssertionError("a wr edge follows from a read")
 
@@ -443,9 +454,9 @@ class RegisterReasons:
         read, number = self._find_edge_origin(level, step, to)
         registers = self.history.registers
         reader, write = int(registers.of[read]), int(self.history.saw[read])
-        key, saw = self._key(read), self._original_value(read)
+        key, saw = self._decode_key(read), self._decode_value(read)
         if reader == step.transaction:
-            value = self._last_written_value(to, int(registers.key[read]))
+            value = self._find_last_written_value(to, int(registers.key[read]))
             both = (
                 f" (and both write the same key, so {names[reader]} was first there)"
                 if step.kind == WW
@@ -460,7 +471,7 @@ class RegisterReasons:
             read_it = f"{names[reader]} read {key} = {saw} of {names[writer]}"
             why = f"{read_it}, not {names[to]}'s {value}, which is later{both}: {way}"
             return Reason(why, key, saw, value)
-        value = self._last_written_value(step.transaction, int(registers.key[read]))
+        value = self._find_last_written_value(step.transaction, int(registers.key[read]))
         way = self._explain_path(names, level, number, step.transaction, reader, depth)
         read_it = f"{names[reader]} read {key} = {saw} of {names[to]}"
         there = f"{names[step.transaction]}'s {value} was there before {names[reader]}"
@@ -491,17 +502,17 @@ class RegisterReasons:
         graph, made = inference.graph, inference.rounds[number]
         if (level, number) not in self._ways:
             known = slice(0, made.first)
-            self._ways[level, number] = _graph.make_searchable(
+            self._ways[level, number] = _graph.build_sparse_graph(
                 *_graph.group_edges_by_source(
                     graph.nodes, graph.source[known], graph.target[known], graph.edge[known]
                 )
             )
         rows = self._ways[level, number]
         anywhere = np.zeros(graph.nodes, np.int32)
-        _graph.shortest_path(rows, anywhere, start, goal, made.allowed, graph.nodes)
+        _graph.find_shortest_path(rows, anywhere, start, goal, made.allowed, graph.nodes)
         steps = [
             Step(int(rows.origin[at]), *divmod(int(rows.how[at]), _graph.KINDS)[::-1])
-            for at in _graph.path_edges(rows, start, goal).tolist()
+            for at in _graph.trace_path_edges(rows, start, goal).tolist()
             if rows.how[at] % _graph.KINDS != LINK
         ]
         around = [*(step.transaction for step in steps), goal]
@@ -513,23 +524,23 @@ class RegisterReasons:
             for step, to in zip(steps, around[1:], strict=True)
         )
 
-    def _micro_operations(self, transaction: int) -> range:
+    def _list_micro_operations(self, transaction: int) -> range:
         begin = self.transactions.begin
         return range(int(begin[transaction]), int(begin[transaction + 1]))
 
-    def _last_written_value(self, transaction: int, key: int) -> Any:
+    def _find_last_written_value(self, transaction: int, key: int) -> Any:
         """Return the last value that the transaction wrote to the key."""
         registers = self.history.registers
-        for micro in self._micro_operations(transaction):
+        for micro in self._list_micro_operations(transaction):
             final = not registers.reads[micro] and registers.overwritten[micro] < 0
             if final and registers.key[micro] == key:
-                return self._original_value(micro)
+                return self._decode_value(micro)
         raise AssertionError("the transaction writes the key")
 
-    def _key(self, micro: int) -> Any:
+    def _decode_key(self, micro: int) -> Any:
         return self.transactions.keys[self.transactions.key[micro]]
 
-    def _original_value(self, micro: int) -> Any:
+    def _decode_value(self, micro: int) -> Any:
         return self.transactions.original_value(micro)
 
 

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 import numpy as np
 from numpy.typing import NDArray
 
-from splitbrain.checkers.elle._inference import PremiseReads
+from splitbrain.checkers.elle._inference import ReadTable
 from splitbrain.checkers.elle.graph import Graph
 from splitbrain.checkers.elle.transactions import Transactions
 
@@ -19,7 +19,7 @@ class ReadsAndWrites:
     The checks in `visibility` and `witness` work on this form, which is the same for lists and registers.
     """
 
-    reads: PremiseReads
+    reads: ReadTable
     """The reads with their writers, sorted by reader and then in execution order."""
     length: NDArray[np.int64]
     """The length of the list that each read found."""
@@ -28,10 +28,15 @@ class ReadsAndWrites:
     proven: Graph
     """The dependencies that the reads prove under every model: wr and, for lists, ww."""
 
-    def writers(self, transactions: Transactions) -> tuple[NDArray[np.int32], NDArray[np.int64]]:
+    def list_writers_and_keys(
+        self, transactions: Transactions
+    ) -> tuple[NDArray[np.int32], NDArray[np.int64]]:
         """Return the transaction and the key of each write in `written`."""
         of = np.searchsorted(transactions.begin, self.written, side="right") - 1
         return of.astype(np.int32), transactions.key[self.written]
+
+    # Earlier names.
+    writers = list_writers_and_keys
 
 
 # Earlier names.

@@ -93,7 +93,7 @@ class Transactions:
         """The transaction that each micro-operation belongs to."""
         return np.repeat(np.arange(len(self)), np.diff(self.begin))
 
-    def take(self, which: NDArray[np.bool_]) -> Transactions:
+    def select(self, which: NDArray[np.bool_]) -> Transactions:
         """Return only the transactions that the mask selects."""
         chosen = np.flatnonzero(which)
         counts = np.diff(self.begin)[chosen]
@@ -107,12 +107,12 @@ class Transactions:
         """Return the transaction to which a micro-operation belongs."""
         return int(np.searchsorted(self.begin, micro, side="right")) - 1
 
-    def event(self, transaction: int) -> int:
+    def event_index(self, transaction: int) -> int:
         """Return the index of the transaction's completion, or of its invocation if it has none."""
         complete = int(self.complete[transaction])
         return complete if complete >= 0 else int(self.invoke[transaction])
 
-    def name(self, value: int) -> Any:
+    def decode_value(self, value: int) -> Any:
         """Decode a value code to the original value."""
         if value == NIL:
             return None
@@ -121,14 +121,14 @@ class Transactions:
     def original_value(self, micro: int) -> Any:
         """Return the value that a micro-operation read or wrote, as it appears in the history."""
         value, first = int(self.value[micro]), self.initial.get(int(self.key[micro]), NIL)
-        return self.name(first if value == NIL else NIL if value == first else value)
+        return self.decode_value(first if value == NIL else NIL if value == first else value)
 
     def original_list(self, micro: int) -> list[Any]:
         """Return the list that a micro-operation read, as it appears in the history."""
         elements = self.elements[self.low[micro] : self.high[micro]].tolist()
         first = self.lists.get(int(self.key[micro]), ())
         return [
-            self.name(one)
+            self.decode_value(one)
             for one in (elements[1:] if elements[:1] == [LACKS_INITIAL] else [*first, *elements])
         ]
 
@@ -145,7 +145,7 @@ class Transactions:
             found.append([NAMES[self.kind[at]], self.keys[self.key[at]], value])
         return found
 
-    def broken(self, event: int, why: str) -> BrokenHistory:
+    def build_error(self, event: int, why: str) -> BrokenHistory:
         """Return a BrokenHistory error with the message `why`, which points to the event's line in the
         history file."""
         return BrokenHistory(self.source, self.line(event), why)
@@ -154,6 +154,10 @@ class Transactions:
     of_micro = transaction_of
     told = original_value
     told_list = original_list
+    broken = build_error
+    name = decode_value
+    take = select
+    event = event_index
 
 
 def from_history(history: History) -> Transactions:
@@ -179,7 +183,10 @@ def from_history(history: History) -> Transactions:
     ]
     columns = _MicroOperationBuilder(history)
     value_event = np.where(completed, operations.complete, operations.invoke)
-    counts = [columns.add(event, value) for event, value in zip(value_event.tolist(), values, strict=True)]
+    counts = [
+        columns.add_transaction(event, value)
+        for event, value in zip(value_event.tolist(), values, strict=True)
+    ]
     begin = np.concatenate([[0], np.cumsum(counts)]).astype(np.int64)
     made = Transactions(
         source=history.source,
@@ -204,7 +211,7 @@ def from_history(history: History) -> Transactions:
         arguments, values, operations.outcome.tolist(), value_event.tolist(), strict=True
     ):
         if outcome == OK and isinstance(argument, list) and not _matches_invocation(argument, result):
-            raise made.broken(event, "the transaction that completed is not the one that began")
+            raise made.build_error(event, "the transaction that completed is not the one that began")
     return made
 
 
@@ -244,13 +251,13 @@ class _MicroOperationBuilder:
         self.atoms: dict[Any, int] = {}
         self.atom_names: list[str] = []
 
-    def add(self, event: int, transaction: Any) -> int:
+    def add_transaction(self, event: int, transaction: Any) -> int:
         """Append a transaction's micro-operations, and return their number. Raises NotTransactions."""
         if not isinstance(transaction, list | tuple):
-            raise self._not_a_transaction_error(event, transaction)
+            raise self._build_not_a_transaction_error(event, transaction)
         for micro in transaction:
             if not isinstance(micro, list | tuple) or len(micro) != 3 or micro[0] not in NAMES:
-                raise self._not_a_transaction_error(event, micro)
+                raise self._build_not_a_transaction_error(event, micro)
             f, key, value = micro
             self.kind.append(FUNCTIONS[f])
             code = self.keys.setdefault(hashable(key), len(self.keys))
@@ -280,7 +287,7 @@ class _MicroOperationBuilder:
             self.atom_names.append(value if isinstance(value, str) else json.dumps(value))
         return ATOM + code
 
-    def _not_a_transaction_error(self, event: int, value: Any) -> NotTransactions:
+    def _build_not_a_transaction_error(self, event: int, value: Any) -> NotTransactions:
         where = f"{self.history.source}:{self.history.line(event)}"
         return NotTransactions(
             f"{where}: {self.history.ops[event].f} is no transaction: {json.dumps(value)[:60]} is not "
@@ -294,17 +301,18 @@ def validate_workload(transactions: Transactions, workload: Workload) -> Transac
     Raises NotTransactions if they do not, and BrokenHistory for a write of nil or of a list.
     """
     writes = APPEND if workload == "list-append" else WRITE
-    for at in _first_true_position((transactions.kind != READ) & (transactions.kind != writes)):
-        f, key, value = _micro_operation_at(transactions, at)
+    for at in _find_first_true((transactions.kind != READ) & (transactions.kind != writes)):
+        f, key, value = _decode_micro_operation(transactions, at)
         other = "rw-register" if workload == "list-append" else "list-append"
         raise NotTransactions(
-            f"{_source_location(transactions, at)}: [{f} {key} {value}]: that is {other}, not {workload}"
+            f"{_format_source_location(transactions, at)}: [{f} {key} {value}]: "
+            f"that is {other}, not {workload}"
         )
     nothing = (transactions.kind == writes) & ((transactions.value == NIL) | (transactions.low >= 0))
-    for at in _first_true_position(nothing):
+    for at in _find_first_true(nothing):
         key = transactions.keys[transactions.key[at]]
-        raise transactions.broken(
-            _event_of(transactions, at),
+        raise transactions.build_error(
+            _find_event_of_micro_operation(transactions, at),
             f"key {key} is written nothing, or a list: a written value must be an integer or a string, so "
             "that a read identifies its write",
         )
@@ -313,30 +321,30 @@ def validate_workload(transactions: Transactions, workload: Workload) -> Transac
         wrong = read & (transactions.low < 0) & (transactions.value != NIL)
     else:
         wrong = read & (transactions.low >= 0)
-    for at in _first_true_position(wrong):
-        f, key, value = _micro_operation_at(transactions, at)
+    for at in _find_first_true(wrong):
+        f, key, value = _decode_micro_operation(transactions, at)
         raise NotTransactions(
-            f"{_source_location(transactions, at)}: {value} is read from key {key}: {workload} reads "
+            f"{_format_source_location(transactions, at)}: {value} is read from key {key}: {workload} reads "
             f"{'a list' if workload == 'list-append' else 'one value'}"
         )
     return transactions
 
 
-def _first_true_position(mask: NDArray[np.bool_]) -> Iterator[int]:
+def _find_first_true(mask: NDArray[np.bool_]) -> Iterator[int]:
     """Yield the first position at which the mask is true, if there is one."""
     if mask.any():
         yield int(mask.argmax())
 
 
-def _event_of(transactions: Transactions, at: int) -> int:
-    return transactions.event(transactions.transaction_of(at))
+def _find_event_of_micro_operation(transactions: Transactions, at: int) -> int:
+    return transactions.event_index(transactions.transaction_of(at))
 
 
-def _source_location(transactions: Transactions, at: int) -> str:
-    return f"{transactions.source}:{transactions.line(_event_of(transactions, at))}"
+def _format_source_location(transactions: Transactions, at: int) -> str:
+    return f"{transactions.source}:{transactions.line(_find_event_of_micro_operation(transactions, at))}"
 
 
-def _micro_operation_at(transactions: Transactions, at: int) -> list[Any]:
+def _decode_micro_operation(transactions: Transactions, at: int) -> list[Any]:
     transaction = transactions.transaction_of(at)
     return transactions.micro_operations(transaction)[at - int(transactions.begin[transaction])]
 

@@ -34,7 +34,7 @@ from numpy.typing import NDArray
 from splitbrain.checkers.elle import _graph, _inference, _visibility, cycles
 from splitbrain.checkers.elle._graph import KINDS, PROCESS, RW, WR, WW
 from splitbrain.checkers.elle._history import History
-from splitbrain.checkers.elle._inference import Chains, Writers
+from splitbrain.checkers.elle._inference import Chains, WritersByKey
 from splitbrain.checkers.elle._visibility import NOTHING, CommitEdges
 from splitbrain.checkers.elle.cases import Case, Explainer, case_from_cycle
 from splitbrain.checkers.elle.cycles import Cycle, Step
@@ -76,7 +76,7 @@ def find_violations(history: History, model: str) -> dict[str, list[Case]]:
     older = rule.older(look)
     count = int(older.used[0])
     older = CommitEdges(older.source[:count], older.target[:count], older.read[:count], older.used)
-    found = _initial_read_cycles(look, older) or _commit_order_cycles(look, older)
+    found = _find_stale_initial_reads(look, older) or _find_commit_order_cycles(look, older)
     if not found:
         return {}
     explainer = _VisibilityExplainer(history.explainer(), look, older)
@@ -89,25 +89,25 @@ class _VisibilityGraphs:
 
     def __init__(self, history: History, sessions: bool) -> None:
         self.transactions = history.transactions
-        self.seen: ReadsAndWrites = history.seen()
+        self.seen: ReadsAndWrites = history.reads_and_writes()
         self.happened = history.happened
         self.sessions = sessions
         proven = self.seen.proven
         self.reading = with_order_edges(
-            proven.only(proven.edge == WR), int(sessions), self.transactions, self.happened
+            proven.select_edges(proven.edge == WR), int(sessions), self.transactions, self.happened
         )
         """The edges along which transactions become visible: wr, and process order if sessions count."""
         self.order = with_order_edges(proven, int(sessions), self.transactions, self.happened)
 
-    def writers(self, chains: Chains) -> Writers:
-        of, key = self.seen.writers(self.transactions)
+    def group_writers(self, chains: Chains) -> WritersByKey:
+        of, key = self.seen.list_writers_and_keys(self.transactions)
         return _inference.group_writers(of, key, len(self.transactions.keys), len(self.transactions), chains)
 
-    def client_chains(self) -> Chains:
+    def partition_by_client(self) -> Chains:
         process = intern_values(np.zeros(len(self.transactions), np.int32), self.transactions.process)
-        return _inference.process_chains(process, self.happened, int(process.max(initial=-1)) + 1)
+        return _inference.partition_by_process(process, self.happened, int(process.max(initial=-1)) + 1)
 
-    def single_chain(self) -> Chains:
+    def build_single_chain(self) -> Chains:
         """Return a partition with all transactions in one chain, for models that do not distinguish
         clients.
         """
@@ -115,16 +115,22 @@ class _VisibilityGraphs:
         return Chains(np.zeros(count, np.int32), np.arange(count, dtype=np.int32), 1)
 
 
-def _monotonic_view_edges(look: _VisibilityGraphs) -> CommitEdges:
-    return _visibility.reads_from_edges(look.seen.reads, look.writers(look.single_chain()), False)
+def _infer_monotonic_view_edges(look: _VisibilityGraphs) -> CommitEdges:
+    return _visibility.infer_atomic_visibility_edges(
+        look.seen.reads, look.group_writers(look.build_single_chain()), False
+    )
 
 
-def _read_atomic_edges(look: _VisibilityGraphs) -> CommitEdges:
-    older = _visibility.reads_from_edges(look.seen.reads, look.writers(look.single_chain()), True)
+def _infer_read_atomic_edges(look: _VisibilityGraphs) -> CommitEdges:
+    older = _visibility.infer_atomic_visibility_edges(
+        look.seen.reads, look.group_writers(look.build_single_chain()), True
+    )
     if not look.sessions:
         return older
-    chains = look.client_chains()
-    return _concatenate_edges(older, _visibility.session_edges(look.seen.reads, look.writers(chains), chains))
+    chains = look.partition_by_client()
+    return _concatenate_edges(
+        older, _visibility.infer_session_edges(look.seen.reads, look.group_writers(chains), chains)
+    )
 
 
 def _concatenate_edges(one: CommitEdges, other: CommitEdges) -> CommitEdges:
@@ -137,35 +143,35 @@ def _concatenate_edges(one: CommitEdges, other: CommitEdges) -> CommitEdges:
     )
 
 
-def _pram_edges(look: _VisibilityGraphs) -> CommitEdges:
-    return _edges_from_clocks(
+def _infer_pram_edges(look: _VisibilityGraphs) -> CommitEdges:
+    return _infer_edges_from_clocks(
         look,
-        look.client_chains(),
+        look.partition_by_client(),
         lambda chains, block, clock: _visibility.fill_session_clocks(look.seen.reads, chains, block, clock),
     )
 
 
-def _causal_edges(look: _VisibilityGraphs) -> CommitEdges:
+def _infer_causal_edges(look: _VisibilityGraphs) -> CommitEdges:
     graph = look.reading
     every = np.ones(KINDS, np.bool_)
     rows = _graph.group_edges_by_source(graph.nodes, graph.source, graph.target, graph.edge)
     component, count = _graph.strongly_connected_components(*rows, every)
     if look.sessions:
-        chains = look.client_chains()
+        chains = look.partition_by_client()
     else:
         lonely = np.bincount(component, minlength=count)[component] == 1
-        chains = _inference.path_chains(
+        chains = _inference.partition_into_paths(
             *rows, every, component, lonely & look.happened, len(look.transactions)
         )
-    walk = _inference.OrderedGraph(*rows, every, component, np.argsort(component, kind="stable"))
-    return _edges_from_clocks(
+    walk = _inference.TopologicallySortedGraph(*rows, every, component, np.argsort(component, kind="stable"))
+    return _infer_edges_from_clocks(
         look,
         chains,
         lambda chains, block, clock: _inference.fill_predecessor_clocks(walk, chains, block, clock),
     )
 
 
-def _edges_from_clocks(
+def _infer_edges_from_clocks(
     look: _VisibilityGraphs, chains: Chains, set_clocks: Callable[[Chains, int, NDArray[np.int32]], None]
 ) -> CommitEdges:
     count = len(look.transactions)
@@ -173,25 +179,29 @@ def _edges_from_clocks(
         raise WorkLimitExceeded(
             f"{count} transactions, up to {chains.number} at once, are too many to compare"
         )
-    older = _visibility.empty_edges(1024)
-    writers = look.writers(chains)
+    older = _visibility.allocate_commit_edges(1024)
+    writers = look.group_writers(chains)
     clock = np.empty((count, min(_inference.CLOCK, chains.number)), np.int32)
     for block in range(0, chains.number, _inference.CLOCK):
         set_clocks(chains, block, clock)
-        older = _visibility.add_clock_edges(older, look.seen.reads, writers, chains, block, clock)
+        older = _visibility.add_edges_from_vector_clocks(
+            older, look.seen.reads, writers, chains, block, clock
+        )
     return older
 
 
 VISIBILITY_RULES: Mapping[str, VisibilityRule] = {
-    "monotonic-atomic-view": VisibilityRule("observed-transaction-vanishes", False, _monotonic_view_edges),
-    "strong-session-monotonic-atomic-view": VisibilityRule(
-        "observed-transaction-vanishes-process", True, _monotonic_view_edges
+    "monotonic-atomic-view": VisibilityRule(
+        "observed-transaction-vanishes", False, _infer_monotonic_view_edges
     ),
-    "read-atomic": VisibilityRule("fractured-read", False, _read_atomic_edges),
-    "strong-session-read-atomic": VisibilityRule("fractured-read-process", True, _read_atomic_edges),
-    "causal-cerone": VisibilityRule("causally-inconsistent-read", False, _causal_edges),
-    "PRAM": VisibilityRule("out-of-order-read-process", True, _pram_edges),
-    "causal": VisibilityRule("causally-inconsistent-read-process", True, _causal_edges),
+    "strong-session-monotonic-atomic-view": VisibilityRule(
+        "observed-transaction-vanishes-process", True, _infer_monotonic_view_edges
+    ),
+    "read-atomic": VisibilityRule("fractured-read", False, _infer_read_atomic_edges),
+    "strong-session-read-atomic": VisibilityRule("fractured-read-process", True, _infer_read_atomic_edges),
+    "causal-cerone": VisibilityRule("causally-inconsistent-read", False, _infer_causal_edges),
+    "PRAM": VisibilityRule("out-of-order-read-process", True, _infer_pram_edges),
+    "causal": VisibilityRule("causally-inconsistent-read-process", True, _infer_causal_edges),
 }
 """The visibility rule of each model."""
 
@@ -199,7 +209,7 @@ VISIBILITY_RULES: Mapping[str, VisibilityRule] = {
 # --- Cycles and their explanations ---------------------------------------------------------------------
 
 
-def _initial_read_cycles(look: _VisibilityGraphs, older: CommitEdges) -> list[tuple[Step, ...]]:
+def _find_stale_initial_reads(look: _VisibilityGraphs, older: CommitEdges) -> list[tuple[Step, ...]]:
     """Find the transactions that read a key's initial state although a write of that key was visible to them.
 
     Return each such violation as a cycle.
@@ -207,11 +217,13 @@ def _initial_read_cycles(look: _VisibilityGraphs, older: CommitEdges) -> list[tu
     found = []
     for at in np.flatnonzero(older.target == NOTHING)[:SHOWN_MAX].tolist():
         seen, reader = int(older.source[at]), int(look.seen.reads.reader[older.read[at]])
-        found.append(cycles.normalize_cycle([*_visibility_path(look, seen, reader), Step(reader, RW, SEEN)]))
+        found.append(
+            cycles.normalize_cycle([*_find_visibility_path(look, seen, reader), Step(reader, RW, SEEN)])
+        )
     return found
 
 
-def _commit_order_cycles(look: _VisibilityGraphs, older: CommitEdges) -> list[tuple[Step, ...]]:
+def _find_commit_order_cycles(look: _VisibilityGraphs, older: CommitEdges) -> list[tuple[Step, ...]]:
     count = len(look.transactions)
     edge = np.full(len(older.source), WW + KINDS * SEEN, np.int8)
     graph = look.order.with_edges(Graph(count, count, older.source, older.target, edge))
@@ -220,7 +232,7 @@ def _commit_order_cycles(look: _VisibilityGraphs, older: CommitEdges) -> list[tu
     component, number = _graph.strongly_connected_components(*rows, every)
     if number == graph.nodes:
         return []
-    searchable = _graph.make_searchable(*rows)
+    searchable = _graph.build_sparse_graph(*rows)
     sizes = np.bincount(component, minlength=number)
     found = []
     for part in np.flatnonzero(sizes > 1)[np.argsort(sizes[sizes > 1], kind="stable")][:SHOWN_MAX].tolist():
@@ -229,7 +241,7 @@ def _commit_order_cycles(look: _VisibilityGraphs, older: CommitEdges) -> list[tu
         candidates = np.flatnonzero(inside & follows)
         if not len(candidates):  # the cycle has only directly proven edges
             candidates = np.flatnonzero(inside)
-        edges, _ = _graph.shortest_cycle(
+        edges, _ = _graph.find_shortest_cycle(
             searchable, component, candidates, every, 2, cycles.STEPS_PER_MS * 1000
         )
         steps = [
@@ -267,10 +279,10 @@ class _VisibilityExplainer:
         saw = columns.micro_operations(reader)[at - int(columns.begin[reader])][2]
         read = f"{names[reader]} read {key} = {value_text(saw)}"
         if step.kind == RW:
-            missed = self._last_written_value(to, key)
+            missed = self._find_last_written_value(to, key)
             return Reason(f"{read}, without {names[to]}'s {missed}", key, saw, missed)
-        first = self._last_written_value(step.transaction, key)
-        way = _visibility_path(self.look, step.transaction, reader)
+        first = self._find_last_written_value(step.transaction, key)
+        way = _find_visibility_path(self.look, step.transaction, reader)
         known = ", and ".join(
             self.explainer.reason(names, level, one, goal).why
             for one, goal in zip(way, (*(one.transaction for one in way[1:]), reader), strict=True)
@@ -279,15 +291,15 @@ class _VisibilityExplainer:
             f"{read} of {names[to]}, although it had seen {names[step.transaction]}, so {first} was there "
             f"before that ({known})"
         )
-        return Reason(why, key, first, self._last_written_value(to, key))
+        return Reason(why, key, first, self._find_last_written_value(to, key))
 
-    def _last_written_value(self, transaction: int, key: Any) -> Any:
+    def _find_last_written_value(self, transaction: int, key: Any) -> Any:
         """Return the last value that the transaction wrote to the key."""
         done = self.transactions.micro_operations(transaction)
         return [value for f, of, value in done if f != "r" and of == key][-1]
 
 
-def _visibility_path(look: _VisibilityGraphs, start: int, goal: int) -> list[Step]:
+def _find_visibility_path(look: _VisibilityGraphs, start: int, goal: int) -> list[Step]:
     """Return a short path of wr and process edges that shows why transaction `goal` must see `start`."""
     process, reads = look.transactions.process, look.seen.reads
     if look.sessions and process[start] == process[goal]:
@@ -304,14 +316,14 @@ def _visibility_path(look: _VisibilityGraphs, start: int, goal: int) -> list[Ste
         steps.append(Step(writer, WR, 0))
         return [*steps, Step(reader, PROCESS, 0)] if reader != goal else steps
     graph = look.reading
-    rows = _graph.make_searchable(
+    rows = _graph.build_sparse_graph(
         *_graph.group_edges_by_source(graph.nodes, graph.source, graph.target, graph.edge)
     )
     anywhere = np.zeros(graph.nodes, np.int32)
-    _graph.shortest_path(rows, anywhere, start, goal, np.ones(KINDS, np.bool_), graph.nodes)
+    _graph.find_shortest_path(rows, anywhere, start, goal, np.ones(KINDS, np.bool_), graph.nodes)
     return [
         Step(int(rows.origin[at]), int(rows.how[at]), 0)
-        for at in _graph.path_edges(rows, start, goal).tolist()
+        for at in _graph.trace_path_edges(rows, start, goal).tolist()
     ]
 
 

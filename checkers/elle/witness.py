@@ -22,7 +22,7 @@ from numpy.typing import NDArray
 from splitbrain.checkers.elle import _execution, _graph, _inference
 from splitbrain.checkers.elle._graph import KINDS, RW, SERIALIZABLE, WW
 from splitbrain.checkers.elle._history import History
-from splitbrain.checkers.elle._inference import Chains, PremiseReads
+from splitbrain.checkers.elle._inference import Chains, ReadTable
 from splitbrain.checkers.elle.graph import Graph, with_order_edges
 
 OrderFinder = Callable[[NDArray[np.int64], History, str, int], list[int] | None]
@@ -43,19 +43,21 @@ def guess_serial_order(history: History, graph: Graph) -> NDArray[np.int64]:
     """Guess a serial order of the transactions by simulating them. Return each graph node's
     position in it.
     """
-    transactions, seen = history.transactions, history.seen()
+    transactions, seen = history.transactions, history.reads_and_writes()
     count = len(transactions)
     rows = _graph.group_edges_by_source(graph.nodes, graph.source, graph.target, graph.edge)
     component, _ = _graph.strongly_connected_components(*rows, _EVERY)
     row = Chains(np.zeros(count, np.int32), np.arange(count, dtype=np.int32), 1)
-    writers = _inference.group_writers(*seen.writers(transactions), len(transactions.keys), count, row)
+    writers = _inference.group_writers(
+        *seen.list_writers_and_keys(transactions), len(transactions.keys), count, row
+    )
     over = np.full(graph.nodes, -1)  # auxiliary nodes go first
     over[:count] = np.where(transactions.complete >= 0, transactions.complete, transactions.events)
     is_read = np.zeros(graph.nodes, np.bool_)
     is_read[seen.reads.writer[seen.reads.writer >= 0]] = True
     rank = np.empty(graph.nodes, np.int64)
     rank[np.lexsort((over, is_read))] = np.arange(graph.nodes)
-    return _execution.greedy_serial_order(
+    return _execution.simulate_serial_execution(
         rows, component, seen.reads, writers.begin, writers.keys, len(transactions.keys), rank
     )
 
@@ -77,7 +79,7 @@ def search_acyclic_order(history: History, family: str, level: int, settle: Orde
     If the guess causes cycles, call `settle` to reorder the transactions around each one, and check again.
     Give up after TRIES rounds.
     """
-    turn = guess_serial_order(history, history.guide(level))
+    turn = guess_serial_order(history, history.guide_graph(level))
     for number in range(TRIES):
         circles = _find_cycles(history, turn, family, level)
         if circles is None:
@@ -86,7 +88,7 @@ def search_acyclic_order(history: History, family: str, level: int, settle: Orde
             if around.sum() > PART_MAX:
                 return OrderAttempt(False, turn)
             members = np.flatnonzero(around)
-            order = settle(turn[members], history.part(around), family, level)
+            order = settle(turn[members], history.select_transactions(around), family, level)
             if order is None:
                 return OrderAttempt(False, turn, around)
             moved = members[order]
@@ -99,9 +101,9 @@ def _build_dependency_graph(history: History, turn: NDArray[np.int64], level: in
     """Return the complete dependency graph for a guessed serial order. `turn` has each transaction's
     position.
     """
-    transactions, seen = history.transactions, history.seen()
+    transactions, seen = history.transactions, history.reads_and_writes()
     count, reads = len(transactions), seen.reads
-    of, key = seen.writers(transactions)
+    of, key = seen.list_writers_and_keys(transactions)
     of = of.astype(np.int64)
     order = np.lexsort((turn[of], key))
     of, key = of[order], key[order]
@@ -138,14 +140,14 @@ def _find_cycles(
         return None
     circle = np.where(np.bincount(component, minlength=number)[component] > 1, component, -1)
     circle = circle.reshape(-1, copies).max(axis=1)
-    return _CyclesOfGuessedOrder(history.seen().reads, history.happened, circle)
+    return _CyclesOfGuessedOrder(history.reads_and_writes().reads, history.happened, circle)
 
 
 @dataclass(frozen=True, slots=True)
 class _CyclesOfGuessedOrder:
     """The cycles that a guessed order of writes causes."""
 
-    reads: PremiseReads
+    reads: ReadTable
     happened: NDArray[np.bool_]
     circle: NDArray[np.int64]
     """The strongly connected component of each node, or -1 if it is on no cycle."""

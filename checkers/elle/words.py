@@ -29,7 +29,7 @@ class TransactionNames(dict[int, str]):
 
     def __missing__(self, transaction: int) -> str:
         if len(self) >= NAMED_MAX:
-            return f"the transaction at event {self._transactions.event(transaction)}"
+            return f"the transaction at event {self._transactions.event_index(transaction)}"
         return self.setdefault(transaction, f"T{len(self) + 1}")
 
 

@@ -109,7 +109,7 @@ class ZoneExplainer:
         return Evidence(
             kind=describe.slug(kind),
             summary=f"{kind}{where}: {summary}",
-            operations=describe.event_indices(self.history, named),
+            operations=describe.list_event_indices(self.history, named),
             accused=int(self.history.operations.invoke[guilty]),
             key=name,
             details=details,
@@ -242,7 +242,7 @@ class ZoneExplainer:
         but = (
             ""
             if self.texts
-            else describe.type_mismatch_hint(
+            else describe.describe_type_mismatch(
                 _observed_value(self.history, int(self.columns.row[reader])), written
             )
         )
@@ -434,7 +434,7 @@ def misplaced_append_evidence(history: History, found: MisplacedAppend) -> Evide
     return Evidence(
         kind=describe.slug(kind),
         summary=f"{kind}{where}: {description}.",
-        operations=describe.event_indices(history, rows),
+        operations=describe.list_event_indices(history, rows),
         key=name,
         details={
             "kind": kind,
@@ -484,7 +484,7 @@ class VersionExplainer:
         return Evidence(
             kind=describe.slug(kind),
             summary=f"{kind}{where}: {summary}",
-            operations=describe.event_indices(self.history, rows),
+            operations=describe.list_event_indices(self.history, rows),
             accused=int(self.history.operations.invoke[guilty]),
             key=name,
             details={

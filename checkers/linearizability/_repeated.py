@@ -69,7 +69,7 @@ def evidence(history: History, key: int, rows: Ints, found: StaleRead, initial: 
     return Evidence(
         kind=describe.slug(KIND),
         summary=f"{KIND}{where}: {summary}",
-        operations=describe.event_indices(history, named),
+        operations=describe.list_event_indices(history, named),
         accused=int(operations.invoke[read]),
         key=name,
         details={

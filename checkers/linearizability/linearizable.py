@@ -52,11 +52,11 @@ from numpy.typing import NDArray
 
 from splitbrain.checkers._common import describe
 from splitbrain.checkers._common.initial_values import (
-    candidate_initial_values,
+    annotate_with_initial_values,
+    find_candidate_initial_values,
     infer_initial_values,
     match_initial_keys,
-    note_initial_values,
-    specified_initial_values,
+    resolve_specified_initial_values,
 )
 from splitbrain.checkers._common.register_columns import (
     FailedCas,
@@ -141,7 +141,7 @@ class Linearizable:
         try:
             if self.initial is INFER_INITIAL:
                 return self._check_inferring_initial(history)
-            columns = self._build_columns(history, specified_initial_values(history, self.initial))
+            columns = self._build_columns(history, resolve_specified_initial_values(history, self.initial))
         except NotARegister as error:
             return _unknown_verdict(f"Not judged: {error}.")
         return _Check(self, history).check_registers(columns)
@@ -174,7 +174,9 @@ class Linearizable:
         if left and (more := self._try_initial_values(history, columns, left)):
             initial |= more
             verdict = _Check(self, history).check_registers(self._build_columns(history, initial))
-        return note_initial_values(verdict, {history.keys[key]: value for key, value in initial.items()})
+        return annotate_with_initial_values(
+            verdict, {history.keys[key]: value for key, value in initial.items()}
+        )
 
     def _try_initial_values(self, history: History, columns: Registers, left: set[int]) -> dict[int, Any]:
         """Look for an initial value that removes the violation of each key in `left`.
@@ -182,14 +184,14 @@ class Linearizable:
         Return a map from key to that value. Keys for which no value helps are left out.
         """
         found: dict[int, Any] = {}
-        ways = candidate_initial_values(history, columns, left)
+        ways = find_candidate_initial_values(history, columns, left)
         for values in zip_longest(*ways.values()):
             by_key = {
                 key: value
                 for key, value in zip(ways, values, strict=True)
                 if value is not None and key not in found
             }
-            some = self._build_columns(history, by_key).take(list(by_key))
+            some = self._build_columns(history, by_key).select_keys(list(by_key))
             keys = _Check(replace(self, evidence_max=0), history)
             keys.check_registers(some)
             found |= {key: value for key, value in by_key.items() if key not in keys.invalid_keys}
@@ -234,7 +236,7 @@ class _Check:
     def evidence_operations(self, columns: Registers, keys: Collection[int]) -> Registers:
         """Return only the operations that appear in the evidence against these keys."""
         events = [event for one in self.violations if one.key in keys for event in one.evidence().operations]
-        return columns.only(np.isin(self.history.operations.invoke[columns.row], events))
+        return columns.select_operations(np.isin(self.history.operations.invoke[columns.row], events))
 
     def check_registers(self, columns: Registers) -> Verdict:
         """Check the register operations, and return the verdict.
@@ -622,7 +624,7 @@ def _build_search_evidence(history: History, one: _SearchTask, problem: Problem,
     return Evidence(
         kind="no-order",
         summary=f"No order explains it{where}: {why}",
-        operations=describe.event_indices(history, shown),
+        operations=describe.list_event_indices(history, shown),
         accused=int(history.operations.invoke[stuck]),
         key=name,
         details={

@@ -43,7 +43,7 @@ class Instance:
         )
 
 
-def registered_instances(history: History) -> dict[Any, Instance]:
+def find_registered_instances(history: History) -> dict[Any, Instance]:
     """Return the instances that the history registers, by name."""
     found: dict[Any, Instance] = {}
     for invoke, completion in history.pairs():

@@ -33,7 +33,7 @@ class Sample(NamedTuple):
     """The incarnation numbers of the members for which the view has one."""
     events: list[int]
 
-    def status(self, target: str) -> str:
+    def get_status(self, target: str) -> str:
         return self.view.get(target, "missing")
 
 
@@ -64,11 +64,11 @@ class Membership:
     end_ns: int
 
     @staticmethod
-    def of(history: History, nodes: Sequence[str] = ()) -> Membership:
+    def from_history(history: History, nodes: Sequence[str] = ()) -> Membership:
         """Extract the membership from a history. `nodes` defaults to all nodes whose view was sampled."""
         found = sorted(_read_samples(history), key=lambda sample: sample.begin_ns)
         names = tuple(nodes) or tuple(sorted({sample.observer for sample in found}))
-        departures = list(_graceful_leaves(history))
+        departures = list(_find_graceful_leaves(history))
         end_ns = int(history.time[-1]) if len(history) else 0
         injected = conditions(history)
         known = injected
@@ -77,44 +77,44 @@ class Membership:
         return Membership(names, found, injected, known, departures, end_ns)
 
     @cached_property
-    def _by_observer(self) -> dict[str, tuple[list[int], list[Sample]]]:
+    def _samples_by_observer(self) -> dict[str, tuple[list[int], list[Sample]]]:
         grouped: dict[str, list[Sample]] = {}
         for sample in self.samples:
             grouped.setdefault(sample.observer, []).append(sample)
         return {name: ([one.begin_ns for one in mine], mine) for name, mine in grouped.items()}
 
-    def views(self, observer: str, begin_ns: int, end_ns: int) -> Iterator[Sample]:
+    def find_views(self, observer: str, begin_ns: int, end_ns: int) -> Iterator[Sample]:
         """Yield the observer's views that were taken entirely within the interval."""
-        begins, mine = self._by_observer.get(observer, ([], []))
+        begins, mine = self._samples_by_observer.get(observer, ([], []))
         for at in range(bisect_left(begins, begin_ns), len(mine)):
             if mine[at].begin_ns > end_ns:
                 return
             if mine[at].end_ns <= end_ns:
                 yield mine[at]
 
-    def healthy_intervals(self) -> Iterator[tuple[ConditionInterval, frozenset[str]]]:
+    def find_healthy_intervals(self) -> Iterator[tuple[ConditionInterval, frozenset[str]]]:
         """Yield (interval, agents) for each group of running agents that could all reach each other.
 
         The interval lasts as long as the group stays the same. A change elsewhere in the cluster does not end
         it.
         """
         open_since: dict[frozenset[str], int] = {}
-        for condition, following in self._consecutive_conditions():
-            for component in self._healthy_components(condition):
+        for condition, following in self._pair_conditions_with_next():
+            for component in self._find_fully_connected_groups(condition):
                 open_since.setdefault(component, condition.begin_ns)
-            after = self._healthy_components(following) if following is not None else []
+            after = self._find_fully_connected_groups(following) if following is not None else []
             for component in list(open_since):
                 if component not in after:
                     yield ConditionInterval(open_since.pop(component), condition.end_ns), component
 
-    def unreachable_intervals(self, observer: str) -> Iterator[tuple[ConditionInterval, str]]:
+    def find_unreachable_intervals(self, observer: str) -> Iterator[tuple[ConditionInterval, str]]:
         """Yield (interval, agent) for each period in which `observer` was running but could not reach that
         agent."""
         open_since: dict[str, int] = {}
-        for condition, following in self._consecutive_conditions():
-            for target in self._unreachable_from(condition, observer):
+        for condition, following in self._pair_conditions_with_next():
+            for target in self._find_unreachable_nodes(condition, observer):
                 open_since.setdefault(target, condition.begin_ns)
-            after = self._unreachable_from(following, observer) if following is not None else []
+            after = self._find_unreachable_nodes(following, observer) if following is not None else []
             for target in list(open_since):
                 if target not in after:
                     yield ConditionInterval(open_since.pop(target), condition.end_ns), target
@@ -138,7 +138,7 @@ class Membership:
         """Return whether none of the nodes can have restarted or left between the two views."""
         return all(self.has_run_throughout(node, first.begin_ns, last.end_ns) for node in nodes)
 
-    def agents_informed_of(self, departure: GracefulLeave) -> frozenset[str]:
+    def find_agents_informed_of(self, departure: GracefulLeave) -> frozenset[str]:
         """Return the agents that must have learned that a node left gracefully.
 
         These are the agents that were connected to the node before and while it left. They must also have
@@ -153,16 +153,17 @@ class Membership:
         if not before or not after:
             return frozenset()
         with_it = next(
-            (one for one in self._healthy_components(before[-1]) if departure.node in one), frozenset()
+            (one for one in self._find_fully_connected_groups(before[-1]) if departure.node in one),
+            frozenset(),
         )
         others = with_it - {departure.node}
         undisturbed = all(self._are_connected(with_it, one) for one in during)
         return others if undisturbed and self._are_connected(others, after[0]) else frozenset()
 
-    def _consecutive_conditions(self) -> Iterator[tuple[Condition, Condition | None]]:
+    def _pair_conditions_with_next(self) -> Iterator[tuple[Condition, Condition | None]]:
         return zip(self.known, [*self.known[1:], None], strict=True)
 
-    def _healthy_components(self, condition: Condition) -> list[frozenset[str]]:
+    def _find_fully_connected_groups(self, condition: Condition) -> list[frozenset[str]]:
         return [
             component
             for component in condition.components(self.nodes)
@@ -170,9 +171,9 @@ class Membership:
         ]
 
     def _are_connected(self, nodes: frozenset[str], condition: Condition) -> bool:
-        return any(nodes <= component for component in self._healthy_components(condition))
+        return any(nodes <= component for component in self._find_fully_connected_groups(condition))
 
-    def _unreachable_from(self, condition: Condition, observer: str) -> list[str]:
+    def _find_unreachable_nodes(self, condition: Condition, observer: str) -> list[str]:
         for component in condition.components(self.nodes):
             if observer in component:
                 return [node for node in self.nodes if node not in component]
@@ -216,7 +217,7 @@ class GracefulLeave:
     events: list[int]
 
 
-def _graceful_leaves(history: History) -> Iterator[GracefulLeave]:
+def _find_graceful_leaves(history: History) -> Iterator[GracefulLeave]:
     never = (int(history.time[-1]) if len(history) else 0) + 1
     open_: dict[str, GracefulLeave] = {}
     over: dict[str, int] = {}

@@ -82,7 +82,7 @@ class Coordinates:
             checker=self.name,
             valid="invalid" if beyond else "valid",
             summary=(f"Coordinates are off: {', '.join(beyond)}" if beyond else summary) + f"; {bound}.",
-            evidence=[_evidence_of_wrong_estimate(one) for one in worst_first] if beyond else [],
+            evidence=[_build_wrong_estimate_evidence(one) for one in worst_first] if beyond else [],
             details={
                 "estimates": len(judged),
                 "left out near faults": len(pairs) - len(judged),
@@ -139,7 +139,7 @@ def _read_estimates(history: History) -> Iterator[_RoundTripEstimate]:
             )  # fmt: skip
 
 
-def _evidence_of_wrong_estimate(one: _RoundTripEstimate) -> Evidence:
+def _build_wrong_estimate_evidence(one: _RoundTripEstimate) -> Evidence:
     return Evidence(
         kind="coordinates",
         summary=(

@@ -35,7 +35,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from splitbrain.checkers._common import describe
-from splitbrain.checkers.membership._instances import Instance, node_of, registered_instances
+from splitbrain.checkers.membership._instances import Instance, find_registered_instances, node_of
 from splitbrain.checkers.membership._membership import ConditionInterval, Membership
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.verdict import Evidence, Validity, Verdict, worst
@@ -62,13 +62,13 @@ class Discovery:
         return "discovery"
 
     def check(self, history: History) -> Verdict:
-        ran, looks = registered_instances(history), _read_lookups(history)
+        ran, looks = find_registered_instances(history), _read_lookups(history)
         nodes = tuple(self.nodes) or tuple(
             sorted({one.node for one in ran.values()} | {look.node for look in looks})
         )
-        check = _DiscoveryCheck(self.bound, Membership.of(history, nodes), ran, looks)
+        check = _DiscoveryCheck(self.bound, Membership.from_history(history, nodes), ran, looks)
         check.check_unregistered_instances()
-        for stretch, component in check.membership.healthy_intervals():
+        for stretch, component in check.membership.find_healthy_intervals():
             if component.issuperset(self.servers):
                 check.check_stable_period(stretch, component)
         validities: list[Validity] = ["valid"]
@@ -137,7 +137,7 @@ class _DiscoveryCheck:
         for look in self.looks:
             for name in sorted(look.found - self.instances.keys(), key=str):
                 self._record_violation(
-                    "unexpected", name, f"found {_name_text(name)}, which no client had registered", look
+                    "unexpected", name, f"found {_format_name(name)}, which no client had registered", look
                 )
 
     def check_stable_period(self, stretch: ConditionInterval, component: frozenset[str]) -> None:
@@ -172,13 +172,13 @@ class _DiscoveryCheck:
                 if there and one.runs_ns <= since_ns and look.end.time <= one.leaves_ns:
                     self.judged += 1
                     if not found:
-                        text = f"did not find {_name_text(one.name)}, which runs at {one.node}"
+                        text = f"did not find {_format_name(one.name)}, which runs at {one.node}"
                         self._record_violation("missing", one.name, text, look, one.begun)
                 elif not there or one.left_ns <= since_ns:
                     self.judged += 1
                     if found:
                         why = "had been deregistered" if there else f"ran at {one.node}, out of reach"
-                        text = f"still found {_name_text(one.name)}, which {why}"
+                        text = f"still found {_format_name(one.name)}, which {why}"
                         self._record_violation("stale" if there else "dead", one.name, text, look, one.begun)
             if last_ns:
                 self.vanished.append(last_ns / 1e9)
@@ -195,5 +195,5 @@ class _DiscoveryCheck:
         )
 
 
-def _name_text(name: Any) -> str:
+def _format_name(name: Any) -> str:
     return describe.value_text(name)

@@ -37,7 +37,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from splitbrain.checkers._common import describe
-from splitbrain.checkers.membership._instances import Instance, node_of, registered_instances
+from splitbrain.checkers.membership._instances import Instance, find_registered_instances, node_of
 from splitbrain.checkers.membership._membership import ConditionInterval, Membership
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.verdict import Evidence, Validity, Verdict, worst
@@ -77,7 +77,9 @@ class Failover:
 
     def check(self, history: History) -> Verdict:
         nodes = [node for one in self.datacenters.values() for node in one.nodes]
-        check = _FailoverCheck(self, Membership.of(history, nodes), registered_instances(history))
+        check = _FailoverCheck(
+            self, Membership.from_history(history, nodes), find_registered_instances(history)
+        )
         answers = [
             (invoke, completion)
             for invoke, completion in history.pairs()
@@ -85,7 +87,7 @@ class Failover:
         ]
         for asked, answered in answers:
             check.check_unregistered_instances(asked, answered)
-        for stretch, component in check.membership.healthy_intervals():
+        for stretch, component in check.membership.find_healthy_intervals():
             check.measure_outages(answers, stretch, component)
             for asked, answered in answers:
                 settled = asked.time - stretch.begin_ns >= self.bound * 1e9
@@ -185,7 +187,7 @@ class _FailoverCheck:
         since_ns = asked.time - self.checker.bound * 1e9
         of_it = [one for one in self.instances.values() if one.service == asked.key]
 
-        def runs(one: Instance) -> bool | None:
+        def is_running(one: Instance) -> bool | None:
             """Return whether the instance is running and reachable, or None if that is unknown or changed
             recently."""
             if one.may_have_moved(self.membership, answered.time):
@@ -199,7 +201,7 @@ class _FailoverCheck:
         own = next(name for name, one in self.checker.datacenters.items() if node_of(asked) in one.nodes)
         datacenters = self.checker.datacenters
         there = {
-            name: _is_any_running(runs, [one for one in of_it if one.node in datacenter.nodes])
+            name: _is_any_running(is_running, [one for one in of_it if one.node in datacenter.nodes])
             for name, datacenter in datacenters.items()
             if datacenter.has_server_majority_in(component)
             and (name == own or self._have_been_connected(datacenters[own], datacenter, asked.time))
@@ -207,7 +209,7 @@ class _FailoverCheck:
         datacenter, names = answered.value
         for name in names:
             one = self.instances.get(name)
-            if one is not None and runs(one) is False:
+            if one is not None and is_running(one) is False:
                 self._record_violation(
                     "gone", f"was sent to {name} at {one.node}, which is gone", asked, answered, one
                 )

@@ -78,7 +78,7 @@ class Gossip:
         return "gossip"
 
     def check(self, history: History) -> Verdict:
-        membership = Membership.of(history, self.nodes)
+        membership = Membership.from_history(history, self.nodes)
         bounds = f"bounds: detect {self.detect:g} s, converge {self.converge:g} s"
         if self.remember:
             bounds += f", remember {self.remember:g} s"
@@ -89,17 +89,17 @@ class Gossip:
                 checker=self.name, valid="unknown", summary=f"No agent's view was ever sampled; {bounds}."
             )
         found = _GossipFindings()
-        for stretch, component in membership.healthy_intervals():
+        for stretch, component in membership.find_healthy_intervals():
             self._check_accuracy(membership, stretch, component, found)
             self._check_agreement(membership, stretch, component, found)
         for observer in membership.nodes:
-            for stretch, target in membership.unreachable_intervals(observer):
+            for stretch, target in membership.find_unreachable_intervals(observer):
                 self._check_completeness(membership, stretch, observer, target, found)
             self._check_incarnations(membership, observer, found)
         for departure in membership.departures:
             self._check_graceful_leave(membership, departure, found)
         found.evidence.sort(key=lambda one: one.operations)
-        converged, doubts = _convergence_seconds(membership, last_heal_ns(history))
+        converged, doubts = _measure_convergence_seconds(membership, last_heal_ns(history))
         return self._build_verdict(history, membership, found, converged, doubts, bounds)
 
     # --- The rules -----------------------------------------------------------------------------------------
@@ -115,18 +115,18 @@ class Gossip:
         seconds."""
         for observer in sorted(component):
             reported: set[str] = set()
-            for sample in membership.views(
+            for sample in membership.find_views(
                 observer, stretch.begin_ns + _to_nanoseconds(self.converge), stretch.end_ns
             ):
                 found.accurate += 1
                 for target in sorted(component):
-                    status = sample.status(target)
+                    status = sample.get_status(target)
                     if status in SEEN_ALIVE or target in reported:
                         continue
                     reported.add(target)
                     who = f"They and {len(component) - 2} more" if len(component) > 2 else "The two"
                     lasted = (sample.begin_ns - stretch.begin_ns) / 1e9
-                    found.add(
+                    found.add_violation(
                         "accuracy",
                         f"{observer} saw {target} {status} at {_format_sample_time(sample)}, "
                         f"although {target} was running. "
@@ -149,8 +149,8 @@ class Gossip:
         seconds."""
         due = stretch.begin_ns + _to_nanoseconds(self.detect)
         detected: Sample | None = None
-        for sample in membership.views(observer, *stretch):
-            status = sample.status(target)
+        for sample in membership.find_views(observer, *stretch):
+            status = sample.get_status(target)
             if status not in SEEN_ALIVE and detected is None:
                 detected = sample
                 found.detections.append((sample.end_ns - stretch.begin_ns) / 1e9)
@@ -165,14 +165,16 @@ class Gossip:
             )
             if detected is None:
                 text = f"{observer} still saw {target} {status} at {_format_sample_time(sample)}, {since}"
-                found.add("completeness", text, sample.events, observer, target)
+                found.add_violation("completeness", text, sample.events, observer, target)
             else:
                 text = (
                     f"{observer} saw {target} {status} at {_format_sample_time(sample)}, "
                     f"{since}, and it had been seen "
-                    f"{detected.status(target)} at {_format_sample_time(detected)}"
+                    f"{detected.get_status(target)} at {_format_sample_time(detected)}"
                 )
-                found.add("resurrection", text, [*detected.events, *sample.events], observer, target)
+                found.add_violation(
+                    "resurrection", text, [*detected.events, *sample.events], observer, target
+                )
             return
 
     def _check_agreement(
@@ -188,18 +190,18 @@ class Gossip:
         settled_ns = stretch.begin_ns + _to_nanoseconds(self.converge)
         outside = sorted(set(membership.nodes) - component)
         left: dict[str, Sample] = {}
-        views = (view for observer in sorted(component) for view in membership.views(observer, *stretch))
+        views = (view for observer in sorted(component) for view in membership.find_views(observer, *stretch))
         for sample in sorted(views, key=lambda view: view.begin_ns):
             for name in outside:
                 known = left.get(name)
                 if known is None or known.end_ns + _to_nanoseconds(self.converge) > sample.begin_ns:
-                    if sample.begin_ns >= settled_ns and sample.status(name) == "left":
+                    if sample.begin_ns >= settled_ns and sample.get_status(name) == "left":
                         left.setdefault(name, sample)
                     continue
                 found.agreed += 1
-                if sample.status(name) == "failed":
+                if sample.get_status(name) == "failed":
                     del left[name]  # report it only once
-                    found.add(
+                    found.add_violation(
                         "agreement",
                         f"{sample.observer} saw {name} failed at "
                         f"{_format_sample_time(sample)}, although {known.observer} "
@@ -218,13 +220,13 @@ class Gossip:
         if departure.left_ns is None:
             return
         since = departure.left_ns + _to_nanoseconds(self.converge)
-        for observer in sorted(membership.agents_informed_of(departure)):
-            for sample in membership.views(observer, since, departure.back_ns):
+        for observer in sorted(membership.find_agents_informed_of(departure)):
+            for sample in membership.find_views(observer, since, departure.back_ns):
                 if not membership.has_run_throughout(observer, departure.leaving_ns, sample.end_ns):
                     break
                 found.left += 1
-                if sample.status(departure.node) == "failed":
-                    found.add(
+                if sample.get_status(departure.node) == "failed":
+                    found.add_violation(
                         "leaving",
                         f"{observer} saw {departure.node} failed at "
                         f"{_format_sample_time(sample)}, although it had left "
@@ -243,7 +245,7 @@ class Gossip:
         """
         last: dict[str, Sample] = {}
         alive: dict[str, Sample] = {}
-        for sample in membership.views(observer, 0, membership.end_ns):
+        for sample in membership.find_views(observer, 0, membership.end_ns):
             for target, incarnation in sample.incarnations.items():
                 found.incarnations += 1
                 before = last.get(target)
@@ -253,29 +255,29 @@ class Gossip:
                     and apart
                     and membership.has_no_restart_between((observer, target), before, sample)
                 ):
-                    known, status = before.incarnations[target], sample.status(target)
+                    known, status = before.incarnations[target], sample.get_status(target)
                     fell = incarnation < known
                     seen = alive.get(target)  # the last view in which the target was alive
                     again = (
                         incarnation == known
                         and status in SEEN_ALIVE
-                        and before.status(target) not in SEEN_ALIVE
+                        and before.get_status(target) not in SEEN_ALIVE
                         and seen is not None
                         and sample.end_ns < seen.begin_ns + _to_nanoseconds(self.remember)
                     )
                     if fell or again:
-                        found.add(
+                        found.add_violation(
                             "incarnation" if fell else "resurrection",
                             f"{observer} saw {target} {status} in incarnation {incarnation} at "
                             f"{_format_sample_time(sample)}, after it had seen it "
-                            f"{before.status(target)} in incarnation "
+                            f"{before.get_status(target)} in incarnation "
                             f"{known} at {_format_sample_time(before)}, and neither had died in between",
                             [*before.events, *sample.events],
                             observer,
                             target,
                         )
                 last[target] = sample
-                if sample.status(target) in SEEN_ALIVE:
+                if sample.get_status(target) in SEEN_ALIVE:
                     alive[target] = sample
 
     # --- The verdict ---------------------------------------------------------------------------------------
@@ -330,7 +332,7 @@ class Gossip:
         )
 
 
-def _convergence_seconds(membership: Membership, heal: int | None) -> tuple[float | None, list[str]]:
+def _measure_convergence_seconds(membership: Membership, heal: int | None) -> tuple[float | None, list[str]]:
     """Return how many seconds after the last heal every agent saw all members as alive, and kept doing so.
 
     Also return a list of reasons why that time cannot be determined. If there are any, the seconds are None.
@@ -344,13 +346,15 @@ def _convergence_seconds(membership: Membership, heal: int | None) -> tuple[floa
     slowest = 0.0
     doubts: list[str] = []
     for observer in nodes:
-        mine = list(membership.views(observer, heal, membership.end_ns))
+        mine = list(membership.find_views(observer, heal, membership.end_ns))
         wrong = [i for i, one in enumerate(mine) if any(one.view.get(node) != "alive" for node in nodes)]
         if not mine:
             doubts.append(f"Convergence cannot be judged: {observer} was not looked at after the heal")
         elif wrong and wrong[-1] == len(mine) - 1:
             last = mine[-1]
-            seen = ", ".join(f"{node} {last.status(node)}" for node in nodes if last.status(node) != "alive")
+            seen = ", ".join(
+                f"{node} {last.get_status(node)}" for node in nodes if last.get_status(node) != "alive"
+            )
             doubts.append(
                 f"Convergence cannot be judged: {observer} saw {seen} in its last view, "
                 f"{(last.begin_ns - heal) / 1e9:.1f} s after the last heal"
@@ -371,7 +375,9 @@ class _GossipFindings:
     left: int = 0
     incarnations: int = 0
 
-    def add(self, kind: str, description: str, events: list[int], observer: str, target: str) -> None:
+    def add_violation(
+        self, kind: str, description: str, events: list[int], observer: str, target: str
+    ) -> None:
         details: dict[str, Any] = {"kind": kind, "observer": observer, "target": target}
         self.evidence.append(
             Evidence(kind=describe.slug(kind), summary=description, operations=events, details=details)

@@ -68,7 +68,7 @@ class Indexes:
             return Verdict(checker=self.name, valid=valid, summary=text)
         answers = _IndexedLookups(history, rows.tolist())
         evidence = [
-            *answers.check_decreases(None if self.fresh else Incarnations(history, self.nodes)),
+            *answers.check_monotonicity(None if self.fresh else Incarnations(history, self.nodes)),
             *answers.check_uniqueness(),
         ]
         indexes = len(answers.of_index)
@@ -96,12 +96,12 @@ class _IndexedLookups:
         for row in rows:
             self.of_index.setdefault((int(operations.key[row]), self.index[row]), []).append(row)
 
-    def check_decreases(self, lives: Incarnations | None) -> Iterator[Evidence]:
+    def check_monotonicity(self, lives: Incarnations | None) -> Iterator[Evidence]:
         operations = self.history.operations
         sequences: dict[Any, list[int]] = {}
         for row in self.rows:
             event = int(operations.invoke[row])
-            life = None if lives is None else lives.of(self.history.ops[event].node, event)
+            life = None if lives is None else lives.find_incarnation(self.history.ops[event].node, event)
             if lives is None or life is not None:
                 sequences.setdefault((int(operations.key[row]), life), []).append(row)
         for mine in sequences.values():
@@ -125,7 +125,7 @@ class _IndexedLookups:
         return Evidence(
             kind=describe.slug(kind),
             summary=f"{what}{'' if key is None else f' on key {key}'}: {text}.",
-            operations=describe.event_indices(self.history, list(rows)),
+            operations=describe.list_event_indices(self.history, list(rows)),
             key=key,
             details={"kind": kind},
         )

@@ -59,7 +59,7 @@ class UserEvents:
         return "rumours"
 
     def check(self, history: History) -> Verdict:
-        fired, looks = _fired_events(history), _delivery_samples(history)
+        fired, looks = _read_fired_events(history), _read_delivery_samples(history)
         bound = f"bound: {self.spread:g} s" + (f" ({self.formula})" if self.formula else "")
         if not fired or not looks:
             missing = "no event was fired" if not fired else "no agent was asked what it had delivered"
@@ -69,7 +69,7 @@ class UserEvents:
         nodes = tuple(self.nodes) or tuple(
             sorted({look.node for look in looks} | {one.node for one in fired})
         )
-        check = _UserEventCheck(self, Membership.of(history, nodes), fired, looks)
+        check = _UserEventCheck(self, Membership.from_history(history, nodes), fired, looks)
         check.check_deliveries()
         check.check_delivery_deadlines()
         validities: list[Validity] = ["valid"]
@@ -127,7 +127,7 @@ class _DeliverySample:
     names: Counter[Any]
 
 
-def _fired_events(history: History) -> list[_FiredEvent]:
+def _read_fired_events(history: History) -> list[_FiredEvent]:
     found = []
     for invoke, completion in history.pairs():
         if invoke.f == "fire" and (completion is None or completion.type != "fail"):
@@ -136,7 +136,7 @@ def _fired_events(history: History) -> list[_FiredEvent]:
     return found
 
 
-def _delivery_samples(history: History) -> list[_DeliverySample]:
+def _read_delivery_samples(history: History) -> list[_DeliverySample]:
     found = []
     for invoke, completion in history.pairs():
         if invoke.f == "events" and completion is not None and completion.type == "ok":
@@ -178,12 +178,14 @@ class _UserEventCheck:
                     continue
                 if count > 1:
                     description.add((look.node, name))
-                    self._record_violation("duplicated", f"delivered {_name_text(name)} {count} times", look)
+                    self._record_violation(
+                        "duplicated", f"delivered {_format_name(name)} {count} times", look
+                    )
                 one = begun.get(name)
                 if one is None or one.begin.index > look.end.index:
                     description.add((look.node, name))
                     self._record_violation(
-                        "unexpected", f"delivered {_name_text(name)}, which no client had fired", look
+                        "unexpected", f"delivered {_format_name(name)}, which no client had fired", look
                     )
             before = last.get(look.node)
             if before is None or before.end.index < look.begin.index:
@@ -193,7 +195,7 @@ class _UserEventCheck:
             forgotten = [name for name in before.names if name not in look.names]
             if forgotten and self.membership.has_run_throughout(look.node, before.begin.time, look.end.time):
                 text = (
-                    f"had delivered {_name_text(forgotten[0])} at "
+                    f"had delivered {_format_name(forgotten[0])} at "
                     f"{_format_time(before.end)}, and no longer knows of it"
                 )
                 self._record_violation("forgotten", text, look, before.begin, before.end)
@@ -201,7 +203,7 @@ class _UserEventCheck:
     def check_delivery_deadlines(self) -> None:
         """Check that every agent which was fully connected to an event's sender delivered the event in
         time."""
-        stretches = list(self.membership.healthy_intervals())
+        stretches = list(self.membership.find_healthy_intervals())
         by_node: dict[str, list[_DeliverySample]] = {}
         for look in self.looks:
             by_node.setdefault(look.node, []).append(look)
@@ -231,7 +233,7 @@ class _UserEventCheck:
         kind = "late" if any(one.name in look.names for look in looks) else "lost"
         after = (missed.begin.time - end.time) / 1e9
         text = (
-            f"had not delivered {_name_text(one.name)}, which {one.node} had fired by "
+            f"had not delivered {_format_name(one.name)}, which {one.node} had fired by "
             f"{_format_time(end)}, {after:.1f} s "
             f"before, although the two had been connected without a fault"
         )
@@ -246,7 +248,7 @@ class _UserEventCheck:
         )
 
 
-def _name_text(name: Any) -> str:
+def _format_name(name: Any) -> str:
     return describe.value_text(name)
 
 

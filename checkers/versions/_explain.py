@@ -27,9 +27,9 @@ class VersionDescriber:
         """Format the value of a version."""
         if version < self.known.registers.keys:
             return "the initial value"
-        return self._written_value_text(version)
+        return self._format_written_value(version)
 
-    def _written_value_text(self, version: int) -> str:
+    def _format_written_value(self, version: int) -> str:
         columns = self.known.registers
         history = self.known.history
         operations = history.operations
@@ -47,60 +47,60 @@ class VersionDescriber:
     def describe_operation(self, operation: int) -> str:
         return describe.describe(self.history, int(self.known.registers.row[operation]))
 
-    def key_of(self, version: int) -> int | str | None:
+    def get_key(self, version: int) -> int | str | None:
         return self.history.keys[int(self.known.key[version])]
 
-    def key_suffix(self, version: int) -> str:
+    def format_key_suffix(self, version: int) -> str:
         """Return " on key x" for the version's key, or "" if it has none."""
-        key = self.key_of(version)
+        key = self.get_key(version)
         return "" if key is None else f" on key {key}"
 
     def invocation_index(self, operation: int) -> int:
         """Return the index of the operation's invocation."""
         return int(self.history.operations.invoke[self.known.registers.row[operation]])
 
-    def with_observed_writes(self, operations: list[int], accused: int) -> list[int]:
+    def add_observed_writes(self, operations: list[int], accused: int) -> list[int]:
         """Return `operations`, followed by the writes of the values that they read, as context for the
         evidence.
 
         The read of the offending operation, `accused`, adds no write.
         """
         observed = [int(self.known.registers.observed[one]) for one in operations if one not in (-1, accused)]
-        return [*operations, *(self.writer(version) for version in observed if version >= 0)]
+        return [*operations, *(self.get_writer(version) for version in observed if version >= 0)]
 
     def event_indices(self, operations: list[int]) -> list[int]:
         """Return the sorted event indices of these operations."""
         rows = [int(self.known.registers.row[one]) for one in dict.fromkeys(operations) if one >= 0]
-        return describe.event_indices(self.history, rows)
+        return describe.list_event_indices(self.history, rows)
 
     def describe_operations(self, operations: list[int]) -> list[str]:
         """Describe each operation, in invocation order."""
         return [self.describe_operation(one) for one in sorted(set(operations)) if one >= 0]
 
-    def proving_operation(self, version: int) -> int:
+    def find_proving_operation(self, version: int) -> int:
         """Return the operation whose completion proves that the version took effect, or -1 for an initial
         version."""
         columns = self.known.registers
         at = np.flatnonzero(columns.finish == self.known.by[version])
         return int(at[0]) if len(at) else -1
 
-    def writer(self, version: int) -> int:
+    def get_writer(self, version: int) -> int:
         return int(self.known.writer[version])
 
-    def explain_older(self, earlier: int, later: int) -> tuple[str, list[int]]:
+    def explain_version_order(self, earlier: int, later: int) -> tuple[str, list[int]]:
         """Return an explanation of why `earlier` is older than `later`, and the operations that prove it."""
         known = self.known
         numbers = int(known.number[earlier]), int(known.number[later])
         if earlier < known.registers.keys:
-            return "the initial value is the oldest", [self.writer(later)]
-        writer = self.writer(later)
+            return "the initial value is the oldest", [self.get_writer(later)]
+        writer = self.get_writer(later)
         if writer >= 0 and known.registers.observed[writer] == earlier:
             return f"{self.format_value(later)} replaced it by a cas: {self.describe_operation(writer)}", [
                 writer
             ]
         if known.by[earlier] < known.since[later]:
-            witness = self.proving_operation(earlier)
-            shown = [self.writer(earlier), witness, writer]
+            witness = self.find_proving_operation(earlier)
+            shown = [self.get_writer(earlier), witness, writer]
             text = (
                 f"{self.describe_operation(witness)}, before {self.format_value(later)} was written: "
                 f"{self.describe_operation(writer)}"
@@ -111,9 +111,9 @@ class VersionDescriber:
                 f"{self.format_value(earlier)} has version {numbers[0]}, "
                 f"and {self.format_value(later)} has {numbers[1]}"
             )
-            return text, [self.writer(earlier), writer]
+            return text, [self.get_writer(earlier), writer]
         return f"{self.format_value(earlier)} had to come before {self.format_value(later)}", [
-            self.writer(earlier),
+            self.get_writer(earlier),
             writer,
         ]
 
@@ -152,7 +152,7 @@ class VersionDescriber:
                 why, shown = demand(earlier, label)
                 steps.append(why)
             else:
-                why, shown = self.explain_older(earlier, later)
+                why, shown = self.explain_version_order(earlier, later)
                 steps.append(f"{self.format_value(earlier)} is older than {self.format_value(later)}: {why}")
             operations += shown
         return f"no order of the versions fits: {'; '.join(steps)}", operations

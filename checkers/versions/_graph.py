@@ -39,7 +39,7 @@ class Graph:
         self.vertices = versions
         self._parts: list[tuple[Column, Column, Column]] = []
 
-    def add(self, source: Column, target: Column, label: Column, vertices: int) -> None:
+    def add_edges(self, source: Column, target: Column, label: Column, vertices: int) -> None:
         """Add edges. `vertices` is the number of vertices, including any new ones."""
         self._parts.append((source, target, label))
         self.vertices = max(self.vertices, vertices)
@@ -50,10 +50,10 @@ class Graph:
         other._parts = list(self._parts)
         return other
 
-    def cycle(self) -> list[tuple[int, int]]:
+    def find_short_cycle(self) -> list[tuple[int, int]]:
         """Return a short cycle as (version, label of the incoming edge) pairs, or [] if there is none."""
         source, target, label = map(np.concatenate, zip(*self._parts, strict=True))
-        left = in_or_between_cycles(source, target, self.vertices)
+        left = mark_vertices_in_or_between_cycles(source, target, self.vertices)
         inside = np.flatnonzero(left[source] & left[target])
         after: defaultdict[int, list[tuple[int, int]]] = defaultdict(list)
         columns = (column[inside].tolist() for column in (source, target, label))
@@ -63,7 +63,7 @@ class Graph:
         for start in sorted(after)[:CYCLE_STARTS_MAX]:
             found = [
                 (vertex, why)
-                for vertex, why in _shortest_cycle_through(start, after)
+                for vertex, why in _find_shortest_cycle_through(start, after)
                 if vertex < self.versions
             ]
             if found and (not shortest or len(found) < len(shortest)):
@@ -71,7 +71,7 @@ class Graph:
         return shortest
 
 
-def known_order_graph(known: Versions) -> Graph:
+def build_known_order_graph(known: Versions) -> Graph:
     """Build the graph of the constraints that follow from real time, compare-and-sets and version numbers."""
     columns = known.registers
     graph = Graph(columns.values)
@@ -83,7 +83,9 @@ def known_order_graph(known: Versions) -> Graph:
     at = np.concatenate([known.since[begun], known.by[there]])
     ends = np.arange(len(version)) >= len(begun)
     order = np.lexsort((at, known.key[version]))
-    graph.add(*real_time_edges(known.key[version][order], version[order], ends[order], graph.vertices))
+    graph.add_edges(
+        *build_real_time_edges(known.key[version][order], version[order], ends[order], graph.vertices)
+    )
 
     made = np.flatnonzero((columns.written >= 0) & (columns.observed >= 0) & ~known.repeated[columns.key])
     numbered = every[usable & (known.number >= 0)]
@@ -92,11 +94,13 @@ def known_order_graph(known: Versions) -> Graph:
     rises = (known.key[before] == known.key[after]) & (known.number[before] < known.number[after])
     source = np.concatenate([columns.observed[made], before[rises]])
     target = np.concatenate([columns.written[made], after[rises]])
-    graph.add(source, target, np.full(len(source), -1), graph.vertices)
+    graph.add_edges(source, target, np.full(len(source), -1), graph.vertices)
     return graph
 
 
-def _shortest_cycle_through(start: int, after: dict[int, list[tuple[int, int]]]) -> list[tuple[int, int]]:
+def _find_shortest_cycle_through(
+    start: int, after: dict[int, list[tuple[int, int]]]
+) -> list[tuple[int, int]]:
     """Return the shortest cycle through `start` as (vertex, label) pairs that end with `start`, or []."""
     came: dict[int, tuple[int, int]] = {}
     waiting = deque([start])
@@ -117,7 +121,7 @@ def _shortest_cycle_through(start: int, after: dict[int, list[tuple[int, int]]])
 
 
 @njit(cache=True, nogil=True)
-def in_or_between_cycles(source: Column, target: Column, vertices: int) -> NDArray[np.bool_]:
+def mark_vertices_in_or_between_cycles(source: Column, target: Column, vertices: int) -> NDArray[np.bool_]:
     """Return a mask of the vertices that lie on a cycle, or on a path from one cycle to another.
 
     They are the ones that remain after repeatedly removing all sources, and then all sinks.
@@ -170,7 +174,7 @@ def _append_to_growable_array(array: Column, count: int, value: int) -> Column:
 
 
 @njit(cache=True, nogil=True)
-def real_time_edges(
+def build_real_time_edges(
     key: Column, version: Column, ends: NDArray[np.bool_], vertices: int
 ) -> tuple[Column, Column, Column, int]:
     """Build the edges for the rule: if version A took effect before the write of B began, A is older than B.
@@ -200,7 +204,7 @@ def real_time_edges(
 
 
 @njit(cache=True, nogil=True)
-def session_edges(
+def build_session_edges(
     rows: Column, place: Column, push: Column, check: Column, versions: int, vertices: int
 ) -> tuple[Column, Column, Column, int]:
     """Build the edges of the version-order graph that one session guarantee, such as read-your-writes,
@@ -277,7 +281,7 @@ class WriteIndex(NamedTuple):
 
 
 @njit(cache=True, nogil=True)
-def causal_edges(
+def build_causal_edges(
     operations: RegisterArrays,
     observes: NDArray[np.bool_],
     order: VersionOrder,
@@ -393,3 +397,8 @@ def _extend_clock_along_cas_chain(
                 mine[other] = max(mine[other], its[other])
             author = writer[source]
             mine[session[author]] = max(mine[session[author]], position[author] + 1)
+
+
+# Earlier names.
+in_or_between_cycles = mark_vertices_in_or_between_cycles
+session_edges = build_session_edges

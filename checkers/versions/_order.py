@@ -13,7 +13,7 @@ LAST_NUMBER = np.iinfo(np.int64).max
 
 
 @njit(cache=True, nogil=True)
-def version_intervals(
+def find_version_intervals(
     operations: RegisterArrays,
 ) -> tuple[NDArray[np.int64], NDArray[np.int64], NDArray[np.int64], NDArray[np.bool_]]:
     """Find the interval in which each version took effect. Return four arrays:

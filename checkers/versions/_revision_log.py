@@ -12,7 +12,7 @@ from typing import Any, NamedTuple
 import msgspec
 from msgspec.structs import astuple
 
-from splitbrain.checkers._common.calls import Anomaly, Call, locate_errors
+from splitbrain.checkers._common.calls import Anomaly, Call, add_location_to_errors
 from splitbrain.checkers._common.describe import value_text
 from splitbrain.harness.history import History
 
@@ -33,7 +33,7 @@ class Change(NamedTuple):
         return f"{what} {self.key} at revision {self.revision}"
 
 
-class Selection(NamedTuple):
+class KeySelection(NamedTuple):
     """One key, or all keys with a prefix."""
 
     key: str
@@ -42,7 +42,7 @@ class Selection(NamedTuple):
     def __str__(self) -> str:
         return f"{self.key}*" if self.is_prefix else self.key
 
-    def has(self, key: str) -> bool:
+    def has_key(self, key: str) -> bool:
         return key.startswith(self.key) if self.is_prefix else key == self.key
 
 
@@ -57,7 +57,7 @@ class Write:
 
 class Read(NamedTuple):
     call: Call
-    selection: Selection
+    selection: KeySelection
     at: int
     revision: int
     """The store's, when it served the read."""
@@ -66,7 +66,7 @@ class Read(NamedTuple):
     total: int | None = None
     """For a read with a limit, the number of keys that the store counted."""
 
-    def covers(self, key: str) -> bool:
+    def is_within_limit(self, key: str) -> bool:
         """Return whether this read must show `key` if it exists, because the read's limit did not
         cut it off.
         """
@@ -82,7 +82,7 @@ class Notification(NamedTuple):
 
 class Watch(NamedTuple):
     call: Call
-    selection: Selection
+    selection: KeySelection
     start: int | None
     revision: int
     """The store's, when it created the watch."""
@@ -127,7 +127,7 @@ class _PollResult(msgspec.Struct, forbid_unknown_fields=True):
     oldest: int | None = None
 
 
-class Calls:
+class ParsedOperations:
     """The writes, reads and watches of a history. Raises ValueError for a malformed operation."""
 
     def __init__(self, history: History) -> None:
@@ -139,13 +139,13 @@ class Calls:
         self._open: dict[int | str, Watch] = {}
         self.puts: dict[tuple[str, Value], Write] = {}
         for begun, ended in history.pairs():
-            with locate_errors(history, begun):
+            with add_location_to_errors(history, begun):
                 if ended is not None and ended.type == "ok":
-                    self._add(Call(begun, ended), ended.value)
+                    self._record_call(Call(begun, ended), ended.value)
                 elif begun.f == "write" and (ended is None or ended.type == "info"):
                     self._add_write(Call(begun, None))
 
-    def _add(self, call: Call, result: Any) -> None:
+    def _record_call(self, call: Call, result: Any) -> None:
         begun = call.begun
         match begun.f:
             case "write":
@@ -161,12 +161,12 @@ class Calls:
                 items = {
                     key: Change(version, key, value, call) for key, (value, version) in read.items.items()
                 }
-                selection = Selection(msgspec.convert(begun.key, str), is_prefix=True)
+                selection = KeySelection(msgspec.convert(begun.key, str), is_prefix=True)
                 at = at or read.revision
                 self.reads.append(Read(call, selection, at, read.revision, items, limit, read.count))
             case "watch":
                 asked = msgspec.convert(begun.value, _WatchArgument)
-                selection = Selection(msgspec.convert(begun.key, str), asked.prefix)
+                selection = KeySelection(msgspec.convert(begun.key, str), asked.prefix)
                 watch = Watch(call, selection, asked.start, msgspec.convert(result, int), [])
                 self._open[begun.process] = watch
                 self.watches.append(watch)
@@ -182,7 +182,7 @@ class Calls:
         if event.previous is not None:
             value, version = event.previous
             items = {event.key: Change(version, event.key, value, call)}
-            selection = Selection(event.key, is_prefix=False)
+            selection = KeySelection(event.key, is_prefix=False)
             self.previous.append(Read(call, selection, event.revision - 1, event.revision, items))
         return Change(event.revision, event.key, event.value, call)
 
@@ -194,7 +194,7 @@ class Calls:
         self.writes.append(write)
         return write
 
-    def events(self) -> Iterator[Change]:
+    def iter_watch_events(self) -> Iterator[Change]:
         for watch in self.watches:
             for notification in watch.notifications:
                 yield from notification.events
@@ -209,7 +209,7 @@ class Log:
     A change that contradicts the others is not included, and is reported in `anomalies`.
     """
 
-    def __init__(self, calls: Calls) -> None:
+    def __init__(self, calls: ParsedOperations) -> None:
         self.anomalies: list[Anomaly] = []
         self._puts = calls.puts
         self._owners: dict[int, Write] = {}
@@ -223,7 +223,7 @@ class Log:
                 self._assign_revision(write, write.revision, write.call)
         self._acknowledged = sorted(self._owners)
         reads = [*calls.reads, *calls.previous]
-        shown = [*calls.events(), *(item for read in reads for item in read.items.values())]
+        shown = [*calls.iter_watch_events(), *(item for read in reads for item in read.items.values())]
         # Puts come first: their values identify the writes of unknown outcome.
         for change in sorted(shown, key=lambda one: (one.value is None, one.witness.last_index)):
             if change.value is None:
@@ -234,7 +234,7 @@ class Log:
         self._by_key: defaultdict[str, list[Change]] = defaultdict(list)
         for change in self._ordered:
             self._by_key[change.key].append(change)
-        self._selected: dict[Selection, list[Change]] = {}
+        self._selected: dict[KeySelection, list[Change]] = {}
         self.unplaced = [write for write in calls.writes if write.revision is None]
         """The writes of unknown outcome whose revision no operation shows, in the order of invocation."""
         self._first_unplaced_put: dict[str, int] = {}
@@ -242,39 +242,39 @@ class Log:
             for key in (key for key, value in write.values.items() if value is not None):
                 self._first_unplaced_put.setdefault(key, write.call.begun.index)
 
-    def known_revisions(self) -> list[tuple[int, Call]]:
+    def list_known_revisions(self) -> list[tuple[int, Call]]:
         """Return (revision, an operation that observed it) for each revision whose write is known,
         in order.
         """
         witnesses = {one.revision: one.witness for one in self._ordered if one.revision in self._owners}
         return list(witnesses.items())
 
-    def count_bounds(self, read: Read) -> tuple[int, int]:
+    def compute_key_count_bounds(self, read: Read) -> tuple[int, int]:
         """Return a lower and an upper bound on how many keys matched the read at its revision."""
         certain, possible = 0, set[str]()
-        for key in self.keys(read.selection):
-            last = self.last_change(key, read.at)
+        for key in self.list_keys(read.selection):
+            last = self.find_last_change(key, read.at)
             if last is not None and last.value is not None:
                 possible.add(key)
                 certain += not self.may_be_deleted(last, read.at, read.call)
         for key, index in self._first_unplaced_put.items():
-            if read.selection.has(key) and index < read.call.last_index:
+            if read.selection.has_key(key) and index < read.call.last_index:
                 possible.add(key)
         return certain, len(possible)
 
-    def keys(self, selection: Selection) -> list[str]:
-        return [key for key in self._by_key if selection.has(key)]
+    def list_keys(self, selection: KeySelection) -> list[str]:
+        return [key for key in self._by_key if selection.has_key(key)]
 
-    def last_change(self, key: str, revision: int) -> Change | None:
+    def find_last_change(self, key: str, revision: int) -> Change | None:
         """Return the key's last change up to this revision."""
         changes = self._by_key.get(key, [])
         place = bisect_right(changes, revision, key=_REVISION)
         return changes[place - 1] if place else None
 
-    def changes(self, selection: Selection, after: int, until: int) -> Iterator[Change]:
+    def iter_changes(self, selection: KeySelection, after: int, until: int) -> Iterator[Change]:
         """Yield the selected keys' changes with `after < revision <= until`, in order."""
         if selection not in self._selected:
-            self._selected[selection] = [one for one in self._ordered if selection.has(one.key)]
+            self._selected[selection] = [one for one in self._ordered if selection.has_key(one.key)]
         changes = self._selected[selection]
         places = range(
             bisect_right(changes, after, key=_REVISION), bisect_right(changes, until, key=_REVISION)
@@ -311,7 +311,7 @@ class Log:
             first = known.witness if known is not None and known.value == change.value else write.call
             text = f"{write.call} has revision {write.revision}, but {witness} shows {change}"
             # If one node shows both revisions, the nodes do not merely number their writes differently.
-            is_repeated = change.revision > write.revision and first.shares_node(witness)
+            is_repeated = change.revision > write.revision and first.is_on_same_node(witness)
             kind = "repeated write" if is_repeated else "inconsistent revision"
             self.anomalies.append(Anomaly(kind, text, (write.call, first, witness)))
 

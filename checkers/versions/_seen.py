@@ -27,11 +27,11 @@ def build_version_facts(session: Column, known: Versions) -> VersionFacts:
     writes = (written >= 0) & part
     of_read = np.where(repeated, np.where(written < 0, number_of_row, -1), known.number[observed])
     of_write = np.where(repeated, number_of_row, known.number[written])
-    place = pair_ids(session, columns.key)
+    place = assign_pair_ids(session, columns.key)
     return VersionFacts(
         session=session,
         place=place,
-        spot=pair_ids(place, observed),
+        spot=assign_pair_ids(place, observed),
         observes=observes,
         writes=writes,
         observed_by=np.where(repeated, horizon, known.by[observed]),
@@ -57,7 +57,7 @@ def find_regressions(
     return _session_order.find_regressing_pairs(known.registers.arrays, seen, one_sequence)
 
 
-def pair_ids(one: NDArray[np.integer], other: NDArray[np.integer]) -> Column:
+def assign_pair_ids(one: NDArray[np.integer], other: NDArray[np.integer]) -> Column:
     """Return a dense id for each pair of entries in the two arrays. Equal pairs get equal ids."""
     if not len(one):
         return np.empty(0, np.int64)

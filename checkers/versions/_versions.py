@@ -25,7 +25,7 @@ from typing import Any, Literal
 import numpy as np
 from numpy.typing import NDArray
 
-from splitbrain.checkers._common.initial_values import infer_initial_values, specified_initial_values
+from splitbrain.checkers._common.initial_values import infer_initial_values, resolve_specified_initial_values
 from splitbrain.checkers._common.register_columns import Registers, to_register_columns
 from splitbrain.checkers._common.values import INFER_INITIAL
 from splitbrain.checkers.versions._columns import VersionOrder
@@ -96,7 +96,7 @@ def infer_versions(history: History, writes: Writes = "linearizable", initial: A
     """
     from splitbrain.checkers.versions import _order
 
-    columns = to_register_columns(history, "dropped", specified_initial_values(history, initial))
+    columns = to_register_columns(history, "dropped", resolve_specified_initial_values(history, initial))
     first = (
         infer_initial_values(history, columns.with_stale_reads_allowed())
         if initial is INFER_INITIAL
@@ -107,7 +107,7 @@ def infer_versions(history: History, writes: Writes = "linearizable", initial: A
     complete = history.operations.complete[columns.row]
     ok = history.operations.outcome[columns.row] == OK
     number_of_row = np.where(ok, history.version[complete], -1)
-    writer, since, by, repeated = _order.version_intervals(columns.arrays)
+    writer, since, by, repeated = _order.find_version_intervals(columns.arrays)
     key = np.full(columns.values, -1, np.int64)
     key[columns.written[columns.written >= 0]] = columns.key[columns.written >= 0]
     key[columns.observed[columns.observed >= 0]] = columns.key[columns.observed >= 0]
@@ -115,7 +115,7 @@ def infer_versions(history: History, writes: Writes = "linearizable", initial: A
     happened = by < columns.horizon
     if writes == "unordered":
         by = np.where(np.arange(columns.values) < columns.keys, -1, columns.horizon)
-    number = _version_numbers(columns, number_of_row, repeated)
+    number = _collect_version_numbers(columns, number_of_row, repeated)
     numbered = np.flatnonzero(number >= 0)
     numbered = numbered[np.lexsort((number[numbered], key[numbered]))]
     over, over_by, next_number, maybe_over = _order.find_overwrites(
@@ -127,7 +127,7 @@ def infer_versions(history: History, writes: Writes = "linearizable", initial: A
     )  # fmt: skip
 
 
-def _version_numbers(
+def _collect_version_numbers(
     columns: Registers, number_of_row: NDArray[np.int64], repeated: NDArray[np.bool_]
 ) -> NDArray[np.int64]:
     """Return the version number that the system reported for each version, or -1 if it reported none.

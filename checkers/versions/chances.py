@@ -44,13 +44,13 @@ def find_forced_stale_reads(
     found = [np.zeros(0, np.int64)]
     cut = False
     for condition in conditions(history):
-        if condition.cut and (winning := _majority_side(condition, servers, nodes)) is not None:
+        if condition.cut and (winning := _find_majority_side(condition, servers, nodes)) is not None:
             cut = True
-            found.append(_forced_stale_reads(history, condition, winning))
+            found.append(_find_stale_reads_in_partition(history, condition, winning))
     return ForcedStaleReads(cut, np.concatenate(found))
 
 
-def _majority_side(
+def _find_majority_side(
     condition: Condition, servers: Sequence[str], nodes: Sequence[str]
 ) -> frozenset[str] | None:
     """Return the connected group of nodes that has a majority of the servers.
@@ -63,7 +63,9 @@ def _majority_side(
     return larger[0] if larger and apart else None
 
 
-def _forced_stale_reads(history: History, condition: Condition, winning: frozenset[str]) -> NDArray[np.int64]:
+def _find_stale_reads_in_partition(
+    history: History, condition: Condition, winning: frozenset[str]
+) -> NDArray[np.int64]:
     operations, time = history.operations, history.time
     begun, ended = time[operations.invoke], time[operations.complete]
     within = (begun >= condition.begin_ns) & (ended <= condition.end_ns) & (operations.outcome == OK)

@@ -38,8 +38,8 @@ from dataclasses import dataclass
 from itertools import accumulate, pairwise
 
 from splitbrain.checkers._common import describe
-from splitbrain.checkers._common.calls import Anomaly, Call, first_anomaly_of_each_kind
-from splitbrain.checkers.versions._revision_log import Calls, Change, Log, Read, Watch
+from splitbrain.checkers._common.calls import Anomaly, Call, report_first_anomaly_of_each_kind
+from splitbrain.checkers.versions._revision_log import Change, Log, ParsedOperations, Read, Watch
 from splitbrain.harness.history import History
 from splitbrain.harness.verdict import Validity, Verdict
 
@@ -72,12 +72,12 @@ class Revisions:
 
     def check(self, history: History) -> Verdict:
         try:
-            calls = Calls(history)
+            calls = ParsedOperations(history)
         except ValueError as error:
             return Verdict(checker=self.name, valid="unknown", summary=f"{error}.")
         anomalies = sorted(self._find_anomalies(calls), key=lambda a: (_RANKS.get(a.kind, 0), a.last_index))
         violations = [one for one in anomalies if self.fresh or one.kind != _STALE_READ]
-        evidence = first_anomaly_of_each_kind(violations or anomalies)
+        evidence = report_first_anomaly_of_each_kind(violations or anomalies)
         figures = _count_operations(calls)
         valid: Validity
         if violations:
@@ -95,7 +95,7 @@ class Revisions:
         details = figures | Counter(describe.slug(one.kind) for one in anomalies)
         return Verdict(checker=self.name, valid=valid, summary=summary, evidence=evidence, details=details)
 
-    def _find_anomalies(self, calls: Calls) -> Iterator[Anomaly]:
+    def _find_anomalies(self, calls: ParsedOperations) -> Iterator[Anomaly]:
         log = Log(calls)
         yield from log.anomalies
         yield from _check_real_time(calls, fresh=self.fresh)
@@ -104,10 +104,10 @@ class Revisions:
         for write in calls.writes:
             if write.call.ended is not None and write.revision is not None:
                 for key in (key for key in write.values if key not in write.changed):
-                    yield from _check_absence(log, key, write.revision, write.call)
+                    yield from _check_missing_key(log, key, write.revision, write.call)
         for read in calls.reads:
             yield from _check_read(log, read)
-            yield from _check_count(log, read)
+            yield from _check_key_count(log, read)
         for read in calls.previous:
             yield from (one._replace(kind="wrong previous value") for one in _check_read(log, read))
         for watch in calls.watches:
@@ -115,12 +115,12 @@ class Revisions:
                 _check_event_order,
                 _check_missed_events,
                 _check_progress_and_cancellation,
-                _check_progress_start,
+                _check_progress_not_before_start,
             ):
                 yield from check(log, watch)
 
 
-def _count_operations(calls: Calls) -> dict[str, int]:
+def _count_operations(calls: ParsedOperations) -> dict[str, int]:
     notifications = [one for watch in calls.watches for one in watch.notifications]
     return {
         "writes": sum(write.revision is not None for write in calls.writes),
@@ -134,19 +134,19 @@ def _count_operations(calls: Calls) -> dict[str, int]:
     }
 
 
-def _check_real_time(calls: Calls, *, fresh: bool) -> Iterator[Anomaly]:
+def _check_real_time(calls: ParsedOperations, *, fresh: bool) -> Iterator[Anomaly]:
     """Yield the writes and reads whose revision is too old, given what any client had seen before they
     began."""
     writes = [(one.revision, one) for one in calls.writes if one.revision is not None]
     seen = [
         *((revision, write.call) for revision, write in writes if write.call.ended is not None),
         *((read.revision, read.call) for read in calls.reads),
-        *((event.revision, event.witness) for event in calls.events()),
+        *((event.revision, event.witness) for event in calls.iter_watch_events()),
     ]
     anywhere = _HighestRevisions(seen)
     for revision, write in writes:
         needs_new_revision = bool(write.changed) or write.call.ended is None
-        floor, witness = anywhere.before(write.call)
+        floor, witness = anywhere.find_highest_before(write.call)
         if witness is not None and revision < floor + needs_new_revision:
             yield _describe_regression(_DECREASING, write.call, revision, witness, floor)
     nodes = {read.call.begun.node for read in calls.reads if fresh} - {None}
@@ -154,7 +154,7 @@ def _check_real_time(calls: Calls, *, fresh: bool) -> Iterator[Anomaly]:
     for read in calls.reads:
         # A node that is behind the others is stale. A node that is behind itself has lost revisions.
         for kind, highest in ((_DECREASING, by_node.get(read.call.begun.node)), (_STALE_READ, anywhere)):
-            floor, witness = (0, None) if highest is None else highest.before(read.call)
+            floor, witness = (0, None) if highest is None else highest.find_highest_before(read.call)
             if witness is not None and read.revision < floor:
                 yield _describe_regression(kind, read.call, read.revision, witness, floor)
                 break
@@ -168,7 +168,7 @@ class _HighestRevisions:
         self._ends = [call.last_index for _, call in ordered]
         self._highest = list(accumulate(ordered, _pick_higher_revision))
 
-    def before(self, call: Call) -> tuple[int, Call | None]:
+    def find_highest_before(self, call: Call) -> tuple[int, Call | None]:
         """Return the highest revision when `call` began, and the operation that had returned it."""
         place = bisect_left(self._ends, call.begun.index)
         return self._highest[place - 1] if place else (0, None)
@@ -186,7 +186,7 @@ def _describe_regression(kind: str, call: Call, revision: int, witness: Call, fl
 def _check_revision_gaps(log: Log) -> Iterator[Anomaly]:
     """Yield the first gap in the revision numbers that writes of unknown outcome cannot explain."""
     begins, skipped = [write.call.begun.index for write in log.unplaced], 0
-    for (before, earlier), (revision, witness) in pairwise(log.known_revisions()):
+    for (before, earlier), (revision, witness) in pairwise(log.list_known_revisions()):
         skipped += revision - before - 1
         candidates = bisect_left(begins, witness.last_index)
         if revision > before + 1 and skipped > candidates:
@@ -200,23 +200,23 @@ def _check_revision_gaps(log: Log) -> Iterator[Anomaly]:
 
 def _check_read(log: Log, read: Read) -> Iterator[Anomaly]:
     for key, item in read.items.items():
-        last = log.last_change(key, read.at)
+        last = log.find_last_change(key, read.at)
         text = f"{read.call} of {read.selection} at revision {read.at} shows {item}"
-        if item.revision > read.at or not read.selection.has(key):
+        if item.revision > read.at or not read.selection.has_key(key):
             yield Anomaly("wrong state", text, (read.call,))
         elif last is not None and last.revision > item.revision:
             yield Anomaly(
                 "wrong state", f"{text}, but {last.witness} shows {last}", (last.witness, read.call)
             )
-    for key in log.keys(read.selection):
-        if key not in read.items and read.covers(key):
-            yield from _check_absence(log, key, read.at, read.call)
+    for key in log.list_keys(read.selection):
+        if key not in read.items and read.is_within_limit(key):
+            yield from _check_missing_key(log, key, read.at, read.call)
 
 
-def _check_count(log: Log, read: Read) -> Iterator[Anomaly]:
+def _check_key_count(log: Log, read: Read) -> Iterator[Anomaly]:
     if read.limit is None or read.total is None:
         return
-    least, most = log.count_bounds(read)
+    least, most = log.compute_key_count_bounds(read)
     text = f"{read.call} of {read.selection} at revision {read.at} counted {read.total} keys"
     if len(read.items) != min(read.total, read.limit):
         text += f", but returned {len(read.items)} with a limit of {read.limit}"
@@ -226,8 +226,8 @@ def _check_count(log: Log, read: Read) -> Iterator[Anomaly]:
         yield Anomaly("wrong count", f"{text}, but there were {expected}", (read.call,))
 
 
-def _check_absence(log: Log, key: str, revision: int, call: Call) -> Iterator[Anomaly]:
-    last = log.last_change(key, revision)
+def _check_missing_key(log: Log, key: str, revision: int, call: Call) -> Iterator[Anomaly]:
+    last = log.find_last_change(key, revision)
     if last is not None and last.value is not None and not log.may_be_deleted(last, revision, call):
         text = f"{call} found no {key} at revision {revision}, but {last.witness} shows {last}"
         yield Anomaly("wrong state", f"{text}, and no delete came between", (last.witness, call))
@@ -244,7 +244,7 @@ def _check_event_order(log: Log, watch: Watch) -> Iterator[Anomaly]:
     for notification in watch.notifications:
         for place, event in enumerate(notification.events):
             other = previous or event
-            if not watch.selection.has(event.key) or event.revision < (watch.start or 0):
+            if not watch.selection.has_key(event.key) or event.revision < (watch.start or 0):
                 kind, how, other = "unrequested event", "", event
             elif (event.revision, event.key) in delivered:
                 kind, how, other = "duplicate event", " twice", delivered[event.revision, event.key]
@@ -277,7 +277,7 @@ def _check_missed_events(log: Log, watch: Watch) -> Iterator[Anomaly]:
     events = [event for one in watch.notifications for event in one.events]
     delivered = {(event.revision, event.key) for event in events}
     last = max((event.revision for event in events), default=0)
-    for change in log.changes(watch.selection, _revision_before_start(watch), last):
+    for change in log.iter_changes(watch.selection, _revision_before_start(watch), last):
         if (change.revision, change.key) not in delivered:
             passing = next(event for event in events if event.revision >= change.revision)
             kind = "partial revision" if passing.revision == change.revision else "missed event"
@@ -296,7 +296,9 @@ def _check_progress_and_cancellation(log: Log, watch: Watch) -> Iterator[Anomaly
     for call, events, progress, oldest in watch.notifications:
         if events:
             position, is_exact = max(position, *(event.revision for event in events)), True
-        if progress is not None and (owed := next(log.changes(watch.selection, position, progress), None)):
+        if progress is not None and (
+            owed := next(log.iter_changes(watch.selection, position, progress), None)
+        ):
             text = f"{watch} reported progress to revision {progress} without having delivered {owed}"
             yield Anomaly("early progress", text, (watch.call, owed.witness, call))
             return
@@ -309,7 +311,7 @@ def _check_progress_and_cancellation(log: Log, watch: Watch) -> Iterator[Anomaly
             return
 
 
-def _check_progress_start(log: Log, watch: Watch) -> Iterator[Anomaly]:
+def _check_progress_not_before_start(log: Log, watch: Watch) -> Iterator[Anomaly]:
     """Yield an anomaly if a watch reports progress up to a revision that is older than its start revision
     minus 1.
 

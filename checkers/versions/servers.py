@@ -34,7 +34,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from splitbrain.checkers._common import describe
-from splitbrain.checkers._common.initial_values import note_initial_values
+from splitbrain.checkers._common.initial_values import annotate_with_initial_values
 from splitbrain.checkers._common.register_columns import NotARegister
 from splitbrain.checkers.versions._explain import VersionDescriber
 from splitbrain.checkers.versions._seen import build_version_facts, find_regressions
@@ -66,14 +66,14 @@ class Servers:
 
     def check(self, history: History) -> Verdict:
         if not (history.operations.outcome == OK).any():
-            return self._unknown_verdict("There is nothing to judge: no operation succeeded.")
+            return self._build_unknown_verdict("There is nothing to judge: no operation succeeded.")
         try:
             known = infer_versions(history, initial=self.initial)
         except NotARegister as error:
-            return self._unknown_verdict(f"Not judged: {error}.")
+            return self._build_unknown_verdict(f"Not judged: {error}.")
         life, names = assign_incarnations(known, self.nodes)
         if not len(names):
-            return self._unknown_verdict(
+            return self._build_unknown_verdict(
                 "There is nothing to judge: no operation says which node it talked to."
             )
         seen = build_version_facts(life, known)
@@ -83,11 +83,11 @@ class Servers:
         finding = _EvidenceBuilder(known, [names[one] for one in life.tolist()])
         evidence = [
             *(
-                finding.evidence_of_nonmonotonic_read(at, int(earlier[_MONOTONIC, at]), int(same[at]))
+                finding.build_for_nonmonotonic_read(at, int(earlier[_MONOTONIC, at]), int(same[at]))
                 for at in back[:EVIDENCE_MAX]
             ),
             *(
-                finding.evidence_of_inconsistent_prefix(at, int(earlier[_PREFIX, at]))
+                finding.build_for_inconsistent_prefix(at, int(earlier[_PREFIX, at]))
                 for at in torn[:EVIDENCE_MAX]
             ),
         ]
@@ -118,9 +118,9 @@ class Servers:
             evidence=evidence[:EVIDENCE_MAX],
             details=details,
         )
-        return note_initial_values(verdict, known.found_out)
+        return annotate_with_initial_values(verdict, known.found_out)
 
-    def _unknown_verdict(self, summary: str) -> Verdict:
+    def _build_unknown_verdict(self, summary: str) -> Verdict:
         return Verdict(checker=self.name, valid="unknown", summary=summary)
 
 
@@ -136,13 +136,16 @@ class Incarnations:
         self._nodes = nodes
         self._restarts = Restarts(history)
 
-    def of(self, node: str | None, event: int) -> tuple[str, int] | None:
+    def find_incarnation(self, node: str | None, event: int) -> tuple[str, int] | None:
         """Return the node's incarnation at the event, or None if the node is not tracked or may be
         restarting."""
         if node is None or (self._nodes and node not in self._nodes):
             return None
         life = self._restarts.life(node, event)
         return None if life is None else (node, life)
+
+    # Earlier names.
+    of = find_incarnation
 
 
 def assign_incarnations(known: Versions, nodes: Sequence[str]) -> tuple[NDArray[np.int64], list[str]]:
@@ -155,7 +158,7 @@ def assign_incarnations(known: Versions, nodes: Sequence[str]) -> tuple[NDArray[
     found = np.full(len(columns.row), -1, np.int64)
     node_of = [history.nodes[node] for node in history.node[columns.start].tolist()]
     for i, (node, start) in enumerate(zip(node_of, columns.start.tolist(), strict=True)):
-        life = of_servers.of(node, start)
+        life = of_servers.find_incarnation(node, start)
         if life is None:
             continue
         if life not in ids:
@@ -173,7 +176,7 @@ class _EvidenceBuilder:
         self.words = VersionDescriber(known)
         self.nodes = nodes
 
-    def evidence_of_nonmonotonic_read(self, at: int, before: int, same: int) -> Evidence:
+    def build_for_nonmonotonic_read(self, at: int, before: int, same: int) -> Evidence:
         """Build the evidence for a read that is older than an earlier read of the same key."""
         words, observed = self.words, self.known.registers.observed
         version = int(observed[at])
@@ -184,14 +187,14 @@ class _EvidenceBuilder:
                 f"the older, the server went back"
             )
             return self._build_evidence("monotonic-reads", at, text, [same, before, at])
-        why, shown = words.explain_older(version, int(observed[before]))
+        why, shown = words.explain_version_order(version, int(observed[before]))
         text = (
             f"{words.describe_operation(before)}, "
             f"and then {words.describe_operation(at)}, which is older: {why}"
         )
         return self._build_evidence("monotonic-reads", at, text, [before, at, *shown])
 
-    def evidence_of_inconsistent_prefix(self, at: int, before: int) -> Evidence:
+    def build_for_inconsistent_prefix(self, at: int, before: int) -> Evidence:
         """Build the evidence that a server's reads show no consistent prefix of the writes.
 
         Operation `before` showed some write. The later read `at` returned a value that had been overwritten
@@ -199,21 +202,21 @@ class _EvidenceBuilder:
         """
         known, words = self.known, self.words
         version, newer = int(known.registers.observed[at]), int(known.registers.observed[before])
-        writer = words.writer(newer)
+        writer = words.get_writer(newer)
         text = (
-            f"{words.describe_operation(before)}{words.key_suffix(newer)}, "
-            f"and then {words.describe_operation(at)}{words.key_suffix(version)}; but "
+            f"{words.describe_operation(before)}{words.format_key_suffix(newer)}, "
+            f"and then {words.describe_operation(at)}{words.format_key_suffix(version)}; but "
         )
         if known.over[version] < known.since[newer]:
             successor = int(known.over_by[version])
-            witness = words.proving_operation(successor)
+            witness = words.find_proving_operation(successor)
             text += (
                 f"{words.format_value(version)} had been overwritten "
                 f"before {words.format_value(newer)} was written: "
                 f"{words.describe_operation(witness)}, and {words.describe_operation(writer)}"
             )
             return self._build_evidence(
-                "prefix", at, text, [before, at, words.writer(successor), witness, writer]
+                "prefix", at, text, [before, at, words.get_writer(successor), witness, writer]
             )
         text += (
             f"{words.format_value(version)} was overwritten at "
@@ -225,13 +228,13 @@ class _EvidenceBuilder:
     def _build_evidence(self, kind: str, at: int, description: str, operations: list[int]) -> Evidence:
         words, node = self.words, self.nodes[at]
         version = int(self.known.registers.observed[at])
-        operations = words.with_observed_writes(operations, at)
+        operations = words.add_observed_writes(operations, at)
         return Evidence(
             kind=describe.slug(kind),
-            summary=f"{node} broke {kind}{words.key_suffix(version)}: {description}.",
+            summary=f"{node} broke {kind}{words.format_key_suffix(version)}: {description}.",
             operations=words.event_indices(operations),
             accused=words.invocation_index(at),
-            key=words.key_of(version),
+            key=words.get_key(version),
             details={"kind": kind, "node": node, "operations": words.describe_operations(operations)},
         )
 

@@ -45,10 +45,10 @@ import numpy as np
 from numpy.typing import NDArray
 
 from splitbrain.checkers._common import describe
-from splitbrain.checkers._common.initial_values import note_initial_values
+from splitbrain.checkers._common.initial_values import annotate_with_initial_values
 from splitbrain.checkers._common.register_columns import NotARegister
 from splitbrain.checkers.versions._explain import VersionDescriber
-from splitbrain.checkers.versions._seen import build_version_facts, find_regressions, pair_ids
+from splitbrain.checkers.versions._seen import assign_pair_ids, build_version_facts, find_regressions
 from splitbrain.checkers.versions._versions import Versions, Writes, find_number_conflicts, infer_versions
 from splitbrain.harness.history import OK, History
 from splitbrain.harness.verdict import Evidence, Validity, Verdict, worst
@@ -88,14 +88,14 @@ class Sessions:
 
     def check(self, history: History) -> Verdict:
         if not (history.operations.outcome == OK).any():
-            return self._unknown_verdict("There is nothing to judge: no operation succeeded.")
+            return self._build_unknown_verdict("There is nothing to judge: no operation succeeded.")
         try:
             known = infer_versions(history, self.writes, self.initial)
         except NotARegister as error:
-            return self._unknown_verdict(f"Not judged: {error}.")
-        return note_initial_values(_SessionCheck(self, known).verdict(), known.found_out)
+            return self._build_unknown_verdict(f"Not judged: {error}.")
+        return annotate_with_initial_values(_SessionCheck(self, known).run_checks(), known.found_out)
 
-    def _unknown_verdict(self, summary: str) -> Verdict:
+    def _build_unknown_verdict(self, summary: str) -> Verdict:
         return Verdict(checker=self.name, valid="unknown", summary=summary)
 
 
@@ -126,13 +126,13 @@ class _SessionCheck:
         self.evidence: dict[str, list[Evidence]] = {}
         self.doubts: list[str] = []
 
-    def verdict(self) -> Verdict:
+    def run_checks(self) -> Verdict:
         earlier, same, judged = find_regressions(self.seen, self.known, one_sequence=False)
         for code, name in enumerate(SINGLE):
             behind = np.flatnonzero(earlier[code] >= 0)
             self.broken[name] = len(behind)
             self.evidence[name] = [
-                self._regression_evidence(name, at, int(earlier[code, at]), int(same[at]))
+                self._build_regression_evidence(name, at, int(earlier[code, at]), int(same[at]))
                 for at in behind[:EVIDENCE_MAX].tolist()
             ]
         for name in ("pram", "causal"):
@@ -141,35 +141,37 @@ class _SessionCheck:
                 behind = np.flatnonzero(self.known.is_certainly_older(past.target, past.source))
                 self.broken[name] = len(behind)
                 self.evidence[name] = [
-                    self._causal_evidence(name, past, at) for at in behind[:EVIDENCE_MAX].tolist()
+                    self._build_causal_evidence(name, past, at) for at in behind[:EVIDENCE_MAX].tolist()
                 ]
-        self._find_cycles()
+        self._record_cyclic_violations()
         counts = [int(judged[code]) for code in (0, 1, 2, 3, -1, -1)]
         return self._build_verdict(dict(zip(GUARANTEES, counts, strict=True)))
 
     # --- What the guarantees demand together ---------------------------------------------------------------
 
-    def _find_cycles(self) -> None:
+    def _record_cyclic_violations(self) -> None:
         """Record the violations that involve more than two operations. They appear as cycles in the order of
         versions."""
-        from splitbrain.checkers.versions._graph import known_order_graph
+        from splitbrain.checkers.versions._graph import build_known_order_graph
 
-        text = known_order_graph(self.known)
-        if circle := text.cycle():
+        text = build_known_order_graph(self.known)
+        if circle := text.find_short_cycle():
             self._record_cycle("version order", circle)
             return
         open_ = [name for name in self.checker.promised if not self.broken.get(name)]
-        if not self._graph_with_guarantees(text, open_).cycle():
+        if not self._build_graph_with_guarantees(text, open_).find_short_cycle():
             return
         for name in open_:
-            if circle := self._graph_with_guarantees(text, [name]).cycle():
+            if circle := self._build_graph_with_guarantees(text, [name]).find_short_cycle():
                 self._record_cycle(name, circle)
         if not any(map(self.broken.get, open_)):
-            self._record_cycle("guarantees together", self._graph_with_guarantees(text, open_).cycle())
+            self._record_cycle(
+                "guarantees together", self._build_graph_with_guarantees(text, open_).find_short_cycle()
+            )
 
-    def _graph_with_guarantees(self, base_graph: Graph, names: Sequence[str]) -> Graph:
+    def _build_graph_with_guarantees(self, base_graph: Graph, names: Sequence[str]) -> Graph:
         """Return a copy of the graph with the edges that the named guarantees require."""
-        from splitbrain.checkers.versions._graph import session_edges
+        from splitbrain.checkers.versions._graph import build_session_edges
 
         known, columns, seen = self.known, self.known.registers, self.seen
         usable = ~known.repeated[columns.key]
@@ -187,18 +189,18 @@ class _SessionCheck:
             ("writes-follow-reads", reads, writes),
         ):
             if name in single:
-                edges = session_edges(rows, seen.place, push, check, columns.values, graph.vertices)
-                graph.add(*edges)
+                edges = build_session_edges(rows, seen.place, push, check, columns.values, graph.vertices)
+                graph.add_edges(*edges)
         for name in ("pram", "causal"):
             if name in names and name in self.causal_constraints:
                 past = self.causal_constraints[name]
-                graph.add(past.source, past.target, past.label, graph.vertices)
+                graph.add_edges(past.source, past.target, past.label, graph.vertices)
         return graph
 
     @cached_property
     def causal_constraints(self) -> dict[str, _CausalEdges]:
         """The edges that pram and causal consistency require in addition to the single-key guarantees."""
-        from splitbrain.checkers.versions._graph import WriteIndex, causal_edges
+        from splitbrain.checkers.versions._graph import WriteIndex, build_causal_edges
 
         known, columns, seen = self.known, self.known.registers, self.seen
         usable = ~known.repeated[columns.key]
@@ -217,7 +219,7 @@ class _SessionCheck:
         position = np.zeros(len(columns.row), np.int64)
         first = np.searchsorted(self.session[rows], self.session[rows])
         position[rows] = np.arange(len(rows)) - first
-        place = pair_ids(self.session, np.where(writes, columns.key, -1))
+        place = assign_pair_ids(self.session, np.where(writes, columns.key, -1))
         place_rows = rows[np.lexsort((columns.start[rows], place[rows]))]
         places = int(place.max()) + 1
         key_of_place = np.zeros(places, np.int64)
@@ -230,13 +232,15 @@ class _SessionCheck:
         )
         operations = columns.arrays._replace(written=written)
         return {
-            name: _CausalEdges(*causal_edges(operations, observes, known.order, where, name == "causal"))
+            name: _CausalEdges(
+                *build_causal_edges(operations, observes, known.order, where, name == "causal")
+            )
             for name in ("pram", "causal")
         }
 
     # --- Evidence ------------------------------------------------------------------------------------------
 
-    def _impossible_reads(self) -> list[Evidence]:
+    def _find_impossible_reads(self) -> list[Evidence]:
         """Return evidence of reads of values that were never or not yet written, and of conflicting version
         numbers."""
         known, columns, words = self.known, self.known.registers, self.words
@@ -245,7 +249,7 @@ class _SessionCheck:
         found = []
         for at in seen[(known.writer[value] < 0) | (columns.finish[seen] < known.since[value])].tolist():
             version = int(columns.observed[at])
-            writer = words.writer(version)
+            writer = words.get_writer(version)
             if writer < 0:
                 text = f"{words.describe_operation(at)}, but no client wrote {words.format_value(version)}"
             else:
@@ -255,9 +259,9 @@ class _SessionCheck:
                 )
             kind = "read from nowhere" if writer < 0 else "read from the future"
             found.append(self._build_evidence(kind, version, text, [at, writer], at))
-        return found + self._evidence_of_version_number_conflicts()
+        return found + self._find_version_number_conflicts()
 
-    def _evidence_of_version_number_conflicts(self) -> list[Evidence]:
+    def _find_version_number_conflicts(self) -> list[Evidence]:
         """Return evidence of versions with two numbers, and of numbers with two versions."""
         words = self.words
         return [
@@ -270,7 +274,7 @@ class _SessionCheck:
             for version, *operations in find_number_conflicts(self.known)
         ]
 
-    def _regression_evidence(self, name: str, at: int, before: int, same: int) -> Evidence:
+    def _build_regression_evidence(self, name: str, at: int, before: int, same: int) -> Evidence:
         """Build the evidence that operation `at` went back to an older version than operation `before` of the
         same session."""
         columns, words = self.known.registers, self.words
@@ -285,26 +289,26 @@ class _SessionCheck:
             return self._build_evidence(name, version, text, [same, before, at], before)
         wrote = name in ("read-your-writes", "monotonic-writes")
         past = int(columns.written[before] if wrote else columns.observed[before])
-        why, shown = words.explain_older(version, past)
+        why, shown = words.explain_version_order(version, past)
         text = (
             f"{words.describe_operation(before)}, "
             f"and then {words.describe_operation(at)}, which is older: {why}"
         )
         return self._build_evidence(name, version, text, [before, at, *shown], at)
 
-    def _causal_evidence(self, name: str, past: _CausalEdges, edge: int) -> Evidence:
+    def _build_causal_evidence(self, name: str, past: _CausalEdges, edge: int) -> Evidence:
         """Build the evidence that an operation went back to an older version than a write that its session
         knew of."""
         words = self.words
         source, target = int(past.source[edge]), int(past.target[edge])
         operation, via = int(past.label[edge]), int(past.via[edge])
-        writer = words.writer(source)
+        writer = words.get_writer(source)
         knew = (
             f"{words.describe_operation(via)}, which comes after {words.describe_operation(writer)}"
             if via >= 0
             else words.describe_operation(writer)
         )
-        why, shown = words.explain_older(target, source)
+        why, shown = words.explain_version_order(target, source)
         text = f"{knew}; and then {words.describe_operation(operation)}, which is older: {why}"
         return self._build_evidence(name, target, text, [writer, via, operation, *shown], operation)
 
@@ -312,22 +316,26 @@ class _SessionCheck:
         """Record a cycle of constraints as a violation of the guarantee `name`."""
         words = self.words
 
-        def demand(version: int, operation: int) -> tuple[str, list[int]]:
-            before = self._previous_access(operation, version)
+        def explain_constraint(version: int, operation: int) -> tuple[str, list[int]]:
+            before = self._find_previous_access(operation, version)
             had = (
                 words.describe_operation(before)
                 if before >= 0
                 else f"with {words.format_value(version)} in its past"
             )
-            return f"{had}, {words.describe_operation(operation)}", [words.writer(version), before, operation]
+            return f"{had}, {words.describe_operation(operation)}", [
+                words.get_writer(version),
+                before,
+                operation,
+            ]
 
-        text, operations = words.explain_cycle(circle, demand)
+        text, operations = words.explain_cycle(circle, explain_constraint)
         self.broken[name] = 1
         demanding = [operation for _, operation in circle if operation >= 0]
         accused = demanding[-1] if demanding else operations[-1]
         self.evidence[name] = [self._build_evidence(name, circle[-1][0], text, operations, accused)]
 
-    def _previous_access(self, operation: int, version: int) -> int:
+    def _find_previous_access(self, operation: int, version: int) -> int:
         """Return the session's last earlier operation that wrote or observed the version, or -1."""
         columns = self.known.registers
         own = (self.session == self.session[operation]) & (columns.start < columns.start[operation])
@@ -338,13 +346,13 @@ class _SessionCheck:
         self, kind: str, version: int, description: str, operations: list[int], accused: int
     ) -> Evidence:
         words = self.words
-        operations = words.with_observed_writes(operations, accused)
+        operations = words.add_observed_writes(operations, accused)
         return Evidence(
             kind=describe.slug(kind),
-            summary=f"{kind.capitalize()}{words.key_suffix(version)}: {description}.",
+            summary=f"{kind.capitalize()}{words.format_key_suffix(version)}: {description}.",
             operations=words.event_indices(operations),
             accused=words.invocation_index(accused),
-            key=words.key_of(version),
+            key=words.get_key(version),
             details={"kind": kind, "operations": words.describe_operations(operations)},
         )
 
@@ -352,7 +360,7 @@ class _SessionCheck:
 
     def _build_verdict(self, judged: dict[str, int]) -> Verdict:
         promised = self.checker.promised
-        impossible = self._impossible_reads()
+        impossible = self._find_impossible_reads()
         kept = [name for name in promised if not self.broken.get(name)]
         always = ("version order", "guarantees together")
         wrong = [name for name in (*always, *promised) if self.broken.get(name)]
@@ -392,7 +400,7 @@ class _SessionCheck:
             valid=worst(validities),
             summary=summary,
             evidence=evidence[:EVIDENCE_MAX],
-            details=self._verdict_details(judged, len(impossible), dark),
+            details=self._build_verdict_details(judged, len(impossible), dark),
         )
 
     def _count_unchecked_keys(self) -> int:
@@ -401,7 +409,7 @@ class _SessionCheck:
         silent = ok & (known.number_of_row < 0) & known.repeated[known.registers.key]
         return len(np.unique(known.registers.key[silent]))
 
-    def _verdict_details(self, judged: dict[str, int], impossible: int, dark: int) -> dict[str, Any]:
+    def _build_verdict_details(self, judged: dict[str, int], impossible: int, dark: int) -> dict[str, Any]:
         return {
             "promised": list(self.checker.promised),
             "sessions": int(self.session.max()) + 1,

@@ -27,7 +27,7 @@ from typing import Any
 
 import msgspec
 
-from splitbrain.checkers._common.initial_values import note_initial_values
+from splitbrain.checkers._common.initial_values import annotate_with_initial_values
 from splitbrain.checkers._common.values import INFER_INITIAL
 from splitbrain.checkers.linearizability.linearizable import Linearizable
 from splitbrain.checkers.versions.chances import ForcedStaleReads, find_forced_stale_reads
@@ -87,7 +87,7 @@ class StaleReads:
             models=Models(promised=[MODEL], **{"held" if fresh else "broken": ["linearizable"]}),
             details=found.details | {"reads that had to be stale": len(had.reads)},
         )
-        return verdict if fresh else note_initial_values(verdict, first)
+        return verdict if fresh else annotate_with_initial_values(verdict, first)
 
 
 def _describe_forced_stale_reads(had: ForcedStaleReads) -> str:

@@ -29,7 +29,7 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
-from splitbrain.checkers._common.initial_values import note_initial_values
+from splitbrain.checkers._common.initial_values import annotate_with_initial_values
 from splitbrain.checkers._common.quantiles import quantiles
 from splitbrain.checkers._common.register_columns import NotARegister
 from splitbrain.checkers._common.register_kinds import READ
@@ -59,10 +59,10 @@ class Staleness:
         try:
             known = infer_versions(history, initial=self.initial)
         except NotARegister as error:
-            return self._unknown_verdict(f"Not judged: {error}.")
-        measured = _ReadStaleness.of(known)
+            return self._build_unknown_verdict(f"Not judged: {error}.")
+        measured = _ReadStaleness.from_versions(known)
         if not len(measured.read):
-            return self._unknown_verdict(
+            return self._build_unknown_verdict(
                 "There is nothing to measure: no read succeeded on a key of unique values."
             )
         wrong = np.zeros(len(measured.read), np.bool_)
@@ -79,7 +79,7 @@ class Staleness:
             f"versions{self._describe_bounds()}."
         )
         evidence = [
-            _evidence_of_stale_read(known, measured, at)
+            _build_stale_read_evidence(known, measured, at)
             for at in worst_first[wrong[worst_first]][:EVIDENCE_MAX].tolist()
         ]
         if evidence:
@@ -92,16 +92,16 @@ class Staleness:
             valid="invalid" if evidence else "valid",
             summary=summary,
             evidence=evidence,
-            details=self._verdict_details(known, measured, int(wrong.sum())),
+            details=self._build_verdict_details(known, measured, int(wrong.sum())),
         )
-        return note_initial_values(verdict, known.found_out)
+        return annotate_with_initial_values(verdict, known.found_out)
 
     def _describe_bounds(self) -> str:
         bounds = [f"{self.seconds:g} s"] if self.seconds is not None else []
         bounds += [f"{self.versions} versions"] if self.versions is not None else []
         return f" (bound: {', '.join(bounds)})" if bounds else ""
 
-    def _verdict_details(self, known: Versions, measured: _ReadStaleness, wrong: int) -> dict[str, Any]:
+    def _build_verdict_details(self, known: Versions, measured: _ReadStaleness, wrong: int) -> dict[str, Any]:
         perhaps = np.zeros(len(measured.read), np.bool_)
         if self.seconds is not None:
             perhaps |= measured.seconds_most > self.seconds
@@ -118,11 +118,11 @@ class Staleness:
             "bound versions": self.versions,
             "certainly beyond the bound": wrong,
             "perhaps beyond the bound": int(perhaps.sum()) - wrong,
-            "by node": _staleness_by_node(known, measured),
+            "by node": _summarize_staleness_by_node(known, measured),
             "keys not judged": int(known.repeated.sum()),
         }
 
-    def _unknown_verdict(self, summary: str) -> Verdict:
+    def _build_unknown_verdict(self, summary: str) -> Verdict:
         return Verdict(checker=self.name, valid="unknown", summary=summary)
 
 
@@ -137,7 +137,7 @@ class _ReadStaleness:
     versions_most: NDArray[np.int64]
 
     @staticmethod
-    def of(known: Versions) -> _ReadStaleness:
+    def from_versions(known: Versions) -> _ReadStaleness:
         from splitbrain.checkers.versions import _order
 
         columns, horizon = known.registers, known.horizon
@@ -156,34 +156,36 @@ class _ReadStaleness:
         return _ReadStaleness(read, least, most, versions_least, versions_most)
 
 
-def _evidence_of_stale_read(known: Versions, measured: _ReadStaleness, at: int) -> Evidence:
+def _build_stale_read_evidence(known: Versions, measured: _ReadStaleness, at: int) -> Evidence:
     words, read = VersionDescriber(known), int(measured.read[at])
     version = int(known.registers.observed[read])
     successor = int(known.over_by[version])
-    witness = words.proving_operation(successor)
+    witness = words.find_proving_operation(successor)
     seconds, behind = float(measured.seconds_least[at]), int(measured.versions_least[at])
     return Evidence(
         kind="stale-read",
         summary=(
-            f"Stale read{words.key_suffix(version)}: {words.describe_operation(read)}, "
+            f"Stale read{words.format_key_suffix(version)}: {words.describe_operation(read)}, "
             f"at least {seconds:.3f} s and {behind} "
             f"versions after that was overwritten: {words.describe_operation(witness)}."
         ),
-        operations=words.event_indices([words.writer(version), read, words.writer(successor), witness]),
+        operations=words.event_indices(
+            [words.get_writer(version), read, words.get_writer(successor), witness]
+        ),
         accused=words.invocation_index(read),
-        key=words.key_of(version),
+        key=words.get_key(version),
         details={
             "kind": "stale read",
             "seconds": round(seconds, 6),
             "versions": behind,
             "operations": words.describe_operations(
-                [words.writer(version), read, words.writer(successor), witness]
+                [words.get_writer(version), read, words.get_writer(successor), witness]
             ),
         },
     )
 
 
-def _staleness_by_node(known: Versions, measured: _ReadStaleness) -> dict[str, dict[str, float]]:
+def _summarize_staleness_by_node(known: Versions, measured: _ReadStaleness) -> dict[str, dict[str, float]]:
     """Return, per node, the number of reads, the number that were certainly stale, and the worst
     staleness."""
     node = known.history.node[known.registers.start[measured.read]]

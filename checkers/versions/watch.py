@@ -78,10 +78,10 @@ class Watch:
         try:
             known = infer_versions(_convert_watches_to_reads(history))
         except (NotARegister, _MalformedWatch) as error:
-            return self._unknown_verdict(f"Not judged: {error}.")
-        watches = _WatchColumns.of(history, known)
+            return self._build_unknown_verdict(f"Not judged: {error}.")
+        watches = _WatchColumns.from_history(history, known)
         if not (watches.outcome == OK).any():
-            return self._unknown_verdict("There is nothing to judge: no watch was answered.")
+            return self._build_unknown_verdict("There is nothing to judge: no watch was answered.")
         check = _WatchCheck(self, history, known, watches)
         evidence = [*check.check_values_and_indices(), *check.check_regressions(), *check.check_delays()]
         blocked = watches.index > 0
@@ -108,7 +108,7 @@ class Watch:
             details={**figures, "violations": len(evidence), "wake bound": self.wake, "settle": self.settle},
         )
 
-    def _unknown_verdict(self, summary: str) -> Verdict:
+    def _build_unknown_verdict(self, summary: str) -> Verdict:
         return Verdict(checker=self.name, valid="unknown", summary=summary)
 
 
@@ -163,7 +163,7 @@ class _WatchColumns:
     """The version that had taken effect by the event `due`, or -1."""
 
     @staticmethod
-    def of(history: History, known: Versions) -> _WatchColumns:
+    def from_history(history: History, known: Versions) -> _WatchColumns:
         operations = history.operations
         row = np.flatnonzero(operations.f == history.fs.index("watch") if "watch" in history.fs else False)
         asked = [history.ops[at].value for at in operations.invoke[row].tolist()]
@@ -175,7 +175,7 @@ class _WatchColumns:
         ]
         index = np.array([one["index"] for one in asked], np.int64)
         shown = np.array([-1 if one is None else one["index"] for one in given], np.int64)
-        due, due_by = _find_changes_that_should_wake(known, row, operations.key[row], index, shown)
+        due, due_by = _find_awaited_changes(known, row, operations.key[row], index, shown)
         return _WatchColumns(
             row,
             operations.invoke[row],
@@ -189,7 +189,7 @@ class _WatchColumns:
         )
 
 
-def _find_changes_that_should_wake(
+def _find_awaited_changes(
     known: Versions,
     row: NDArray[np.int64],
     key: NDArray[np.int32],
@@ -247,23 +247,26 @@ class _WatchCheck:
     def check_delays(self) -> Iterator[Evidence]:
         """Yield evidence of watches that returned late or never, although the cluster was healthy."""
         for at in np.flatnonzero(self.watches.outcome != FAIL).tolist():
-            began, ended, due = self._watch_times(at)
+            began, ended, due = self._get_watch_times(at)
             wait = float(self.watches.wait[at]) if self.watches.index[at] else 0.0
-            if due is not None and self._longest_healthy_seconds(max(began, due), ended) > self.checker.wake:
-                yield self._evidence_of_late_wake_up(at, due)
+            if (
+                due is not None
+                and self._measure_longest_healthy_seconds(max(began, due), ended) > self.checker.wake
+            ):
+                yield self._build_late_wake_up_evidence(at, due)
             elif (
-                self._longest_healthy_seconds(began + int(wait * (1 + JITTER) * 1e9), ended)
+                self._measure_longest_healthy_seconds(began + int(wait * (1 + JITTER) * 1e9), ended)
                 > self.checker.wake
             ):
                 seconds = (ended - began) / 1e9
                 text = f"{self._describe_watch(at)}: {seconds:.3f} s, though its wait limit was {wait:g} s"
                 yield self._build_evidence("overdue", at, text, [])
 
-    def _evidence_of_late_wake_up(self, at: int, due: int) -> Evidence:
+    def _build_late_wake_up_evidence(self, at: int, due: int) -> Evidence:
         watches, words = self.watches, self.words
         version = int(watches.due_by[at])
-        witness = words.proving_operation(version)
-        began, ended, _ = self._watch_times(at)
+        witness = words.find_proving_operation(version)
+        began, ended, _ = self._get_watch_times(at)
         late = (ended - max(began, due)) / 1e9
         if watches.outcome[at] != OK:
             kind, how = "missed wake-up", f"was not answered in the {late:.3f} s that followed"
@@ -275,9 +278,9 @@ class _WatchCheck:
             f"{self._describe_watch(at)}: the key changed when {words.describe_operation(witness)}, "
             f"and the watch {how}"
         )
-        return self._build_evidence(kind, at, text, [words.writer(version), witness])
+        return self._build_evidence(kind, at, text, [words.get_writer(version), witness])
 
-    def _watch_times(self, at: int) -> tuple[int, int, int | None]:
+    def _get_watch_times(self, at: int) -> tuple[int, int, int | None]:
         """Return the times in nanoseconds at which a watch began, ended, and was due to wake (or None)."""
         watches, time = self.watches, self.history.time
         complete = int(watches.complete[at])
@@ -287,7 +290,7 @@ class _WatchCheck:
         changes = before_end and watches.index[at] > 0
         return int(time[watches.invoke[at]]), ended, int(time[due]) if changes else None
 
-    def _longest_healthy_seconds(self, begin: int, end: int) -> float:
+    def _measure_longest_healthy_seconds(self, begin: int, end: int) -> float:
         """Return the longest period, in seconds, between `begin` and `end` during which the cluster was
         healthy."""
         return max((min(end, stop) - max(begin, start) for start, stop in self.calm), default=0) / 1e9
@@ -312,14 +315,14 @@ class _WatchCheck:
                 shown = [again, before, at]
                 if again < 0:
                     past = columns.written[before] if code == 0 else columns.observed[before]
-                    why, more = words.explain_older(int(columns.observed[at]), int(past))
+                    why, more = words.explain_version_order(int(columns.observed[at]), int(past))
                     text, shown = f"{text}, which is older: {why}", [*shown, *more]
                 else:
                     text = (
                         f"{words.describe_operation(again)}, {text}: "
                         "whichever value is the older, it went back"
                     )
-                yield self._version_evidence("back", int(columns.observed[at]), text, shown)
+                yield self._build_version_evidence("back", int(columns.observed[at]), text, shown)
 
     def check_values_and_indices(self) -> Iterator[Evidence]:
         """Yield evidence of wrong values and wrong indices in the responses.
@@ -327,21 +330,21 @@ class _WatchCheck:
         A value is wrong if no client wrote it. Indices are wrong if they do not match values one to one, or
         contradict the real-time order of the writes.
         """
-        from splitbrain.checkers.versions._graph import known_order_graph
+        from splitbrain.checkers.versions._graph import build_known_order_graph
 
         known, columns, words = self.known, self.known.registers, self.words
         strange = (columns.observed >= columns.keys) & (known.writer[columns.observed] < 0)
         for at in np.flatnonzero(strange).tolist():
             version = int(columns.observed[at])
             text = f"{words.describe_operation(at)}, but no client wrote {words.format_value(version)}"
-            yield self._version_evidence("read from nowhere", version, text, [at])
+            yield self._build_version_evidence("read from nowhere", version, text, [at])
         for version, one, other in find_number_conflicts(known):
             text, shown = words.explain_number_conflict(version, one, other)
-            yield self._version_evidence("index", version, text, shown)
-        circle = known_order_graph(known).cycle()
+            yield self._build_version_evidence("index", version, text, shown)
+        circle = build_known_order_graph(known).find_short_cycle()
         if circle:
             text, shown = words.explain_cycle(circle, lambda version, label: ("", []))
-            yield self._version_evidence("index", circle[-1][0], text, shown)
+            yield self._build_version_evidence("index", circle[-1][0], text, shown)
 
     # --- Evidence and metrics ----------------------------------------------------------------------------
 
@@ -356,18 +359,20 @@ class _WatchCheck:
         return Evidence(
             kind=describe.slug(kind),
             summary=f"{kind.capitalize()}{where}: {description}.",
-            operations=describe.event_indices(self.history, [row, *rows]),
+            operations=describe.list_event_indices(self.history, [row, *rows]),
             key=key,
             details={"kind": kind},
         )
 
-    def _version_evidence(self, kind: str, version: int, description: str, operations: list[int]) -> Evidence:
+    def _build_version_evidence(
+        self, kind: str, version: int, description: str, operations: list[int]
+    ) -> Evidence:
         words = self.words
         return Evidence(
             kind=describe.slug(kind),
-            summary=f"{kind.capitalize()}{words.key_suffix(version)}: {description}.",
+            summary=f"{kind.capitalize()}{words.format_key_suffix(version)}: {description}.",
             operations=words.event_indices(operations),
-            key=words.key_of(version),
+            key=words.get_key(version),
             details={"kind": kind, "operations": words.describe_operations(operations)},
         )
 
@@ -378,7 +383,7 @@ class _WatchCheck:
         seconds = (self.history.time[watches.complete] - self.history.time[watches.invoke]) / 1e9
         delays = []
         for at in np.flatnonzero(later).tolist():
-            began, ended, due = self._watch_times(at)
+            began, ended, due = self._get_watch_times(at)
             delays.append(max(0, ended - max(began, due)) / 1e9 if due is not None else 0.0)
         return {
             "watches": len(watches.row),

@@ -330,47 +330,47 @@ class History:
             return None
         found: list[tuple[int, str]] = []
 
-        def record_first_breach(breaches: NDArray[np.bool_], where: NDArray[np.int64], why: str) -> None:
+        def record_first_violation(breaches: NDArray[np.bool_], where: NDArray[np.int64], why: str) -> None:
             if breaches.any():
                 found.append((int(where[breaches].min()), why))
 
         everything = np.arange(count)
         if index is not None:
-            record_first_breach(
+            record_first_violation(
                 index != everything,
                 everything,
                 "the index is not the previous one plus 1: events are missing",
             )
-        record_first_breach(
+        record_first_violation(
             self.time[1:] < self.time[:-1], everything[1:], "the time is before the previous event's"
         )
         others = np.flatnonzero(self.process < 0)
-        record_first_breach(self.type[others] != INFO, others, "the nemesis's events are all info")
+        record_first_violation(self.type[others] != INFO, others, "the nemesis's events are all info")
         strangers = self.process[others] != NEMESIS_CODE
-        record_first_breach(strangers, others, "a process is a number from 0 up, or the nemesis")
+        record_first_violation(strangers, others, "a process is a number from 0 up, or the nemesis")
 
         before, after = order[:-1], order[1:]
         same = self.process[before] == self.process[after]
-        record_first_breach(
+        record_first_violation(
             same & (self.type[before] == INVOKE) & (self.type[after] == INVOKE),
             after,
             "the process begins an operation while its last one is still open",
         )
-        record_first_breach(
+        record_first_violation(
             same & (self.type[before] == INFO),
             after,
             "the process is dead: its last operation ended as info, and it may do nothing more",
         )
         completions = order[(self.type[order] != INVOKE) & (self._partner[order] < 0)]
-        record_first_breach(
+        record_first_violation(
             np.ones(len(completions), np.bool_), completions, "a completion without an operation that is open"
         )
         completed = order[(self.type[order] != INVOKE) & (self._partner[order] >= 0)]
         invoked = self._partner[completed]
-        record_first_breach(
+        record_first_violation(
             self.f[completed] != self.f[invoked], completed, "the completion's f is not its invocation's"
         )
-        record_first_breach(
+        record_first_violation(
             self.key[completed] != self.key[invoked],
             completed,
             "the completion's key is not its invocation's",

@@ -22,7 +22,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         "--field",
         action="append",
         default=[],
-        type=_parse_field,
+        type=_parse_field_option,
         metavar="FIELD=NAME",
         help=f"the file calls a field NAME, as in --field=value=result. Fields: {', '.join(ROLES)}",
     )
@@ -39,7 +39,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         "--type",
         action="append",
         default=[],
-        type=_parse_type,
+        type=_parse_type_option,
         dest="type_names",
         metavar="TYPE=NAME",
         help=f"the file calls a type NAME, as in --type=ok=done. Types: {', '.join(TYPE_CODES)}",
@@ -69,14 +69,14 @@ def _parse_name_mapping(text: str) -> tuple[str, str]:
     return ours, theirs
 
 
-def _parse_type(text: str) -> tuple[str, str]:
+def _parse_type_option(text: str) -> tuple[str, str]:
     type_, name = _parse_name_mapping(text)
     if type_ not in TYPE_CODES:
         raise argparse.ArgumentTypeError(f"{text!r}: the name before '=' is one of {', '.join(TYPE_CODES)}")
     return type_, name
 
 
-def _parse_field(text: str) -> tuple[str, str]:
+def _parse_field_option(text: str) -> tuple[str, str]:
     role, name = _parse_name_mapping(text)
     if role not in ROLES:
         raise argparse.ArgumentTypeError(f"{text!r}: the name before '=' is one of {', '.join(ROLES)}")

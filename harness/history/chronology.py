@@ -31,7 +31,7 @@ def check_indices(table: EventTable, indices: list[Any]) -> None:
     last: dict[int, float] = {}
     previous: float = -np.inf
     descent = None
-    for at, (index, process) in enumerate(zip(indices, _process_codes(table), strict=True)):
+    for at, (index, process) in enumerate(zip(indices, _encode_processes(table), strict=True)):
         if index is None or index == -1:
             continue
         if isinstance(index, str) and index.isascii() and index.isdecimal() and len(index) < 20:
@@ -54,7 +54,7 @@ def check_indices(table: EventTable, indices: list[Any]) -> None:
         table.warn("each process counts its own indices, so they do not order the events")
 
 
-def put_in_order(table: EventTable) -> None:
+def sort_events_by_time(table: EventTable) -> None:
     """Sort the events by time if they are out of order. Raises BrokenHistory.
 
     An event without a time gets that of the previous one. If the times cannot be trusted, they are dropped
@@ -70,7 +70,7 @@ def put_in_order(table: EventTable) -> None:
     backward = int(np.count_nonzero(np.diff(times) < 0))
     if not backward and not table.by_time:
         return
-    process = _process_codes(table)
+    process = _encode_processes(table)
     types = np.array([TYPE_CODES[type_] for type_ in table.type], np.int8)
     if table.by_time:  # whole operations, among which only those of the nemesis may overlap
         process = [-1 - at if table.process[at] == NEMESIS else code for at, code in enumerate(process)]
@@ -78,7 +78,7 @@ def put_in_order(table: EventTable) -> None:
     if order:
         if not table.by_time:
             table.warn(f"times go back at {backward} events; the times decide")
-        table.select(order)
+        table.keep_events(order)
         table.by_time = True
         return
     _check_line_order_matches_times(table, process)
@@ -89,7 +89,7 @@ def put_in_order(table: EventTable) -> None:
     )
 
 
-def _process_codes(table: EventTable) -> list[int]:
+def _encode_processes(table: EventTable) -> list[int]:
     codes: dict[Any, int] = {}
     return [
         codes.setdefault(one if type(one) in (int, str) else (edn.dumps(one),), len(codes))

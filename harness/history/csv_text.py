@@ -24,7 +24,7 @@ _NUMBER = re.compile(r"-?(?:0|[1-9][0-9]*)(\.[0-9]+)?([eE][+-]?[0-9]+)?")
 _RULE = re.compile(r"[-:=+ ]*")
 
 
-def separator_of(line: str, options: ReadOptions) -> str | None:
+def detect_separator(line: str, options: ReadOptions) -> str | None:
     """Return the column separator, such as ",", if the line is the CSV header of a history, or else None."""
     if len(line) > 1 << 16:
         return None
@@ -39,7 +39,7 @@ def parse(path: Path, text: str, separator: str) -> Records:
     records = Records(path, [], [], untyped=True)
     line, line_feeds = 0, text.count("\n")
 
-    def lines() -> Iterator[str]:
+    def iter_lines_without_comments() -> Iterator[str]:
         # A comment is recognised only between rows: a quoted cell may span lines.
         for one in io.StringIO(text, newline=None):
             is_comment = header and rows.line_num == line and one.lstrip().startswith(("#", "//"))
@@ -47,7 +47,7 @@ def parse(path: Path, text: str, separator: str) -> Records:
 
     header: list[str] = []
     names: list[str] = []
-    rows = csv.reader(lines(), delimiter=separator, skipinitialspace=True, strict=True)
+    rows = csv.reader(iter_lines_without_comments(), delimiter=separator, skipinitialspace=True, strict=True)
     field_size_limit = csv.field_size_limit(min(limits.LINE.value, 2**31 - 1))
     try:
         for row in rows:
@@ -55,7 +55,7 @@ def parse(path: Path, text: str, separator: str) -> Records:
             if _RULE.fullmatch("".join(row)) or row == header:  # joined files repeat the header
                 continue
             if not header:
-                header, names = row, _column_names(path, start, row)
+                header, names = row, _parse_column_names(path, start, row)
                 continue
             if len(row) != len(names):
                 row = _pad_or_trim_row(path, start, row, len(names), is_unfinished=line > line_feeds)
@@ -68,7 +68,7 @@ def parse(path: Path, text: str, separator: str) -> Records:
     return records
 
 
-def _column_names(path: Path, line: int, header: list[str]) -> list[str]:
+def _parse_column_names(path: Path, line: int, header: list[str]) -> list[str]:
     names = [cell.strip(" '#") or f"column {number}" for number, cell in enumerate(header, 1)]
     if len(set(names)) < len(names):
         twice = next(name for name in names if names.count(name) > 1)
@@ -91,7 +91,7 @@ def _pad_or_trim_row(path: Path, line: int, row: list[str], width: int, is_unfin
     return (row + [""] * width)[:width]
 
 
-def cell_value(cell: str, place: str) -> Any:
+def parse_cell(cell: str, place: str) -> Any:
     """Parse the text of a CSV cell as None, a boolean, a number or a collection. Other text stays a string.
 
     A collection may be written in JSON, EDN or Python syntax. Raises ValueError for a damaged collection, and

@@ -30,27 +30,27 @@ from typing import Any
 import numpy as np
 
 from splitbrain.harness.history import NEMESIS, History, Op, edn, operations
-from splitbrain.harness.history.chronology import check_indices, put_in_order
+from splitbrain.harness.history.chronology import check_indices, sort_events_by_time
 from splitbrain.harness.history.missed_key import refuse_unrecognised_key_field
 from splitbrain.harness.history.op import TYPE_CODES
 from splitbrain.harness.history.records import ReadOptions, Records, format_field_list, quote_briefly
 from splitbrain.harness.history.roles import (
     EVENT,
     Fields,
+    describe_ok_with_error,
     is_record,
     normalize_word,
-    ok_with_error_warning,
-    unknown_type_advice,
+    suggest_type_option,
 )
 from splitbrain.harness.history.table import (
     READS,
     EventTable,
-    function_synonyms,
-    is_kv,
+    find_function_synonyms,
+    is_kv_workload,
     normalize_function_names,
-    parsed_column,
-    string_column,
-    timestamps,
+    parse_timestamps,
+    read_parsed_column,
+    read_string_column,
 )
 
 WRITES = frozenset({"write", "cas", "add", "append", "enqueue", "push", "insert", "put"})
@@ -77,7 +77,7 @@ def build_history(records: Records, options: ReadOptions) -> History:
         operations.build_table(fields) if operations.has_operation_records(fields) else _build_table(fields)
     )
     records.maps = records.maps if fields.unused else []  # frees most of the memory
-    put_in_order(table)
+    sort_events_by_time(table)
     _number_processes(table)
     _add_invocations(table)
     invocation = _match_invocations(table)
@@ -88,8 +88,8 @@ def build_history(records: Records, options: ReadOptions) -> History:
     if options.keyed or _has_key_value_pairs(table, clients):
         _split_key_value_pairs(table, invocation)
     refuse_unrecognised_key_field(fields, table)
-    _reclassify_ok_returning_false(table, invocation)
-    _renumber_after_info(table)
+    _reclassify_false_results(table, invocation)
+    _renumber_crashed_processes(table)
     return History(
         _build_ops(table),
         source=table.path,
@@ -120,24 +120,24 @@ def _check_records_are_maps(records: Records, options: ReadOptions) -> None:
 def _build_table(fields: Fields) -> EventTable:
     """Convert records that each describe one event to a table of events."""
     records = fields.records
-    type_ = _event_types(fields)
+    type_ = _read_event_types(fields)
     fields.assign_roles(EVENT)
-    f = normalize_function_names(fields.column("f"), fields.options, records.error_at)
+    f = normalize_function_names(fields.read_column("f"), fields.options, records.error_at)
     warnings: list[str] = []
-    is_text = records.untyped and is_kv(set(f), fields.options)
+    is_text = records.untyped and is_kv_workload(set(f), fields.options)
     table = EventTable(
         path=records.path,
         line=records.lines,
         source=list(range(len(type_))),
         type=type_,
-        process=parsed_column(fields, "process"),
+        process=read_parsed_column(fields, "process"),
         f=f,
-        key=parsed_column(fields, "key"),
-        value=(string_column if is_text else parsed_column)(fields, "value"),
-        time=timestamps(fields, "time", fields.column("time"), warnings),
-        error=parsed_column(fields, "error"),
-        node=parsed_column(fields, "node"),
-        version=parsed_column(fields, "version"),
+        key=read_parsed_column(fields, "key"),
+        value=(read_string_column if is_text else read_parsed_column)(fields, "value"),
+        time=parse_timestamps(fields, "time", fields.read_column("time"), warnings),
+        error=read_parsed_column(fields, "error"),
+        node=read_parsed_column(fields, "node"),
+        version=read_parsed_column(fields, "version"),
         warnings=warnings,
     )
     if is_text:
@@ -145,34 +145,38 @@ def _build_table(fields: Fields) -> EventTable:
             "" if value is None and type_ == ("ok" if f == "get" else "invoke") else value
             for type_, f, value in zip(table.type, table.f, table.value, strict=True)
         ]
-    for name in fields.unassigned_fields_matching("exception"):
+    for name in fields.find_unassigned_fields("exception"):
         table.error = [
             error or raised or None
-            for error, raised in zip(table.error, fields.raw_column(name), strict=True)
+            for error, raised in zip(table.error, fields.read_raw_column(name), strict=True)
         ]
         fields.unused.remove(name)
     if any(table.error):
-        for at, stated in enumerate(fields.column("type")):
+        for at, stated in enumerate(fields.read_column("type")):
             if (
                 table.error[at] and normalize_word(stated) == "return"
             ):  # it does not say that the call succeeded
                 table.type[at] = "info"
         doubtful = [at for at in compress(table.source, table.error) if table.type[at] == "ok"]
         if doubtful:
-            warnings.append(ok_with_error_warning(records, doubtful))
+            warnings.append(describe_ok_with_error(records, doubtful))
     if fields.has_role("index"):
-        check_indices(table, parsed_column(fields, "index"))
+        check_indices(table, read_parsed_column(fields, "index"))
     return table
 
 
-def _event_types(fields: Fields) -> list[str]:
-    names = fields.unassigned_fields_matching("type")
-    column = fields.column("type") if fields.has_role("type") or not names else fields.raw_column(names[0])
+def _read_event_types(fields: Fields) -> list[str]:
+    names = fields.find_unassigned_fields("type")
+    column = (
+        fields.read_column("type")
+        if fields.has_role("type") or not names
+        else fields.read_raw_column(names[0])
+    )
     if set(map(type, column)) <= {str, int}:
-        known = {one: type_ for one in set(column) if (type_ := fields.type_of(one))}
+        known = {one: type_ for one in set(column) if (type_ := fields.parse_event_type(one))}
         if len(known) == len(set(column)):
             return list(map(known.__getitem__, column))
-    types = [fields.type_of(one) or "" for one in column]
+    types = [fields.parse_event_type(one) or "" for one in column]
     if all(types):
         return types
     at = types.index("")
@@ -189,7 +193,7 @@ def _event_types(fields: Fields) -> list[str]:
     raise fields.records.error_at(
         at,
         f"not an event: its type is {quote_briefly(wrong)}{meant} (invoke, "
-        f"ok, fail or info); {unknown_type_advice(wrong)}",
+        f"ok, fail or info); {suggest_type_option(wrong)}",
     )
 
 
@@ -205,7 +209,7 @@ def _number_processes(table: EventTable) -> None:
     if set(map(type, process)) != {int} or min(process) < 0:
         if not set(map(type, process)) <= {int, str, type(None)}:
             process = [_to_identifier(one) for one in process]
-        names = {one: _process_name(one) for one in set(process)}
+        names = {one: _normalize_process(one) for one in set(process)}
         process = table.process = list(map(names.__getitem__, process))
         numbers = [one for one in names.values() if isinstance(one, int)]
         active = {one for one, type_ in set(zip(process, table.type, strict=True)) if type_ != "info"}
@@ -234,7 +238,7 @@ def _quote_name(name: str) -> str:
     return edn.dumps(name[:24])
 
 
-def _process_name(process: Any) -> int | str | None:
+def _normalize_process(process: Any) -> int | str | None:
     if isinstance(process, str):
         name = process.removeprefix(":")
         if name.isascii() and name.isdecimal() and len(name) < 19 and name == str(int(name)):
@@ -259,7 +263,7 @@ def _assign_missing_processes(table: EventTable, alone: bool) -> None:
         if not alone:
             raise table.error_at(at, "an event without a process, where others have one: it cannot be paired")
         candidates = open_.setdefault(
-            (table.f[at], _pairing_key(table.f[at], table.key[at], table.value[at])), []
+            (table.f[at], _build_pairing_key(table.f[at], table.key[at], table.value[at])), []
         )
         if table.type[at] == "invoke" or not has_invocations:
             table.process[at] = count
@@ -274,12 +278,12 @@ def _assign_missing_processes(table: EventTable, alone: bool) -> None:
             )
 
 
-def _pairing_key(f: str | None, key: Any, value: Any) -> str:
+def _build_pairing_key(f: str | None, key: Any, value: Any) -> str:
     """Return a string that is equal for an invocation and its completion, so that they can be matched.
 
     It has the key and the value, without the results of reads.
     """
-    value = None if f in READS else as_transaction(value)
+    value = None if f in READS else normalize_transaction(value)
     if is_transaction(value):
         value = [[f, key, None if f in ("r", "read") else written] for f, key, written in value]
     return edn.dumps([key, value])
@@ -305,7 +309,7 @@ def _add_invocations(table: EventTable) -> None:
         for begun in following.get(at, ()):
             invoked.append((len(order), table.time[at] if at >= 0 else 0))
             order.append(begun)
-    table.select(order)
+    table.keep_events(order)
     for at, time in invoked:
         table.type[at], table.time[at], table.error[at], table.version[at] = "invoke", time, None, None
         if table.f[at] in READS:
@@ -327,7 +331,7 @@ def _match_invocations(table: EventTable) -> list[int]:
     return found
 
 
-def _renumber_after_info(table: EventTable) -> None:
+def _renumber_crashed_processes(table: EventTable) -> None:
     """Give a new process number to each client that continues after an operation of unknown outcome (`info`).
 
     That operation stays open, and a process may have only one open operation.
@@ -370,7 +374,7 @@ def _fill_in_functions_and_keys(table: EventTable, invocation: list[int], option
                     column[begun] = column[at]
     if None in table.f:
         table.f = [f or "txn" for f in table.f]
-    renamed = function_synonyms(set(compress(table.f, map("invoke".__eq__, table.type))), options)
+    renamed = find_function_synonyms(set(compress(table.f, map("invoke".__eq__, table.type))), options)
     if renamed:
         table.f = [renamed.get(f, f) for f in table.f]
         table.warn(
@@ -379,7 +383,7 @@ def _fill_in_functions_and_keys(table: EventTable, invocation: list[int], option
         )
 
 
-def _as_key_value_pair(f: str, value: Any) -> tuple[Any, Any] | None:
+def _split_key_value_pair(f: str, value: Any) -> tuple[Any, Any] | None:
     """Split a `[key value]` tuple of jepsen.independent into its two parts. Return None for any other value.
 
     A cas may also have the form `[key old new]`.
@@ -407,7 +411,7 @@ def _has_key_value_pairs(table: EventTable, clients: list[bool]) -> bool:
         return False
     is_register = not {"write", "put", "cas"}.isdisjoint(table.f)
     are_tuples = {
-        _as_key_value_pair(table.f[at], table.value[at]) is not None
+        _split_key_value_pair(table.f[at], table.value[at]) is not None
         for at in compress(range(len(table)), clients)
         if (
             table.type[at] == "ok" and not is_register if table.f[at] in READS else table.type[at] == "invoke"
@@ -431,7 +435,7 @@ def _split_key_value_pairs(table: EventTable, invocation: list[int]) -> None:
     for at, value in enumerate(table.value):
         if table.key[at] is not None or table.process[at] == NEMESIS:
             continue
-        pair, begun = _as_key_value_pair(table.f[at], value), invocation[at]
+        pair, begun = _split_key_value_pair(table.f[at], value), invocation[at]
         if pair is not None and (begun < 0 or table.type[at] == "ok" or table.key[begun] in (None, pair[0])):
             table.key[at], table.value[at] = pair
             if begun >= 0 and table.key[begun] is None:
@@ -447,7 +451,7 @@ def _is_result_without_key(table: EventTable, completion: int, invocation: int) 
     return table.key[invocation] is not None and not isinstance(table.value[completion], list)
 
 
-def _reclassify_ok_returning_false(table: EventTable, invocation: list[int]) -> None:
+def _reclassify_false_results(table: EventTable, invocation: list[int]) -> None:
     """Change the type of `ok` events that returned the boolean `false`.
 
     A cas or an acquire becomes `fail`. A write becomes `info`, because `false` may mean "refused" or "no
@@ -473,7 +477,7 @@ def is_transaction(value: Any) -> bool:
     )
 
 
-def as_transaction(value: Any) -> Any:
+def normalize_transaction(value: Any) -> Any:
     """Return a transaction in its standard form: [[":R", "x"]] becomes [["r", "x", None]].
 
     A value that is not a transaction is returned unchanged.
@@ -506,7 +510,11 @@ def _build_ops(table: EventTable) -> list[Op]:
         return set(map(type, column)) <= {*types, type(None)}
 
     key = table.key if has_only_types(table.key, int, str) else list(map(_to_identifier, table.key))
-    value = table.value if has_only_types(table.value, int, str) else list(map(as_transaction, table.value))
+    value = (
+        table.value
+        if has_only_types(table.value, int, str)
+        else list(map(normalize_transaction, table.value))
+    )
     error, node = (
         column if has_only_types(column, str) else [_to_text(one) for one in column]
         for column in (table.error, table.node)
@@ -515,7 +523,7 @@ def _build_ops(table: EventTable) -> list[Op]:
     node = list(map(names.__getitem__, node))
     version = table.version
     if version.count(None) < len(version):
-        version = [_process_name(_to_identifier(one)) if one != -1 else None for one in version]
+        version = [_normalize_process(_to_identifier(one)) if one != -1 else None for one in version]
         for at, one in enumerate(version):
             if one is not None and not (isinstance(one, int) and one <= _INT64.max):
                 why = (

@@ -130,14 +130,14 @@ def read_chunks(path: Path) -> Iterator[bytes]:
                         (at for end in _LINE_ENDS if (at := chunk.find(end)) >= 0), default=len(chunk)
                     )
                     limits.LINE.check(length + first, path)
-                last = _last_line_end(chunk)
+                last = _find_last_line_end(chunk)
                 length = length + len(chunk) if last < 0 else len(chunk) - last - 1
                 yield chunk
         except (EOFError, gzip.BadGzipFile, zlib.error) as error:
             raise BrokenHistory(path, 1, f"not gzip, or damaged: {error}") from error
 
 
-def _last_line_end(chunk: bytes) -> int:
+def _find_last_line_end(chunk: bytes) -> int:
     last = -1
     for end in _LINE_ENDS:
         last = max(last, chunk.rfind(end, last + 1))
@@ -158,7 +158,7 @@ def _check_line_lengths(path: Path) -> None:
                     raise limits.LimitExceeded(path, limits.LINE)
                 count = min(position - start, 1 << 16)
                 position = file.seek(position - count)
-                last = _last_line_end(file.read(count))
+                last = _find_last_line_end(file.read(count))
             start = position + last + 1
 
 
@@ -189,7 +189,7 @@ def open_unpacked(path: str | Path) -> io.BufferedReader:
     Opening and reading can raise BrokenHistory, LimitExceeded and OSError.
     """
     path = Path(path)
-    if not is_plain(path):
+    if not is_uncompressed_file(path):
         return io.BufferedReader(_UnpackedStream(path))
     _check_line_lengths(path)
     file = path.open("rb")
@@ -198,13 +198,13 @@ def open_unpacked(path: str | Path) -> io.BufferedReader:
     return file
 
 
-def refuse_bomb(path: Path) -> None:
+def refuse_decompression_bomb(path: Path) -> None:
     """Raise LimitExceeded if the file is a decompression bomb. May also raise BrokenHistory and OSError.
 
     The whole file is read only if its first megabyte compresses unusually well. The content is not kept in
     memory.
     """
-    if path.is_file() and not is_plain(path):
+    if path.is_file() and not is_uncompressed_file(path):
         with open_unpacked(path) as file:
             head = file.read(1 << 20)
             if len(zlib.compress(head)) * limits.ORDINARY_COMPRESSION < len(head):
@@ -212,7 +212,7 @@ def refuse_bomb(path: Path) -> None:
                     pass
 
 
-def is_plain(path: Path) -> bool:
+def is_uncompressed_file(path: Path) -> bool:
     """Return whether the path is a regular, uncompressed file, which can be read again at any offset."""
     if not path.is_file():
         return False
@@ -222,7 +222,7 @@ def is_plain(path: Path) -> bool:
 
 def load(path: Path) -> bytes:
     """Return the unpacked content of a file. Raises BrokenHistory, LimitExceeded, OSError."""
-    if not is_plain(path):
+    if not is_uncompressed_file(path):
         return b"".join(read_chunks(path))
     _check_line_lengths(path)
     return path.read_bytes()

@@ -96,11 +96,11 @@ def read(
 
 def read_with(path: str | Path, options: ReadOptions, *, keep: bool = False) -> History:
     """Read the history in a file or in a run's directory. Like `read`, but it takes a `ReadOptions`."""
-    with _garbage_collection_paused():
-        return _copy_written_values(_read(files.resolve_history_path(Path(path)), options, keep))
+    with _pause_garbage_collection():
+        return _copy_written_values(_read_any_format(files.resolve_history_path(Path(path)), options, keep))
 
 
-def _read(path: Path, options: ReadOptions, keep: bool) -> History:
+def _read_any_format(path: Path, options: ReadOptions, keep: bool) -> History:
     is_run = files.is_stored_run(path)
     if is_run and not options.changes_content and (history := native.read_run(path, keep)) is not None:
         return history
@@ -109,13 +109,13 @@ def _read(path: Path, options: ReadOptions, keep: bool) -> History:
         history = native.read_file(path, data, options)
         if history is not None:
             return history
-    records = _parse(path, files.as_utf8(path, data), options)
+    records = _parse_records(path, files.as_utf8(path, data), options)
     del data
     return events.build_history(records, options)
 
 
 @contextmanager
-def _garbage_collection_paused() -> Iterator[None]:
+def _pause_garbage_collection() -> Iterator[None]:
     """Pause the cycle collector, which would scan millions of new objects again and again."""
     was_enabled = gc.isenabled()
     gc.disable()
@@ -156,7 +156,7 @@ def detect(data: bytes, options: ReadOptions) -> Format:
         end = data.find(b"\n", position) % (len(data) + 1)
         line = data[position : min(end, position + (1 << 17))].decode(errors="replace")
         comment = _COMMENT.match(data, position)
-        separator = csv_text.separator_of(line, options) if not comment or line[0] in "#;" else None
+        separator = csv_text.detect_separator(line, options) if not comment or line[0] in "#;" else None
         if separator is not None and (not comment or _is_csv_data_row(data, end + 1, separator, line)):
             return Format("csv", data.rfind(b"\n", 0, position) + 1, preamble, separator)
         if comment:
@@ -175,11 +175,11 @@ def _is_csv_data_row(data: bytes, position: int, separator: str, header: str) ->
     This tells a CSV header that starts with "#" from an ordinary comment.
     """
     line = data[position : position + (1 << 16)].partition(b"\n")[0].decode(errors="replace")
-    is_other = line.lstrip().startswith(("{", "[", "#")) or csv_text.separator_of(line, ReadOptions())
+    is_other = line.lstrip().startswith(("{", "[", "#")) or csv_text.detect_separator(line, ReadOptions())
     return not is_other and line.count(separator) >= header.count(separator)
 
 
-def _parse(path: Path, data: bytes, options: ReadOptions) -> Records:
+def _parse_records(path: Path, data: bytes, options: ReadOptions) -> Records:
     format_ = detect(data, options)
     notes: list[str] = []
     if format_.name == "empty":

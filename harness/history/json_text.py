@@ -39,7 +39,7 @@ class _JsonPunctuation:
     depth: NDArray[np.int8]
     """The number of open brackets after each mark."""
 
-    def object_lines_and_sizes(self, depth: int) -> tuple[NDArray[np.int64], NDArray[np.int64]]:
+    def locate_objects(self, depth: int) -> tuple[NDArray[np.int64], NDArray[np.int64]]:
         """Return the line number and the number of fields of each JSON object at this depth. The top level is
         1."""
         level = self.depth == depth
@@ -91,7 +91,7 @@ def parse(path: Path, data: bytes, options: ReadOptions) -> Records:
     """Return the records of JSON text. Raises BrokenHistory, LimitExceeded."""
     notes: list[str] = []
     try:
-        outline, values = _decode(path, data)
+        outline, values = _decode_documents(path, data)
     except (BrokenHistory, limits.LimitExceeded):  # brackets in comments count as nesting
         outline, values = _decode_leniently(path, data, notes)
     depth, before = 1, 0
@@ -101,9 +101,7 @@ def parse(path: Path, data: bytes, options: ReadOptions) -> Records:
         depth, before = _locate_array(inner, values[0])
         _check_wrapper_for_duplicate_fields(path, outline, values[0], depth)
         values = inner
-    lines, members = (
-        column[before : before + len(values)] for column in outline.object_lines_and_sizes(depth)
-    )
+    lines, members = (column[before : before + len(values)] for column in outline.locate_objects(depth))
     records = Records(path, values, lines.tolist(), notes)
     if set(map(type, values)) <= {dict}:
         repeated = members != np.fromiter(map(len, values), np.int64, len(values))
@@ -128,13 +126,13 @@ def _check_wrapper_for_duplicate_fields(
         colons = outline.marks[outline.depth == above] == ord(":")
         if np.count_nonzero(colons) != sum(map(len, objects)):
             why = "the object around the history has the same field twice: join the two, or rename one"
-            raise BrokenHistory(path, int(outline.object_lines_and_sizes(above)[0][0]), why)
+            raise BrokenHistory(path, int(outline.locate_objects(above)[0][0]), why)
         if above < depth - 2:
             arrays = [one for one in level if isinstance(one, list)]
             level = [member for one in (*map(dict.values, objects), *arrays) for member in one]
 
 
-def _decode(path: Path, data: bytes) -> tuple[_JsonPunctuation, list[Any]]:
+def _decode_documents(path: Path, data: bytes) -> tuple[_JsonPunctuation, list[Any]]:
     """Decode all top-level values. Raises BrokenHistory, LimitExceeded."""
     outline = _scan_punctuation(path, data)
     try:
@@ -159,27 +157,27 @@ def _decode(path: Path, data: bytes) -> tuple[_JsonPunctuation, list[Any]]:
 def _decode_leniently(path: Path, data: bytes, notes: list[str]) -> tuple[_JsonPunctuation, list[Any]]:
     """Decode text with comments, extra commas, or a last line that a killed program left unfinished."""
 
-    def without_comment(match: re.Match[bytes]) -> bytes:
+    def blank_out_comment(match: re.Match[bytes]) -> bytes:
         is_unclosed = match[0].startswith(b"/*") and not match[0].endswith(b"*/")
         return match[0] if is_unclosed or match[0].startswith(b'"') else b" " + b"\n" * match[0].count(b"\n")
 
     if any(mark in data for mark in (b"#", b"//", b";", b"/*")):
-        data = _COMMENT.sub(without_comment, data)
+        data = _COMMENT.sub(blank_out_comment, data)
     if re.search(rb",\s*+(?:[\]}]|\Z)", data):
         data = _TRAILING_COMMA.sub(rb"\1\2", data)
     try:
-        return _decode(path, data)
+        return _decode_documents(path, data)
     except BrokenHistory as error:
         if data.lstrip().startswith(b"["):
             raise
         body, _, last = data.rpartition(b"\n")
         try:
             if "truncated" in error.why and last.startswith(b"{") and body.strip():
-                decoded = _decode(path, body)
+                decoded = _decode_documents(path, body)
                 line = data.count(b"\n") + 1
                 notes.append(f"{path}:{line}: the last line is cut short; the history ends before it")
                 return decoded
-            return _decode(path, b"[" + data + b"]")  # objects with commas between them
+            return _decode_documents(path, b"[" + data + b"]")  # objects with commas between them
         except BrokenHistory:
             raise error from None
 

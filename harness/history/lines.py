@@ -74,7 +74,7 @@ def scan(data: bytes) -> tuple[ScannedLines, tuple[list[Any], list[Any], list[An
     )
     # Allocate for the worst case: the operating system commits only the pages that are touched.
     tables = np.zeros((3, (1 << max(4, (2 * count).bit_length())) + 1, 4), np.int64)
-    _scan(np.frombuffer(data, np.uint8), scanned, *tables)
+    _scan_lines(np.frombuffer(data, np.uint8), scanned, *tables)
     fs, keys, nodes = (_decode_names(data, table) for table in tables)
     return scanned, (fs, keys, nodes)
 
@@ -110,7 +110,7 @@ _LITERAL_LENGTHS = np.array([4, 4, 5])
 
 
 @njit(cache=True, nogil=True)
-def _scan(
+def _scan_lines(
     data: Bytes,
     scanned: ScannedLines,
     fs: NDArray[np.int64],
@@ -128,12 +128,12 @@ def _scan(
         while end >= 0 and data[end] != _CLOSE:
             # Locate the name and the value of the next field.
             begin = end
-            name_end = _string_end(data, begin)
+            name_end = _find_string_end(data, begin)
             value = _skip_byte(data, name_end, _COLON)
             if value < 0:
                 end = -1
                 break
-            field = _field_code(data, begin + 1, name_end - 1)
+            field = _look_up_field_code(data, begin + 1, name_end - 1)
             if field == _UNKNOWN or seen & 1 << field:
                 end = -1
             elif field == _VALUE:
@@ -151,21 +151,23 @@ def _scan(
             elif field == _TYPE:
                 end, type_[line] = _parse_type(data, value)
             elif field == _F:
-                end = _string_end(data, value)
+                end = _find_string_end(data, value)
                 if end >= 0:
-                    f[line] = _intern(data, value, end, fs)
+                    f[line] = _intern_name(data, value, end, fs)
             elif data[value] == _N:
-                end = _word_end(data, value, _LITERALS[0], 4)
+                end = _find_word_end(data, value, _LITERALS[0], 4)
             elif field == _KEY:
-                end = _string_end(data, value) if data[value] == _QUOTE else _integer_end(data, value)
+                end = (
+                    _find_string_end(data, value) if data[value] == _QUOTE else _find_integer_end(data, value)
+                )
                 if end >= 0:
-                    key[line] = _intern(data, value, end, keys)
+                    key[line] = _intern_name(data, value, end, keys)
             elif field == _NODE:
-                end = _string_end(data, value)
+                end = _find_string_end(data, value)
                 if end >= 0:
-                    node[line] = _intern(data, value, end, nodes)
+                    node[line] = _intern_name(data, value, end, nodes)
             else:
-                end = _string_end(data, value)
+                end = _find_string_end(data, value)
             seen |= 1 << field
             # Another field or the closing brace must follow.
             if end >= 0:
@@ -189,10 +191,10 @@ def _scan(
 def _parse_number(data: Bytes, at: int, field: int) -> tuple[int, int]:
     """Parse a numeric field. Return its end offset (-1 if it is malformed) and its value."""
     if field == _PROCESS and data[at] == _QUOTE:
-        return _word_end(data, at, _NEMESIS, len(_NEMESIS)), NEMESIS_CODE
+        return _find_word_end(data, at, _NEMESIS, len(_NEMESIS)), NEMESIS_CODE
     if field == _VERSION and data[at] == _N:
-        return _word_end(data, at, _LITERALS[0], 4), -1
-    end = _integer_end(data, at)
+        return _find_word_end(data, at, _LITERALS[0], 4), -1
+    end = _find_integer_end(data, at)
     if end < 0:
         return -1, 0
     number = _parse_integer(data, at, end)
@@ -207,7 +209,7 @@ def _parse_number(data: Bytes, at: int, field: int) -> tuple[int, int]:
 def _parse_type(data: Bytes, at: int) -> tuple[int, int]:
     """Parse an event's type. Return its end offset (-1 if it is malformed) and its code."""
     for code in range(len(_TYPES)):
-        end = _word_end(data, at, _TYPE_BYTES[code], _TYPE_LENGTHS[code])
+        end = _find_word_end(data, at, _TYPE_BYTES[code], _TYPE_LENGTHS[code])
         if end >= 0:
             return end, code
     return -1, 0
@@ -220,25 +222,25 @@ def _parse_value(data: Bytes, at: int) -> tuple[int, int, int, int]:
     Return its end offset (-1 if it is malformed), and then `kind`, `first` and `second` as in
     `columns.Values`.
     """
-    end = _integer_or_null_end(data, at)
+    end = _find_integer_or_null_end(data, at)
     if end >= 0:
         return end, PLAIN, _parse_integer(data, at, end), 0
     if data[at] == _OPEN_LIST:
         one = _skip_spaces(data, at + 1)
-        one_end = _integer_or_null_end(data, one)
+        one_end = _find_integer_or_null_end(data, one)
         two = _skip_byte(data, one_end, _COMMA)
         if two >= 0:
-            two_end = _integer_or_null_end(data, two)
+            two_end = _find_integer_or_null_end(data, two)
             end = _skip_byte(data, two_end, _CLOSE_LIST)
             if end >= 0:
                 return end, PAIR, _parse_integer(data, one, one_end), _parse_integer(data, two, two_end)
-    return _value_end(data, at), OTHER, NOTHING, 0
+    return _find_value_end(data, at), OTHER, NOTHING, 0
 
 
 @njit(cache=True, nogil=True)
-def _integer_or_null_end(data: Bytes, at: int) -> int:
+def _find_integer_or_null_end(data: Bytes, at: int) -> int:
     """Return the end offset of the integer or null at `at`, or -1."""
-    return _word_end(data, at, _LITERALS[0], 4) if data[at] == _N else _integer_end(data, at)
+    return _find_word_end(data, at, _LITERALS[0], 4) if data[at] == _N else _find_integer_end(data, at)
 
 
 # Every line ends with a newline, which belongs to no token, so the functions below never read past the data.
@@ -261,7 +263,7 @@ def _skip_byte(data: Bytes, at: int, byte: int) -> int:
 
 
 @njit(cache=True, nogil=True)
-def _word_end(data: Bytes, at: int, word: Bytes, length: int) -> int:
+def _find_word_end(data: Bytes, at: int, word: Bytes, length: int) -> int:
     """Return the end offset of `word` if it occurs at `at`, or -1."""
     for i in range(length):
         if data[at + i] != word[i]:
@@ -270,17 +272,17 @@ def _word_end(data: Bytes, at: int, word: Bytes, length: int) -> int:
 
 
 @njit(cache=True, nogil=True)
-def _field_code(data: Bytes, start: int, end: int) -> int:
+def _look_up_field_code(data: Bytes, start: int, end: int) -> int:
     """Return the code of the field whose name is `data[start:end]`, or _UNKNOWN."""
     for field in range(len(_NAMES)):
         length = _NAME_LENGTHS[field]
-        if end - start == length and _word_end(data, start, _NAME_BYTES[field], length) >= 0:
+        if end - start == length and _find_word_end(data, start, _NAME_BYTES[field], length) >= 0:
             return field
     return _UNKNOWN
 
 
 @njit(cache=True, nogil=True)
-def _string_end(data: Bytes, at: int) -> int:
+def _find_string_end(data: Bytes, at: int) -> int:
     """Return the end offset of the string at `at`, or -1 unless it is printable ASCII without escapes."""
     if data[at] != _QUOTE:
         return -1
@@ -298,7 +300,7 @@ def _is_digit(byte: int) -> bool:
 
 
 @njit(cache=True, nogil=True)
-def _integer_end(data: Bytes, at: int) -> int:
+def _find_integer_end(data: Bytes, at: int) -> int:
     """Return the end offset of the integer at `at`, or -1 unless it has 1 to 18 digits."""
     first = at + 1 if data[at] == _MINUS else at
     end = first
@@ -321,7 +323,7 @@ def _parse_integer(data: Bytes, at: int, end: int) -> int:
 
 
 @njit(cache=True, nogil=True)
-def _number_end(data: Bytes, at: int) -> int:
+def _find_number_end(data: Bytes, at: int) -> int:
     """Return the end offset of the number at `at`, or -1 unless it has at most 18 digits on each side of the
     point."""
     first = at + 1 if data[at] == _MINUS else at
@@ -340,7 +342,7 @@ def _number_end(data: Bytes, at: int) -> int:
 
 
 @njit(cache=True, nogil=True)
-def _value_end(data: Bytes, at: int) -> int:
+def _find_value_end(data: Bytes, at: int) -> int:
     """Return the end offset of the JSON value at `at`, or -1 if it is malformed, has escapes or nests too
     deeply."""
     inside = np.uint64(0)  # one bit per depth: 1 in an object, 0 in an array
@@ -359,21 +361,21 @@ def _value_end(data: Bytes, at: int) -> int:
                 depth -= 1
                 at += 1
             elif byte == _OPEN:
-                at = _skip_byte(data, _string_end(data, at), _COLON)
+                at = _skip_byte(data, _find_string_end(data, at), _COLON)
                 if at < 0:
                     return -1
                 continue
             else:
                 continue
         elif byte == _QUOTE:
-            at = _string_end(data, at)
+            at = _find_string_end(data, at)
         elif byte == _MINUS or _is_digit(byte):
-            at = _number_end(data, at)
+            at = _find_number_end(data, at)
         else:
             literal = at
             at = -1
             for i in range(len(_LITERALS)):
-                at = max(at, _word_end(data, literal, _LITERALS[i], _LITERAL_LENGTHS[i]))
+                at = max(at, _find_word_end(data, literal, _LITERALS[i], _LITERAL_LENGTHS[i]))
         if at < 0:
             return -1
         # A value has ended.
@@ -383,7 +385,7 @@ def _value_end(data: Bytes, at: int) -> int:
             if data[at] == _COMMA:
                 at = _skip_spaces(data, at + 1)
                 if in_object:
-                    at = _skip_byte(data, _string_end(data, at), _COLON)
+                    at = _skip_byte(data, _find_string_end(data, at), _COLON)
                     if at < 0:
                         return -1
                 break
@@ -397,7 +399,7 @@ def _value_end(data: Bytes, at: int) -> int:
 
 
 @njit(cache=True, nogil=True)
-def _intern(data: Bytes, start: int, end: int, table: NDArray[np.int64]) -> int:
+def _intern_name(data: Bytes, start: int, end: int, table: NDArray[np.int64]) -> int:
     """Return the code of the name `data[start:end]`, and add the name to the table if it is new."""
     mixed = np.uint64(end - start)
     for i in range(start, end):

@@ -28,8 +28,8 @@ def refuse_unrecognised_key_field(fields: Fields, table: EventTable) -> None:
     Ignoring that field would check several objects as one, and report a false violation.
     """
     exempt = {
-        *fields.unassigned_fields_matching(IGNORABLE_FIELDS),
-        *fields.unassigned_fields_matching(_NO_KEY),
+        *fields.find_unassigned_fields(IGNORABLE_FIELDS),
+        *fields.find_unassigned_fields(_NO_KEY),
     }
     names = [name for name in fields.unused if name not in exempt]
     if not names or fields.has_role("key") or table.key.count(None) < len(table):
@@ -41,19 +41,19 @@ def refuse_unrecognised_key_field(fields: Fields, table: EventTable) -> None:
     sample = [at for at in sample if table.process[at] != NEMESIS and table.f[at] != "txn"]
     begun = [at for at in sample if table.type[at] == "invoke"]
     ended = [at for at in sample if table.type[at] != "invoke"]
-    objects = set(fields.unassigned_fields_matching(_OBJECT))
+    objects = set(fields.find_unassigned_fields(_OBJECT))
 
-    def values(name: Any, events: Sequence[int]) -> list[Any]:
+    def get_field_values(name: Any, events: Sequence[int]) -> list[Any]:
         return [fields.records.maps[table.source[at]].get(name) for at in events]
 
     def is_determined_by(name: Any, column: Sequence[Any], events: Sequence[int]) -> bool:
-        causes, effects = [column[at] for at in events], list(map(str, values(name, events)))
+        causes, effects = [column[at] for at in events], list(map(str, get_field_values(name, events)))
         return len(set(zip(causes, effects, strict=True))) == len(set(causes)) and len(set(effects)) > 1
 
     for name in names:
-        if not all(type(values(name, [at])[0]) in (int, str) for at in begun):
+        if not all(type(get_field_values(name, [at])[0]) in (int, str) for at in begun):
             continue
-        distinct = set(values(name, begun))
+        distinct = set(get_field_values(name, begun))
         if len(distinct) < 2 or "" in distinct:
             continue
         if name in objects or not (
@@ -62,4 +62,4 @@ def refuse_unrecognised_key_field(fields: Fields, table: EventTable) -> None:
             or is_determined_by(name, table.f, begun)
             or is_determined_by(name, table.type, ended)
         ):
-            raise fields.ambiguous_field_error(table.source[begun[0]], name, "key")
+            raise fields.build_ambiguous_field_error(table.source[begun[0]], name, "key")

@@ -23,10 +23,10 @@ from splitbrain.harness.history import (
     json_text,
     stored,
 )
-from splitbrain.harness.history.events import AMBIGUOUS_IF_FALSE, TRIES, as_transaction
+from splitbrain.harness.history.events import AMBIGUOUS_IF_FALSE, TRIES, normalize_transaction
 from splitbrain.harness.history.op import NotAnEvent, decode
 from splitbrain.harness.history.records import ReadOptions
-from splitbrain.harness.history.table import READS, function_synonyms, normalize_function_name
+from splitbrain.harness.history.table import READS, find_function_synonyms, normalize_function_name
 
 LARGE_BYTES = 4 << 20
 """Smaller files take the general reader less time than it takes to load Numba."""
@@ -45,7 +45,7 @@ def read_run(path: Path, keep: bool) -> History | None:
     general reader, which interprets such results.
     """
     history = History.read(path, keep=keep, load=files.load, inspect=partial(json_text.check_limits, path))
-    return None if _has_ok_returning_false(history) else history
+    return None if _has_ok_with_false_result(history) else history
 
 
 def read_file(path: Path, data: bytes, options: ReadOptions) -> History | None:
@@ -54,7 +54,7 @@ def read_file(path: Path, data: bytes, options: ReadOptions) -> History | None:
     Return None if the file is small or has another format. The reader for all formats then takes over.
     """
 
-    def inspect(lines: bytes, first: int) -> None:
+    def check_lines(lines: bytes, first: int) -> None:
         json_text.check_limits(path, lines, first)
         try:
             names = [name for name, _ in json.loads(lines, object_pairs_hook=list)]
@@ -63,23 +63,27 @@ def read_file(path: Path, data: bytes, options: ReadOptions) -> History | None:
         if len(names) != len(set(names).intersection(Op.__struct_fields__)):
             raise _ForeignFormat
 
-    if len(data) < LARGE_BYTES or not files.is_plain(path):
+    if len(data) < LARGE_BYTES or not files.is_uncompressed_file(path):
         return None
     warnings: list[str] = []
     try:
         first = data[: max(0, data.find(b"\n", 0, LARGE_BYTES))]
-        inspect(first, 1)
+        check_lines(first, 1)
         decode(first)
-        history = History(stored.parse(path, data, warnings, inspect), source=path, warnings=warnings)
+        history = History(stored.parse(path, data, warnings, check_lines), source=path, warnings=warnings)
     except (_ForeignFormat, NotAnEvent, BrokenHistory):
         return None
-    return history if _needs_no_interpretation(history, options) else None
+    return history if _is_already_normalized(history, options) else None
 
 
-def _needs_no_interpretation(history: History, options: ReadOptions) -> bool:
+def _is_already_normalized(history: History, options: ReadOptions) -> bool:
     operations = history.operations
     functions = [history.fs[f] for f in np.flatnonzero(np.bincount(operations.f)).tolist()]
-    if history.time[0] < 0 or function_synonyms(functions, options) or _has_ok_returning_false(history):
+    if (
+        history.time[0] < 0
+        or find_function_synonyms(functions, options)
+        or _has_ok_with_false_result(history)
+    ):
         return False
     if any(normalize_function_name(f, options) != f for f in history.fs):
         return False
@@ -91,10 +95,10 @@ def _needs_no_interpretation(history: History, options: ReadOptions) -> bool:
     # A sample suffices: a checker refuses a transaction that is spelled differently from these.
     others = np.flatnonzero(history.values.kind == OTHER)
     sample = history.values_at(others[:: len(others) // _SAMPLE + 1])
-    return all(as_transaction(value) == value for value in sample)
+    return all(normalize_transaction(value) == value for value in sample)
 
 
-def _has_ok_returning_false(history: History) -> bool:
+def _has_ok_with_false_result(history: History) -> bool:
     """Return whether a write, cas or lock operation is `ok` but returned `false`, so it may have had no
     effect."""
     operations = history.operations

@@ -22,19 +22,19 @@ from splitbrain.harness.history.records import ReadOptions, Records, quote_brief
 from splitbrain.harness.history.roles import (
     OPERATION,
     Fields,
+    describe_ok_with_error,
     normalize_name,
     normalize_word,
-    ok_with_error_warning,
-    unknown_type_advice,
+    suggest_type_option,
 )
 from splitbrain.harness.history.table import (
     READS,
     EventTable,
-    is_kv,
+    is_kv_workload,
     normalize_function_names,
-    parsed_column,
-    string_column,
-    timestamps,
+    parse_timestamps,
+    read_parsed_column,
+    read_string_column,
 )
 
 _NEVER = 2**63 - 1
@@ -98,7 +98,7 @@ def flatten_nested_fields(records: Records, options: ReadOptions) -> None:
     names = {name: normalize_name(name) for name in set().union(*records.maps)}
     if {"input", "output"} <= set(names.values()):
         for record in records.maps:
-            _translate_etcd(record)
+            _translate_etcd_record(record)
     for name, plain in names.items():
         if plain not in {"input", "output", *dotted}:
             continue
@@ -116,7 +116,7 @@ def flatten_nested_fields(records: Records, options: ReadOptions) -> None:
                 record.update({members[member]: value for member, value in record.pop(name).items()})
 
 
-def _translate_etcd(record: dict[Any, Any]) -> None:
+def _translate_etcd_record(record: dict[Any, Any]) -> None:
     """Rewrite a record from etcd's robustness tests (tests/robustness/model) as a plain operation, in place.
 
     A put or a delete of one key becomes `put`, and a read of one key's latest value becomes `get`. Any other
@@ -132,19 +132,19 @@ def _translate_etcd(record: dict[Any, Any]) -> None:
         case {"Type": "range", "Range": {"Start": str(key), "End": "", "Revision": 0}}:
             match response:
                 case {"Range": {"KVs": [{"Value": value}]}}:
-                    call, result = {"Op": "get", "Key": key}, _etcd_value(value)
+                    call, result = {"Op": "get", "Key": key}, _extract_etcd_value(value)
                 case {"Range": {"KVs": [] | None} | None}:
                     call, result = {"Op": "get", "Key": key}, None
         case {"Type": "txn", "Txn": {"Conditions": [] | None, "OperationsOnSuccess": [only]}}:
             match only:
                 case {"Type": "put-operation", "Put": {"Key": str(key), "Value": value}}:
-                    call, result = {"Op": "put", "Key": key, "Value": _etcd_value(value)}, None
+                    call, result = {"Op": "put", "Key": key, "Value": _extract_etcd_value(value)}, None
                 case {"Type": "delete-operation", "Delete": {"Key": str(key)}}:
                     call, result = {"Op": "put", "Key": key}, None
     record["Input"], record["Output"] = call, {"Value": result, "Error": error}
 
 
-def _etcd_value(value: Any) -> Any:
+def _extract_etcd_value(value: Any) -> Any:
     """Extract the value from a record of etcd's robustness tests. For a long value, they store only a
     hash."""
     return value.get("Hash") or value.get("Value") if isinstance(value, dict) else value
@@ -153,10 +153,10 @@ def _etcd_value(value: Any) -> Any:
 def has_operation_records(fields: Fields) -> bool:
     """Return whether each record is a whole operation with a start and an end."""
     for role in ("start", "end"):
-        if not fields.has_role(role) and not fields.unassigned_fields_matching(OPERATION[role]):
+        if not fields.has_role(role) and not fields.find_unassigned_fields(OPERATION[role]):
             return False
-    types = {one for one in fields.column("type") if isinstance(one, str)}
-    return all(fields.type_of(one) != "invoke" for one in types)
+    types = {one for one in fields.read_column("type") if isinstance(one, str)}
+    return all(fields.parse_event_type(one) != "invoke" for one in types)
 
 
 def build_table(fields: Fields) -> EventTable:
@@ -168,11 +168,11 @@ def build_table(fields: Fields) -> EventTable:
     records, count = fields.records, len(fields.records.maps)
     warnings: list[str] = []
     start, end = _extract_start_and_end_times(fields, warnings)
-    f = normalize_function_names(fields.column("f"), fields.options, records.error_at)
+    f = normalize_function_names(fields.read_column("f"), fields.options, records.error_at)
     f = _name_numeric_functions(fields, f, warnings)
     error = [
         None if normalize_word(one) in _NO_ERROR[1:] or not one else one
-        for one in parsed_column(fields, "error")
+        for one in read_parsed_column(fields, "error")
     ]
     outcome = _determine_outcomes(fields, f, end, error, warnings)
     arguments, results = _extract_arguments_and_results(fields, f)
@@ -185,28 +185,28 @@ def build_table(fields: Fields) -> EventTable:
         type=["info" if one == NEMESIS else "invoke" for one in process] + outcome,
         process=process * 2,
         f=f * 2,
-        key=parsed_column(fields, "key") * 2,
+        key=read_parsed_column(fields, "key") * 2,
         value=arguments + results,
         time=start + end,
         error=[None] * count + error,
-        node=parsed_column(fields, "node") * 2,
-        version=[None] * count + parsed_column(fields, "version"),
+        node=read_parsed_column(fields, "node") * 2,
+        version=[None] * count + read_parsed_column(fields, "version"),
         warnings=warnings,
         by_time=True,
     )
     order = sorted(range(count), key=lambda at: (start[at], end[at]))
-    table.select([event for at in order for event in (at, at + count)])
+    table.keep_events([event for at in order for event in (at, at + count)])
     return table
 
 
 def _extract_start_and_end_times(fields: Fields, warnings: list[str]) -> tuple[list[Any], list[Any]]:
     """Return the start of each operation, and its end or None."""
-    starts, ends = fields.column("start"), fields.column("end")
+    starts, ends = fields.read_column("start"), fields.read_column("end")
     for at, (start, end) in enumerate(zip(starts, ends, strict=True)):
         is_zero = end in (0, "0") and start not in (0, "0") and not str(start).startswith("-")
         if is_zero or end in (_NEVER, str(_NEVER), "0001-01-01T00:00:00Z"):
             ends[at] = None
-    both = timestamps(fields, "start", starts + ends, warnings)
+    both = parse_timestamps(fields, "start", starts + ends, warnings)
     starts, ends = both[: len(starts)], both[len(starts) :]
     for at, (start, end) in enumerate(zip(starts, ends, strict=True)):
         if start is None:
@@ -226,7 +226,7 @@ def _name_numeric_functions(fields: Fields, f: list[Any], warnings: list[str]) -
         return f
     present = {name for role in ("key", "value", "new") for name in fields.names_with_role(role)}
     codes = next((codes for names, codes in _CODES.items() if present == set(names)), {})
-    has_argument = {one for one, value in zip(f, fields.column("value"), strict=True) if value}
+    has_argument = {one for one, value in zip(f, fields.read_column("value"), strict=True) if value}
     if fields.options.functions or not numbers <= codes.keys() or "0" in has_argument:
         at = next(at for at, one in enumerate(f) if one in numbers)
         why = f"the function is {f[at][:40]}: name each code, as in --function=read=0 --function=write=1"
@@ -243,17 +243,17 @@ def _determine_outcomes(
 
     Rules 2 and 3 of the module docstring say how missing ends, errors and `ok: false` are interpreted.
     """
-    ok, unknown = parsed_column(fields, "ok"), parsed_column(fields, "unknown")
+    ok, unknown = read_parsed_column(fields, "ok"), read_parsed_column(fields, "unknown")
     reports_ok = {one for one, succeeded in zip(f, ok, strict=True) if succeeded}
     if not any(name.startswith("output.") for name in fields.names_with_role("ok")):
         reports_ok = set(f)
     outcomes = []
     inferred = 0
-    for at, type_ in enumerate(fields.column("type")):
-        stated = fields.type_of(type_)
+    for at, type_ in enumerate(fields.read_column("type")):
+        stated = fields.parse_event_type(type_)
         if stated is None and type_ not in (None, ""):
             why = f"its outcome is {quote_briefly(type_)}, not ok, fail (no effect) or info (unknown)"
-            why += f": {unknown_type_advice(type_)}"
+            why += f": {suggest_type_option(type_)}"
             raise fields.records.error_at(at, why)
         is_refused = ok[at] is not None and not ok[at]
         if stated in ("fail", "info"):
@@ -270,7 +270,7 @@ def _determine_outcomes(
             outcomes.append("ok")
     doubtful = [at for at, outcome in enumerate(outcomes) if error[at] and outcome == "ok"]
     if doubtful:
-        warnings.append(ok_with_error_warning(fields.records, doubtful))
+        warnings.append(describe_ok_with_error(fields.records, doubtful))
     if inferred:
         warnings.append(
             f"{fields.records.path}: {inferred} operations have no end or report no success: their outcome "
@@ -281,11 +281,12 @@ def _determine_outcomes(
 
 def _extract_arguments_and_results(fields: Fields, f: list[Any]) -> tuple[list[Any], list[Any]]:
     """Return the value of each invocation and of each completion."""
-    kv = is_kv(set(f), fields.options)
+    kv = is_kv_workload(set(f), fields.options)
     arguments, results, olds, news = (
-        (string_column if kv else parsed_column)(fields, role) for role in ("value", "result", "old", "new")
+        (read_string_column if kv else read_parsed_column)(fields, role)
+        for role in ("value", "result", "old", "new")
     )
-    found = parsed_column(fields, "found")
+    found = read_parsed_column(fields, "found")
     # A single field holds both the argument of a write and the result of a read.
     is_shared = not any(name.startswith(("input", "arg")) for name in fields.names_with_role("value"))
     for at, function in enumerate(f):
@@ -312,7 +313,7 @@ def _assign_processes(fields: Fields, start: list[int], end: list[int], warnings
     processes.
     """
     process: list[Any] = [
-        NEMESIS if normalize_word(one) == NEMESIS else one for one in parsed_column(fields, "process")
+        NEMESIS if normalize_word(one) == NEMESIS else one for one in read_parsed_column(fields, "process")
     ]
     clients: dict[str, list[int]] = {}
     for at in sorted(range(len(process)), key=lambda at: (start[at], end[at])):

@@ -23,7 +23,7 @@ _PARSED_LENGTH_MAX = 1 << 19
 """Python's parser needs several hundred bytes for each character."""
 
 
-class _NotPython(Exception):
+class _NotAPythonLiteral(Exception):
     """Raised if text that looked like a Python literal turns out not to be one."""
 
 
@@ -46,22 +46,22 @@ def to_edn(text: str) -> str:
             raise ValueError(f"{quote_briefly(text)} is too long for a value of Python: write it as JSON")
         try:
             if len(text) <= _PARSED_LENGTH_MAX:
-                _parse(outline)  # Python would join the adjacent strings of EDN
-                return _as_edn(_parse(text))
-        except (_NotPython, RecursionError):
+                _parse_expression(outline)  # Python would join the adjacent strings of EDN
+                return _format_node_as_edn(_parse_expression(text))
+        except (_NotAPythonLiteral, RecursionError):
             pass
     return _TOKEN.sub(partial(_translate_token, null="nil"), text)
 
 
-def _parse(text: str) -> ast.expr:
+def _parse_expression(text: str) -> ast.expr:
     try:
         with warnings.catch_warnings(action="ignore"):
             return ast.parse(text, mode="eval").body
     except (SyntaxError, ValueError, MemoryError):
-        raise _NotPython from None
+        raise _NotAPythonLiteral from None
 
 
-def _as_edn(node: ast.expr | None) -> str:
+def _format_node_as_edn(node: ast.expr | None) -> str:
     match node:
         case ast.Constant(str(text)):
             return json.dumps(text)  # escaped, so that the parsers see half of a surrogate pair and reject it
@@ -70,19 +70,22 @@ def _as_edn(node: ast.expr | None) -> str:
         case ast.Attribute() if ast.unparse(node) in _CONSTANTS:
             return _CONSTANTS[ast.unparse(node)]
         case ast.List(items) | ast.Tuple(items):
-            return f"[{' '.join(map(_as_edn, items))}]"
+            return f"[{' '.join(map(_format_node_as_edn, items))}]"
         case ast.Set(items) | ast.Call(ast.Name("set" | "frozenset"), [ast.Set(items)] | ([] as items), []):
-            return f"#{{{' '.join(map(_as_edn, items))}}}"
+            return f"#{{{' '.join(map(_format_node_as_edn, items))}}}"
         case ast.Dict(keys, values):
-            pairs = (f"{_as_edn(key)} {_as_edn(value)}" for key, value in zip(keys, values, strict=True))
+            pairs = (
+                f"{_format_node_as_edn(key)} {_format_node_as_edn(value)}"
+                for key, value in zip(keys, values, strict=True)
+            )
             return f"{{{' '.join(pairs)}}}"
         case ast.Call(function, [argument], []) if _NUMPY_SCALAR.fullmatch(ast.unparse(function)):
-            return _as_edn(argument)
+            return _format_node_as_edn(argument)
         case ast.Call(ast.Name() | ast.Attribute()):
             raise ValueError(
                 f"{quote_briefly(ast.unparse(node))} is an object of Python: write the value as JSON"
             )
-    raise _NotPython
+    raise _NotAPythonLiteral
 
 
 def _translate_token(match: re.Match[str], null: str) -> str:
@@ -94,6 +97,6 @@ def _translate_token(match: re.Match[str], null: str) -> str:
     if "\\" not in token and '"' not in token:
         return f'"{token[1:-1]}"'
     try:
-        return _as_edn(_parse(token))
-    except _NotPython:
+        return _format_node_as_edn(_parse_expression(token))
+    except _NotAPythonLiteral:
         return token

@@ -117,22 +117,22 @@ def find_record_array(path: Path, document: Any, options: ReadOptions, notes: li
     Raises BrokenHistory if it has several.
     """
 
-    def nested_arrays(parent: dict[Any, Any], prefix: str) -> Iterator[tuple[str, list[Any]]]:
+    def iter_nested_arrays(parent: dict[Any, Any], prefix: str) -> Iterator[tuple[str, list[Any]]]:
         for name, member in parent.items():
             dotted = prefix + str(name).removeprefix(":")
             if isinstance(member, dict):
-                yield from nested_arrays(member, f"{dotted}.")
+                yield from iter_nested_arrays(member, f"{dotted}.")
             elif type(member) is list:
                 yield dotted, member
 
     if not isinstance(document, dict) or any(
-        normalize_word(one) in TYPES for one in _members_named(document, "type")
+        normalize_word(one) in TYPES for one in _find_values_by_name(document, "type")
     ):
         return None
     wanted = set(map(normalize_name, options.fields.get("events", ())))
     found = {
         name: array
-        for name, array in nested_arrays(document, "")
+        for name, array in iter_nested_arrays(document, "")
         if (normalize_name(name) in wanted if wanted else array and is_record(array[0], options))
     }
     if len(found) > 1:
@@ -152,11 +152,11 @@ def find_record_array(path: Path, document: Any, options: ReadOptions, notes: li
     return None
 
 
-def _members_named(record: Mapping[Any, Any], name: str) -> list[Any]:
+def _find_values_by_name(record: Mapping[Any, Any], name: str) -> list[Any]:
     return [value for key, value in record.items() if normalize_name(key) == name]
 
 
-def is_inert(name: str) -> bool:
+def is_safe_to_ignore(name: str) -> bool:
     """Return whether an unrecognised field with this name can safely be ignored in an otherwise complete
     event.
 
@@ -168,7 +168,7 @@ def is_inert(name: str) -> bool:
     return not any(pattern.fullmatch(plain) for pattern in _SIMILAR_NAMES.values())
 
 
-def ignored_warning(path: Path, names: Iterable[Any]) -> list[str]:
+def describe_ignored_fields(path: Path, names: Iterable[Any]) -> list[str]:
     """Return a list with one warning that the unrecognised fields `names` are ignored.
 
     The list is empty if all of them are known to be harmless, such as "latency".
@@ -181,7 +181,7 @@ def ignored_warning(path: Path, names: Iterable[Any]) -> list[str]:
     ]
 
 
-def ok_with_error_warning(records: Records, rows: Sequence[int]) -> str:
+def describe_ok_with_error(records: Records, rows: Sequence[int]) -> str:
     """Return the warning about records that have both the type `ok` and an error."""
     return (
         f"{records.path}:{records.lines[rows[0]]}: {len(rows)} operations are ok but have an error; they "
@@ -189,7 +189,7 @@ def ok_with_error_warning(records: Records, rows: Sequence[int]) -> str:
     )
 
 
-def unknown_type_advice(value: Any) -> str:
+def suggest_type_option(value: Any) -> str:
     """Return advice on how to map the unknown event type `value` with the option `--type`."""
     return f"say what it means, as in --type=ok={shlex.quote(ascii(format_field_list([value]))[1:-1])}"
 
@@ -214,19 +214,19 @@ class Fields:
         """The fields that have no role so far."""
         for role, wanted in options.fields.items():
             for name in wanted if role != "events" else ():
-                self._assign(role, [one for one in names if self._normal[one] == normalize_name(name)])
+                self._assign_role(role, [one for one in names if self._normal[one] == normalize_name(name)])
                 if normalize_name(name) not in self._normal.values():
                     why = f"--field={role}={name}: there is no such field, only {format_field_list(names)}"
                     raise records.error_at(0, why)
         self._find_type_field()
 
-    def _assign(self, role: str, names: Sequence[Any]) -> None:
+    def _assign_role(self, role: str, names: Sequence[Any]) -> None:
         if names:
             self._sources.setdefault(role, []).extend(names)
             taken = set(names)
             self.unused = [name for name in self.unused if name not in taken]
 
-    def unassigned_fields_matching(self, pattern: str | re.Pattern[str]) -> list[Any]:
+    def find_unassigned_fields(self, pattern: str | re.Pattern[str]) -> list[Any]:
         """Return the fields that have no role yet, and whose normalized names match the pattern."""
         return [
             name for name in self.unused if self._normal[name] and re.fullmatch(pattern, self._normal[name])
@@ -239,23 +239,23 @@ class Fields:
         """
         if self.has_role("type"):
             return
-        states = self.unassigned_fields_matching("state") if self.options.types else []
+        states = self.find_unassigned_fields("state") if self.options.types else []
         for name in dict.fromkeys(
             [
-                *self.unassigned_fields_matching("type"),
-                *self.unassigned_fields_matching(f"{_TYPE_FIELDS}|result"),
+                *self.find_unassigned_fields("type"),
+                *self.find_unassigned_fields(f"{_TYPE_FIELDS}|result"),
                 *states,
             ]
         ):
-            values = self.raw_column(name)
+            values = self.read_raw_column(name)
             if self._normal[name] == "result":
-                is_type = bool(self.unassigned_fields_matching("value")) and all(
-                    self.type_of(one) for one in values
+                is_type = bool(self.find_unassigned_fields("value")) and all(
+                    self.parse_event_type(one) for one in values
                 )
             else:
-                is_type = any(self.type_of(one) for one in values)
+                is_type = any(self.parse_event_type(one) for one in values)
             if is_type:
-                self._assign("type", self.unassigned_fields_matching(re.escape(self._normal[name])))
+                self._assign_role("type", self.find_unassigned_fields(re.escape(self._normal[name])))
                 self._record_renamed_fields("type")
                 return
         if self.options.types:
@@ -263,7 +263,7 @@ class Fields:
                 0, "--type: no field is known to hold the type: pass --field=type=NAME"
             )
 
-    def type_of(self, value: Any) -> str | None:
+    def parse_event_type(self, value: Any) -> str | None:
         """Translate a value in the file to an event type, such as "success" to "ok". Return None if it is
         unknown.
 
@@ -277,17 +277,17 @@ class Fields:
         `roles` is `EVENT` or `OPERATION`, depending on what the records describe.
         """
         if roles is EVENT:
-            self._assign("value", self._sources.pop("result", []))
+            self._assign_role("value", self._sources.pop("result", []))
         for role in roles:
             # `--field=value=result` leaves the arguments of writes in `value`.
             if not self.has_role(role) or role == "value":
-                self._assign(role, self.unassigned_fields_matching(role))
+                self._assign_role(role, self.find_unassigned_fields(role))
         for role, pattern in roles.items():
             if not self.has_role(role):
-                names = self.unassigned_fields_matching(pattern)
+                names = self.find_unassigned_fields(pattern)
                 if role == "f" and len(names) > 1:
                     names = [name for name in names if self._normal[name] not in ("type", "kind")] or names
-                self._assign(role, names)
+                self._assign_role(role, names)
                 self._record_renamed_fields(role)
 
     def _record_renamed_fields(self, role: str) -> None:
@@ -302,7 +302,7 @@ class Fields:
         """Return the normalized names of the file's fields that have this role."""
         return [self._normal[name] for name in self._sources.get(role, ())]
 
-    def unit_ns(self, role: str) -> int | None:
+    def detect_time_unit_ns(self, role: str) -> int | None:
         """Return the unit of a time field in nanoseconds, going by its name: 1,000,000 for `time_ms`.
 
         Return None if the name states no unit.
@@ -313,11 +313,11 @@ class Fields:
                 return _NANOSECONDS.get(match["unit"][:3]) or _NANOSECONDS[match["unit"][0]]
         return None
 
-    def raw_column(self, name: Any) -> list[Any]:
+    def read_raw_column(self, name: Any) -> list[Any]:
         """Return each record's value for the field `name`, with None for records that lack it."""
         return [record.get(name) for record in self.records.maps]
 
-    def column(self, role: str) -> list[Any]:
+    def read_column(self, role: str) -> list[Any]:
         """Return each record's value for a role such as "process", whatever the file calls that field.
 
         Raises BrokenHistory if two fields have the role and disagree.
@@ -325,9 +325,9 @@ class Fields:
         if not self.has_role(role):
             return [None] * len(self.records.maps)
         first, *others = self._sources[role]
-        column = self.raw_column(first)
+        column = self.read_raw_column(first)
         for name in others:
-            for at, value in enumerate(self.raw_column(name)):
+            for at, value in enumerate(self.read_raw_column(name)):
                 if self._is_empty(column[at]):
                     column[at] = value if value is not None else column[at]
                 elif role not in self.options.fields and not self._is_empty(value) and value != column[at]:
@@ -357,17 +357,17 @@ class Fields:
             taken
         )
         if self.unused:
-            present = self._first_record_with_each_field(source, set(self.unused))
+            present = self._find_first_record_per_field(source, set(self.unused))
             self.unused = [name for name in self.unused if name in present]
         if not self.unused:
             return warnings
         for role in ("key", "time"):
             if not self.has_role(role) and not self.has_role("start" if role == "time" else role):
-                for name in self.unassigned_fields_matching(_SIMILAR_NAMES[role]):
-                    raise self.ambiguous_field_error(present[name], name, role)
-        for name in () if self.has_role("type") else self.unassigned_fields_matching("status|outcome|state"):
+                for name in self.find_unassigned_fields(_SIMILAR_NAMES[role]):
+                    raise self.build_ambiguous_field_error(present[name], name, role)
+        for name in () if self.has_role("type") else self.find_unassigned_fields("status|outcome|state"):
             if len({str(maps[at].get(name)) for at in source}) > 1:
-                raise self.ambiguous_field_error(present[name], name, "type")
+                raise self.build_ambiguous_field_error(present[name], name, "type")
         succeeded: dict[str, list[int]] = {}
         valued: dict[str, list[int]] = {}
         for at, (type_, f, value) in zip(source, events, strict=True):
@@ -375,17 +375,17 @@ class Fields:
                 succeeded.setdefault(f, []).append(at)
             if value is not None and (type_ == "ok" or f not in ("read", "get")):
                 valued.setdefault(f, []).append(at)
-        for name in self.unassigned_fields_matching(_SIMILAR_NAMES["outcome"]):
+        for name in self.find_unassigned_fields(_SIMILAR_NAMES["outcome"]):
             for f, rows in succeeded.items():
                 for at in rows if f in valued and f not in ("read", "get") else ():
                     if maps[at].get(name) is False or normalize_word(maps[at].get(name)) == "false":
-                        raise self.ambiguous_field_error(
+                        raise self.build_ambiguous_field_error(
                             at, name, "ok" if self.has_role("start") else "value"
                         )
         self._check_for_unrecognised_value_field(
             {f: rows for f, rows in succeeded.items() if f not in valued}, valued
         )
-        return warnings + ignored_warning(path, self.unused)
+        return warnings + describe_ignored_fields(path, self.unused)
 
     def _check_for_unrecognised_value_field(
         self, valueless: Mapping[str, list[int]], valued: Mapping[str, list[int]]
@@ -399,19 +399,19 @@ class Fields:
         valueless = {f: rows for f, rows in valueless.items() if f not in _WITHOUT_VALUE}
         if not valueless:
             return
-        unused = set(self.unused) - set(self.unassigned_fields_matching(IGNORABLE_FIELDS))
+        unused = set(self.unused) - set(self.find_unassigned_fields(IGNORABLE_FIELDS))
         # A field that also accompanies values, such as a region, is no value itself.
-        general = self._first_record_with_each_field((at for rows in valued.values() for at in rows), unused)
-        value_like = set(self.unassigned_fields_matching(_SIMILAR_NAMES["value"]))
+        general = self._find_first_record_per_field((at for rows in valued.values() for at in rows), unused)
+        value_like = set(self.find_unassigned_fields(_SIMILAR_NAMES["value"]))
         for f, rows in valueless.items():
             role = "result" if self.has_role("start") and f not in ("write", "put", "cas") else "value"
             is_stated = any(name in self.records.maps[rows[0]] for name in self._sources.get(role, ()))
-            found = self._first_record_with_each_field(rows, unused)
+            found = self._find_first_record_per_field(rows, unused)
             for name in sorted(found, key=lambda name: name not in value_like):
                 if name in value_like or not (is_stated or name in general):
-                    raise self.ambiguous_field_error(found[name], name, role)
+                    raise self.build_ambiguous_field_error(found[name], name, role)
 
-    def _first_record_with_each_field(self, rows: Iterable[int], names: Collection[Any]) -> dict[Any, int]:
+    def _find_first_record_per_field(self, rows: Iterable[int], names: Collection[Any]) -> dict[Any, int]:
         """Return, for each field in `names`, the first record among `rows` in which that field is
         not empty.
         """
@@ -424,7 +424,7 @@ class Fields:
                 break
         return found
 
-    def ambiguous_field_error(self, at: int, name: Any, role: str) -> BrokenHistory:
+    def build_ambiguous_field_error(self, at: int, name: Any, role: str) -> BrokenHistory:
         """Return an error that asks the user whether the unrecognised field `name` has the given role."""
         shown = format_field_list([name])
         meaning = "outcome" if role in ("ok", "type") else role

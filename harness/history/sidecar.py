@@ -29,7 +29,7 @@ from splitbrain.harness.history.columns import (
     build_value_columns,
     empty_version_column,
 )
-from splitbrain.harness.history.stored import Events, Rows, truncated_line_warning
+from splitbrain.harness.history.stored import Events, Rows, describe_truncated_line
 
 _MAGIC = b"splitbrain columns 1 "
 _FIRST_LINE = len(_MAGIC) + len("01234567\n")
@@ -66,7 +66,7 @@ def load(history: Path, warnings: list[str]) -> Events | None:
         return None
     lines = _file_checksum(history)
     try:
-        events = _decode(data, lines, history)
+        events = _decode_cache(data, lines, history)
     except (_InvalidCache, KeyError, ValueError) as error:
         why = error if isinstance(error, _InvalidCache) else "it is damaged"
         warnings.append(f"{path}: ignored: {why}")
@@ -74,7 +74,7 @@ def load(history: Path, warnings: list[str]) -> Events | None:
     assert events.start is not None
     end = int(events.start[-1])
     if end < lines[0]:
-        warnings.append(truncated_line_warning(history, len(events.rows) + 1, lines[0] - end))
+        warnings.append(describe_truncated_line(history, len(events.rows) + 1, lines[0] - end))
     return events
 
 
@@ -84,7 +84,7 @@ def save(history: Path, lines: tuple[int, int], events: Events) -> None:
     path = cache_path(history)
     temporary = path.with_name(f".{path.name}.{os.getpid()}")
     try:
-        temporary.write_bytes(_encode(lines, events))
+        temporary.write_bytes(_encode_cache(lines, events))
         temporary.replace(path)
     except OSError:
         pass  # without the cache, the next read is only slower
@@ -103,7 +103,7 @@ def _file_checksum(path: Path) -> tuple[int, int]:
     return size, checksum
 
 
-def _encode(lines: tuple[int, int], events: Events) -> bytes:
+def _encode_cache(lines: tuple[int, int], events: Events) -> bytes:
     columns = events.columns
     values = events.values or build_value_columns([op.value for op in events.rows])
     assert events.start is not None and events.partner is not None
@@ -133,7 +133,7 @@ def _encode(lines: tuple[int, int], events: Events) -> bytes:
     return b"%s%08x\n%s" % (_MAGIC, zlib.crc32(body), body)
 
 
-def _decode(data: bytes, lines: tuple[int, int], history: Path) -> Events:
+def _decode_cache(data: bytes, lines: tuple[int, int], history: Path) -> Events:
     if not data.startswith(_MAGIC):
         raise _InvalidCache("it is of another version, or no copy of a history")
     if b"%08x\n" % zlib.crc32(memoryview(data)[_FIRST_LINE:]) != data[len(_MAGIC) : _FIRST_LINE]:

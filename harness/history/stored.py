@@ -75,7 +75,7 @@ class Rows(Sequence[Op]):
         if isinstance(place, slice) or self._all is not None or self._asked > _SINGLE_ROWS_MAX:
             return self._load_all()[place]
         at = range(len(self))[place]
-        [op] = self._read(at, at + 1)
+        [op] = self._read_range(at, at + 1)
         return op
 
     def __iter__(self) -> Iterator[Op]:
@@ -88,10 +88,10 @@ class Rows(Sequence[Op]):
 
     def _load_all(self) -> list[Op]:
         if self._all is None:
-            self._all = self._read(0, len(self))
+            self._all = self._read_range(0, len(self))
         return self._all
 
-    def _read(self, first: int, last: int) -> list[Op]:
+    def _read_range(self, first: int, last: int) -> list[Op]:
         begin, end = int(self._start[first]), int(self._start[last])
         try:
             with self._path.open("rb") as file:
@@ -115,7 +115,7 @@ def parse(path: Path, data: bytes, warnings: list[str], inspect: Inspect | None 
             decode(torn)
             body = data + b"\n"
         except NotAnEvent:
-            warnings.append(truncated_line_warning(path, body.count(b"\n") + 1, len(torn)))
+            warnings.append(describe_truncated_line(path, body.count(b"\n") + 1, len(torn)))
     events = _scan_events(path, body, inspect) if len(body) >= _SCAN_BYTES else None
     if events is None:
         if inspect is not None:
@@ -128,7 +128,7 @@ def parse(path: Path, data: bytes, warnings: list[str], inspect: Inspect | None 
     return events
 
 
-def truncated_line_warning(path: Path, line: int, size: int) -> str:
+def describe_truncated_line(path: Path, line: int, size: int) -> str:
     """Return the warning about an incomplete last line."""
     return (
         f"{path}:{line}: the last line is cut short ({size} bytes): the run was killed while writing it, and "

@@ -61,7 +61,7 @@ class EventTable:
     def __len__(self) -> int:
         return len(self.line)
 
-    def select(self, positions: Sequence[int]) -> None:
+    def keep_events(self, positions: Sequence[int]) -> None:
         """Keep the events at these positions, in this order. A position may be repeated."""
         for name in _COLUMNS:
             setattr(self, name, list(map(getattr(self, name).__getitem__, positions)))
@@ -73,12 +73,12 @@ class EventTable:
         self.warnings.append(f"{self.path}: {text}")
 
 
-def parsed_column(fields: Fields, role: str) -> list[Any]:
+def read_parsed_column(fields: Fields, role: str) -> list[Any]:
     """Return each record's value for a standard field such as "key", whatever the file calls that field.
 
     The text of CSV cells is parsed, so "7" becomes 7. Raises BrokenHistory, LimitExceeded.
     """
-    column, records = fields.column(role), fields.records
+    column, records = fields.read_column(role), fields.records
     if not records.untyped or not fields.has_role(role):
         return column
     if role in ("error", "node"):
@@ -89,37 +89,41 @@ def parsed_column(fields: Fields, role: str) -> list[Any]:
     for at, cell in enumerate(column):
         if cell not in known:
             try:
-                known[cell] = csv_text.cell_value(cell, f"{records.path}:{records.lines[at]}")
+                known[cell] = csv_text.parse_cell(cell, f"{records.path}:{records.lines[at]}")
             except ValueError as error:
                 raise records.error_at(at, str(error)) from None
         column[at] = known[cell]
     return column
 
 
-def string_column(fields: Fields, role: str) -> list[Any]:
+def read_string_column(fields: Fields, role: str) -> list[Any]:
     """Return each record's value for a standard field such as "value", without parsing the text of CSV cells.
 
     The `kv` model needs this, because its values are strings even if they look like numbers. An empty cell
     becomes None.
     """
-    column = fields.column(role)
+    column = fields.read_column(role)
     return [cell or None for cell in column] if fields.records.untyped else column
 
 
-def is_kv(functions: Collection[Any], options: ReadOptions) -> bool:
+def is_kv_workload(functions: Collection[Any], options: ReadOptions) -> bool:
     """Return whether the functions are those of the `kv` model: get, put and append of strings."""
     clients = _BUILT_IN_FUNCTIONS.intersection(functions)
     return "get" in clients and clients <= _KV and "append" in {*clients, *options.model_functions}
 
 
-def timestamps(fields: Fields, role: str, column: Sequence[Any], warnings: list[str]) -> list[int | None]:
+def parse_timestamps(
+    fields: Fields, role: str, column: Sequence[Any], warnings: list[str]
+) -> list[int | None]:
     """Convert a column of times to nanoseconds.
 
     `column` may be several columns joined together, such as all start times followed by all end times.
     """
     records = fields.records
     converted, assumed = times.to_nanoseconds(
-        column, fields.unit_ns(role), lambda at, why: records.error_at(at % len(records.lines), why)
+        column,
+        fields.detect_time_unit_ns(role),
+        lambda at, why: records.error_at(at % len(records.lines), why),
     )
     if assumed is not None:
         warnings.append(f"{records.path}: times have fractions, so they are read as {assumed}")
@@ -156,7 +160,7 @@ def normalize_function_name(f: str | None, options: ReadOptions) -> str | None:
     return spelled or (folded if folded in _BUILT_IN_FUNCTIONS else name or None)
 
 
-def function_synonyms(functions: Collection[str], options: ReadOptions) -> dict[str, str]:
+def find_function_synonyms(functions: Collection[str], options: ReadOptions) -> dict[str, str]:
     """Return how to rename the history's functions so that the model knows them, such as {"get": "read"}.
 
     Return {} if some function is unknown to the model and has no synonym that the model knows.

@@ -15,7 +15,7 @@ def write_edn(history: History, path: str | Path) -> None:
     """Write Jepsen's `history.edn`, one map per line. The value of a keyed operation becomes [key value]."""
     with Path(path).open("w", encoding="utf-8") as file:
         for op in history.ops:
-            fields = ", ".join(f":{name} {edn.dumps(value)}" for name, value in _jepsen_event(op).items())
+            fields = ", ".join(f":{name} {edn.dumps(value)}" for name, value in _to_jepsen_event(op).items())
             file.write(f"{{{fields}}}\n")
 
 
@@ -28,7 +28,7 @@ def _to_keyword(name: Any) -> Any:
     return f":{name}" if isinstance(name, str) and edn.is_keyword(f":{name}") else name
 
 
-def _jepsen_event(op: Op) -> dict[str, Any]:
+def _to_jepsen_event(op: Op) -> dict[str, Any]:
     value = op.value
     if value and is_transaction(value):
         value = [[_to_keyword(f), *rest] for f, *rest in value]

@@ -107,7 +107,7 @@ class _KernelCache(_Cache):
         target.refresh()
         with contextlib.suppress(OSError):  # missing or read-only
             os.utime(cache_directory())  # mark it as used, so that `_prepare_directory` does not evict it
-        file = self._cache_file(signature, target.codegen())
+        file = self._build_cache_path(signature, target.codegen())
         if not file.exists():
             _link_from_other_cache(file)
         try:
@@ -120,7 +120,7 @@ class _KernelCache(_Cache):
         if result.library.has_dynamic_globals:
             return  # the code contains addresses that are valid only in this process
         code: bytes = serialize.dumps(result._reduce())  # type: ignore[no-untyped-call]
-        file = self._cache_file(signature, result.codegen)
+        file = self._build_cache_path(signature, result.codegen)
         try:
             _prepare_directory(file.parent)
             with tempfile.NamedTemporaryFile(dir=file.parent, delete=False) as temporary:
@@ -133,7 +133,7 @@ class _KernelCache(_Cache):
         except OSError:
             pass  # read-only or full: the next process compiles the kernel again
 
-    def _cache_file(self, signature: Any, codegen: Any) -> Path:
+    def _build_cache_path(self, signature: Any, codegen: Any) -> Path:
         values = [cell.cell_contents for cell in self._closure]
         closed_over: bytes = serialize.dumps(values)  # type: ignore[no-untyped-call]
         # A closure or a function argument may come from a file that the kernel's module does not import.

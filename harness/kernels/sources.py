@@ -22,14 +22,14 @@ SOURCES = (
 _ROOT = Path(__file__).parents[2]
 
 
-def _source_files() -> list[Path]:
+def _list_source_files() -> list[Path]:
     """Return the Python files under `SOURCES`, without the hidden lock and backup files of editors."""
     paths = (_ROOT / source for source in SOURCES)
     found = (path.rglob("*.py") if path.is_dir() else [path] for path in paths)
     return sorted(file for files in found for file in files if not file.name.startswith("."))
 
 
-def _file_stamp(file: Path) -> tuple[int, int, int] | None:
+def _read_file_stamp(file: Path) -> tuple[int, int, int] | None:
     """Return a file's modification time, size and inode, or None if it is missing."""
     try:
         status = file.stat()
@@ -38,16 +38,16 @@ def _file_stamp(file: Path) -> tuple[int, int, int] | None:
     return status.st_mtime_ns, status.st_size, status.st_ino
 
 
-def _file_stamps() -> dict[Path, tuple[int, int, int] | None]:
-    return {file: _file_stamp(file) for file in _source_files()}
+def _read_file_stamps() -> dict[Path, tuple[int, int, int] | None]:
+    return {file: _read_file_stamp(file) for file in _list_source_files()}
 
 
-_STAMPS_AT_IMPORT = _file_stamps()
+_STAMPS_AT_IMPORT = _read_file_stamps()
 
 
 def is_unchanged() -> bool:
     """Return whether no source file has changed since this module was imported."""
-    return _file_stamps() == _STAMPS_AT_IMPORT
+    return _read_file_stamps() == _STAMPS_AT_IMPORT
 
 
 _KERNEL = re.compile(r"^ *@njit", re.MULTILINE)

@@ -117,7 +117,7 @@ def test_the_truth_is_within_the_bounds(replicated: Callable[..., Any], seed: in
     if not found.staleness:
         return
     known = infer_versions(found.history)
-    measured = _ReadStaleness.of(known)
+    measured = _ReadStaleness.from_versions(known)
     assert len(measured.read) == len(found.staleness)
     for i, read in enumerate(measured.read.tolist()):
         behind, seconds = found.staleness[int(known.registers.finish[read])]

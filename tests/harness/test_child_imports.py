@@ -13,7 +13,7 @@ NOT_CHILDREN = {"harness/options/rerun.py", "harness/worlds/sim/probe.py"}
 
 def test_the_transaction_checker_ignores_the_current_directory(tmp_path):
     (tmp_path / "argparse.py").write_text("open('RAN', 'w').close()")
-    command = [*Transactions()._command_words(), "--help"]
+    command = [*Transactions()._build_command(), "--help"]
     assert command[0] == sys.executable
     subprocess.run(command, cwd=tmp_path, capture_output=True, check=True)
     assert not (tmp_path / "RAN").exists()

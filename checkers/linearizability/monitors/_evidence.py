@@ -21,7 +21,7 @@ def build_evidence(history: History, model: Model, violation: Violation, key: in
     return Evidence(
         kind=describe.slug(violation.kind),
         summary=f"{violation.kind}{where}: {violation.summary}",
-        operations=describe.event_indices(history, shown),
+        operations=describe.list_event_indices(history, shown),
         key=key,
         details={
             "kind": violation.kind,

@@ -107,7 +107,7 @@ def test_the_scanner_reads_what_the_general_reader_reads(
 ) -> None:
     file = tmp_path / name
     file.write_text(FORMATS[name](found))
-    scanned = reader._scan(file)
+    scanned = reader._read_with_scanner(file)
     assert scanned is not None
     assert told(reader.read(file)) == told(from_history(formats.read(file)))
 
@@ -120,7 +120,7 @@ def test_both_readers_order_events_with_equal_times_alike(tmp_path, found, step)
     joined = sorted(coarse, key=lambda event: str(event["process"]), reverse=True)
     file = tmp_path / "history.jsonl"
     file.write_text(FORMATS[file.name]([event | {"index": at} for at, event in enumerate(joined)]))
-    scanned = reader._scan(file)
+    scanned = reader._read_with_scanner(file)
     assert scanned is not None
     assert told(scanned) == told(from_history(formats.read(file)))
 
@@ -152,7 +152,7 @@ def test_fields_of_other_names_say_nothing(tmp_path: Path, name: str) -> None:
     ]
     file = tmp_path / name
     file.write_text(FORMATS[name](found))
-    scanned = reader._scan(file)
+    scanned = reader._read_with_scanner(file)
     assert scanned is not None
     assert told(scanned) == told(from_history(formats.read(file)))
     assert told(scanned) == [([["r", "x", [1]]], 0, 1, 1, 0), ([["r", "x", None]], 2, 3, 3, 1)]
@@ -191,7 +191,7 @@ def test_it_does_not_matter_where_a_piece_of_the_file_ends(tmp_path: Path, monke
     whole = told(reader.read(file))
     for size in (60, 97, 128, 1000):
         monkeypatch.setattr(reader, "PIECE_BYTES", size)
-        scanned = reader._scan(file)
+        scanned = reader._read_with_scanner(file)
         assert scanned is not None
         assert told(scanned) == whole
 
@@ -209,7 +209,7 @@ def test_columns_grow_with_the_file(tmp_path: Path) -> None:
     ]
     file = tmp_path / "history.json"
     file.write_text("[" + ",\n".join(map(json.dumps, ops)) + "]")
-    scanned = reader._scan(file)
+    scanned = reader._read_with_scanner(file)
     assert scanned is not None
     assert len(scanned) == len(scanned.keys) == count
     assert scanned.micro_operations(count - 1) == ops[-1]["value"]
@@ -223,7 +223,7 @@ def test_one_read_may_be_longer_than_all_the_room_for_tokens(tmp_path: Path) -> 
     ]
     file = tmp_path / "history.jsonl"
     file.write_text(FORMATS["history.jsonl"](found))
-    scanned = reader._scan(file)
+    scanned = reader._read_with_scanner(file)
     assert scanned is not None
     assert scanned.micro_operations(0) == [["r", "x", elements]]
 
@@ -243,7 +243,7 @@ def test_damaged_bytes_are_read_as_the_general_reader_reads_them_or_left_to_it(
         text[at : at + data.draw(st.integers(0, 2))] = piece
     file = tmp_path / name
     file.write_bytes(text)
-    scanned = reader._scan(file)
+    scanned = reader._read_with_scanner(file)
     try:
         general = from_history(formats.read(file))
     except (BrokenHistory, NotTransactions):

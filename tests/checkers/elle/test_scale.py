@@ -33,7 +33,7 @@ def all_at_once(*values: list[list[Any]]) -> History:
 @pytest.mark.parametrize("appends", [3, 4, 5, 400])
 def test_many_readers_and_many_appends_that_nobody_saw_make_few_edges(appends: int) -> None:
     readers = 500
-    history = ListAppend.of(
+    history = ListAppend.from_transactions(
         from_history(
             all_at_once(
                 *([["append", "x", n]] for n in range(appends)), *([["r", "x", []]] for _ in range(readers))
@@ -86,7 +86,7 @@ def test_ten_thousand_transactions_take_no_second(workload: Workload) -> None:
             index = len(ops)
             ops.append(Op(index=index, time=index, type=type_, process=0, f="txn", value=[micro]))
     transactions = from_history(History(ops))
-    analyse(transactions.take(np.arange(len(transactions)) < 10), workload)
+    analyse(transactions.select(np.arange(len(transactions)) < 10), workload)
     began = time.process_time()
     analysis = analyse(transactions, workload)
     assert analysis.valid == "valid"

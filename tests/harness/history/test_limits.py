@@ -81,7 +81,7 @@ def test_the_limits_apply_to_a_stored_run(capsys, tmp_path, monkeypatch, scan_by
 def test_elle_pys_scanner_leaves_a_long_number_to_the_general_reader(tmp_path):
     path = tmp_path / "history"
     path.write_text("{:process 0 :type :invoke :value [] :error " + "9" * 2000 + "}\n")
-    assert reader._scan(path) is None
+    assert reader._read_with_scanner(path) is None
 
 
 def test_an_option_changes_the_line_limit(capsys, tmp_path):

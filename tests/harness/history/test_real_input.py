@@ -246,10 +246,10 @@ def test_a_keyed_completion_may_lack_its_tuple(saved):
 def test_elle_pys_scanner_reports_unknown_fields_or_leaves_them_to_the_general_reader(saved):
     event = {"process": 0, "type": "invoke", "value": [["r", "x", None]]}
     warnings = []
-    assert reader._scan(saved(lines(event | {"region": "eu"})), warnings.append) is not None
+    assert reader._read_with_scanner(saved(lines(event | {"region": "eu"})), warnings.append) is not None
     assert "ignored: region" in warnings[0]
     for name in ("timestamp", "Time", "t", "result"):
-        assert reader._scan(saved(lines(event | {name: 1}))) is None
+        assert reader._read_with_scanner(saved(lines(event | {name: 1}))) is None
 
 
 # --- Text around the events ----------------------------------------------------------------------------

@@ -60,14 +60,14 @@ def test_own_words_for_outcomes_need_their_option(load):
     ],
 )
 def test_a_cell_may_hold_a_value_of_python(python, same):
-    value = csv_text.cell_value(python, "here")
+    value = csv_text.parse_cell(python, "here")
     assert not isinstance(value, str)
-    assert value == csv_text.cell_value(same, "here")
+    assert value == csv_text.parse_cell(same, "here")
 
 
 def test_another_object_of_python_is_refused():
     with pytest.raises(ValueError, match="write the value as JSON"):
-        csv_text.cell_value("[Decimal('1')]", "here")
+        csv_text.parse_cell("[Decimal('1')]", "here")
 
 
 EVENTS = json.dumps([{"process": 0, "type": one, "f": "write", "value": 1} for one in ("invoke", "ok")])
@@ -124,4 +124,4 @@ def test_ok_beside_an_error_gets_a_warning(load, text):
     [(r"{1: '\ud800'}", r"{1: '\ud800'}"), ("{1: 'é😀'}", {1: "é😀"}), (r"['\ud800']", r"['\ud800']")],
 )
 def test_half_of_a_surrogate_pair_in_a_cell_stays_text(cell, value):
-    assert csv_text.cell_value(cell, "place") == value
+    assert csv_text.parse_cell(cell, "place") == value
