@@ -108,11 +108,13 @@ def run_search(
     stretch: int,
     budget: int,
 ) -> int:
-    """Advance the linearizability search by at most `budget` moves, and return its status, such as RUNNING.
+    """Continue the depth-first search for a linearization, and return its status, such as RUNNING.
 
-    A move linearizes one more operation. The search is depth-first. If `stretch` is not 0, the search works
-    in rounds that each cover that many completions. A round starts from all the configurations in which the
-    previous round ended.
+    The call makes at most `budget` moves. A move linearizes one more operation, and leads to a new
+    configuration: the operations linearized so far, and the model's state.
+
+    If `stretch` is not 0, the search works in rounds that each cover that many completions. A round starts
+    from all the configurations in which the previous round ended.
 
     The arrays are separate arguments because named tuples made the search 1.4 to 2 times slower.
     """
@@ -165,10 +167,10 @@ def _start_next_round(
     registers: Ints,
     stretch: int,
 ) -> None:
-    """Start the next round of the search from the configurations that the last round ended in (`parked`).
+    """Restart the search from the partial linearizations (configurations) in which the last round ended.
 
-    All other configurations are discarded. Those that used the fewest crashed operations are explored first,
-    because they make others redundant.
+    Those are in `parked`, and all others are discarded. The ones that used the fewest crashed operations are
+    explored first, because they make others redundant.
     """
     count = registers[PARKED]
     width = configurations.shape[1] - len(guards)
@@ -202,7 +204,9 @@ def _model_state_of(configurations: Words, row: int) -> int:
 
 @njit(cache=True, nogil=True)
 def _is_linearized(configurations: Words, row: int, slot: int) -> bool:
-    """Return whether the configuration in `row` has already linearized the open operation in `slot`."""
+    """Return whether the in-progress operation in `slot` is already linearized in the search state
+    at `row`.
+    """
     bits = configurations[row, 1 + (slot >> 6)] >> np.uint64(slot & 63)
     return bool(bits & np.uint64(1))
 
@@ -231,7 +235,8 @@ def _linearize(
     steps: Ints,
     registers: Ints,
 ) -> int:
-    """Linearize the operation `via` after the configuration `parent`, and store the result in `row`.
+    """Extend the partial linearization `parent` by the operation `via`, and store it in
+    `configurations[row]`.
 
     Return 0 on success, or _ILLEGAL if the model forbids the operation. Return _UNKNOWN if the transition
     table lacks an entry. The caller must then add the entry and try again.
@@ -295,7 +300,9 @@ def _linearize(
 def _update_open_operations(
     to: int, ops: Shorts, returns: Shorts, begins: Shorts, begun: Shorts, window: Shorts, registers: Ints
 ) -> None:
-    """Update `window` to list the operations that are in progress at completion number `to`."""
+    """Move the search to the history's `to`-th completion, and list in `window` the operations in progress
+    there.
+    """
     at, count = registers[FRONTIER], registers[OPEN]
     while at < to:
         for i in range(1, count):  # the first has completed
@@ -331,10 +338,10 @@ def _update_open_operations(
 def _mark_visited_if_new(
     row: int, configurations: Words, links: Shorts, index: Shorts, guards: Words
 ) -> bool:
-    """Add the configuration in `row` to the hash table of visited ones, and return whether it is new.
+    """Add the search state `configurations[row]` to the hash table of visited ones, and return whether it is
+    new.
 
-    A configuration is not new if a visited one is the same, or differs only by having used fewer crashed
-    operations.
+    It is not new if a visited one is the same, or differs only by having used fewer crashed operations.
     """
     words = configurations.shape[1]
     width = words - len(guards)
@@ -390,9 +397,9 @@ def _push_candidate_operations(
     demanded: Shorts,
     registers: Ints,
 ) -> None:
-    """Push each operation that could be linearized next, after the configuration in `row`, onto the stack.
+    """Push onto the stack each operation that could be linearized next from the search state at `row`.
 
-    Open operations will be tried first, in completion order, and then crashed ones.
+    Operations in progress will be tried first, in completion order, and then crashed ones.
     """
     frontier, state = registers[FRONTIER], _model_state_of(configurations, row)
     bottom = top = registers[STACKED]
@@ -449,7 +456,7 @@ def _move_writer_to_front(value: int, ops: Shorts, stack: Shorts, bottom: int, t
 
 @njit(cache=True, nogil=True)
 def _add_awaited_value(value: int, wanting: int, stamps: Ints, demanded: Shorts, registers: Ints) -> int:
-    """Record that an operation is waiting for the register to hold `value`.
+    """Record that an operation can be linearized only once the register holds `value`.
 
     `demanded` lists such values without duplicates, and `wanting` is its length. Return the new length.
     """
@@ -523,10 +530,11 @@ def _can_linearize_crashed(
     stamps: Ints,
     registers: Ints,
 ) -> bool:
-    """Return whether a crashed operation from the group of identical ones, `class_`, may be linearized next.
+    """Return whether the search may next linearize a crashed operation of the group `class_`.
 
-    The group must have an unused operation that has already begun. The answer is False if an identical
-    operation that did not crash is open, because that one goes first.
+    Identical crashed operations form a group. It must have an operation that has begun and is not yet
+    linearized. An identical operation that is in progress and did not crash goes first, so the result is then
+    False.
     """
     move = crashed[class_]
     if stamps[move[CLASS]] == registers[STAMP]:

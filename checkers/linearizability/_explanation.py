@@ -35,7 +35,7 @@ LINKS_MAX = 20
 
 
 class ZoneExplainer:
-    """A builder of evidence for a register violation that `_zones.check_zones` found on one key.
+    """Builds the evidence for a register violation that `_zones.check_zones` found on one key.
 
     Its methods identify an operation by its position in `columns`.
     """
@@ -116,10 +116,10 @@ class ZoneExplainer:
         )
 
     def _find_linking_cas_operations(self, shown: Sequence[int]) -> list[int]:
-        """Return the compare-and-sets that the evidence needs to link the values of the operations `shown`.
+        """Return the compare-and-sets that connect the values of the operations `shown` in the evidence.
 
-        For example, if one operation wrote 1 and another read 3, these may be cas(1, 2) and cas(2, 3). Links
-        to the initial value count too. The result is empty if there are more than `LINKS_MAX`.
+        For example, if one operation wrote 1 and another read 3, these may be cas(1, 2) and cas(2, 3). Those
+        that lead from the initial value count too. The result is empty if there are more than `LINKS_MAX`.
         """
         columns = self.columns
         values = {int(value) for one in shown for value in (columns.observed[one], columns.written[one])} - {
@@ -172,11 +172,11 @@ class ZoneExplainer:
         return values
 
     def _assumed_cas_rows(self, shown: Sequence[int]) -> list[int]:
-        """Return the rows of the compare-and-sets that the diagram must assume to be legal.
-
-        These are the ones in `shown` for which the write of the expected value is not shown. They include
-        those whose expected value was written twice, which `_zones.drop_uncheckable_operations` turned into
+        """Return the rows of the compare-and-sets in `shown` whose expected value no operation in `shown`
         writes.
+
+        The diagram must assume that they were legal. The result also has those whose expected value was
+        written twice, which `_zones.drop_uncheckable_operations` turned into writes.
         """
         trusted = [
             one
@@ -188,11 +188,12 @@ class ZoneExplainer:
         return [row for row in rows if self.history.fs[fs[row]] == "cas"]
 
     def _describe_zone(self, first: int, last: int) -> dict[str, Any]:
-        """Describe as JSON the interval between the completion of `first` and the invocation of `last`.
+        """Describe as JSON the zone of a write: the interval between `first` completing and `last` being
+        invoked.
 
-        Both operations belong to one block: a write, and the reads and compare-and-sets that depend on it.
-        "forward" is true if the completion comes first. The register then certainly held a value of that
-        block throughout the interval.
+        Both operations belong to one block, which is a write with the reads and compare-and-sets that depend
+        on it. "forward" is true if the completion comes first. The register then certainly held a value of
+        that block throughout the interval.
         """
         time = self.history.time
         over = int(time[self.ends[first]]) if first >= 0 else 0
@@ -341,11 +342,11 @@ class ZoneExplainer:
         return kind, summary, [s_a, *self._writer_of(s_a), f_a, new_writer, f_b, *[s_b] * (f_a >= 0)]
 
     def _first_stale_observer(self, late: int, over: int) -> int:
-        """Return the operation that best illustrates the stale read `late`.
+        """Given the stale read `late`, return the earliest operation that was stale in the same way.
 
-        The candidates began after the operation `over` completed, and observed the same value as `late` or
-        one linked to it by compare-and-sets. The oldest value wins, and then the earliest completion. The
-        other stale reads follow from that one.
+        The candidates began after the overwriting operation `over` completed, and observed the same value as
+        `late` or one linked to it by compare-and-sets. The oldest value is preferred, and then the earliest
+        completion. The other stale reads follow from that operation, so it makes the best evidence.
         """
         columns = self.columns
         root = columns.observed[late]
@@ -392,16 +393,16 @@ class ZoneExplainer:
         return [] if writer < 0 else [writer]
 
     def _first_write_of_block(self, at: int) -> int:
-        """Follow the operation's value back through any compare-and-sets, and return the write that it began
-        with."""
+        """Return the plain write from which the operation's value derives, through any chain of
+        compare-and-sets.
+        """
         columns = self.columns
         while columns.kind[at] != WRITE:
             [at] = self._writer_of(at)
         return at
 
     def _block_values(self, first: int) -> list[int]:
-        """Return the value `first`, followed by the values that successive compare-and-sets replaced it
-        with."""
+        """Return the value `first`, then the value that a compare-and-set replaced it with, and so on."""
         columns = self.columns
         values = [first]
         cas = self.mine[(columns.kind[self.mine] == CAS) & (self.ends[self.mine] < columns.horizon)]

@@ -111,10 +111,10 @@ def _find_furthest_order(
     horizon: int,
     without: int | None,
 ) -> tuple[tuple[int, ...], int | None]:
-    """Linearize the calls as far as possible. Return that order, and the call that cannot be added to it.
+    """Find the partial linearization that gets furthest. Return it, and the call at which it gets stuck.
 
-    If `without` is given, that call is left out, all others are linearized, and `without` is returned as the
-    stuck call. The second result is None if no call can be blamed.
+    If `without` is given, linearize all calls except that one, and return `without` as the stuck call. The
+    stuck call is None if no call can be blamed.
     """
     others = [at for at in range(len(calls)) if at != without]
     returns = sorted((at for at in others if finish[at] < horizon), key=finish.__getitem__)

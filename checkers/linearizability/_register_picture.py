@@ -15,9 +15,10 @@ _FAILED = "failed cas"
 
 
 class _FailedCasRegister(CasRegister):
-    """A register model in which a cas may fail only if the register does not hold the expected value.
+    """A register model for diagrams, in which a cas may fail only if the register lacks the expected value.
 
-    A successful cas is always legal if its expected value is in `granted`.
+    A successful cas is legal in any state if its expected value is in `granted`, the values whose writes the
+    diagram omits.
     """
 
     def __init__(self, initial: Hashable, granted: frozenset[Hashable]) -> None:

@@ -162,9 +162,9 @@ def load() -> None:
 
 
 def _race_searches(runs: list[_SearchState], patience: int, deadline: float, memory_bytes_max: int) -> int:
-    """Run the searches in turns until one finds the answer, and return its status.
+    """Interleave several searches of the same problem, and return the status of the first one that finishes.
 
-    The first search gets a head start of `patience` configurations. After that, all get equal time. The
+    The first search runs alone until it has visited `patience` states. After that, all get equal time. The
     status is RUNNING if the deadline passes, and FULL if all run out of memory.
     """
     spent = dict.fromkeys(runs, 0.0)
@@ -242,7 +242,9 @@ class _SearchState:
 
     @property
     def completions_passed(self) -> int:
-        """The largest number of completions that any order found so far explains."""
+        """How far the search has got: the most completion events that any partial linearization has
+        passed.
+        """
         return int(self._registers[kernel.REACHED])
 
     @property

@@ -61,9 +61,9 @@ def simplify(
     initial: int,
     values: int,
 ) -> tuple[NDArray[np.bool_], Ints, Ints, Ints, NDArray[np.bool_]]:
-    """Simplify a register's operations without changing the verdict, by the rules at the top of this module.
+    """Simplify a register's operations to speed up the search, without changing the verdict.
 
-    Return five arrays:
+    The module docstring lists the simplifications. Return five arrays:
 
     - for each operation, whether it is kept;
     - for each operation, the value that it writes. All values that are never observed get the id `values`;
@@ -162,10 +162,11 @@ def _finish_writes_at_first_observer(
     writer: Ints,
     horizon: int,
 ) -> tuple[Ints, Ints]:
-    """Move the finish of each write of a unique value back to the finish of the first operation that saw it.
+    """Shorten each write of a unique value, so that it finishes no later than the first operation that saw
+    it.
 
-    Return the new finish times. Also return, for each operation, how many others with the same finish time
-    must follow it.
+    The write must have taken effect by then. Return the new finish times. Also return, for each operation,
+    how many others with the same finish time must follow it.
     """
     ends = finish.copy()
     after = np.zeros(len(kind), np.int64)
@@ -305,10 +306,10 @@ def build_search_arrays(
 
 @njit(cache=True, nogil=True)
 def _fill_unique_value_table(ops: Shorts, once: NDArray[np.bool_], table: Shorts) -> None:
-    """Fill in `table` for each value that is written only once.
+    """Record in `table` which operations depend on each value that is written only once.
 
-    The column LAST_BEGIN says when the last operation that observes the value begins. SUCCESSOR is the cas
-    that replaces it.
+    The column LAST_BEGIN gets the time at which the value's last observer begins. SUCCESSOR gets the cas that
+    replaces the value.
     """
     for i in range(len(ops)):
         kind, value = ops[i, KIND], ops[i, OBSERVED]
@@ -320,10 +321,10 @@ def _fill_unique_value_table(ops: Shorts, once: NDArray[np.bool_], table: Shorts
 
 @njit(cache=True, nogil=True)
 def _fill_last_observable_moment(ops: Shorts, crashed: Shorts, values: int) -> None:
-    """Fill in the column LAST_USE of `ops`: the last moment at which an operation can still observe each
-    write.
+    """Compute, for each write, the last moment at which any operation can observe its value.
 
-    An operation cannot observe a write if it begins after a later, non-overlapping write has completed.
+    The result goes into the column LAST_USE of `ops`. An operation cannot observe a write if it begins after
+    a later, non-overlapping write has completed.
     """
     count = len(ops)
     # per frontier, the first completion of the writes that begin there or later
@@ -372,7 +373,9 @@ def _fill_last_observable_moment(ops: Shorts, crashed: Shorts, values: int) -> N
 
 @njit(cache=True, nogil=True)
 def _assign_slots(ops: Shorts, returns: Ints) -> int:
-    """Assign each operation a slot that it occupies while it is open. Return the number of slots."""
+    """Assign each operation a bit position (slot) that no concurrent operation has. Return the number of
+    slots.
+    """
     free = np.empty(len(ops), np.int32)
     freed = used = passed = 0
     for i in range(len(ops)):
@@ -391,10 +394,11 @@ def _assign_slots(ops: Shorts, returns: Ints) -> int:
 
 @njit(cache=True, nogil=True)
 def _assign_bit_fields(crashed: Shorts) -> NDArray[np.uint64]:
-    """Lay out one counter for each group of identical crashed operations, packed into 64-bit words.
+    """Pack the counters of linearized crashed operations into 64-bit words, one counter per group of
+    identical ones.
 
-    Each counter has a spare guard bit on top, so that a subtraction compares all counters of a word at once.
-    Return the mask of guard bits for each word.
+    Each counter has a spare guard bit on top, so that one subtraction compares all counters of a word. Return
+    the mask of guard bits for each word.
     """
     guards = np.zeros(len(crashed), np.uint64)
     word, used = -1, 64

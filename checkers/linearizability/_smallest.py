@@ -74,8 +74,11 @@ class _Shrinker:
         return Counterexample(np.flatnonzero(chosen), int(np.argmax(ending)), begin < 0)
 
     def _invalid_interval(self, near: int) -> tuple[int, int]:
-        """Find a short range of completions, around number `near`, that is not linearizable. Return both
-        ends."""
+        """Find a short part of the history, around its `near`-th completion, that is not linearizable on its
+        own.
+
+        Return the numbers of the part's first and last completion.
+        """
         count = len(self.ends)
         if not self.register:
             # The search looks ahead only for registers. For other models it is stuck exactly at the

@@ -141,11 +141,12 @@ def _calls_on_key(history: History, rows: Rows) -> _Calls:
 def _possible_register_translations(
     key: int, calls: _Calls, found: TranslatedKvKeys
 ) -> list[_Columns] | None:
-    """Translate one key's gets, puts and appends to register operations, in every possible way.
+    """Translate one key's gets, puts and appends to register operations, and return every possible
+    translation.
 
-    There are several ways if equal strings were appended, because a read does not show which append came
-    first. Return [] if an appended string was read at too many positions, and record that violation in
-    `found`. Return None if the reads cannot be split into the written strings, or if there are too many ways.
+    There are several if equal strings were appended, because a read does not show which append came first.
+    Return [] if an appended string was read at too many positions, and record that violation in `found`.
+    Return None if the reads cannot be split into the written strings, or if there are too many translations.
     """
     if not all(isinstance(value, str) for value in calls.value):
         return None
@@ -285,10 +286,11 @@ class _PrefixTree:
     def assignments(
         self, places: Sequence[int], makers: Sequence[int], calls: _Calls, nodes: Sequence[int]
     ) -> list[list[tuple[int, int]]]:
-        """Return every way to decide which write created each of the tree nodes `places`.
+        """List the ways to match the occurrences of one string in the reads with the operations that wrote
+        it.
 
-        `makers` are the puts and appends of the string with which those nodes end. Each way is a list of
-        (write, node) pairs.
+        `places` are the tree nodes that end with the string, and `makers` are its puts and appends. Each way
+        is a list of (write, node) pairs.
         """
         ways = [
             list(zip(chosen, places, strict=True))

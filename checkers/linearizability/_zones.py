@@ -94,10 +94,11 @@ def intern_values(key: NDArray[np.int32], value: NDArray[np.int64]) -> NDArray[n
 def drop_uncheckable_operations(
     kind: Bytes, key: Shorts, observed: Ints, written: Ints, keys: int, values: int
 ) -> tuple[NDArray[np.bool_], Bytes, Ints, Ints]:
-    """Hide failed compare-and-sets, and values that are written more than once, from the zone algorithm.
+    """Remove what `check_zones` cannot handle: failed compare-and-sets, and values that are written more than
+    once.
 
-    That algorithm cannot check them. Return a mask of the affected keys, which need a further check, and new
-    `kind`, `observed` and `written` columns in which a hidden value is -1. The input is not modified.
+    Return a mask of the affected keys, which need a further check, and new `kind`, `observed` and `written`
+    columns in which a removed value is -1. The input is not modified.
     """
     writers = np.zeros(values, np.int32)
     writers[:keys] = 1  # the initial values count as written

@@ -179,7 +179,7 @@ class Linearizable:
         )
 
     def _try_initial_values(self, history: History, columns: Registers, left: set[int]) -> dict[int, Any]:
-        """Look for an initial value that removes the violation of each key in `left`.
+        """Look, for each key in `left`, for an initial value that makes the key's violation disappear.
 
         Return a map from key to that value. Keys for which no value helps are left out.
         """
@@ -280,7 +280,9 @@ class _Check:
         return self._build_verdict(len(columns.row), int(np.count_nonzero(keys)))
 
     def _check_by_zones(self, columns: Registers, texts: Sequence[str] | None = None) -> NDArray[np.bool_]:
-        """Check registers with unique written values, and return a mask of the keys without a violation."""
+        """Check registers by the linear-time zone algorithm (`_zones`). Return a mask of the keys without a
+        violation.
+        """
         from splitbrain.checkers.linearizability import _zones
 
         found, shown, ends = _zones.check_zones(columns)
@@ -396,8 +398,10 @@ class _Check:
         return found.left
 
     def _search_all(self, objects: Sequence[_SearchTask]) -> None:
-        """Search the objects, smallest first. Each gets a fair share of the remaining time and of the
-        memory."""
+        """Run the general linearizability search on each key in `objects`, smallest first.
+
+        Each search gets a fair share of the remaining time and of the memory.
+        """
         if not objects:
             return
         from splitbrain.checkers.linearizability import _search

@@ -84,9 +84,10 @@ class Follower(Protocol):
 
 
 class _WriteChain:
-    """A group of register values: one that a write stored, and those that compare-and-sets derived from it.
+    """A value that a write stored, together with the values that compare-and-sets derived from it.
 
-    `first` is the earliest completion among the group's operations, and `last` the latest invocation.
+    The module docstring calls this a block. Among the operations on these values, `first` is the earliest
+    completion and `last` the latest invocation.
     """
 
     __slots__ = ("first", "last", "over")
@@ -135,7 +136,9 @@ class _RegisterState:
         """The `first` of each stair, for binary search."""
 
     def add_block(self, block: _WriteChain) -> None:
-        """Start tracking `block`, whose write has just been seen to take effect."""
+        """Start tracking the values that derive from one write (`block`), now that the write has taken
+        effect.
+        """
         under = bisect_left(self.firsts, block.last) - 1
         if under >= 0 and (cover := self.stairs[under]).last > block.last:
             cover.over = min(cover.over, block.first)
@@ -154,7 +157,8 @@ class _RegisterState:
         return stair is not block and stair.last > block.first
 
     def extend_zone(self, block: _WriteChain, start: int) -> None:
-        """Record that the register still held a value of `block` at the event `start` or later.
+        """Record that the register still held a value of the write chain `block` at the event `start` or
+        later.
 
         `start` is the invocation of an operation that legally observed such a value.
         """
@@ -341,7 +345,9 @@ class RegisterFollower:
         self.gave_up = self.gave_up or f"event {op.index}{where}: {why}"
 
     def _discard_old_versions(self, now: int) -> None:
-        """Discard old versions, and schedule the next pass so that its cost per write stays constant."""
+        """Free the records of overwritten values. Schedule the next cleanup so that its cost per write stays
+        constant.
+        """
         starts = [
             begun if isinstance(begun, int) else begun.start
             for begun in self._open.values()

@@ -46,7 +46,10 @@ class Violation:
 
 @dataclass(frozen=True, slots=True)
 class Calls:
-    """A monitor's input: the relevant operations on one object, as columns in invocation order."""
+    """The operations on one object, as columns in invocation order.
+
+    This is the input of a monitor: a fast linearizability check for one data type.
+    """
 
     history: History
     model: Model

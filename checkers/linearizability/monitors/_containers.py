@@ -50,7 +50,7 @@ SHOWN_MAX = 30
 
 @dataclass(frozen=True, slots=True)
 class Elements:
-    """The elements that were put into a queue or a stack, with the times of their puts and takes.
+    """The elements of a queue or a stack, with the times at which each was added (put) and removed (taken).
 
     Each field is an array with one entry per element, in the order of the puts.
     """
@@ -74,7 +74,10 @@ class Elements:
 
     @property
     def certainly_present(self) -> NDArray[np.bool_]:
-        """A mask of the elements whose put finished before their take began."""
+        """A mask of the elements that were certainly in the container at some time.
+
+        The insertion of such an element finished before its removal began.
+        """
         return self.put_finish < self.take_start
 
     def only(self, which: NDArray[Any]) -> Elements:
@@ -105,14 +108,15 @@ class Container:
         return describe.value_text(self.values[element])
 
     def operations_of(self, elements: Iterable[int]) -> list[int]:
-        """Return the positions of the puts and takes of these elements."""
+        """Return the positions of the operations that added and removed these elements."""
         both = [at for one in elements for at in (self.elements.put[one], self.elements.take[one])]
         return [int(at) for at in both if at >= 0]
 
     def describe_missing(self, missing: Sequence[int], crashed: Sequence[int]) -> str:
-        """Describe, for a message, elements that were put in but that no take returned.
+        """Describe, for a message, elements that were added to the container but never seen to be removed.
 
-        The text also says how many of them the `crashed` takes could have removed.
+        The text also says how many of them the `crashed` removals, whose outcome is unknown, could have
+        taken.
         """
         names = ", ".join(self.name(element) for element in missing[:SHOWN_MAX])
         more = len(missing) - SHOWN_MAX
@@ -134,7 +138,9 @@ class Container:
         return "; ".join(text)
 
     def crashed_takes_before(self, moment: int) -> list[int]:
-        """Return the positions of the crashed takes that had begun by `moment`."""
+        """Return the positions of the removals of unknown outcome, such as crashed dequeues, begun before
+        `moment`.
+        """
         begun = int(np.searchsorted(self.crashed_start, moment, side="right"))
         return [int(at) for at in self.crashed[:begun]]
 
@@ -153,9 +159,10 @@ def check_container(calls: Calls) -> tuple[Container, NDArray[np.bool_]] | Viola
 
 
 def build_container(calls: Calls) -> Container | Violation:
-    """Pair each take, such as a dequeue, with the put of the same element.
+    """Pair each removal of an element, such as a dequeue, with its insertion. Return a violation if that
+    fails.
 
-    Return a violation if that fails. Raises Ambiguous if an element was put in twice, or if a peek saw one.
+    Raises Ambiguous if an element was inserted twice, or if a peek saw an element.
     """
     model = calls.model
     assert isinstance(model, Queue)
@@ -259,10 +266,9 @@ def possibly_empty_mask(box: Container) -> NDArray[np.bool_]:
 
 
 def first_allowed_moment(allowed: NDArray[np.bool_], start: Moments, finish: Moments) -> Moments:
-    """Return, for each operation, the first moment between its start and finish that the mask `allowed`
-    marks.
+    """Return, for each operation, the first moment between its start and finish at which `allowed` is true.
 
-    The entry is -1 if there is no such moment.
+    `allowed` is indexed by event. The result is -1 for an operation that has no such moment.
     """
     horizon = len(allowed)
     if not len(start):
@@ -297,8 +303,8 @@ def prove_never_empty(
     Return three lists:
 
     - elements that were certainly in the container for part of that time;
-    - elements that were put in but that no take returned;
-    - the crashed takes, which are too few to have removed all elements of the second list.
+    - elements that were added but never seen to be removed;
+    - the removals of unknown outcome, which are too few to account for all elements of the second list.
     """
     elements = box.elements
     certain = which[~elements.missing[which]] if len(box.crashed) else which
@@ -312,9 +318,9 @@ def prove_never_empty(
 
 
 def find_minimal_cover(elements: Elements, begin: int, end: int) -> tuple[list[int], list[int]]:
-    """Select the fewest elements so that, from `begin` to `end`, one of them is always in the container.
+    """Select the fewest elements whose times in the container cover the period from `begin` to `end`.
 
-    Return those elements, and the moments at which no element is certainly in the container.
+    Return those elements, and the gaps: the moments at which no element is certainly in the container.
     """
     order = np.argsort(elements.put_finish, kind="stable")
     order = order[elements.certainly_present[order]]
@@ -338,10 +344,10 @@ def find_minimal_cover(elements: Elements, begin: int, end: int) -> tuple[list[i
 def shrink_elements(
     box: Container, elements: list[int], kept: list[int], wrong: Callable[[Calls], bool]
 ) -> list[int]:
-    """Shrink a counterexample by removing elements, and return the ones that remain.
+    """Shrink a counterexample by dropping elements from it, and return the elements that remain.
 
-    A removal is kept if `wrong` still finds a violation in the remaining elements and the operations `kept`.
-    This is sound because removing an element from a linearizable history leaves it linearizable.
+    An element is dropped if the check `wrong` still fails on the other elements together with the operations
+    `kept`. This is sound because dropping an element from a linearizable history leaves it linearizable.
     """
     calls = box.calls
     deadline = time.monotonic() + SMALLEST_SECONDS

@@ -41,10 +41,12 @@ def first_unlinearizable(
     capacity: int,
     horizon: int,
 ) -> int:
-    """Check operations that raise, lower or observe a count that must stay between 0 and `capacity`.
+    """Check the linearizability of bounded counters, such as semaphores. Return the first illegal operation,
+    or -1.
 
-    A semaphore is an example. There are `objects` independent counts, and `owner` says which one each
-    operation acts on. Return the first operation, in completion order, that cannot be linearized, or -1.
+    Each operation raises, lowers or observes a count that must stay between 0 and `capacity`. There are
+    `objects` independent counts, and `owner` says which one each operation acts on. "First" is in completion
+    order.
     """
     count = len(kind)
     starting, finishing = np.full(horizon, -1, np.int64), np.full(horizon, -1, np.int64)

@@ -127,8 +127,8 @@ def first_impossible_read(
 ) -> tuple[int, int]:
     """Find the first read of a counter, in completion order, whose value is impossible.
 
-    `goal` has the number of adds that each read must have seen. Return that read, and the earlier read that
-    proves that the count was already higher. Either is -1 if there is none.
+    All adds have the same amount, and `goal` has each read's value as a number of adds. Return the impossible
+    read, and an earlier read which proves that the count was already higher. Either is -1 if there is none.
     """
     starting, finishing = np.full(horizon, -1, np.int64), np.full(horizon, -1, np.int64)
     for op in range(len(goal)):

@@ -94,9 +94,10 @@ def _order_violation(box: Container, order: NDArray[np.int64], element: int) -> 
 def _assign_crashed_takes(
     box: Container, order: NDArray[np.int64], moment: Moments, allowed: NDArray[np.bool_]
 ) -> None:
-    """Check that crashed takes can account for the elements that were inserted but never returned.
+    """Check that removals of unknown outcome can account for the elements that were inserted but never
+    returned.
 
-    Only one pairing of takes and elements is tried. Raises Ambiguous if that one is not linearizable.
+    Only one pairing of removals and elements is tried. Raises Ambiguous if that one is not linearizable.
     """
     elements, calls = box.elements, box.calls
     found_empty = first_allowed_moment(allowed, calls.start[box.empty], calls.finish[box.empty])
@@ -130,10 +131,11 @@ def earliest_take_times(
     """Return, for each element, the earliest moment at which it can have been removed from the priority
     queue.
 
-    An element can be removed only when all smaller ones are gone. A smaller element that no take returned
-    counts as gone if a crashed take has begun for it. `earliest` has a lower bound for each element.
+    An element can be removed only when all smaller ones are gone. A smaller element that was never returned
+    counts as gone once a removal of unknown outcome has begun for it. `earliest` has a lower bound for each
+    element.
 
-    The entry is -1 if there is no such moment, and `horizon` for an element that no take returned.
+    The entry is -1 if there is no such moment, and `horizon` for an element that was never returned.
     """
     following = np.arange(horizon + 1)  # union-find with path halving: the next moment with nothing inside
     moment = np.full(len(order), horizon, np.int64)
@@ -188,11 +190,11 @@ def removal_deadlines(
     found_empty: Moments,
     horizon: int,
 ) -> Moments:
-    """Return, for each element that no take returned, the moment by which a crashed take must have removed
-    it.
+    """Return, for each element that was inserted but never returned, the moment by which it must have been
+    removed.
 
-    That is the first moment after its put at which a greater element is taken or the queue is found empty.
-    The entry is `horizon` if there is no such moment.
+    That is the first moment after its insertion at which a greater element is removed or the queue is found
+    empty. The entry is `horizon` if there is no such moment.
     """
     events = np.zeros(horizon + 1, np.int64)  # the number of takes and empty results at each moment
     for at in found_empty:

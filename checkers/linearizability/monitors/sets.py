@@ -272,9 +272,10 @@ def _check_whole_set_reads(calls: Calls, adds: Positions, reads: Positions) -> V
 
 
 def _order_violation(calls: Calls, one: int, cause: int, read: int) -> Violation:
-    """Build the violation in which `one` completed before `cause` began, although `cause` must come first.
+    """Build the violation for two set operations whose real-time order contradicts their results.
 
-    If both are adds, `read` is the read that proves their order.
+    Operation `one` completed before `cause` began, but the results require `cause` to come first. If both are
+    adds, `read` is the read that proves this.
     """
     text = f"{calls.describe(one)}, and afterwards {calls.describe(cause)}"
     first_is_add, cause_is_add = calls.mask_of_function("add")[[one, cause]].tolist()

@@ -89,10 +89,11 @@ def _is_invalid(calls: Calls) -> bool:
 
 @dataclass(frozen=True, slots=True)
 class _LifoCheck:
-    """The result of checking a stack's LIFO order by removing one bottom element at a time.
+    """The result of checking that a stack's history is last in, first out.
 
-    A stretch is a period in which the stack is never empty. Each turn removes the element that was at the
-    bottom throughout one stretch. The history is not linearizable if a stretch has no such element.
+    While the stack is non-empty, the same element must stay at its bottom. Each step (turn) of the check
+    takes one such period (stretch), and removes its bottom element from the history. The history is not
+    linearizable if a stretch has no possible bottom element.
     """
 
     elements: Elements
@@ -138,10 +139,9 @@ class _LifoCheck:
         return cls(elements, which, removed, first, last, int(stuck), late, deadline, reason)
 
     def elements_covering_turn(self, turn: int) -> list[int]:
-        """Return the fewest elements that keep the stack non-empty throughout the period that step `turn`
-        checked.
+        """Return the fewest elements that prove that the stack was never empty in the period of step `turn`.
 
-        Elements that earlier steps removed are not used.
+        Elements that earlier steps of the check removed are not used.
         """
         there = self.which[(self.removed < 0) | (self.removed >= turn)]
         chosen, _ = find_minimal_cover(self.elements.only(there), int(self.first[turn]), int(self.last[turn]))
@@ -183,10 +183,10 @@ def _describe_pop(box: Container, element: int) -> str:
 
 
 def _find_lost_elements(box: Container, nest: _LifoCheck) -> NDArray[np.int64]:
-    """Return elements that must have left the stack, but that are too many for the crashed pops to explain.
+    """Return the elements that vanished from the stack, if the crashed pops are too few to have removed them.
 
-    They are sorted by the moment by which they must have left. The result is empty if enough crashed pops
-    began in time.
+    The elements are sorted by the moment by which they must have left. The result is empty if enough crashed
+    pops began in time.
     """
     urgent = np.argsort(nest.deadline, kind="stable")
     takers = np.searchsorted(box.crashed_start, nest.deadline[urgent])
@@ -354,7 +354,8 @@ def _set_deadlines(
     limit: int,
     cause: int,
 ) -> None:
-    """Set the moment, `limit`, by which some elements that no pop returned must have left the stack.
+    """Record that some elements which were pushed but never returned must have left the stack by the moment
+    `limit`.
 
     This applies to the elements that have no deadline yet, and whose push overlaps the interval from `after`
     to `before`. `cause` is recorded as the reason.
