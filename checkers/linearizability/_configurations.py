@@ -128,7 +128,7 @@ def run_search(
         if row == len(configurations) or registers[STACKED] + room > len(stack) or 2 * row >= len(index):
             return FULL
         parent, via = stack[registers[STACKED] - 1, 0], stack[registers[STACKED] - 1, 1]
-        legal = _linearize(
+        legal = _linearize_operation(
             parent, via, row, ops, returns, begins, begun, crashed, configurations,
             configurations.shape[1] - len(guards), window, steps, registers,
         )  # fmt: skip
@@ -139,8 +139,8 @@ def run_search(
             continue
         links[row, PARENT], links[row, VIA] = parent, via
         registers[COUNT] += 1
-        frontier = _next_completion_of(configurations, row)
-        if frontier > _next_completion_of(configurations, registers[FURTHEST]):
+        frontier = _get_next_completion(configurations, row)
+        if frontier > _get_next_completion(configurations, registers[FURTHEST]):
             registers[FURTHEST] = row
             registers[REACHED] = max(registers[REACHED], frontier)
         if frontier == len(returns):
@@ -177,7 +177,7 @@ def _start_next_round(
     spent = np.zeros(count)  # of two comparable rows, the greater sum has used more
     frontier = 1 << 40
     for i in range(count):
-        frontier = min(frontier, _next_completion_of(configurations, parked[i]))
+        frontier = min(frontier, _get_next_completion(configurations, parked[i]))
         for word in range(width, configurations.shape[1]):
             spent[i] += configurations[parked[i], word]
     seeds = configurations[parked[:count]][np.argsort(-spent, kind="mergesort")]
@@ -193,12 +193,12 @@ def _start_next_round(
 
 
 @njit(cache=True, nogil=True)
-def _next_completion_of(configurations: Words, row: int) -> int:
+def _get_next_completion(configurations: Words, row: int) -> int:
     return int(np.int64(configurations[row, 0] >> np.uint64(32)))
 
 
 @njit(cache=True, nogil=True)
-def _model_state_of(configurations: Words, row: int) -> int:
+def _get_model_state(configurations: Words, row: int) -> int:
     return int(np.int64(configurations[row, 0] & np.uint64(0xFFFFFFFF)))
 
 
@@ -220,7 +220,7 @@ def _toggle_linearized(configurations: Words, row: int, slot: int) -> None:
 
 
 @njit(cache=True, nogil=True)
-def _linearize(
+def _linearize_operation(
     parent: int,
     via: int,
     row: int,
@@ -241,14 +241,14 @@ def _linearize(
     Return 0 on success, or _ILLEGAL if the model forbids the operation. Return _UNKNOWN if the transition
     table lacks an entry. The caller must then add the entry and try again.
     """
-    frontier, state = _next_completion_of(configurations, parent), _model_state_of(configurations, parent)
+    frontier, state = _get_next_completion(configurations, parent), _get_model_state(configurations, parent)
     for word in range(configurations.shape[1]):
         configurations[row, word] = configurations[parent, word]
     _update_open_operations(frontier, ops, returns, begins, begun, window, registers)
     if via != ENTER:
         move = ops[via] if via >= 0 else crashed[-2 - via]
         if move[KIND] == TABLE:
-            after = _next_state(state, move[OBSERVED], steps, registers)
+            after = _look_up_next_state(state, move[OBSERVED], steps, registers)
             if after < 0:
                 return after
             state = after
@@ -278,7 +278,7 @@ def _linearize(
             elif kind == FAILED_CAS:
                 legal = state != ops[op, OBSERVED]
             elif kind == TABLE_READ_ONLY:
-                after = _next_state(state, ops[op, OBSERVED], steps, registers)
+                after = _look_up_next_state(state, ops[op, OBSERVED], steps, registers)
                 if after == _UNKNOWN:
                     return _UNKNOWN
                 legal = after >= 0
@@ -401,7 +401,7 @@ def _push_candidate_operations(
 
     Operations in progress will be tried first, in completion order, and then crashed ones.
     """
-    frontier, state = registers[FRONTIER], _model_state_of(configurations, row)
+    frontier, state = registers[FRONTIER], _get_model_state(configurations, row)
     bottom = top = registers[STACKED]
     registers[STAMP] += 1
     stamp = registers[STAMP]
@@ -492,7 +492,7 @@ def _push_crashed_candidates(
     """
     if any_will_do:
         for class_ in range(len(crashed)):
-            legal = crashed[class_, KIND] != CAS or crashed[class_, OBSERVED] == _model_state_of(
+            legal = crashed[class_, KIND] != CAS or crashed[class_, OBSERVED] == _get_model_state(
                 configurations, row
             )
             if legal and _can_linearize_crashed(
@@ -510,7 +510,7 @@ def _push_crashed_candidates(
             ):
                 continue
             observed = crashed[class_, OBSERVED]
-            if crashed[class_, KIND] == CAS and observed != _model_state_of(configurations, row):
+            if crashed[class_, KIND] == CAS and observed != _get_model_state(configurations, row):
                 wanting = _add_awaited_value(observed, wanting, stamps, demanded, registers)
             else:
                 stack[top, 0], stack[top, 1] = row, -2 - class_
@@ -548,12 +548,12 @@ def _can_linearize_crashed(
 
 
 @njit(cache=True, nogil=True)
-def _next_state(state: int, class_: int, steps: Ints, registers: Ints) -> int:
+def _look_up_next_state(state: int, class_: int, steps: Ints, registers: Ints) -> int:
     """Look up the model's state after an operation in the transition table `steps`.
 
     Return _ILLEGAL if the model forbids the operation, and _UNKNOWN if the table has no entry yet.
     """
-    place = _transition_slot(steps, state, class_)
+    place = _find_transition_slot(steps, state, class_)
     if steps[place, 0] == _EMPTY:
         registers[MISSING_STATE], registers[MISSING_CLASS] = state, class_
         return _UNKNOWN
@@ -561,7 +561,7 @@ def _next_state(state: int, class_: int, steps: Ints, registers: Ints) -> int:
 
 
 @njit(cache=True, nogil=True)
-def _transition_slot(steps: Ints, state: int, class_: int) -> int:
+def _find_transition_slot(steps: Ints, state: int, class_: int) -> int:
     mixed = (np.uint64(state) * np.uint64(0x9E3779B97F4A7C15) + np.uint64(class_)) * np.uint64(
         0xBF58476D1CE4E5B9
     )
@@ -575,7 +575,7 @@ def _transition_slot(steps: Ints, state: int, class_: int) -> int:
 @njit(cache=True, nogil=True)
 def add_transition(steps: Ints, state: int, class_: int, after: int) -> None:
     """Add a state transition to the table, which must have a free slot."""
-    place = _transition_slot(steps, state, class_)
+    place = _find_transition_slot(steps, state, class_)
     steps[place, 0], steps[place, 1], steps[place, 2] = state, class_, after
 
 

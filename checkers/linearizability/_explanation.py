@@ -65,7 +65,7 @@ class ZoneExplainer:
         """The rows of the failed writes that the summary names."""
         self.writers[columns.written[writers]] = writers
 
-    def evidence(self, found: int, shown: list[int]) -> Evidence:
+    def build_evidence(self, found: int, shown: list[int]) -> Evidence:
         from splitbrain.checkers.linearizability import _zones
 
         at = [operation for operation in shown if operation >= 0 or found == _zones.CONFLICT]
@@ -78,20 +78,20 @@ class ZoneExplainer:
         elif found == _zones.ORDER:
             kind, summary, operations = self._explain_order_violation(*at)
         else:
-            kind, summary, operations = self._explain_conflict(*at)
+            kind, summary, operations = self._explain_zone_conflict(*at)
         # If the operation crashed, accuse the one that observed its effect.
-        accused = self._proving_operation(operations[0])
+        accused = self._find_proof_of_effect(operations[0])
         operations = [one for one in operations if one >= 0]
-        operations += [self._proving_operation(one) for one in operations]
+        operations += [self._find_proof_of_effect(one) for one in operations]
         operations += self._find_linking_cas_operations(operations)
-        operations += [writer for one in operations for writer in self._writer_of(one)]
+        operations += [writer for one in operations for writer in self._find_writer(one)]
         rows = [int(self.columns.row[one]) for one in dict.fromkeys(operations)]
         name = self.history.keys[self.key]
         where = "" if name is None else f" on key {name}"
         guilty = int(self.columns.row[accused])
         ordering = self._find_reads_that_order_appends(operations)
         if ordering:
-            summary += f" The order of the appends is known because {self._describe(ordering[0])}."
+            summary += f" The order of the appends is known because {self._describe_operation(ordering[0])}."
         named = sorted({*rows, *self.failed, *self.columns.row[ordering].tolist()})
         details = {
             "kind": kind,
@@ -100,7 +100,7 @@ class ZoneExplainer:
                 self.history,
                 rows,
                 guilty,
-                trusted=self._assumed_cas_rows(operations),
+                trusted=self._find_assumed_cas_rows(operations),
                 initial=self.columns.initial.get(self.key),
             ),
         }
@@ -149,7 +149,9 @@ class ZoneExplainer:
         reads = self.mine[columns.kind[self.mine] == READ]
         found: list[int] = []
         for append in sorted({one for one in shown if columns.kind[one] == CAS}, reverse=True):
-            later = reads[np.isin(columns.observed[reads], self._block_values(int(columns.written[append])))]
+            later = reads[
+                np.isin(columns.observed[reads], self._follow_cas_chain(int(columns.written[append])))
+            ]
             first_later = later[np.argsort(columns.finish[later])[:1]].tolist()
             if self._has_equal_write(append):
                 earlier = reads[np.isin(columns.observed[reads], self._list_earlier_values(append))]
@@ -171,7 +173,7 @@ class ZoneExplainer:
             values.append(int(self.columns.observed[writer]))
         return values
 
-    def _assumed_cas_rows(self, shown: Sequence[int]) -> list[int]:
+    def _find_assumed_cas_rows(self, shown: Sequence[int]) -> list[int]:
         """Return the rows of the compare-and-sets in `shown` whose expected value no operation in `shown`
         writes.
 
@@ -181,7 +183,7 @@ class ZoneExplainer:
         trusted = [
             one
             for one in shown
-            if self.columns.kind[one] == WRITE or not set(self._writer_of(one)) <= set(shown)
+            if self.columns.kind[one] == WRITE or not set(self._find_writer(one)) <= set(shown)
         ]
         rows = [int(self.columns.row[one]) for one in trusted]
         fs = self.history.operations.f
@@ -198,7 +200,11 @@ class ZoneExplainer:
         time = self.history.time
         over = int(time[self.ends[first]]) if first >= 0 else 0
         begun = int(time[self.columns.start[last]])
-        value = self._observed_text(last) if self.columns.observed[last] >= 0 else self._written_text(last)
+        value = (
+            self._format_observed_value(last)
+            if self.columns.observed[last] >= 0
+            else self._format_written_value(last)
+        )
         return {
             "value": value,
             "from": min(over, begun),
@@ -206,89 +212,102 @@ class ZoneExplainer:
             "forward": first < 0 or bool(self.ends[first] < self.columns.start[last]),
         }
 
-    def _describe(self, at: int) -> str:
+    def _describe_operation(self, at: int) -> str:
         text = describe.describe(self.history, int(self.columns.row[at]))
-        witness = self._proving_operation(at)
-        return text if witness == at else f"{text}, which took effect because {self._describe(witness)}"
+        witness = self._find_proof_of_effect(at)
+        return (
+            text
+            if witness == at
+            else f"{text}, which took effect because {self._describe_operation(witness)}"
+        )
 
-    def _observed_text(self, at: int) -> str:
+    def _format_observed_value(self, at: int) -> str:
         """Format the value that the operation read or expected."""
         if self.texts is not None:
             return describe.value_text(self.texts[self.columns.observed[at]])
-        return describe.value_text(_observed_value(self.history, int(self.columns.row[at])))
+        return describe.value_text(_get_observed_value(self.history, int(self.columns.row[at])))
 
-    def _written_text(self, at: int) -> str:
+    def _format_written_value(self, at: int) -> str:
         if self.texts is not None:
             return describe.value_text(self.texts[self.columns.written[at]])
-        return describe.value_text(_written_value(self.history.ops[int(self.columns.start[at])]))
+        return describe.value_text(_get_written_value(self.history.ops[int(self.columns.start[at])]))
 
     # Each method below returns the kind of violation, the summary, and the operations that the summary names,
     # with the accused operation first.
 
     def _explain_unwritten_value(self, reader: int) -> tuple[str, str, list[int]]:
         operations = self.history.operations
-        value = self._observed_text(reader)
+        value = self._format_observed_value(reader)
         fs = [self.history.fs[f] for f in operations.f]
         failed = (operations.key == self.key) & (operations.outcome == FAIL)
         for row in np.flatnonzero(failed & (operations.invoke < self.columns.finish[reader])).tolist():
             op = self.history.ops[int(operations.invoke[row])]
-            if fs[row] not in ("read", "get") and describe.value_text(_written_value(op)) == value:
+            if fs[row] not in ("read", "get") and describe.value_text(_get_written_value(op)) == value:
                 self.failed.append(row)
-                text = f"{self._describe(reader)}, a value that only a failed write had attempted: "
+                text = f"{self._describe_operation(reader)}, a value that only a failed write had attempted: "
                 return "Read of a failed write", text + f"{describe.describe(self.history, row)}.", [reader]
         written = [
-            _written_value(self.history.ops[int(self.columns.start[one])])
+            _get_written_value(self.history.ops[int(self.columns.start[one])])
             for one in self.writers[self.writers >= 0]
         ]
         but = (
             ""
             if self.texts
             else describe.describe_type_mismatch(
-                _observed_value(self.history, int(self.columns.row[reader])), written
+                _get_observed_value(self.history, int(self.columns.row[reader])), written
             )
         )
-        return "Read from nowhere", f"{self._describe(reader)}, but no client wrote {value}{but}.", [reader]
+        return (
+            "Read from nowhere",
+            f"{self._describe_operation(reader)}, but no client wrote {value}{but}.",
+            [reader],
+        )
 
     def _explain_lost_update(self, one: int, other: int) -> tuple[str, str, list[int]]:
-        value = self._observed_text(one)
+        value = self._format_observed_value(one)
         summary = (
-            f"{self._describe(one)} and {self._describe(other)}, but the register held {value} only once."
+            f"{self._describe_operation(one)} and {self._describe_operation(other)}, "
+            f"but the register held {value} only once."
         )
         later, earlier = (one, other) if self.ends[one] > self.ends[other] else (other, one)
-        return "Lost update", summary, [later, earlier, *self._writer_of(one)]
+        return "Lost update", summary, [later, earlier, *self._find_writer(one)]
 
     def _explain_cycle(self, cas: int) -> tuple[str, str, list[int]]:
         summary = (
-            f"{self._describe(cas)}, but {self._observed_text(cas)} was "
-            f"itself derived from {self._written_text(cas)}."
+            f"{self._describe_operation(cas)}, but {self._format_observed_value(cas)} was "
+            f"itself derived from {self._format_written_value(cas)}."
         )
-        return "Circular compare-and-sets", summary, [cas, *self._writer_of(cas)]
+        return "Circular compare-and-sets", summary, [cas, *self._find_writer(cas)]
 
     def _explain_order_violation(self, finished: int, started: int) -> tuple[str, str, list[int]]:
         columns = self.columns
-        finished = self._proving_operation(finished)
-        for writer in self._writer_of(finished):
+        finished = self._find_proof_of_effect(finished)
+        for writer in self._find_writer(finished):
             if columns.start[writer] > columns.finish[finished]:  # a simpler violation than the one found
                 started = writer
         if columns.written[started] == columns.observed[finished]:
-            summary = f"{self._describe(finished)} before that value was written: {self._describe(started)}."
+            summary = (
+                f"{self._describe_operation(finished)} before that value was written: "
+                f"{self._describe_operation(started)}."
+            )
             return "Read from the future", summary, [finished, started]
         if columns.kind[started] == WRITE:
             summary = (
-                f"{self._describe(finished)}, which derives from a value that was written only later: "
-                f"{self._describe(started)}."
+                f"{self._describe_operation(finished)}, which derives from a value that was written "
+                f"only later: {self._describe_operation(started)}."
             )
             return "Read from the future", summary, [finished, started]
-        chain = self._cas_chain_ends(finished, started)
-        why = f" although {self._observed_text(started)} had already been replaced"
-        if chain and self._observed_text(started) == describe.value_text(None):
-            why = f": it found no value, although {self._written_text(chain[0])} had been written"
-        summary = f"{self._describe(started)}{why}: {' and '.join(map(self._describe, chain))}" + (
-            "" if finished in chain else f", and {self._describe(finished)}"
+        chain = self._find_cas_chain_ends(finished, started)
+        why = f" although {self._format_observed_value(started)} had already been replaced"
+        if chain and self._format_observed_value(started) == describe.value_text(None):
+            why = f": it found no value, although {self._format_written_value(chain[0])} had been written"
+        summary = (
+            f"{self._describe_operation(started)}{why}: {' and '.join(map(self._describe_operation, chain))}"
+            + ("" if finished in chain else f", and {self._describe_operation(finished)}")
         )
-        return "Stale read", summary + ".", [started, *self._writer_of(started), *chain, finished]
+        return "Stale read", summary + ".", [started, *self._find_writer(started), *chain, finished]
 
-    def _cas_chain_ends(self, later: int, earlier: int) -> list[int]:
+    def _find_cas_chain_ends(self, later: int, earlier: int) -> list[int]:
         """Return the first and the last of the compare-and-sets that lead from one operation's value to
         another's.
 
@@ -298,50 +317,50 @@ class ZoneExplainer:
         found: list[int] = []
         at = later
         if columns.kind[at] != CAS:
-            [at] = self._writer_of(at)
+            [at] = self._find_writer(at)
         while columns.kind[at] == CAS:
             found.append(at)
             if columns.observed[at] == columns.observed[earlier]:
                 break
-            [at] = self._writer_of(at)
+            [at] = self._find_writer(at)
         return list(dict.fromkeys([found[-1], found[0]])) if found else []
 
-    def _explain_conflict(self, f_a: int, s_a: int, f_b: int, s_b: int) -> tuple[str, str, list[int]]:
+    def _explain_zone_conflict(self, f_a: int, s_a: int, f_b: int, s_b: int) -> tuple[str, str, list[int]]:
         columns = self.columns
-        f_a, f_b = self._proving_operation(f_a) if f_a >= 0 else f_a, self._proving_operation(f_b)
-        new_writer = self._first_write_of_block(f_b)
-        s_a = self._first_stale_observer(s_a, f_b)
+        f_a, f_b = self._find_proof_of_effect(f_a) if f_a >= 0 else f_a, self._find_proof_of_effect(f_b)
+        new_writer = self._find_originating_write(f_b)
+        s_a = self._find_first_stale_read(s_a, f_b)
         # Prefer the writes themselves where they prove the violation: that gives the simplest summary.
         if columns.finish[new_writer] < columns.start[s_a]:
             f_b = new_writer
-        old = self._observed_text(s_a)
+        old = self._format_observed_value(s_a)
         if f_a >= 0 and columns.finish[f_a] < columns.start[new_writer]:
             s_b = new_writer
-        for old_writer in self._writer_of(s_a):
+        for old_writer in self._find_writer(s_a):
             if columns.finish[old_writer] < columns.start[s_b]:
                 f_a = old_writer
         kind = "Stale read"
         note = ""
-        if not self._was_observed(self._block_values(int(columns.written[new_writer]))):
+        if not self._was_observed(self._follow_cas_chain(int(columns.written[new_writer]))):
             if self._has_later_observed_write(new_writer):
-                note = f" (no client read {self._written_text(new_writer)} before it was overwritten)"
+                note = f" (no client read {self._format_written_value(new_writer)} before it was overwritten)"
             elif not self.writes_last:
-                kind, note = "Lost write", f" (no client ever read {self._written_text(new_writer)})"
+                kind, note = "Lost write", f" (no client ever read {self._format_written_value(new_writer)})"
         gap = (self.history.time[columns.start[s_a]] - self.history.time[columns.finish[f_b]]) / 1e9
         since = f"{gap:.3f} s before that began, " if gap > 0 else "before that began, "
-        summary = f"{self._describe(s_a)}, but {since}{self._describe(f_b)}{note}. "
+        summary = f"{self._describe_operation(s_a)}, but {since}{self._describe_operation(f_b)}{note}. "
         if f_a < 0:
             made = "is" if columns.observed[s_a] == self.key else "derives from"
             is_empty = made == "is" and old == describe.value_text(None)
             summary += _FOUND_NO_VALUE if is_empty else f"And {old} {made} the initial value."
         else:
             summary += (
-                f"And {old} is the older value: {self._describe(f_a)}. That completed "
-                f"before {self._describe(s_b)}."
+                f"And {old} is the older value: {self._describe_operation(f_a)}. That completed "
+                f"before {self._describe_operation(s_b)}."
             )
-        return kind, summary, [s_a, *self._writer_of(s_a), f_a, new_writer, f_b, *[s_b] * (f_a >= 0)]
+        return kind, summary, [s_a, *self._find_writer(s_a), f_a, new_writer, f_b, *[s_b] * (f_a >= 0)]
 
-    def _first_stale_observer(self, late: int, over: int) -> int:
+    def _find_first_stale_read(self, late: int, over: int) -> int:
         """Given the stale read `late`, return the earliest operation that was stale in the same way.
 
         The candidates began after the overwriting operation `over` completed, and observed the same value as
@@ -352,7 +371,7 @@ class ZoneExplainer:
         root = columns.observed[late]
         while (writer := self.writers[root]) >= 0 and columns.kind[writer] == CAS:
             root = columns.observed[writer]
-        for value in self._block_values(int(root)):
+        for value in self._follow_cas_chain(int(root)):
             observers = self.mine[columns.observed[self.mine] == value]
             began_late = observers[
                 (columns.start[observers] > columns.finish[over]) & (self.ends[observers] < columns.horizon)
@@ -361,7 +380,7 @@ class ZoneExplainer:
                 return int(began_late[np.argmin(self.ends[began_late])])
         return late
 
-    def _proving_operation(self, at: int) -> int:
+    def _find_proof_of_effect(self, at: int) -> int:
         """Return the operation whose completion proves that the operation `at` took effect.
 
         Normally that is `at` itself. If `at` crashed, it is the first completed operation that observed its
@@ -386,22 +405,22 @@ class ZoneExplainer:
         wanted[values] = True
         return bool(wanted[observed[observed >= 0]].any())
 
-    def _writer_of(self, observer: int) -> list[int]:
+    def _find_writer(self, observer: int) -> list[int]:
         """Return a list with the writer of the value that the operation observed, or [] if it has none."""
         value = self.columns.observed[observer]
         writer = int(self.writers[value]) if value >= 0 else -1
         return [] if writer < 0 else [writer]
 
-    def _first_write_of_block(self, at: int) -> int:
+    def _find_originating_write(self, at: int) -> int:
         """Return the plain write from which the operation's value derives, through any chain of
         compare-and-sets.
         """
         columns = self.columns
         while columns.kind[at] != WRITE:
-            [at] = self._writer_of(at)
+            [at] = self._find_writer(at)
         return at
 
-    def _block_values(self, first: int) -> list[int]:
+    def _follow_cas_chain(self, first: int) -> list[int]:
         """Return the value `first`, then the value that a compare-and-set replaced it with, and so on."""
         columns = self.columns
         values = [first]
@@ -413,7 +432,7 @@ class ZoneExplainer:
         return values
 
 
-def misplaced_append_evidence(history: History, found: MisplacedAppend) -> Evidence:
+def build_misplaced_append_evidence(history: History, found: MisplacedAppend) -> Evidence:
     """Build the evidence for an appended string that was read at two different positions."""
     one, other = found.reads
     piece = describe.value_text(history.ops[int(history.operations.invoke[found.makers[0]])].value)
@@ -453,11 +472,11 @@ class VersionExplainer:
         self.columns = columns
         self.key = key
 
-    def evidence(self, found: int, shown: list[int]) -> Evidence:
+    def build_evidence(self, found: int, shown: list[int]) -> Evidence:
         from splitbrain.checkers.linearizability import _versioned
 
         shown = [at for at in shown if at >= 0]
-        text = [self._describe(at) for at in shown]
+        text = [self._describe_operation(at) for at in shown]
         accused = shown[-1]
         if found == _versioned.TWO_WRITES:
             kind, summary = "Two writes of one version", f"{text[0]}, and {text[1]}."
@@ -477,7 +496,7 @@ class VersionExplainer:
                 summary += f"has another value: {text[1]}."
             else:
                 summary += "is the initial value."
-        writers = [writer for at in shown if at != accused for writer in self._writer_of_read(at)]
+        writers = [writer for at in shown if at != accused for writer in self._find_writer_of_read(at)]
         rows = [int(self.columns.row[at]) for at in dict.fromkeys([*shown, *writers])]
         guilty = int(self.columns.row[accused])
         name = self.history.keys[self.key]
@@ -502,7 +521,7 @@ class VersionExplainer:
             },
         )
 
-    def _writer_of_read(self, read: int) -> list[int]:
+    def _find_writer_of_read(self, read: int) -> list[int]:
         """Return a list with the write whose value the read returned, or [] if there is none.
 
         A write with the same version as the read is preferred. Otherwise a write of unknown version is used.
@@ -514,29 +533,29 @@ class VersionExplainer:
         writers = np.flatnonzero((columns.written == value) & (columns.start < columns.finish[read]))
         versions = self.history.version[self.history.operations.complete[columns.row]]
         versions = np.where(columns.finish < columns.horizon, versions, -1)[writers]
-        same = np.flatnonzero(versions == self._reported_version(read))
+        same = np.flatnonzero(versions == self._get_reported_version(read))
         found: list[int] = writers[same if len(same) else np.flatnonzero(versions < 0)][:1].tolist()
         return found
 
     def _is_read_before_its_write(self, at: int) -> bool:
         """Return whether the operation read a written value, and completed before that write began."""
         has_value = self.columns.kind[at] == READ and self.columns.observed[at] != self.key
-        return bool(has_value) and not self._writer_of_read(at)
+        return bool(has_value) and not self._find_writer_of_read(at)
 
-    def _reported_version(self, at: int) -> int:
+    def _get_reported_version(self, at: int) -> int:
         return int(self.history.version[self.history.operations.complete[self.columns.row[at]]])
 
-    def _describe(self, at: int) -> str:
+    def _describe_operation(self, at: int) -> str:
         text = describe.describe(self.history, int(self.columns.row[at]))
-        return f"{text} with version {self._reported_version(at)}"
+        return f"{text} with version {self._get_reported_version(at)}"
 
 
-def _written_value(op: Op) -> Any:
+def _get_written_value(op: Op) -> Any:
     """Return the value that a write or cas writes."""
     return op.value[1] if op.f == "cas" else op.value
 
 
-def _observed_value(history: History, row: int) -> Any:
+def _get_observed_value(history: History, row: int) -> Any:
     """Return the value that an operation read or expected."""
     operations = history.operations
     op = history.ops[int(operations.invoke[row])]

@@ -77,7 +77,7 @@ def build_diagram(
     ]
     if calls is None:
         calls = to_model_calls(history, model, rows)
-    order, stuck = _find_furthest_order(model, calls, start, finish, len(history), accused)
+    order, stuck = _find_best_partial_linearization(model, calls, start, finish, len(history), accused)
     if stuck is None:
         return None
     states = [model.initial]
@@ -90,20 +90,20 @@ def build_diagram(
             {
                 "event": start[at],
                 "process": int(operations.process[row]),
-                "text": _call_text(calls[at]),
+                "text": _format_call(calls[at]),
                 "start": int(time[start[at]]),
                 "finish": None if crashed[at] else int(time[finish[at]]),
             }
             for at, row in enumerate(rows)
         ],
         "order": list(order),
-        "states": [_state_text(state) for state in states],
+        "states": [_format_state(state) for state in states],
         "stuck": stuck,
         "why": why,
     }
 
 
-def _find_furthest_order(
+def _find_best_partial_linearization(
     model: Model,
     calls: Sequence[Call],
     start: list[int],
@@ -141,7 +141,7 @@ def _find_furthest_order(
     return best[2], returns[best[0]] if without is None else None
 
 
-def _call_text(call: Call) -> str:
+def _format_call(call: Call) -> str:
     argument = "" if call.argument is None else f" {describe.value_text(call.argument)}"
     if call.result is UNKNOWN:
         return f"{call.f}{argument} ?"
@@ -150,12 +150,12 @@ def _call_text(call: Call) -> str:
     return f"{call.f}{argument} -> {describe.value_text(call.result)}"
 
 
-def _state_text(state: Any) -> str:
+def _format_state(state: Any) -> str:
     state = from_hashable(state)
     if isinstance(state, tuple):
-        return "[" + ", ".join(map(_state_text, state)) + "]"
+        return "[" + ", ".join(map(_format_state, state)) + "]"
     if isinstance(state, frozenset):
-        return "{" + ", ".join(sorted(map(_state_text, state))) + "}"
+        return "{" + ", ".join(sorted(map(_format_state, state))) + "}"
     return describe.value_text(to_json_number(state) if isinstance(state, Fraction) else state)
 
 

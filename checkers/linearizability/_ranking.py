@@ -21,7 +21,7 @@ PLAIN = -1
 
 
 @dataclass(frozen=True, slots=True)
-class Candidate:
+class ViolationCandidate:
     """A violation on one key that may be chosen for the report. Its evidence is built only if it is
     chosen."""
 
@@ -35,7 +35,9 @@ class Candidate:
     violation."""
 
 
-def rank_violations(history: History, found: Sequence[Candidate], count: int) -> Sequence[Candidate]:
+def rank_violations(
+    history: History, found: Sequence[ViolationCandidate], count: int
+) -> Sequence[ViolationCandidate]:
     """Return the `count` most informative violations, best first."""
     if not count or len(found) <= 1:
         return found[:count]
@@ -49,3 +51,7 @@ def rank_violations(history: History, found: Sequence[Candidate], count: int) ->
     searched = np.array([one.over is None for one in found])
     order = np.lexsort((event, history.time[over] - at, searched, when))
     return [found[place] for place in order[:count].tolist()]
+
+
+# Earlier names.
+Candidate = ViolationCandidate

@@ -47,7 +47,9 @@ def find_stale_read(problem: Problem, read: int) -> StaleRead | None:
     return StaleRead(read, int(late[np.argmin(problem.finish[late])]), writer) if len(late) else None
 
 
-def evidence(history: History, key: int, rows: Ints, found: StaleRead, initial: Any) -> Evidence:
+def build_stale_read_evidence(
+    history: History, key: int, rows: Ints, found: StaleRead, initial: Any
+) -> Evidence:
     """Build the evidence for a stale read. `rows` maps the problem's operations to `History.operations`."""
     read, replaced = int(rows[found.read]), int(rows[found.replaced])
     operations, time = history.operations, history.time
@@ -84,3 +86,7 @@ def evidence(history: History, key: int, rows: Ints, found: StaleRead, initial: 
             ),
         },
     )
+
+
+# Earlier names.
+evidence = build_stale_read_evidence

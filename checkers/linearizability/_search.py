@@ -39,7 +39,7 @@ from splitbrain.checkers.linearizability._configurations import (
     TABLE_READ_ONLY,
     WRITE,
 )
-from splitbrain.checkers.linearizability._simplify import Plan, build_search_arrays
+from splitbrain.checkers.linearizability._simplify import SearchArrays, build_search_arrays
 
 __all__ = [
     "CAS",
@@ -51,6 +51,7 @@ __all__ = [
     "Problem",
     "Result",
     "load",
+    "load_kernels",
     "search",
 ]
 
@@ -81,7 +82,7 @@ class Problem:
     initial: int
     horizon: int
 
-    def take(self, which: NDArray[np.bool_]) -> Problem:
+    def select_operations(self, which: NDArray[np.bool_]) -> Problem:
         return replace(
             self,
             kind=self.kind[which],
@@ -94,6 +95,9 @@ class Problem:
     @property
     def read_only(self) -> NDArray[np.bool_]:
         return np.isin(self.kind, (READ, FAILED_CAS, TABLE_READ_ONLY))
+
+    # Earlier names.
+    take = select_operations
 
 
 Verdict = Literal["linearizable", "not linearizable", "out of time", "out of memory"]
@@ -149,7 +153,7 @@ def _max_or_zero(numbers: Ints) -> int:
 
 
 @cache
-def load() -> None:
+def load_kernels() -> None:
     """Load or compile the search's kernels, so that this time does not count against a deadline."""
     nothing, start = np.array([-1, -1]), np.array([0, 2])
     for problem in (
@@ -186,14 +190,14 @@ def _race_searches(runs: list[_SearchState], patience: int, deadline: float, mem
 class _TransitionTable:
     """A model's state transition table, filled on demand."""
 
-    def __init__(self, plan: Plan, step: Callable[[int, int], int] | None) -> None:
+    def __init__(self, plan: SearchArrays, step: Callable[[int, int], int] | None) -> None:
         self.table = np.full((1 << 8, 3), -1, np.int64)
         self._plan = plan
         self._step = step
         self._known: set[tuple[int, int]] = set()
         self._states: set[int] = set()
 
-    def add(self, state: int, missing: int, window: Shorts) -> None:
+    def add_transitions(self, state: int, missing: int, window: Shorts) -> None:
         """Compute and store the transition from `state` by the operation `missing`.
 
         If the state is new, also store the transitions of all open operations (`window`), because the search
@@ -215,7 +219,7 @@ class _TransitionTable:
 class _SearchState:
     """The state of one search: the arrays that the compiled code works on, which grow as needed."""
 
-    def __init__(self, plan: Plan, initial: int, steps: _TransitionTable, stretch: int) -> None:
+    def __init__(self, plan: SearchArrays, initial: int, steps: _TransitionTable, stretch: int) -> None:
         self._plan = plan
         self._steps = steps
         self._stretch = stretch
@@ -271,7 +275,7 @@ class _SearchState:
             elif outcome == kernel.MISSING:
                 window = self._window[: registers[kernel.OPEN]]
                 state, class_ = registers[kernel.MISSING_STATE], registers[kernel.MISSING_CLASS]
-                self._steps.add(int(state), int(class_), window)
+                self._steps.add_transitions(int(state), int(class_), window)
             else:
                 return outcome
 
@@ -282,16 +286,16 @@ class _SearchState:
         if 2 * sum(array.nbytes for array in arrays) > memory_bytes_max:
             return False
         if count == len(self._configurations):
-            self._configurations = _double_length(self._configurations)
-            self._links = _double_length(self._links)
-            self._parked = _double_length(self._parked)
+            self._configurations = _grow_array(self._configurations)
+            self._links = _grow_array(self._links)
+            self._parked = _grow_array(self._parked)
         if 2 * count >= len(self._index):
             self._index = np.full(2 * len(self._index), -1, np.int32)
             kernel.rebuild_visited_index(
                 self._configurations, self._links, self._index, self._plan.guards, self._registers
             )
         if len(self._stack) < max(stacked, len(self._configurations)) + self._room:
-            self._stack = _double_length(self._stack)
+            self._stack = _grow_array(self._stack)
         return True
 
 
@@ -303,6 +307,10 @@ _VERDICTS: Mapping[int, Verdict] = {
 }
 
 
-def _double_length(array: NDArray[Any]) -> NDArray[Any]:
+def _grow_array(array: NDArray[Any]) -> NDArray[Any]:
     """Return a copy of the array with twice the length."""
     return np.concatenate([array, np.empty_like(array)])
+
+
+# Earlier names.
+load = load_kernels

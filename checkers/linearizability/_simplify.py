@@ -197,7 +197,7 @@ def _finish_writes_at_first_observer(
 # --- The plan ------------------------------------------------------------------------------------------
 
 
-class Plan(NamedTuple):
+class SearchArrays(NamedTuple):
     """A simplified search problem, as the arrays that the compiled search in `_configurations` reads."""
 
     position: Ints
@@ -231,7 +231,7 @@ def build_search_arrays(
     horizon: int,
     initial: int,
     values: int,
-) -> Plan:
+) -> SearchArrays:
     """Simplify a search problem, and convert it to the arrays that the compiled search reads.
 
     `values` is the number of distinct register values or, for other models, of distinct operations.
@@ -262,7 +262,7 @@ def build_search_arrays(
         at = position[i]
         ops[i, KIND], ops[i, OBSERVED], ops[i, WRITTEN] = kind[at], observed[at], written[at]
         ops[i, CLASS], ops[i, BEGIN] = classes[at], begin[i]
-    slots = _assign_slots(ops, returns)
+    slots = _assign_operation_slots(ops, returns)
     table = np.full((values, VALUE_FIELDS), -1, np.int32)
     lost = np.flatnonzero(keep & (finish >= horizon))
     begin_lost = np.searchsorted(ends, start[lost])
@@ -287,7 +287,7 @@ def build_search_arrays(
         _fill_unique_value_table(ops, once, table)
         _fill_last_observable_moment(ops, crashed, values)
     makers = np.argsort(crashed[:, WRITTEN], kind="mergesort")
-    return Plan(
+    return SearchArrays(
         position,
         ops,
         returns.astype(np.int32),
@@ -298,7 +298,7 @@ def build_search_arrays(
         makers.astype(np.int32),
         np.searchsorted(crashed[makers, WRITTEN], np.arange(values + 1)).astype(np.int32),
         table,
-        _assign_bit_fields(crashed),
+        _pack_crashed_operation_counters(crashed),
         slots,
         class_count,
     )
@@ -372,7 +372,7 @@ def _fill_last_observable_moment(ops: Shorts, crashed: Shorts, values: int) -> N
 
 
 @njit(cache=True, nogil=True)
-def _assign_slots(ops: Shorts, returns: Ints) -> int:
+def _assign_operation_slots(ops: Shorts, returns: Ints) -> int:
     """Assign each operation a bit position (slot) that no concurrent operation has. Return the number of
     slots.
     """
@@ -393,7 +393,7 @@ def _assign_slots(ops: Shorts, returns: Ints) -> int:
 
 
 @njit(cache=True, nogil=True)
-def _assign_bit_fields(crashed: Shorts) -> NDArray[np.uint64]:
+def _pack_crashed_operation_counters(crashed: Shorts) -> NDArray[np.uint64]:
     """Pack the counters of linearized crashed operations into 64-bit words, one counter per group of
     identical ones.
 
@@ -440,3 +440,7 @@ def _number_distinct_operations(kind: NDArray[np.int8], observed: Ints, written:
         else:
             classes[i] = classes[slots[place]]
     return classes, count
+
+
+# Earlier names.
+Plan = SearchArrays

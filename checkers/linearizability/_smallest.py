@@ -66,14 +66,14 @@ class _Shrinker:
 
     def shrink(self, stuck: int) -> Counterexample:
         near = int(np.searchsorted(self.ends, self.problem.finish[stuck]))
-        first, last = self._invalid_interval(near)
+        first, last = self._find_invalid_interval(near)
         begin = -1 if first <= 0 else int(self.ends[first - 1])
         end = int(self.ends[last])
-        chosen = self._drop_operations(begin, end, self._operations_within(begin, end))
+        chosen = self._drop_operations(begin, end, self._select_operations_within(begin, end))
         ending = np.where(chosen & (self.problem.finish <= end), self.problem.finish, -1)
         return Counterexample(np.flatnonzero(chosen), int(np.argmax(ending)), begin < 0)
 
-    def _invalid_interval(self, near: int) -> tuple[int, int]:
+    def _find_invalid_interval(self, near: int) -> tuple[int, int]:
         """Find a short part of the history, around its `near`-th completion, that is not linearizable on its
         own.
 
@@ -112,9 +112,9 @@ class _Shrinker:
     def _is_invalid_between(self, first: int, last: int) -> bool:
         begin = -1 if first <= 0 else int(self.ends[first - 1])
         end = int(self.ends[last])
-        return self._is_invalid(begin, end, self._operations_within(begin, end))
+        return self._is_invalid(begin, end, self._select_operations_within(begin, end))
 
-    def _operations_within(self, begin: int, end: int) -> Mask:
+    def _select_operations_within(self, begin: int, end: int) -> Mask:
         """Return a mask of the operations that overlap the events `begin` to `end`.
 
         A read-only operation is included only if it lies entirely in that range.
@@ -127,7 +127,9 @@ class _Shrinker:
         """Return whether the chosen operations are not linearizable from any possible starting state."""
         problem = self.problem
         optional = (problem.finish > end) | (problem.start < begin)
-        part = replace(problem, finish=np.where(optional, problem.horizon, problem.finish)).take(chosen)
+        part = replace(problem, finish=np.where(optional, problem.horizon, problem.finish)).select_operations(
+            chosen
+        )
         if begin < 0:
             states = [problem.initial]
         else:
@@ -155,7 +157,7 @@ class _Shrinker:
         """
         size = len(chosen)
         while size and self._has_time_left():
-            candidates = self._droppable_operations(chosen)[::-1]
+            candidates = self._find_droppable_operations(chosen)[::-1]
             size = min(size, len(candidates))
             dropped = False
             for at in range(0, len(candidates), max(size, 1)):
@@ -170,7 +172,7 @@ class _Shrinker:
                 size //= 2
         return chosen
 
-    def _droppable_operations(self, chosen: Mask) -> NDArray[np.int64]:
+    def _find_droppable_operations(self, chosen: Mask) -> NDArray[np.int64]:
         problem = self.problem
         candidates = problem.read_only & chosen
         if self.register and not (problem.kind[chosen] == FAILED_CAS).any():

@@ -77,7 +77,7 @@ class TranslatedKvKeys:
 
 
 @dataclass(frozen=True, slots=True)
-class _Calls:
+class _KvOperations:
     """The gets, puts and appends on one key, as parallel lists."""
 
     rows: Rows
@@ -94,7 +94,7 @@ def translate_kv_to_registers(history: History, by_key: Iterable[tuple[int, Rows
     found = TranslatedKvKeys([], {}, [""] * len(history.keys), [], [])
     known: _Columns = []
     for key, mine in by_key:
-        ways = _possible_register_translations(key, _calls_on_key(history, mine), found)
+        ways = _list_register_translations(key, _collect_kv_operations(history, mine), found)
         if ways is None:
             found.left.append((key, mine))
         elif len(ways) == 1:
@@ -129,17 +129,17 @@ def _build_registers(history: History, columns: _Columns, values: int) -> Regist
     )
 
 
-def _calls_on_key(history: History, rows: Rows) -> _Calls:
+def _collect_kv_operations(history: History, rows: Rows) -> _KvOperations:
     mine = history.operations.take(rows)
     f = [history.fs[code] for code in mine.f.tolist()]
     arguments, results = history.arguments(mine), history.results(mine)
     value = [results[at] if one == "get" else arguments[at] for at, one in enumerate(f)]
     finish = np.where(mine.outcome >= INFO, len(history), mine.complete)
-    return _Calls(rows, f, value, mine.invoke.tolist(), finish.tolist())
+    return _KvOperations(rows, f, value, mine.invoke.tolist(), finish.tolist())
 
 
-def _possible_register_translations(
-    key: int, calls: _Calls, found: TranslatedKvKeys
+def _list_register_translations(
+    key: int, calls: _KvOperations, found: TranslatedKvKeys
 ) -> list[_Columns] | None:
     """Translate one key's gets, puts and appends to register operations, and return every possible
     translation.
@@ -174,7 +174,7 @@ def _possible_register_translations(
             return []
         if math.perm(len(makers[piece]), len(places)) > CHOICES_MAX:
             return None
-        choices.append(tree.assignments(places, makers[piece], calls, nodes))
+        choices.append(tree.list_writer_assignments(places, makers[piece], calls, nodes))
     if math.prod(map(len, choices)) > CHOICES_MAX:
         return None
     unread_values = {}
@@ -208,14 +208,14 @@ def _is_prefix_free(values: Iterable[str]) -> bool:
 
 def _build_misplaced_append(
     key: int,
-    calls: _Calls,
+    calls: _KvOperations,
     tree: _PrefixTree,
     nodes: Sequence[int],
     makers: Sequence[int],
     places: Sequence[int],
 ) -> MisplacedAppend:
     saw = [
-        next(at for at, node in enumerate(nodes) if node >= 0 and place in tree.path_to_root(node))
+        next(at for at, node in enumerate(nodes) if node >= 0 and place in tree.walk_to_root(node))
         for place in places
     ]
     return MisplacedAppend(
@@ -276,15 +276,15 @@ class _PrefixTree:
         self.texts.append(text)
         return node
 
-    def path_to_root(self, node: int) -> Iterator[int]:
+    def walk_to_root(self, node: int) -> Iterator[int]:
         """Yield the node and then its ancestors."""
         yield node
         while node in self.before:
             node = self.before[node]
             yield node
 
-    def assignments(
-        self, places: Sequence[int], makers: Sequence[int], calls: _Calls, nodes: Sequence[int]
+    def list_writer_assignments(
+        self, places: Sequence[int], makers: Sequence[int], calls: _KvOperations, nodes: Sequence[int]
     ) -> list[list[tuple[int, int]]]:
         """List the ways to match the occurrences of one string in the reads with the operations that wrote
         it.
@@ -306,12 +306,12 @@ class _PrefixTree:
         # ended.
         window = {}
         for place in places:
-            older = set(self.path_to_root(self.before[place]))
+            older = set(self.walk_to_root(self.before[place]))
             begin = max((calls.start[at] for at, node in enumerate(nodes) if node in older), default=-1)
             end = min(
                 calls.finish[at]
                 for at, node in enumerate(nodes)
-                if node >= 0 and place in self.path_to_root(node)
+                if node >= 0 and place in self.walk_to_root(node)
             )
             window[place] = begin, end
         fitting = [

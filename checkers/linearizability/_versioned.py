@@ -83,7 +83,7 @@ def has_further_violation(history: History, columns: Registers, evidence: Eviden
     The zone algorithm ignores versions, so its evidence can contain a second, unrelated violation.
     """
     invoked = history.operations.invoke[columns.row]
-    rest = columns.only(np.isin(invoked, evidence.operations) & (invoked != evidence.accused))
+    rest = columns.select_operations(np.isin(invoked, evidence.operations) & (invoked != evidence.accused))
     # A cas counts as a write if the evidence omits the write of the value that it expected.
     is_assumed = (rest.kind == CAS) & (rest.observed != rest.key) & ~np.isin(rest.observed, rest.written)
     versions = check_versions(history, replace(rest, kind=np.where(is_assumed, np.int8(WRITE), rest.kind)))

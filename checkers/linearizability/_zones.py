@@ -138,14 +138,14 @@ def check_zones(columns: Registers) -> tuple[Bytes, Shorts, Ints]:
     - for each operation, its effective finish. A crashed write finishes when its value is first observed, or
       at `horizon` if it never is.
     """
-    found: tuple[Bytes, Shorts, Ints] = _check_zones(
+    found: tuple[Bytes, Shorts, Ints] = _check_zones_compiled(
         columns.kind, columns.key, columns.observed, columns.written, columns.start, columns.finish,
         columns.keys, columns.values, columns.horizon,
     )  # fmt: skip
     return found
 
 
-def contradicting_pair(found: int, shown: Sequence[int]) -> tuple[int, int]:
+def extract_contradicting_pair(found: int, shown: Sequence[int]) -> tuple[int, int]:
     """Return the two operations at the core of a violation that `check_zones` found.
 
     The first one completed, and the second one later ignored its effect. The first is -1 if the second would
@@ -157,7 +157,7 @@ def contradicting_pair(found: int, shown: Sequence[int]) -> tuple[int, int]:
 
 
 @njit(cache=True, nogil=True)
-def _check_zones(
+def _check_zones_compiled(
     kind: Bytes,
     key: Shorts,
     observed: Ints,

@@ -69,10 +69,10 @@ from splitbrain.checkers.linearizability import _strings as _kv
 from splitbrain.checkers.linearizability._explanation import (
     VersionExplainer,
     ZoneExplainer,
-    misplaced_append_evidence,
+    build_misplaced_append_evidence,
 )
 from splitbrain.checkers.linearizability._picture import build_diagram
-from splitbrain.checkers.linearizability._ranking import PLAIN, Candidate, rank_violations
+from splitbrain.checkers.linearizability._ranking import PLAIN, ViolationCandidate, rank_violations
 from splitbrain.checkers.linearizability._register_picture import build_register_diagram
 from splitbrain.checkers.linearizability.models import (
     IMPOSSIBLE,
@@ -128,23 +128,23 @@ class Linearizable:
 
     def check(self, history: History) -> Verdict:
         if not len(history.operations):
-            return _unknown_verdict("There is nothing to judge: no client did anything.")
+            return _build_unknown_verdict("There is nothing to judge: no client did anything.")
         if self.model not in ("register", "cas-register"):
             try:
-                return _Check(self, history).check_objects(self._build_model(history))
+                return _LinearizabilityCheck(self, history).check_objects(self._build_model(history))
             except (ModelFailed, NotARegister) as error:
-                return _unknown_verdict(f"Not judged: {error}.")
+                return _build_unknown_verdict(f"Not judged: {error}.")
         if self.model == "register" and "cas" in history.fs:
-            return _unknown_verdict(
+            return _build_unknown_verdict(
                 "Operations cas: the model register has read and write; try cas-register."
             )
         try:
             if self.initial is INFER_INITIAL:
-                return self._check_inferring_initial(history)
+                return self._check_with_inferred_initial_values(history)
             columns = self._build_columns(history, resolve_specified_initial_values(history, self.initial))
         except NotARegister as error:
-            return _unknown_verdict(f"Not judged: {error}.")
-        return _Check(self, history).check_registers(columns)
+            return _build_unknown_verdict(f"Not judged: {error}.")
+        return _LinearizabilityCheck(self, history).check_registers(columns)
 
     def _build_model(self, history: History) -> Model:
         model = model_named(self.model)
@@ -158,27 +158,31 @@ class Linearizable:
         columns = to_register_columns(history, self.failed_cas, initial)
         return columns.with_stale_reads_allowed() if self.stale_reads else columns
 
-    def _check_inferring_initial(self, history: History) -> Verdict:
+    def _check_with_inferred_initial_values(self, history: History) -> Verdict:
         """Check registers whose initial values must be inferred from the history."""
         columns = self._build_columns(history)
         initial = infer_initial_values(history, columns)
         if initial:
             columns = self._build_columns(history, initial)
-        keys = _Check(self, history)
+        keys = _LinearizabilityCheck(self, history)
         verdict = keys.check_registers(columns)
         if initial is None or not (keys.violations or initial):
             return verdict
         left = keys.invalid_keys - initial.keys()
         if left and self.stale_reads:  # any read may be of the initial value, which is too many to try
-            columns = keys.evidence_operations(columns, left)
-        if left and (more := self._try_initial_values(history, columns, left)):
+            columns = keys.select_evidence_operations(columns, left)
+        if left and (more := self._find_valid_initial_values(history, columns, left)):
             initial |= more
-            verdict = _Check(self, history).check_registers(self._build_columns(history, initial))
+            verdict = _LinearizabilityCheck(self, history).check_registers(
+                self._build_columns(history, initial)
+            )
         return annotate_with_initial_values(
             verdict, {history.keys[key]: value for key, value in initial.items()}
         )
 
-    def _try_initial_values(self, history: History, columns: Registers, left: set[int]) -> dict[int, Any]:
+    def _find_valid_initial_values(
+        self, history: History, columns: Registers, left: set[int]
+    ) -> dict[int, Any]:
         """Look, for each key in `left`, for an initial value that makes the key's violation disappear.
 
         Return a map from key to that value. Keys for which no value helps are left out.
@@ -192,13 +196,13 @@ class Linearizable:
                 if value is not None and key not in found
             }
             some = self._build_columns(history, by_key).select_keys(list(by_key))
-            keys = _Check(replace(self, evidence_max=0), history)
+            keys = _LinearizabilityCheck(replace(self, evidence_max=0), history)
             keys.check_registers(some)
             found |= {key: value for key, value in by_key.items() if key not in keys.invalid_keys}
         return found
 
 
-def _unknown_verdict(summary: str) -> Verdict:
+def _build_unknown_verdict(summary: str) -> Verdict:
     return Verdict(checker="linearizable", valid="unknown", summary=summary)
 
 
@@ -211,18 +215,18 @@ class _SearchTask:
     rows: NDArray[Any]
     """Positions in `History.operations`."""
     problem: Callable[[], Problem]
-    table: _TransitionTable | None = None
+    table: _ModelAdapter | None = None
     initial: Any = None
     """The initial value, if the object is a register."""
 
 
 @dataclass(slots=True)
-class _Check:
+class _LinearizabilityCheck:
     """The state of one check, which collects the results for all keys."""
 
     checker: Linearizable
     history: History
-    violations: list[Candidate] = field(default_factory=list)
+    violations: list[ViolationCandidate] = field(default_factory=list)
     """One violation for each key that is not linearizable."""
     undecided: dict[str, str] = field(default_factory=dict)
     configurations: int = 0
@@ -233,7 +237,7 @@ class _Check:
         """The keys that are not linearizable."""
         return {one.key for one in self.violations}
 
-    def evidence_operations(self, columns: Registers, keys: Collection[int]) -> Registers:
+    def select_evidence_operations(self, columns: Registers, keys: Collection[int]) -> Registers:
         """Return only the operations that appear in the evidence against these keys."""
         events = [event for one in self.violations if one.key in keys for event in one.evidence().operations]
         return columns.select_operations(np.isin(self.history.operations.invoke[columns.row], events))
@@ -255,14 +259,14 @@ class _Check:
         if versions is not None:
             found, shown = versions
 
-            def evidence(key: int) -> Evidence:
+            def build_version_evidence(key: int) -> Evidence:
                 words = VersionExplainer(self.history, columns, key)
-                return words.evidence(int(found[key]), shown[key].tolist())
+                return words.build_evidence(int(found[key]), shown[key].tolist())
 
-            def select_evidence(by_values: Candidate) -> Evidence:
+            def select_evidence(by_values: ViolationCandidate) -> Evidence:
                 first = by_values.evidence()
                 is_mixed = _versioned.has_further_violation(self.history, columns, first)
-                return evidence(by_values.key) if is_mixed else first
+                return build_version_evidence(by_values.key) if is_mixed else first
 
             self.violations = [
                 replace(one, evidence=partial(select_evidence, one))
@@ -274,8 +278,8 @@ class _Check:
                 general[key] = False
                 if found[key] != _versioned.IN_ORDER:
                     last = max(int(columns.start[at]) for at in shown[key] if at >= 0)
-                    self._record_violation(key, last, partial(evidence, key))
-        self._search_all(_build_search_tasks(columns, np.flatnonzero(general & sound)))
+                    self._record_violation(key, last, partial(build_version_evidence, key))
+        self._search_remaining_keys(_build_search_tasks(columns, np.flatnonzero(general & sound)))
         keys = np.bincount(columns.key, minlength=1)
         return self._build_verdict(len(columns.row), int(np.count_nonzero(keys)))
 
@@ -287,15 +291,15 @@ class _Check:
 
         found, shown, ends = _zones.check_zones(columns)
 
-        def evidence(key: int) -> Evidence:
+        def build_zone_evidence(key: int) -> Evidence:
             words = ZoneExplainer(self.history, columns, key, ends, texts, self.checker.writes_last)
-            return words.evidence(int(found[key]), shown[key].tolist())
+            return words.build_evidence(int(found[key]), shown[key].tolist())
 
         for key in np.flatnonzero(found).tolist():
-            finished, began = _zones.contradicting_pair(int(found[key]), shown[key].tolist())
+            finished, began = _zones.extract_contradicting_pair(int(found[key]), shown[key].tolist())
             event = int(self.history.operations.invoke[columns.row[began]])
             over = PLAIN if finished < 0 else int(ends[finished])
-            self._record_violation(key, event, partial(evidence, key), over)
+            self._record_violation(key, event, partial(build_zone_evidence, key), over)
         sound: NDArray[np.bool_] = found == _zones.NO_VIOLATION
         return sound
 
@@ -312,9 +316,9 @@ class _Check:
         if any(found[key] == _zones.NO_VIOLATION for found, _, _ in results):
             return
 
-        def evidence() -> Evidence:
+        def build_translation_evidence() -> Evidence:
             each = [
-                ZoneExplainer(self.history, way, key, ends, texts).evidence(
+                ZoneExplainer(self.history, way, key, ends, texts).build_evidence(
                     int(found[key]), shown[key].tolist()
                 )
                 for way, (found, shown, ends) in zip(ways, results, strict=True)
@@ -326,7 +330,7 @@ class _Check:
                 operations=sorted({event for one in each for event in one.operations}),
             )
 
-        self._record_violation(key, 0, evidence)
+        self._record_violation(key, 0, build_translation_evidence)
 
     def check_objects(self, model: Model) -> Verdict:
         """Check the history against a model other than a register, and return the verdict.
@@ -337,7 +341,7 @@ class _Check:
         history, operations = self.history, self.history.operations
         strange = {history.fs[f] for f in np.unique(operations.f)} - model.functions
         if strange:
-            return _unknown_verdict(
+            return _build_unknown_verdict(
                 f"Not judged: operations {', '.join(sorted(strange))}; the model {self.checker.model} has "
                 f"{', '.join(sorted(model.functions))}."
             )
@@ -351,9 +355,9 @@ class _Check:
         left = self._check_kv_strings(by_key) if strings else self._check_by_monitor(model, by_key)
         objects = []
         for key, part in left:
-            table = _TransitionTable(model, history, part, self.checker.memory_limit)
+            table = _ModelAdapter(model, history, part, self.checker.memory_limit)
             objects.append(_SearchTask(key, part, partial(table.build_problem, read_only[part]), table))
-        self._search_all(objects)
+        self._search_remaining_keys(objects)
         return self._build_verdict(len(rows), len(keys))
 
     def _check_by_monitor(self, model: Model, by_key: Sequence[tuple[int, Rows]]) -> list[tuple[int, Rows]]:
@@ -367,7 +371,7 @@ class _Check:
         left = []
         for key, rows in by_key:
             try:
-                violation = monitor(Calls.of(self.history, model, rows))
+                violation = monitor(Calls.from_history(self.history, model, rows))
             except Ambiguous as ambiguous:
                 parts = [rows] if ambiguous.parts is None else ambiguous.parts
                 left += [(key, part) for part in parts]
@@ -389,7 +393,7 @@ class _Check:
         for violation in found.two_places:
             begun = int(self.history.operations.invoke[violation.reads[0]])
             self._record_violation(
-                violation.key, begun, partial(misplaced_append_evidence, self.history, violation)
+                violation.key, begun, partial(build_misplaced_append_evidence, self.history, violation)
             )
         for known in found.known:
             self._check_by_zones(known, found.texts)
@@ -397,7 +401,7 @@ class _Check:
             self._check_alternative_translations(key, ways, found.texts)
         return found.left
 
-    def _search_all(self, objects: Sequence[_SearchTask]) -> None:
+    def _search_remaining_keys(self, objects: Sequence[_SearchTask]) -> None:
         """Run the general linearizability search on each key in `objects`, smallest first.
 
         Each search gets a fair share of the remaining time and of the memory.
@@ -406,7 +410,7 @@ class _Check:
             return
         from splitbrain.checkers.linearizability import _search
 
-        _search.load()
+        _search.load_kernels()
         workers = min(len(objects), os.cpu_count() or 1)
         memory_bytes_max = self.checker.memory_limit // workers
         end = time.monotonic() + self.checker.time_limit
@@ -420,7 +424,7 @@ class _Check:
             step = None if one.table is None else one.table.step
             try:
                 result = _search.search(problem, step, deadline=deadline, memory_bytes_max=memory_bytes_max)
-            except _TooManyStates:
+            except _StateLimitExceeded:
                 result = _search.Result("out of memory", 0)
             return problem, result
 
@@ -444,7 +448,9 @@ class _Check:
                 evidence = partial(_build_search_evidence, self.history, one, problem, result.stuck)
                 self._record_violation(one.key, begun, evidence)
             else:
-                evidence = partial(_repeated.evidence, self.history, one.key, one.rows, found, one.initial)
+                evidence = partial(
+                    _repeated.build_stale_read_evidence, self.history, one.key, one.rows, found, one.initial
+                )
                 self._record_violation(one.key, begun, evidence, int(problem.finish[found.replaced]))
         elif result.verdict != "linearizable":
             why = f"{result.verdict} after {result.configurations} configurations"
@@ -462,7 +468,7 @@ class _Check:
         illegal, if known. Both are used to rank the violations.
         """
         if not self.violations or self.violations[-1].key != key:  # else another part of the same object
-            self.violations.append(Candidate(key, event, evidence, over))
+            self.violations.append(ViolationCandidate(key, event, evidence, over))
 
     def _build_verdict(self, count: int, keys: int) -> Verdict:
         scope = f"{count} operations" + (f" on {keys} keys" if keys > 1 else "")
@@ -517,12 +523,12 @@ def _build_search_tasks(columns: Registers, keys: NDArray[np.int64]) -> list[_Se
     objects = []
     for key in keys.tolist():
         which = order[bounds[key] : bounds[key + 1]]
-        problem = partial(register_problem, columns, which, key)
+        problem = partial(build_register_problem, columns, which, key)
         objects.append(_SearchTask(key, columns.row[which], problem, initial=columns.initial.get(key)))
     return objects
 
 
-def register_problem(columns: Registers, which: NDArray[Any], key: int) -> Problem:
+def build_register_problem(columns: Registers, which: NDArray[Any], key: int) -> Problem:
     """Return the search problem for one key, whose operations are at the positions `which`."""
     from splitbrain.checkers.linearizability._search import Problem
 
@@ -537,11 +543,11 @@ def register_problem(columns: Registers, which: NDArray[Any], key: int) -> Probl
     )
 
 
-class _TooManyStates(Exception):
+class _StateLimitExceeded(Exception):
     """A model's states have exceeded the search's memory limit."""
 
 
-class _TransitionTable:
+class _ModelAdapter:
     """An adapter that presents a Python `Model` to the compiled search, which handles only integers.
 
     It gives each state and each distinct operation a number, and computes transitions between them.
@@ -598,7 +604,7 @@ class _TransitionTable:
                 f"the model {name} failed at {what}: {type(error).__name__}: {error}"
             ) from error
         if self.memory_bytes_left < 0:
-            raise _TooManyStates
+            raise _StateLimitExceeded
         return self.state_ids[after]
 
 
@@ -639,3 +645,7 @@ def _build_search_evidence(history: History, one: _SearchTask, problem: Problem,
             **(drawn if len(shown) == len(involved) else {}),
         },
     )
+
+
+# Earlier names.
+register_problem = build_register_problem

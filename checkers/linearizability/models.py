@@ -449,17 +449,17 @@ class UnorderedQueue(Queue):
         if call.f == self.puts:
             return frozenset(super(UnorderedQueue, self).step(held, call) for held in state)
         if call.result is UNKNOWN:
-            after = {_without_element(held, element) for held in state for element in held or (None,)}
+            after = {_remove_element(held, element) for held in state for element in held or (None,)}
         else:
             taken = hashable(call.result)
-            after = {_without_element(held, taken) for held in state if taken in (held or (None,))}
+            after = {_remove_element(held, taken) for held in state if taken in (held or (None,))}
         return frozenset(after) if after else IMPOSSIBLE
 
     def put(self, state: Any, element: Hashable) -> Any:
         return tuple(sorted((*state, element), key=repr))
 
 
-def _without_element(held: tuple[Hashable, ...], element: Hashable) -> tuple[Hashable, ...]:
+def _remove_element(held: tuple[Hashable, ...], element: Hashable) -> tuple[Hashable, ...]:
     at = held.index(element) if held else 0
     return held[:at] + held[at + 1 :]
 

@@ -135,7 +135,7 @@ class _RegisterState:
         self.firsts = [-1]
         """The `first` of each stair, for binary search."""
 
-    def add_block(self, block: _WriteChain) -> None:
+    def add_write_chain(self, block: _WriteChain) -> None:
         """Start tracking the values that derive from one write (`block`), now that the write has taken
         effect.
         """
@@ -156,7 +156,7 @@ class _RegisterState:
         stair = self.stairs[under]
         return stair is not block and stair.last > block.first
 
-    def extend_zone(self, block: _WriteChain, start: int) -> None:
+    def record_observation(self, block: _WriteChain, start: int) -> None:
         """Record that the register still held a value of the write chain `block` at the event `start` or
         later.
 
@@ -233,7 +233,7 @@ class RegisterFollower:
                 self._begin_write(op)
             return None
         begun = self._open.pop(process, None)
-        key = self._state_of_key(op.key)
+        key = self._get_key_state(op.key)
         if begun is None or key is None:
             return None
         if isinstance(begun, int):
@@ -243,11 +243,11 @@ class RegisterFollower:
             return None if begun.block is not None else self._mark_effective(key, begun, op)
         if kind == "fail":
             if begun.block is not None:
-                return _violation(op, "read of a failed write", f"{_value_text(begun)} had been read")
+                return _build_violation(op, "read of a failed write", f"{_format_value(begun)} had been read")
             del key.versions[begun.value]
         return None
 
-    def _state_of_key(self, name: int | str | None) -> _RegisterState | None:
+    def _get_key_state(self, name: int | str | None) -> _RegisterState | None:
         try:
             return self._keys[name]
         except KeyError:
@@ -255,7 +255,7 @@ class RegisterFollower:
             return key
 
     def _begin_write(self, op: Op) -> None:
-        key = self._state_of_key(op.key)
+        key = self._get_key_state(op.key)
         if key is None:
             return
         if op.f == "write":
@@ -263,13 +263,15 @@ class RegisterFollower:
         elif op.f == "cas" and isinstance(op.value, list | tuple) and len(op.value) == 2:
             made_from, value = map(hashable, op.value)
         else:
-            self._give_up(op, f"{op.f} is not an operation of a register")
+            self._give_up_on_key(op, f"{op.f} is not an operation of a register")
             return
         if value is None:  # a deletion: only the offline search can tell which absence a read saw
             self._keys[op.key] = None
             return
         if value in key.versions or value == made_from:
-            self._give_up(op, f"{describe.value_text(op.value)} is written again while it can still be read")
+            self._give_up_on_key(
+                op, f"{describe.value_text(op.value)} is written again while it can still be read"
+            )
             return
         version = _Version(value, op.index, made_from)
         key.versions[value] = version
@@ -281,7 +283,7 @@ class RegisterFollower:
     def _check_read(self, key: _RegisterState, op: Op, start: int) -> Violation | None:
         version = key.versions.get(hashable(op.value))
         if version is None:
-            return _unwritten_value_violation(op, op.value)
+            return _build_unwritten_value_violation(op, op.value)
         block = version.block
         if block is None:
             violation = self._mark_effective(key, version, op)
@@ -292,10 +294,10 @@ class RegisterFollower:
         if start <= block.last and start <= version.replaced:
             return None  # an operation that began later has observed the block already
         if key.is_overwritten_before(version, block, start):
-            text = f"{_value_text(version)} had certainly been overwritten before that read began"
-            return _violation(op, "stale read", text)
+            text = f"{_format_value(version)} had certainly been overwritten before that read began"
+            return _build_violation(op, "stale read", text)
         if start > block.last:
-            key.extend_zone(block, start)
+            key.record_observation(block, start)
         return None
 
     def _mark_effective(self, key: _RegisterState, version: _Version, op: Op) -> Violation | None:
@@ -307,39 +309,41 @@ class RegisterFollower:
         while chain[-1].made_from is not _WRITE:
             before = key.versions.get(chain[-1].made_from)
             if before is None:
-                return _unwritten_value_violation(op, chain[-1].made_from)
+                return _build_unwritten_value_violation(op, chain[-1].made_from)
             if before.block is not None:
                 break
             if before in chain:
-                return _violation(
-                    op, "circular compare-and-sets", f"{_value_text(version)} was derived from itself"
+                return _build_violation(
+                    op, "circular compare-and-sets", f"{_format_value(version)} was derived from itself"
                 )
             chain.append(before)
         else:
             root = chain.pop()
             root.block = _WriteChain(op.index, root.start)
-            key.add_block(root.block)
+            key.add_write_chain(root.block)
             before = root
         for made in reversed(chain):
             block = before.block
             assert block is not None
             if before.replaced != NEVER:
-                text = f"{_value_text(before)} was replaced both by {_value_text(made)} and by another value"
-                return _violation(op, "lost update", text)
+                text = (
+                    f"{_format_value(before)} was replaced both by {_format_value(made)} and by another value"
+                )
+                return _build_violation(op, "lost update", text)
             if key.is_overwritten_before(before, block, made.start):
                 text = (
-                    f"{_value_text(before)} had certainly been overwritten before a cas replaced it by "
-                    f"{_value_text(made)}"
+                    f"{_format_value(before)} had certainly been overwritten before a cas replaced it by "
+                    f"{_format_value(made)}"
                 )
-                return _violation(op, "stale read", text)
+                return _build_violation(op, "stale read", text)
             if made.start > block.last:
-                key.extend_zone(block, made.start)
+                key.record_observation(block, made.start)
             before.replaced = op.index
             made.block = block
             before = made
         return None
 
-    def _give_up(self, op: Op, why: str) -> None:
+    def _give_up_on_key(self, op: Op, why: str) -> None:
         self._keys[op.key] = None
         where = "" if op.key is None else f" on key {op.key}"
         self.gave_up = self.gave_up or f"event {op.index}{where}: {why}"
@@ -361,12 +365,12 @@ class RegisterFollower:
         self._forget_at = max(_FORGET_AFTER, self.kept)
 
 
-def _value_text(version: _Version) -> str:
+def _format_value(version: _Version) -> str:
     return "the initial value" if version.value is None else describe.value_text(from_hashable(version.value))
 
 
-def _unwritten_value_violation(op: Op, value: Any) -> Violation:
-    return _violation(
+def _build_unwritten_value_violation(op: Op, value: Any) -> Violation:
+    return _build_violation(
         op,
         "read from nowhere",
         f"no client had written {describe.value_text(from_hashable(value))}, "
@@ -374,7 +378,7 @@ def _unwritten_value_violation(op: Op, value: Any) -> Violation:
     )
 
 
-def _violation(op: Op, kind: str, why: str) -> Violation:
+def _build_violation(op: Op, kind: str, why: str) -> Violation:
     where = "" if op.key is None else f" on key {op.key}"
     by = f"process {op.process}" + (f" on {op.node}" if op.node else "")
     text = f"{kind.capitalize()}{where}, as the {op.f} of {by} ended as {op.type}: {why}."

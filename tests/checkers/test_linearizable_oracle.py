@@ -18,7 +18,7 @@ from splitbrain.checkers.linearizability._search import Problem, search
 from splitbrain.checkers.linearizability._simplify import build_search_arrays
 from splitbrain.checkers.linearizability._versioned import UNDECIDED, check_versions
 from splitbrain.checkers.linearizability._zones import NO_VIOLATION, check_zones, drop_uncheckable_operations
-from splitbrain.checkers.linearizability.linearizable import Linearizable, register_problem
+from splitbrain.checkers.linearizability.linearizable import Linearizable, build_register_problem
 from splitbrain.harness.history import History, Op, OpType
 from tests.support.oracle import (
     Simulated,
@@ -173,7 +173,7 @@ def test_zones_and_the_search_agree(choices: Choices) -> None:
     found, _, _ = check_zones(columns)
     for key in range(columns.keys):
         assert not general[key]
-        problem = register_problem(columns, np.flatnonzero(columns.key == key), key)
+        problem = build_register_problem(columns, np.flatnonzero(columns.key == key), key)
         result = search(problem, deadline=time.monotonic() + 10, memory_bytes_max=1 << 30)
         assert (result.verdict == "linearizable") == (found[key] == NO_VIOLATION)
 
@@ -188,7 +188,7 @@ def test_a_search_by_stretches_finds_what_one_in_depth_finds(
     else:
         history = history_from(choices, unique=unique, cas=True)
     columns = to_register_columns(history, "observed")
-    problem = register_problem(columns, np.arange(len(columns.row)), 0)
+    problem = build_register_problem(columns, np.arange(len(columns.row)), 0)
     expected = by_stretches(problem, 0)
     assert by_stretches(problem, stretch) == expected
 

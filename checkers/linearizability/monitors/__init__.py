@@ -49,16 +49,16 @@ def monitor_of(model: Model) -> Monitor | None:
     )
 
     monitors: dict[type[Model], Monitor] = {
-        Queue: queue.monitor,
-        UnorderedQueue: queue.monitor,
-        Stack: stack.monitor,
-        Mutex: semaphore.monitor,
-        Semaphore: semaphore.monitor,
-        Lock: lock.monitor,
-        Counter: counter.monitor,
-        Set: sets.monitor,
-        Log: log.monitor,
-        PriorityQueue: priority_queue.monitor,
+        Queue: queue.check_queue,
+        UnorderedQueue: queue.check_queue,
+        Stack: stack.check_stack,
+        Mutex: semaphore.check_semaphore,
+        Semaphore: semaphore.check_semaphore,
+        Lock: lock.check_lock,
+        Counter: counter.check_counter,
+        Set: sets.check_set,
+        Log: log.check_log,
+        PriorityQueue: priority_queue.check_priority_queue,
     }
     # A subclass may behave differently, so it has no monitor. A custom initial state is also left to the
     # search.

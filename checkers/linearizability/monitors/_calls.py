@@ -63,7 +63,7 @@ class Calls:
     """A position after all events."""
 
     @classmethod
-    def of(cls, history: History, model: Model, rows: Rows) -> Calls:
+    def from_history(cls, history: History, model: Model, rows: Rows) -> Calls:
         operations = history.operations.take(rows)
         start, complete = operations.invoke.astype(np.int64), operations.complete.astype(np.int64)
         crashed = operations.outcome >= INFO
@@ -99,13 +99,15 @@ class Calls:
         """Describe the operation at this position for a message."""
         return describe.describe(self.history, int(self.rows[at]))
 
-    def violation(self, kind: str, summary: str, positions: Iterable[int], stuck: int) -> Violation:
+    def build_violation(self, kind: str, summary: str, positions: Iterable[int], stuck: int) -> Violation:
         """Build a violation from the operations at these positions."""
         rows = sorted({int(self.rows[at]) for at in positions})
         return Violation(kind, summary, rows, int(self.rows[stuck]))
 
     # Earlier names.
     are = mask_of_function
+    of = from_history
+    violation = build_violation
 
 
 Monitor = Callable[[Calls], Violation | None]

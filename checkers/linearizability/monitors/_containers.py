@@ -80,7 +80,7 @@ class Elements:
         """
         return self.put_finish < self.take_start
 
-    def only(self, which: NDArray[Any]) -> Elements:
+    def select(self, which: NDArray[Any]) -> Elements:
         return Elements(*(getattr(self, name)[which] for name in Elements.__slots__))
 
 
@@ -104,10 +104,10 @@ class Container:
     def describe_take(self, element: int) -> str:
         return self.calls.describe(int(self.elements.take[element]))
 
-    def name(self, element: int) -> str:
+    def format_element(self, element: int) -> str:
         return describe.value_text(self.values[element])
 
-    def operations_of(self, elements: Iterable[int]) -> list[int]:
+    def find_puts_and_takes(self, elements: Iterable[int]) -> list[int]:
         """Return the positions of the operations that added and removed these elements."""
         both = [at for one in elements for at in (self.elements.put[one], self.elements.take[one])]
         return [int(at) for at in both if at >= 0]
@@ -118,7 +118,7 @@ class Container:
         The text also says how many of them the `crashed` removals, whose outcome is unknown, could have
         taken.
         """
-        names = ", ".join(self.name(element) for element in missing[:SHOWN_MAX])
+        names = ", ".join(self.format_element(element) for element in missing[:SHOWN_MAX])
         more = len(missing) - SHOWN_MAX
         text = f"no client took {names}" + (f" and {more} more" if more > 0 else "")
         if crashed:
@@ -130,14 +130,14 @@ class Container:
         text = []
         for one in inside[:3]:
             until = "" if self.elements.take[one] < 0 else f", until {self.describe_take(one)}"
-            text.append(f"{self.name(one)} was inside ({self.describe_put(one)}{until})")
+            text.append(f"{self.format_element(one)} was inside ({self.describe_put(one)}{until})")
         if len(inside) > 3:
             text.append(f"{len(inside) - 3} more were inside, one after another")
         if missing:
             text.append(self.describe_missing(missing, crashed))
         return "; ".join(text)
 
-    def crashed_takes_before(self, moment: int) -> list[int]:
+    def find_crashed_takes_before(self, moment: int) -> list[int]:
         """Return the positions of the removals of unknown outcome, such as crashed dequeues, begun before
         `moment`.
         """
@@ -154,7 +154,7 @@ def check_container(calls: Calls) -> tuple[Container, NDArray[np.bool_]] | Viola
     box = build_container(calls)
     if isinstance(box, Violation):
         return box
-    allowed = possibly_empty_mask(box)
+    allowed = find_possibly_empty_moments(box)
     return check_emptiness(box, allowed) or (box, allowed)
 
 
@@ -196,15 +196,15 @@ def build_container(calls: Calls) -> Container | Violation:
     put_finish = np.where(put_finish == calls.horizon, np.minimum(take_finish, calls.horizon), put_finish)
     elements = Elements(puts, take, put_start, put_finish, take_start, take_finish)
     matters = (take >= 0) | (put_finish < calls.horizon)
-    elements, values = elements.only(matters), list(compress(arguments, matters.tolist()))
+    elements, values = elements.select(matters), list(compress(arguments, matters.tolist()))
     early = np.flatnonzero(elements.take_finish < elements.put_start)
     made = Container(calls, elements, values, others[~found], crashed, calls.start[crashed])
     if len(early):
         one = int(early[0])
-        return calls.violation(
+        return calls.build_violation(
             "From the future",
             f"{made.describe_take(one)} before it was put in: {made.describe_put(one)}.",
-            made.operations_of([one]),
+            made.find_puts_and_takes([one]),
             int(elements.take[one]),
         )
     return made
@@ -238,7 +238,7 @@ def _check_taken_elements(
         for row, argument in zip(failed.tolist(), tried, strict=True):
             if argument == element:
                 why = f"it had been refused: {describe.describe(history, row)}"
-        return calls.violation("From nowhere", f"{calls.describe(at)}, but {why}.", [at], at)
+        return calls.build_violation("From nowhere", f"{calls.describe(at)}, but {why}.", [at], at)
     demand = np.bincount(taken_id[takes], minlength=count)
     if (demand > supply).any():
         one = int(np.flatnonzero(demand > supply)[0])
@@ -246,26 +246,26 @@ def _check_taken_elements(
         times = "once" if supply[one] == 1 else f"{supply[one]} times"
         text = " and ".join(map(calls.describe, mine))
         summary = f"{text}, but it was put in only {times}."
-        return calls.violation("Taken twice", summary, [*mine, *puts[put_id == one]], mine[-1])
+        return calls.build_violation("Taken twice", summary, [*mine, *puts[put_id == one]], mine[-1])
     return None
 
 
-def possibly_empty_mask(box: Container) -> NDArray[np.bool_]:
+def find_possibly_empty_moments(box: Container) -> NDArray[np.bool_]:
     """Return, for each interval between two consecutive events, whether the container can be empty in it."""
     elements, horizon = box.elements, box.calls.horizon
-    inside = elements.only(elements.certainly_present & ~elements.missing)
-    missing = elements.only(elements.missing)
+    inside = elements.select(elements.certainly_present & ~elements.missing)
+    missing = elements.select(elements.missing)
 
-    def count_up_to(moments: Moments) -> NDArray[np.int64]:
+    def count_cumulatively(moments: Moments) -> NDArray[np.int64]:
         return np.cumsum(np.bincount(moments, minlength=horizon))
 
-    certain = count_up_to(inside.put_finish) - count_up_to(inside.take_start)
-    explained = count_up_to(missing.put_finish) <= count_up_to(box.crashed_start)
+    certain = count_cumulatively(inside.put_finish) - count_cumulatively(inside.take_start)
+    explained = count_cumulatively(missing.put_finish) <= count_cumulatively(box.crashed_start)
     allowed: NDArray[np.bool_] = explained & (certain == 0)
     return allowed
 
 
-def first_allowed_moment(allowed: NDArray[np.bool_], start: Moments, finish: Moments) -> Moments:
+def find_first_allowed_moments(allowed: NDArray[np.bool_], start: Moments, finish: Moments) -> Moments:
     """Return, for each operation, the first moment between its start and finish at which `allowed` is true.
 
     `allowed` is indexed by event. The result is -1 for an operation that has no such moment.
@@ -283,7 +283,7 @@ def check_emptiness(box: Container, allowed: NDArray[np.bool_]) -> Violation | N
     """Return a violation if an operation found the container empty when it cannot have been."""
     calls = box.calls
     start, finish = calls.start[box.empty], calls.finish[box.empty]
-    wrong = np.flatnonzero(first_allowed_moment(allowed, start, finish) < 0)
+    wrong = np.flatnonzero(find_first_allowed_moments(allowed, start, finish) < 0)
     if not len(wrong):
         return None
     one = int(wrong[np.argmin((finish - start)[wrong])])
@@ -291,8 +291,8 @@ def check_emptiness(box: Container, allowed: NDArray[np.bool_]) -> Violation | N
     inside, missing, crashed = prove_never_empty(box, np.arange(len(box.elements)), begin, end)
     text = box.describe_contents(inside, missing, crashed)
     summary = f"{calls.describe(at)}, but it was never empty then: {text}."
-    shown = [at, *box.operations_of([*inside, *missing]), *crashed]
-    return calls.violation("Not empty", summary, shown, at)
+    shown = [at, *box.find_puts_and_takes([*inside, *missing]), *crashed]
+    return calls.build_violation("Not empty", summary, shown, at)
 
 
 def prove_never_empty(
@@ -308,10 +308,10 @@ def prove_never_empty(
     """
     elements = box.elements
     certain = which[~elements.missing[which]] if len(box.crashed) else which
-    chosen, gaps = find_minimal_cover(elements.only(certain), begin, end)
+    chosen, gaps = find_minimal_cover(elements.select(certain), begin, end)
     if not gaps:
         return certain[chosen].tolist(), [], []
-    crashed = box.crashed_takes_before(gaps[-1])
+    crashed = box.find_crashed_takes_before(gaps[-1])
     missing = which[elements.missing[which]]
     missing = missing[np.argsort(elements.put_finish[missing], kind="stable")]
     return certain[chosen].tolist(), missing[: len(crashed) + 1].tolist(), crashed
@@ -341,7 +341,7 @@ def find_minimal_cover(elements: Elements, begin: int, end: int) -> tuple[list[i
     return chosen, gaps
 
 
-def shrink_elements(
+def shrink_counterexample_elements(
     box: Container, elements: list[int], kept: list[int], wrong: Callable[[Calls], bool]
 ) -> list[int]:
     """Shrink a counterexample by dropping elements from it, and return the elements that remain.
@@ -356,8 +356,8 @@ def shrink_elements(
         at = 0
         while at < len(elements) and time.monotonic() < deadline:
             fewer = elements[:at] + elements[at + size :]
-            rows = calls.rows[sorted({*box.operations_of(fewer), *kept})]
-            if fewer and wrong(Calls.of(calls.history, calls.model, rows)):
+            rows = calls.rows[sorted({*box.find_puts_and_takes(fewer), *kept})]
+            if fewer and wrong(Calls.from_history(calls.history, calls.model, rows)):
                 elements = fewer
             else:
                 at += size

@@ -32,7 +32,7 @@ UP, DOWN, SEES_UP, SEES_DOWN = range(4)
 
 
 @njit(cache=True, nogil=True)
-def first_unlinearizable(
+def check_bounded_counters(
     kind: NDArray[np.int8],
     owner: NDArray[np.int64],
     start: NDArray[np.int64],

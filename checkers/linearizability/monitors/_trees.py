@@ -20,7 +20,7 @@ EXCLUDED = 1 << 40
 
 
 @njit(cache=True, nogil=True)
-def build_tree(values: NDArray[np.int64], absent: int, greatest: bool) -> Tree:
+def build_segment_tree(values: NDArray[np.int64], absent: int, greatest: bool) -> Tree:
     """Build a segment tree for range maximum queries, or for range minimum queries if `greatest` is false.
 
     Unused leaves hold `absent`.
@@ -37,7 +37,7 @@ def build_tree(values: NDArray[np.int64], absent: int, greatest: bool) -> Tree:
 
 
 @njit(cache=True, nogil=True)
-def set_value(tree: Tree, place: int, value: int) -> None:
+def set_leaf_value(tree: Tree, place: int, value: int) -> None:
     """Change one value in a maximum tree."""
     node = place + len(tree) // 2
     tree[node] = value
@@ -138,3 +138,7 @@ def pop_first_zero(least: Tree, added: Tree, first: int, end: int) -> int:
         least[node] = min(least[2 * node], least[2 * node + 1]) + added[node]
         node //= 2
     return place
+
+
+# Earlier names.
+set_value = set_leaf_value

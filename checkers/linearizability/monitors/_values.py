@@ -15,7 +15,7 @@ def assign_value_ids(values: list[Any]) -> NDArray[np.int64]:
     """Return a dense id for each value, numbered in order of first appearance."""
     if set(map(type, values)) == {int}:
         try:
-            return _dense_ids(np.fromiter(values, np.int64, len(values)))
+            return _assign_dense_ids(np.fromiter(values, np.int64, len(values)))
         except OverflowError:
             pass  # a value exceeds 64 bits: use the general path
     known: dict[Any, int] = {}
@@ -24,7 +24,7 @@ def assign_value_ids(values: list[Any]) -> NDArray[np.int64]:
 
 
 @njit(cache=True, nogil=True)
-def _dense_ids(values: NDArray[np.int64]) -> NDArray[np.int64]:
+def _assign_dense_ids(values: NDArray[np.int64]) -> NDArray[np.int64]:
     """Return a dense id for each integer, using an open-addressing hash table."""
     capacity = 16
     while capacity < 2 * len(values):

@@ -32,7 +32,7 @@ SHOWN_MAX = 30
 """The maximum number of adds that evidence lists. If there are more, they are only counted."""
 
 
-def monitor(calls: Calls) -> Violation | None:
+def check_counter(calls: Calls) -> Violation | None:
     """Return a violation in a counter's history, or None. Raises Ambiguous."""
     are_adds = calls.mask_of_function("add")
     adds, reads = np.flatnonzero(are_adds), np.flatnonzero(~are_adds)
@@ -52,7 +52,7 @@ def monitor(calls: Calls) -> Violation | None:
     goal = np.full(len(calls), -1, np.int64)
     goal[reads] = [count // amounts[0] if count % amounts[0] == 0 else -1 for count in counts]
     stuck, higher = first_impossible_read(goal, are_adds, calls.start, calls.finish, calls.horizon)
-    return None if stuck < 0 else _regression_violation(calls, are_adds, goal, stuck, higher)
+    return None if stuck < 0 else _build_regression_violation(calls, are_adds, goal, stuck, higher)
 
 
 def _check_bounds(
@@ -84,14 +84,16 @@ def _check_bounds(
     summary += (
         f": {certain[one]} adds had completed before it began, and {possible[one]} had begun by its end."
     )
-    return calls.violation("Out of bounds", summary, [*_adds_to_show(adds[: possible[one]]), at], at)
+    return calls.build_violation(
+        "Out of bounds", summary, [*_select_adds_to_show(adds[: possible[one]]), at], at
+    )
 
 
-def _adds_to_show(adds: NDArray[np.int64]) -> list[int]:
+def _select_adds_to_show(adds: NDArray[np.int64]) -> list[int]:
     return adds.tolist() if len(adds) <= SHOWN_MAX else []
 
 
-def _regression_violation(
+def _build_regression_violation(
     calls: Calls, are_adds: NDArray[np.bool_], goal: NDArray[np.int64], stuck: int, higher: int
 ) -> Violation:
     """Build the violation for the counter read `stuck`, which contradicts the earlier read `higher`.
@@ -102,7 +104,7 @@ def _regression_violation(
     adds = np.flatnonzero(begun & are_adds)
     if higher < 0:
         summary = f"{calls.describe(stuck)}, but all adds have one amount, and cannot sum to that."
-        return calls.violation("Out of bounds", summary, [*_adds_to_show(adds), stuck], stuck)
+        return calls.build_violation("Out of bounds", summary, [*_select_adds_to_show(adds), stuck], stuck)
     subject = np.zeros(len(calls), np.bool_)
     subject[adds] = subject[[higher, stuck]] = True
     summary = f"{calls.describe(stuck)}, but before that began, {calls.describe(higher)}"
@@ -114,7 +116,9 @@ def _regression_violation(
     reads = np.array([higher, stuck])
     if alone < 0:
         reads = np.flatnonzero(~are_adds & (calls.finish <= calls.finish[stuck]))
-    return calls.violation("Went back", f"{summary}.", [*_adds_to_show(adds), *reads.tolist()], stuck)
+    return calls.build_violation(
+        "Went back", f"{summary}.", [*_select_adds_to_show(adds), *reads.tolist()], stuck
+    )
 
 
 @njit(cache=True, nogil=True)
@@ -167,3 +171,4 @@ def first_impossible_read(
 
 # Earlier names.
 first_misread = first_impossible_read
+monitor = check_counter

@@ -26,7 +26,7 @@ from splitbrain.harness.kernels.cache import njit
 NO_VIOLATION, NOT_HELD, HELD_ALREADY = range(3)
 
 
-def monitor(calls: Calls) -> Violation | None:
+def check_lock(calls: Calls) -> Violation | None:
     """Return a violation in a lock's history, or None."""
     model = calls.model
     assert isinstance(model, Lock)
@@ -35,24 +35,24 @@ def monitor(calls: Calls) -> Violation | None:
     found, at, other, hold_of, holds = group_into_holds(acquires, process, calls.crashed, model.reentrant)
     if found == NOT_HELD:
         summary = f"{calls.describe(at)}, but it did not hold the lock."
-        return calls.violation("Released by another", summary, [at], at)
+        return calls.build_violation("Released by another", summary, [at], at)
     if found == HELD_ALREADY:
         summary = f"{calls.describe(at)}, but it held the lock already: {calls.describe(other)}."
-        return calls.violation("Acquired twice", summary, [at, other], at)
+        return calls.build_violation("Acquired twice", summary, [at, other], at)
     begin = calls.finish[holds[:, 0]]
     end = np.where(holds[:, 1] >= 0, calls.start[holds[:, 1]], calls.horizon)
     order = np.argsort(begin, kind="stable")
     overlapping = np.flatnonzero(end[order[:-1]] > begin[order[1:]])
     if len(overlapping):
-        return _overlap_violation(calls, *holds[order[overlapping[0] :][:2]].tolist())
+        return _build_overlap_violation(calls, *holds[order[overlapping[0] :][:2]].tolist())
     return _check_fencing_tokens(calls, holds, hold_of, order) if model.fenced else None
 
 
-def _overlap_violation(calls: Calls, one: list[int], other: list[int]) -> Violation:
+def _build_overlap_violation(calls: Calls, one: list[int], other: list[int]) -> Violation:
     text = f"{calls.describe(other[0])}, but the lock was held: {calls.describe(one[0])}"
     text += ", and never released" if one[1] < 0 else f", until {calls.describe(one[1])}"
     shown = [at for at in (*one, *other) if at >= 0]
-    return calls.violation("Two holders at once", f"{text}.", shown, other[0])
+    return calls.build_violation("Two holders at once", f"{text}.", shown, other[0])
 
 
 def _check_fencing_tokens(
@@ -78,12 +78,12 @@ def _check_fencing_tokens(
             same = hold_of[at] == hold_of[before]
             if same and token != newest:
                 summary = f"{calls.describe(at)}, while it held the lock: {calls.describe(before)}."
-                return calls.violation("Fencing token changed", summary, [before, at], at)
+                return calls.build_violation("Fencing token changed", summary, [before, at], at)
             if not same and token <= newest:
                 summary = f"{calls.describe(at)}, after {calls.describe(before)}: the token did not grow."
                 ends = [int(holds[hold_of[one], 1]) for one in (before, at)]
                 shown = [before, at, *(one for one in ends if one >= 0)]
-                return calls.violation("Fencing token did not grow", summary, shown, at)
+                return calls.build_violation("Fencing token did not grow", summary, shown, at)
         before, newest = at, token
     return None
 
@@ -133,3 +133,4 @@ def group_into_holds(
 
 # Earlier names.
 held = group_into_holds
+monitor = check_lock

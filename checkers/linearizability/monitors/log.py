@@ -33,7 +33,7 @@ Moments = NDArray[np.int64]
 Positions = NDArray[np.int64]
 
 
-def monitor(calls: Calls) -> Violation | None:
+def check_log(calls: Calls) -> Violation | None:
     """Return a violation in a log's history, or None. Raises Ambiguous."""
     records = _assign_offsets(calls)
     if isinstance(records, Violation):
@@ -42,7 +42,7 @@ def monitor(calls: Calls) -> Violation | None:
 
 
 @dataclass(frozen=True, slots=True)
-class _Records:
+class _LogRecords:
     """The history of a log, arranged by offset."""
 
     calls: Calls
@@ -58,7 +58,7 @@ class _Records:
     """For each of `unseen`, the offset of the append that it precedes."""
 
 
-def _assign_offsets(calls: Calls) -> _Records | Violation:
+def _assign_offsets(calls: Calls) -> _LogRecords | Violation:
     """Work out which append wrote each offset of the log.
 
     Return a violation if no assignment fits the results. Raises Ambiguous if the results do not determine
@@ -82,7 +82,7 @@ def _assign_offsets(calls: Calls) -> _Records | Violation:
     if length > appends.sum():
         one = int(known[np.argmax(at)])
         summary = f"{calls.describe(one)}, but {appends.sum()} appends cannot reach that offset."
-        return calls.violation("From nowhere", summary, [one], one)
+        return calls.build_violation("From nowhere", summary, [one], one)
     append = np.full(length, -1, np.int64)
     given = np.flatnonzero(offsets >= 0)
     append[offsets[given]] = text[given]
@@ -90,7 +90,7 @@ def _assign_offsets(calls: Calls) -> _Records | Violation:
     if len(twice):
         one, other = int(text[twice[0]]), int(append[offsets[twice[0]]])
         summary = f"{calls.describe(one)}, and {calls.describe(other)}: two records at one offset."
-        return calls.violation("Offset given twice", summary, [one, other], other)
+        return calls.build_violation("Offset given twice", summary, [one, other], other)
     if (offsets < 0).any():
         raise Ambiguous("appends that tell no offset")
     wrong = _assign_crashed_appends(calls, append, reads[found], places[found], np.flatnonzero(appends))
@@ -100,7 +100,7 @@ def _assign_offsets(calls: Calls) -> _Records | Violation:
     gaps = np.flatnonzero(append < 0)
     append[gaps] = spare[: len(gaps)]
     nothing, short = ~found & (places < length), lengths < length
-    return _Records(
+    return _LogRecords(
         calls,
         append,
         seen[behind >= 0],
@@ -138,7 +138,7 @@ def _assign_crashed_appends(
             same = candidates.get(int(code_of[at]), [])
             if not same:
                 summary = f"{calls.describe(at)}, but no client appended that record at that offset."
-                return calls.violation("From nowhere", summary, [at], at)
+                return calls.build_violation("From nowhere", summary, [at], at)
             if len(same) > 1:
                 raise Ambiguous("crashed appends of equal records")
             append[offset], witness[offset] = same[0], at
@@ -147,17 +147,19 @@ def _assign_crashed_appends(
     if len(twice):
         first, second = [witness[offset] for offset in chosen.tolist() if append[offset] == twice[0]][:2]
         summary = f"{calls.describe(first)}, and {calls.describe(second)}, but it was appended once."
-        return calls.violation("One record at two offsets", summary, [first, second, int(twice[0])], second)
+        return calls.build_violation(
+            "One record at two offsets", summary, [first, second, int(twice[0])], second
+        )
     wrong = np.flatnonzero(code_of[append[places]] != code_of[reads])
     if not len(wrong):
         return None
     at, offset = int(reads[wrong[0]]), int(places[wrong[0]])
     proof = witness.get(offset, int(append[offset]))
     summary = f"{calls.describe(at)}, but that offset has another record: {calls.describe(proof)}."
-    return calls.violation("Wrong record", summary, [at, proof, int(append[offset])], at)
+    return calls.build_violation("Wrong record", summary, [at, proof, int(append[offset])], at)
 
 
-def _check_real_time_order(records: _Records) -> Violation | None:
+def _check_real_time_order(records: _LogRecords) -> Violation | None:
     """Return a violation if the order of the offsets contradicts real time."""
     calls, append = records.calls, records.append
     if not len(append):
@@ -180,4 +182,8 @@ def _check_real_time_order(records: _Records) -> Violation | None:
         kind = "Missing record" if late[0] < len(append) else "Went back"
         why = f"the later operation saw no record at offset {cause_place}"
     summary = f"{calls.describe(one)}, and afterwards {calls.describe(cause)}; but {why}."
-    return calls.violation(kind, summary, [one, cause], cause)
+    return calls.build_violation(kind, summary, [one, cause], cause)
+
+
+# Earlier names.
+monitor = check_log

@@ -35,30 +35,30 @@ from splitbrain.checkers.linearizability.monitors._containers import (
     Elements,
     Moments,
     check_container,
-    first_allowed_moment,
+    find_first_allowed_moments,
     prove_never_empty,
 )
 from splitbrain.harness.kernels.cache import njit
 
 
-def monitor(calls: Calls) -> Violation | None:
+def check_priority_queue(calls: Calls) -> Violation | None:
     """Return a violation in a priority queue's history, or None. Raises Ambiguous."""
     checked = check_container(calls)
     if isinstance(checked, Violation):
         return checked
     box, allowed = checked
     elements = box.elements
-    order = _sort_order(box.values)
-    moment = _earliest_take_times_of(box, elements, order)
+    order = _argsort_values(box.values)
+    moment = _compute_earliest_removal_times(box, elements, order)
     late = np.flatnonzero(moment < 0)
     if len(late):
-        return _order_violation(box, order, int(late[0]))
+        return _build_order_violation(box, order, int(late[0]))
     if len(box.crashed) and elements.missing.any():
         _assign_crashed_takes(box, order, moment, allowed)
     return None
 
 
-def _sort_order(values: list[Any]) -> NDArray[np.int64]:
+def _argsort_values(values: list[Any]) -> NDArray[np.int64]:
     """Return the indices that sort the values. Raises ModelFailed if they are not comparable."""
     types = set(map(type, values))
     if types <= {int}:
@@ -71,7 +71,7 @@ def _sort_order(values: list[Any]) -> NDArray[np.int64]:
     return np.array(sorted(range(len(values)), key=values.__getitem__), np.int64)
 
 
-def _earliest_take_times_of(box: Container, elements: Elements, order: NDArray[np.int64]) -> Moments:
+def _compute_earliest_removal_times(box: Container, elements: Elements, order: NDArray[np.int64]) -> Moments:
     earliest = np.maximum(elements.put_start, elements.take_start)
     return earliest_take_times(
         order, elements.put_finish, elements.take_start, earliest, elements.take_finish,
@@ -79,16 +79,16 @@ def _earliest_take_times_of(box: Container, elements: Elements, order: NDArray[n
     )  # fmt: skip
 
 
-def _order_violation(box: Container, order: NDArray[np.int64], element: int) -> Violation:
+def _build_order_violation(box: Container, order: NDArray[np.int64], element: int) -> Violation:
     elements = box.elements
     lesser = order[: int(np.flatnonzero(order == element)[0])]
     begin = int(max(elements.put_start[element], elements.take_start[element]))
     inside, missing, crashed = prove_never_empty(box, lesser, begin, int(elements.take_finish[element]))
     text = box.describe_contents(inside, missing, crashed)
     summary = f"{box.describe_take(element)}, but a smaller element was inside all that time: {text}."
-    shown = [*box.operations_of([*inside, *missing, element]), *crashed]
+    shown = [*box.find_puts_and_takes([*inside, *missing, element]), *crashed]
     kind = "Lost element" if missing else "Out of order"
-    return box.calls.violation(kind, summary, shown, int(elements.take[element]))
+    return box.calls.build_violation(kind, summary, shown, int(elements.take[element]))
 
 
 def _assign_crashed_takes(
@@ -100,7 +100,7 @@ def _assign_crashed_takes(
     Only one pairing of removals and elements is tried. Raises Ambiguous if that one is not linearizable.
     """
     elements, calls = box.elements, box.calls
-    found_empty = first_allowed_moment(allowed, calls.start[box.empty], calls.finish[box.empty])
+    found_empty = find_first_allowed_moments(allowed, calls.start[box.empty], calls.finish[box.empty])
     deadline = removal_deadlines(
         order, elements.put_finish, elements.missing, moment, found_empty, calls.horizon
     )
@@ -113,7 +113,8 @@ def _assign_crashed_takes(
     left[urgent] = box.crashed_start[: len(urgent)]
     explained = replace(elements, take_start=left)
     if (
-        _earliest_take_times_of(replace(box, crashed_start=box.crashed_start[:0]), explained, order) < 0
+        _compute_earliest_removal_times(replace(box, crashed_start=box.crashed_start[:0]), explained, order)
+        < 0
     ).any():
         raise Ambiguous(doubt)
 
@@ -221,3 +222,4 @@ def removal_deadlines(
 # Earlier names.
 first_moments = earliest_take_times
 deadlines = removal_deadlines
+monitor = check_priority_queue

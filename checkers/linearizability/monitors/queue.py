@@ -36,18 +36,18 @@ from splitbrain.checkers.linearizability.monitors._containers import (
     Moments,
     build_container,
     check_emptiness,
-    possibly_empty_mask,
+    find_possibly_empty_moments,
 )
 from splitbrain.harness.kernels.cache import njit
 
 
-def monitor(calls: Calls) -> Violation | None:
+def check_queue(calls: Calls) -> Violation | None:
     """Return a violation in a queue's history, or None. Raises Ambiguous."""
     box = build_container(calls)
     if isinstance(box, Violation):
         return box
     wrong = None if isinstance(calls.model, UnorderedQueue) else _check_fifo_order(box)
-    return wrong or check_emptiness(box, possibly_empty_mask(box))
+    return wrong or check_emptiness(box, find_possibly_empty_moments(box))
 
 
 def _check_fifo_order(box: Container) -> Violation | None:
@@ -62,21 +62,21 @@ def _check_fifo_order(box: Container) -> Violation | None:
     if first >= 0:
         summary = (
             f"{box.describe_take(second)} before {box.describe_take(first)}, "
-            f"but {box.name(first)} was enqueued first: "
+            f"but {box.format_element(first)} was enqueued first: "
             f"{box.describe_put(first)}, and afterwards {box.describe_put(second)}."
         )
-        shown = box.operations_of([first, second])
-        return box.calls.violation("Out of order", summary, shown, int(elements.take[second]))
+        shown = box.find_puts_and_takes([first, second])
+        return box.calls.build_violation("Out of order", summary, shown, int(elements.take[second]))
     earlier = np.flatnonzero(elements.missing & (elements.put_finish < elements.put_start[second]))
     earlier = earlier[np.argsort(elements.put_finish[earlier])][: takers[second] + 1].tolist()
-    crashed = box.crashed_takes_before(int(elements.take_finish[second]))
+    crashed = box.find_crashed_takes_before(int(elements.take_finish[second]))
     summary = (
         f"{box.describe_take(second)}, but {box.describe_missing(earlier, crashed)}. "
         "Each was enqueued before "
-        f"{box.name(second)}: {box.describe_put(second)}."
+        f"{box.format_element(second)}: {box.describe_put(second)}."
     )
-    shown = [*box.operations_of([*earlier, second]), *crashed]
-    return box.calls.violation("Lost element", summary, shown, int(elements.take[second]))
+    shown = [*box.find_puts_and_takes([*earlier, second]), *crashed]
+    return box.calls.build_violation("Lost element", summary, shown, int(elements.take[second]))
 
 
 @njit(cache=True, nogil=True)
@@ -118,3 +118,4 @@ def find_overtaken_element(
 
 # Earlier names.
 overtaken = find_overtaken_element
+monitor = check_queue

@@ -13,16 +13,16 @@ from numpy.typing import NDArray
 
 from splitbrain.checkers.linearizability.models import Semaphore
 from splitbrain.checkers.linearizability.monitors._calls import Calls, Violation
-from splitbrain.checkers.linearizability.monitors._switches import DOWN, UP, first_unlinearizable
+from splitbrain.checkers.linearizability.monitors._switches import DOWN, UP, check_bounded_counters
 
 
-def monitor(calls: Calls) -> Violation | None:
+def check_semaphore(calls: Calls) -> Violation | None:
     """Return a violation in a semaphore's history, or None."""
     model = calls.model
     assert isinstance(model, Semaphore)
     kind = np.where(calls.mask_of_function("acquire"), UP, DOWN).astype(np.int8)
     owners = np.zeros(len(calls), np.int64)
-    stuck = first_unlinearizable(kind, owners, calls.start, calls.finish, 1, model.permits, calls.horizon)
+    stuck = check_bounded_counters(kind, owners, calls.start, calls.finish, 1, model.permits, calls.horizon)
     if stuck < 0:
         return None
     rising = bool(kind[stuck] == UP)
@@ -33,11 +33,11 @@ def monitor(calls: Calls) -> Violation | None:
     others = f"only {len(opposite)} operations" if opposite else "no operation"
     if not rising:
         summary = f"{listed}; and {others} can have acquired it before."
-        return calls.violation("Released while free", summary, [*same, *opposite], int(stuck))
+        return calls.build_violation("Released while free", summary, [*same, *opposite], int(stuck))
     permits = "" if model.permits == 1 else f"there are {model.permits} permits, "
     name = "Two holders at once" if model.permits == 1 else "Too many holders"
     summary = f"{listed}; {permits}and {others} can have released it in between."
-    return calls.violation(name, summary, [*same, *opposite], int(stuck))
+    return calls.build_violation(name, summary, [*same, *opposite], int(stuck))
 
 
 def _find_excess_operations(
@@ -62,3 +62,7 @@ def _find_excess_operations(
     begin = int(begins[excess[0]]) if len(excess) else -1  # -1: since the beginning
     same, opposite = same[calls.start[same] >= begin], opposite[calls.finish[opposite] > begin]
     return same.tolist(), opposite.tolist()
+
+
+# Earlier names.
+monitor = check_semaphore

@@ -43,7 +43,7 @@ from splitbrain.checkers.linearizability.monitors._switches import (
     SEES_DOWN,
     SEES_UP,
     UP,
-    first_unlinearizable,
+    check_bounded_counters,
 )
 from splitbrain.checkers.linearizability.monitors._values import assign_value_ids
 from splitbrain.harness.kernels.cache import njit
@@ -57,7 +57,7 @@ KINDS = ("Added twice", "Removed twice", "Seen, but not there", "Not seen, but t
 """The name of a violation, indexed by the kind of the stuck operation."""
 
 
-def monitor(calls: Calls) -> Violation | None:
+def check_set(calls: Calls) -> Violation | None:
     """Return a violation in a set's history, or None. Raises Ambiguous."""
     reads = np.flatnonzero(calls.mask_of_function("read"))
     if not len(reads):
@@ -83,10 +83,10 @@ class _ElementOperations:
     start: Moments
     finish: Moments
 
-    def only(self, which: NDArray[Any]) -> _ElementOperations:
+    def select(self, which: NDArray[Any]) -> _ElementOperations:
         return _ElementOperations(*(getattr(self, name)[which] for name in _ElementOperations.__slots__))
 
-    def find_unlinearizable(self, horizon: int) -> tuple[int, NDArray[np.bool_]]:
+    def find_unlinearizable_operation(self, horizon: int) -> tuple[int, NDArray[np.bool_]]:
         """Check the operations of each element separately.
 
         Return an operation that cannot be linearized, or -1. Also return a mask of the elements that this
@@ -94,21 +94,21 @@ class _ElementOperations:
         """
         elements = int(self.element.max(initial=-1)) + 1
 
-        def count(which: NDArray[np.bool_]) -> NDArray[np.int64]:
+        def count_per_element(which: NDArray[np.bool_]) -> NDArray[np.int64]:
             return np.bincount(self.element[which], minlength=elements)
 
-        by_hand = count(self.blind) > 0
-        ups, downs = count(self.kind == UP), count(self.kind == DOWN)
-        text = count((self.kind == UP) & ~self.blind & (self.finish < horizon))
+        by_hand = count_per_element(self.blind) > 0
+        ups, downs = count_per_element(self.kind == UP), count_per_element(self.kind == DOWN)
+        text = count_per_element((self.kind == UP) & ~self.blind & (self.finish < horizon))
         alike = (text == 0) & (downs == 0)
         unclear = by_hand & ~alike & ((ups > 1) | (downs > 1))
         switches = np.flatnonzero(~by_hand[self.element])
-        mine = self.only(switches)
-        stuck = first_unlinearizable(mine.kind, mine.element, mine.start, mine.finish, elements, 1, horizon)
+        mine = self.select(switches)
+        stuck = check_bounded_counters(mine.kind, mine.element, mine.start, mine.finish, elements, 1, horizon)
         if stuck >= 0:
             return int(switches[stuck]), unclear
         others = np.flatnonzero((by_hand & ~unclear)[self.element])
-        mine = self.only(others)
+        mine = self.select(others)
         stuck = first_unlinearizable_operation(
             mine.kind, mine.blind, mine.element, mine.start, mine.finish, elements, horizon
         )
@@ -127,9 +127,9 @@ def _check_by_element(calls: Calls) -> Violation | None:
     watches = contains | (text == 0)
     kind = np.where(watches, np.where(inside, SEES_UP, SEES_DOWN), np.where(adds, UP, DOWN)).astype(np.int8)
     presence = _ElementOperations(kind, (text < 0) & ~calls.crashed, element, calls.start, calls.finish)
-    stuck, unclear = presence.find_unlinearizable(calls.horizon)
+    stuck, unclear = presence.find_unlinearizable_operation(calls.horizon)
     if stuck >= 0:
-        return _element_violation(calls, presence, stuck)
+        return _build_element_violation(calls, presence, stuck)
     if unclear.any():
         order = np.argsort(element, kind="stable")
         parts = np.split(order, np.cumsum(np.bincount(element))[:-1])
@@ -138,7 +138,7 @@ def _check_by_element(calls: Calls) -> Violation | None:
     return None
 
 
-def _element_violation(calls: Calls, presence: _ElementOperations, stuck: int) -> Violation:
+def _build_element_violation(calls: Calls, presence: _ElementOperations, stuck: int) -> Violation:
     """Build the violation for the set operation `stuck`, which cannot be linearized.
 
     It shows the operations on the same element, except for lookups that the proof does not need.
@@ -150,14 +150,14 @@ def _element_violation(calls: Calls, presence: _ElementOperations, stuck: int) -
     watching = np.flatnonzero(presence.kind[mine] >= SEES_UP)
     for at in watching if len(watching) <= WATCHERS_MAX else ():
         needed[at] = False
-        if presence.only(mine[needed]).find_unlinearizable(calls.horizon)[0] < 0:
+        if presence.select(mine[needed]).find_unlinearizable_operation(calls.horizon)[0] < 0:
             needed[at] = True
     shown = mine[needed].tolist()
     stuck = max(shown, key=lambda at: int(presence.finish[at]) % calls.horizon)  # the last to complete
     others = [calls.describe(at) for at in shown if at != stuck]
     listed = "; ".join(others[-4:]) or "nothing else happened to it"
     summary = f"{calls.describe(stuck)}, which does not agree with: {listed}."
-    return calls.violation(KINDS[presence.kind[stuck]], summary, shown, stuck)
+    return calls.build_violation(KINDS[presence.kind[stuck]], summary, shown, stuck)
 
 
 @njit(cache=True, nogil=True)
@@ -241,7 +241,7 @@ def _check_whole_set_reads(calls: Calls, adds: Positions, reads: Positions) -> V
     np.minimum.at(level, shown, level_of_read[reader])
     total = np.cumsum(np.bincount(level, minlength=len(steps)))[: len(steps)]
     if (total != steps).any():
-        return _disagreement_violation(
+        return _build_disagreement_violation(
             calls, reads, shown, reader, level_of_read, int(np.argmax(total != steps)), level
         )
 
@@ -268,10 +268,10 @@ def _check_whole_set_reads(calls: Calls, adds: Positions, reads: Positions) -> V
         before = 2 * int(level[added[missed[0]]])
     cause_turn = int(np.flatnonzero(turn[:before] == moment[before - 1])[0])
     cause = int(np.flatnonzero(start == moment[before - 1])[0])
-    return _order_violation(calls, one, cause, reads[np.argmax(level_of_read == cause_turn // 2)])
+    return _build_order_violation(calls, one, cause, reads[np.argmax(level_of_read == cause_turn // 2)])
 
 
-def _order_violation(calls: Calls, one: int, cause: int, read: int) -> Violation:
+def _build_order_violation(calls: Calls, one: int, cause: int, read: int) -> Violation:
     """Build the violation for two set operations whose real-time order contradicts their results.
 
     Operation `one` completed before `cause` began, but the results require `cause` to come first. If both are
@@ -281,12 +281,12 @@ def _order_violation(calls: Calls, one: int, cause: int, read: int) -> Violation
     first_is_add, cause_is_add = calls.mask_of_function("add")[[one, cause]].tolist()
     if first_is_add and cause_is_add:
         text += f", but {calls.describe(read)}, which has the later element but not the earlier"
-        return calls.violation("Lost element", f"{text}.", [one, cause, read], read)
+        return calls.build_violation("Lost element", f"{text}.", [one, cause, read], read)
     if first_is_add:
-        return calls.violation("Lost element", f"{text}, without that element.", [one, cause], cause)
+        return calls.build_violation("Lost element", f"{text}, without that element.", [one, cause], cause)
     if cause_is_add:
-        return calls.violation("From the future", f"{text}.", [one, cause], one)
-    return calls.violation(
+        return calls.build_violation("From the future", f"{text}.", [one, cause], one)
+    return calls.build_violation(
         "Lost element", f"{text}, which lacks an element of the earlier read.", [one, cause], cause
     )
 
@@ -305,16 +305,18 @@ def _check_read_elements(
         at = int(reads[reader[strange[0]]])
         element = [one for view in calls.results(reads) for one in view or ()][strange[0]]
         summary = f"{calls.describe(at)}, but no client added {describe.value_text(element)}."
-        return calls.violation("From nowhere", summary, [at], at)
+        return calls.build_violation("From nowhere", summary, [at], at)
     order = np.lexsort((shown, reader))
     twice = np.flatnonzero((np.diff(shown[order]) == 0) & (np.diff(reader[order]) == 0))
     if len(twice):
         at = int(reads[reader[order[twice[0]]]])
-        return calls.violation("Shown twice", f"{calls.describe(at)}, which has an element twice.", [at], at)
+        return calls.build_violation(
+            "Shown twice", f"{calls.describe(at)}, which has an element twice.", [at], at
+        )
     return None
 
 
-def _disagreement_violation(
+def _build_disagreement_violation(
     calls: Calls,
     reads: Positions,
     shown: NDArray[np.int64],
@@ -331,8 +333,9 @@ def _disagreement_violation(
     smaller = int(reader[where[0]])
     one, other = int(reads[smaller]), int(reads[larger])
     summary = f"{calls.describe(one)}, and {calls.describe(other)}: each has an element that the other lacks."
-    return calls.violation("Reads disagree", summary, [one, other], other)
+    return calls.build_violation("Reads disagree", summary, [one, other], other)
 
 
 # Earlier names.
 first_misplaced = first_unlinearizable_operation
+monitor = check_set

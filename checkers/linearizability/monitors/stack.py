@@ -43,25 +43,25 @@ from splitbrain.checkers.linearizability.monitors._containers import (
     build_container,
     check_container,
     check_emptiness,
+    find_first_allowed_moments,
     find_minimal_cover,
-    first_allowed_moment,
-    possibly_empty_mask,
-    shrink_elements,
+    find_possibly_empty_moments,
+    shrink_counterexample_elements,
 )
 from splitbrain.checkers.linearizability.monitors._trees import (
     EXCLUDED,
     NONE,
     Tree,
-    build_tree,
+    build_segment_tree,
     decrement_range,
     pop_first_zero,
     range_argmax,
-    set_value,
+    set_leaf_value,
 )
 from splitbrain.harness.kernels.cache import njit
 
 
-def monitor(calls: Calls) -> Violation | None:
+def check_stack(calls: Calls) -> Violation | None:
     """Return a violation in a stack's history, or None. Raises Ambiguous."""
     checked = check_container(calls)
     if isinstance(checked, Violation):
@@ -69,7 +69,7 @@ def monitor(calls: Calls) -> Violation | None:
     box, allowed = checked
     nest = _LifoCheck.from_certain_elements(box)
     if nest.stuck >= 0:
-        return _no_bottom_violation(box, nest)
+        return _build_no_bottom_element_violation(box, nest)
     if not len(nest.late):
         return None
     return _check_missing_elements(box, nest) or _assign_crashed_pops(box, nest, allowed)
@@ -81,7 +81,7 @@ def _is_invalid(calls: Calls) -> bool:
         box = build_container(calls)
     except Ambiguous:
         return False
-    if isinstance(box, Violation) or check_emptiness(box, possibly_empty_mask(box)) is not None:
+    if isinstance(box, Violation) or check_emptiness(box, find_possibly_empty_moments(box)) is not None:
         return True
     nest = _LifoCheck.from_certain_elements(box)
     return nest.stuck >= 0 or len(_find_lost_elements(box, nest)) > 0
@@ -122,15 +122,17 @@ class _LifoCheck:
         them.
         """
         elements = box.elements
-        return cls.of(elements, elements.certainly_present & ~(elements.missing & (len(box.crashed) > 0)))
+        return cls.from_elements(
+            elements, elements.certainly_present & ~(elements.missing & (len(box.crashed) > 0))
+        )
 
     @classmethod
-    def of(cls, elements: Elements, certain: NDArray[np.bool_]) -> _LifoCheck:
+    def from_elements(cls, elements: Elements, certain: NDArray[np.bool_]) -> _LifoCheck:
         which = np.flatnonzero(certain)
         which = which[np.argsort(elements.put_finish[which], kind="stable")]
         late = np.flatnonzero(elements.missing & ~certain)
         late = late[np.argsort(elements.put_finish[late], kind="stable")]
-        mine = elements.only(which)
+        mine = elements.select(which)
         removed, first, last, stuck, deadline, reason = remove_bottom_elements(
             mine.put_start, mine.put_finish, mine.take_start, mine.take_finish,
             np.argsort(np.concatenate([mine.put_finish, mine.take_start]), kind="stable"),
@@ -138,31 +140,35 @@ class _LifoCheck:
         )  # fmt: skip
         return cls(elements, which, removed, first, last, int(stuck), late, deadline, reason)
 
-    def elements_covering_turn(self, turn: int) -> list[int]:
+    def find_elements_covering_step(self, turn: int) -> list[int]:
         """Return the fewest elements that prove that the stack was never empty in the period of step `turn`.
 
         Elements that earlier steps of the check removed are not used.
         """
         there = self.which[(self.removed < 0) | (self.removed >= turn)]
-        chosen, _ = find_minimal_cover(self.elements.only(there), int(self.first[turn]), int(self.last[turn]))
+        chosen, _ = find_minimal_cover(
+            self.elements.select(there), int(self.first[turn]), int(self.last[turn])
+        )
         return [int(one) for one in there[chosen]]
 
 
-def _no_bottom_violation(box: Container, nest: _LifoCheck) -> Violation:
+def _build_no_bottom_element_violation(box: Container, nest: _LifoCheck) -> Violation:
     """Build the violation for a period in which the stack was never empty, but had no fixed bottom
     element."""
     elements = box.elements
-    chosen = shrink_elements(box, nest.elements_covering_turn(nest.stuck), [], _is_invalid)
+    chosen = shrink_counterexample_elements(
+        box, nest.find_elements_covering_step(nest.stuck), [], _is_invalid
+    )
     stuck = int(elements.take[chosen[0]])
     if len(chosen) == 2 and stuck >= 0:
         lower, upper = chosen
         summary = (
-            f"{box.describe_take(lower)}, but {box.name(upper)} was above it: "
+            f"{box.describe_take(lower)}, but {box.format_element(upper)} was above it: "
             f"{box.describe_put(lower)}, then "
             f"{box.describe_put(upper)}, and " + _describe_pop(box, upper) + "."
         )
     else:
-        names = ", ".join(box.name(one) for one in chosen[:SHOWN_MAX])
+        names = ", ".join(box.format_element(one) for one in chosen[:SHOWN_MAX])
         names += f" and {len(chosen) - SHOWN_MAX} more" if len(chosen) > SHOWN_MAX else ""
         first = min(chosen, key=lambda one: int(elements.put_finish[one]))
         last = max(chosen, key=lambda one: int(elements.take_start[one]))
@@ -172,8 +178,8 @@ def _no_bottom_violation(box: Container, nest: _LifoCheck) -> Violation:
             f"a break from {box.describe_put(first)} until "
             f"{until}; so one of them lay at the bottom, but none can have been pushed first and popped last."
         )
-    shown = box.operations_of(chosen)
-    return box.calls.violation("Out of order", summary, shown, stuck if stuck >= 0 else shown[0])
+    shown = box.find_puts_and_takes(chosen)
+    return box.calls.build_violation("Out of order", summary, shown, stuck if stuck >= 0 else shown[0])
 
 
 def _describe_pop(box: Container, element: int) -> str:
@@ -201,18 +207,18 @@ def _check_missing_elements(box: Container, nest: _LifoCheck) -> Violation | Non
     if not len(urgent):
         return None
     turns = sorted({int(turn) for turn in nest.reason[urgent]})
-    around = [one for turn in turns for one in nest.elements_covering_turn(turn)]
-    crashed = box.crashed_takes_before(int(nest.deadline[urgent[-1]]) - 1)
+    around = [one for turn in turns for one in nest.find_elements_covering_step(turn)]
+    crashed = box.find_crashed_takes_before(int(nest.deadline[urgent[-1]]) - 1)
     missing = nest.late[urgent].tolist()
-    chosen = shrink_elements(box, [*around, *missing], crashed, _is_invalid)
+    chosen = shrink_counterexample_elements(box, [*around, *missing], crashed, _is_invalid)
     around, missing = [one for one in around if one in chosen], [one for one in missing if one in chosen]
     last = max(around, key=lambda one: int(elements.take_finish[one]))
     summary = (
         f"{box.describe_take(last)}, but {box.describe_missing(missing, crashed)}. "
         "Each was above it on the stack."
     )
-    shown = [*box.operations_of([*around, *missing]), *crashed]
-    return box.calls.violation("Lost element", summary, shown, int(elements.take[last]))
+    shown = [*box.find_puts_and_takes([*around, *missing]), *crashed]
+    return box.calls.build_violation("Lost element", summary, shown, int(elements.take[last]))
 
 
 def _assign_crashed_pops(box: Container, nest: _LifoCheck, allowed: NDArray[np.bool_]) -> Violation | None:
@@ -221,7 +227,7 @@ def _assign_crashed_pops(box: Container, nest: _LifoCheck, allowed: NDArray[np.b
     Only one pairing of pops and elements is tried. Raises Ambiguous if that one is not linearizable.
     """
     elements, calls = box.elements, box.calls
-    chosen = first_allowed_moment(allowed, calls.start[box.empty], calls.finish[box.empty])
+    chosen = find_first_allowed_moments(allowed, calls.start[box.empty], calls.finish[box.empty])
     chosen = np.append(np.unique(chosen) + 1, NEVER)  # a pop at or before that moment began before this
     pushed = elements.put_finish[nest.late]
     deadline = np.minimum(nest.deadline, chosen[np.searchsorted(chosen, pushed, side="right")])
@@ -233,7 +239,7 @@ def _assign_crashed_pops(box: Container, nest: _LifoCheck, allowed: NDArray[np.b
     left = elements.take_start.copy()
     left[nest.late[urgent[: len(given)]]] = given
     explained = replace(elements, take_start=left)
-    if _LifoCheck.of(explained, explained.certainly_present).stuck >= 0:
+    if _LifoCheck.from_elements(explained, explained.certainly_present).stuck >= 0:
         raise Ambiguous(doubt)
     return None
 
@@ -277,13 +283,13 @@ def remove_bottom_elements(
         puts_before[at + 1] = puts_before[at] + is_put
         if at < len(inside):
             inside[at] = 2 * puts_before[at + 1] - (at + 1)
-    least = build_tree(inside, EXCLUDED, False)
+    least = build_segment_tree(inside, EXCLUDED, False)
     added = np.zeros_like(least)
-    waiting = build_tree(-put_start, NONE, True)  # elements whose put began too late for a bottom
-    ready = build_tree(np.full(count, NONE), NONE, True)  # the others
-    unsettled = build_tree(-late_start, NONE, True)
-    _set_deadlines(unsettled, late_start, late_finish, -1, moment[0], deadline, reason, never, -1)
-    _set_deadlines(unsettled, late_start, late_finish, moment[-1], never, deadline, reason, never, -1)
+    waiting = build_segment_tree(-put_start, NONE, True)  # elements whose put began too late for a bottom
+    ready = build_segment_tree(np.full(count, NONE), NONE, True)  # the others
+    unsettled = build_segment_tree(-late_start, NONE, True)
+    _set_pop_deadlines(unsettled, late_start, late_finish, -1, moment[0], deadline, reason, never, -1)
+    _set_pop_deadlines(unsettled, late_start, late_finish, moment[-1], never, deadline, reason, never, -1)
 
     # begin, end, the deadline of the elements in it, and its turn
     stretches = np.empty((count + 1, 4), np.int64)
@@ -298,7 +304,7 @@ def remove_bottom_elements(
             gap = pop_first_zero(least, added, search_first, search_end)
             if gap < 0:
                 break
-            _set_deadlines(
+            _set_pop_deadlines(
                 unsettled,
                 late_start,
                 late_finish,
@@ -328,13 +334,13 @@ def remove_bottom_elements(
             element = range_argmax(waiting, low, high)
             if element < 0 or put_start[element] > moment[begin]:
                 break
-            set_value(waiting, element, NONE)
-            set_value(ready, element, take_finish[element])
+            set_leaf_value(waiting, element, NONE)
+            set_leaf_value(ready, element, take_finish[element])
         bottom = range_argmax(ready, low, high)
         if bottom < 0 or take_finish[bottom] < moment[end]:
             return removed, first, last, turn, deadline, reason
         removed[bottom] = turn
-        set_value(ready, bottom, NONE)
+        set_leaf_value(ready, bottom, NONE)
         search_first, search_end = rank[bottom], rank[count + bottom]
         decrement_range(least, added, search_first, search_end)
         if take_finish[bottom] < limit:
@@ -343,7 +349,7 @@ def remove_bottom_elements(
 
 
 @njit(cache=True, nogil=True)
-def _set_deadlines(
+def _set_pop_deadlines(
     unsettled: Tree,
     late_start: Moments,
     late_finish: Moments,
@@ -365,9 +371,10 @@ def _set_deadlines(
         element = range_argmax(unsettled, first, len(late_start))
         if element < 0 or late_start[element] >= before:
             return
-        set_value(unsettled, element, NONE)
+        set_leaf_value(unsettled, element, NONE)
         deadline[element], reason[element] = limit, cause
 
 
 # Earlier names.
 unnest = remove_bottom_elements
+monitor = check_stack
