@@ -51,7 +51,7 @@ def test_only_a_violation_of_the_published_kind_is_the_symptom():
         ([LOST] * 4, [VALID] * 5, True, 5),
         ([LOST, VALID, STALE, VALID], [STALE] * 20, True, 20),
         ([VALID] * 12, [VALID] * 65, True, 65),
-        ([LOST] * 4, [UNKNOWN, None, *[VALID] * 5], True, 5),
+        ([LOST] * 4, [UNKNOWN, UNKNOWN, *[VALID] * 5], True, 5),
         ([LOST] * 4, [*[VALID] * 4, LOST], False, 5),
         ([LOST] * 4, [UNKNOWN] * 12, False, 0),
     ],
@@ -59,10 +59,14 @@ def test_only_a_violation_of_the_published_kind_is_the_symptom():
 def test_the_fixed_version_gets_five_times_the_runs_that_a_failure_needs(
     monkeypatch, affected, fixed, is_confirmed, fixed_runs
 ):
-    left = {ROW.affected.options[1]: iter(affected), ROW.fixed.options[1]: iter(fixed)}
-    monkeypatch.setattr(confirmation, "run_test", lambda words: next(left[words[-1]]))
+    runs = {ROW.affected: affected + [VALID] * 99, ROW.fixed: fixed + [VALID] * 99}
+    monkeypatch.setattr(
+        confirmation,
+        "run_trials",
+        lambda release, options, count, root: (one for one in runs[release][:count]),
+    )
     failure = results.Failure(seconds=1, options=[], evidence="", run="")
-    assert confirmation.confirm(ROW, failure) is is_confirmed
+    assert confirmation.confirm(ROW, failure, None) is is_confirmed
     assert (failure.affected.runs, failure.fixed.runs) == (len(affected), fixed_runs)
 
 

@@ -40,17 +40,17 @@ def measure(rows: Sequence[Row], root: Path) -> None:
             results.save(root, row, state[row])
         for row, result in state.items():
             result.hunt = hunt.headline
-            _decide(row, result)
+            _decide(row, result, root)
             results.save(root, row, result)
             print(f"row {row.number}: {result.status}", flush=True)
 
 
-def _decide(row: Row, result: results.Result) -> None:
+def _decide(row: Row, result: results.Result, root: Path) -> None:
     if result.failure is None:
         result.status = "missed"
         return
     row.fixed.install()
-    if confirm(row, result.failure):
+    if confirm(row, result.failure, root):
         result.status = "found"
     else:
         result.rejected.append(result.failure)

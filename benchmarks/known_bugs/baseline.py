@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import subprocess
 import time
 from collections import Counter, deque
 from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from tempfile import TemporaryDirectory
 
-from benchmarks.known_bugs.confirmation import run_test
 from benchmarks.known_bugs.rows import Row
 from splitbrain import workloads
 from splitbrain.harness import store
@@ -26,7 +28,9 @@ def measure(splitbrain: Sequence[str], rows: Sequence[Row], seconds: float) -> N
     def work() -> None:
         while names and time.monotonic() - started < seconds:
             name = names.popleft()
-            results = run_test([*splitbrain, "test", *release.options, "--nemesis=all", f"--workload={name}"])
+            results = _run_test(
+                [*splitbrain, "test", *release.options, "--nemesis=all", f"--workload={name}"]
+            )
             if results is None:  # the workload is unknown, or the system does not promise it
                 continue
             names.append(name)
@@ -49,3 +53,14 @@ def measure(splitbrain: Sequence[str], rows: Sequence[Row], seconds: float) -> N
             f"row {row.number}:",
             f"its symptom after {format_duration(found[row.number])}" if row.number in found else "missed",
         )
+
+
+def _run_test(command: Sequence[str]) -> store.Results | None:
+    """Run `splitbrain test` in a temporary store. Print its error and return None if it leaves no results."""
+    with TemporaryDirectory(prefix="known-bugs-") as root:
+        ended = subprocess.run([*command, f"--store={root}"], capture_output=True, text=True, check=False)
+        latest = Path(root, "latest").resolve()
+        if (latest / "verdicts.json").exists():
+            return store.read_results(latest)
+    print(f"  no run: {(ended.stderr or ended.stdout).strip()[-300:]}", flush=True)
+    return None

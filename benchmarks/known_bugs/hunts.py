@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+import re
 import signal
 import subprocess
 import sysconfig
 import time
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Generator, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 
@@ -15,6 +16,8 @@ from benchmarks.known_bugs.results import Failure, Result
 from benchmarks.known_bugs.rows import Row
 from splitbrain.harness import store
 from splitbrain.harness.index.hunt import summarize
+from splitbrain.harness.night import plan
+from splitbrain.harness.options import parsed, value
 from splitbrain.harness.store import night
 
 SPLITBRAIN = (str(Path(sysconfig.get_path("scripts"), "splitbrain")),)
@@ -68,15 +71,51 @@ class Hunt:
             raise HuntError(f"the hunt on {self._release} ended early, with exit code {process.returncode}")
         yield from self._take_failures(waiting)
 
+    def repeat(self, options: Sequence[str], count: int) -> Generator[store.Results, None, None]:
+        """Run the trial with these options `count` times, and yield the results of each run.
+
+        The copies are planned as the trials of a new hunt, so they share the machine as the original did.
+        Raises HuntError.
+        """
+        given = parsed([*self._release.options, *options])
+        entry = plan.build_entry(given, value(given, "workload"), value(given, "seed"))
+        record = night.NightRecord(
+            started=store.now(),
+            plan=night.PlanRecord(path=None, text=""),
+            budget_seconds=plan.parse_duration(self._budget),
+            versions=store.versions(),
+            entries=[entry] * count,
+            hunt=night.HuntRecord(
+                options=[*self._release.options, f"--world={entry.world}"], seed=0, trials_max=count
+            ),
+        )
+        night.create(self._directory, record).close()
+        seen: set[str] = set()
+        with self._start(stdout=subprocess.DEVNULL) as process:
+            is_running = True
+            while is_running:
+                time.sleep(_POLL_SECONDS)
+                is_running = process.poll() is None
+                for one in (self._read_record() or record).entries:
+                    for run in one.trial_runs:
+                        if run.folder is not None and run.folder not in seen:
+                            seen.add(run.folder)
+                            self._check_version(self._directory / run.folder)
+                            yield store.read_results(self._directory / run.folder)
+        if not self.is_finished:
+            raise HuntError(
+                f"the repeats on {self._release} ended early, with exit code {process.returncode}"
+            )
+
     @contextmanager
-    def _start(self) -> Iterator[subprocess.Popen[bytes]]:
+    def _start(self, stdout: int | None = None) -> Iterator[subprocess.Popen[bytes]]:
         """Start or resume the hunt, and interrupt it at the end of the block."""
         options: Sequence[str] = [*self._release.options, f"--budget={self._budget}"]
         if self._read_record() is not None:
             options = ["--resume", "--trust"]
         # In its own session, the hunt gets one SIGINT from here, and no second one from the terminal.
         command = [*SPLITBRAIN, "hunt", *options, f"--store={self._directory}"]
-        with subprocess.Popen(command, start_new_session=True) as process:
+        with subprocess.Popen(command, stdout=stdout, start_new_session=True) as process:
             try:
                 yield process
             finally:
@@ -101,7 +140,7 @@ class Hunt:
     def _check_version(self, run: Path) -> None:
         """Raise HuntError if the system in a run reported another version than the release's."""
         version = store.read_test(run).versions.get(self._release.system, "")
-        if version and self._release.version not in version:
+        if version and not re.search(rf"(?<![\d.]){re.escape(self._release.version)}(?!\d)", version):
             raise HuntError(f"{run} tested version {version}, not {self._release}")
 
     def _list_failed_runs(self) -> Iterator[tuple[float, str, list[str]]]:
