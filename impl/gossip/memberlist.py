@@ -110,7 +110,7 @@ class Memberlist(Swim):
         """The tokens of streams that await `on_stream_reply` or `on_stream_failed`."""
         return self._streams.keys()
 
-    def take_for_packet(self) -> list[Effect]:
+    def take_effects(self) -> list[Effect]:
         """Return the effects since the last call, in order. This may change `deadline_ns`."""
         if self._gossip_stopped_ns is not None and self._has_broadcasts():
             self._resume_gossip(self._gossip_stopped_ns)
