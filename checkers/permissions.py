@@ -111,8 +111,8 @@ class Permissions:
         summary = f"{permitted} permitted and {denied} denied accesses agree with the roles and permissions."
         if evidence:
             valid, summary = "invalid", evidence[0].summary
-        elif not policy.accesses:
-            valid, summary = "unknown", "There is nothing to check: no access was permitted or denied."
+        elif not permitted:  # a system that denies everything would pass
+            valid, summary = "unknown", "There is nothing to check: no access was permitted."
         details = {"permitted": permitted, "denied": denied}
         return Verdict(checker=self.name, valid=valid, summary=summary, evidence=evidence, details=details)
 

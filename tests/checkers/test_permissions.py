@@ -55,7 +55,8 @@ GRANTED = [assign(), permit("r")]
     ],
 )
 def test_completed_changes_decide_an_access(changes, is_permitted):
-    assert check([*changes, access(is_permitted), permit("r"), assign()]).valid == "valid"
+    elsewhere = [assign(role="z"), permit("r", "z/", "z"), ("access", "z/a", *access(True)[2:])]
+    assert check([*elsewhere, *changes, access(is_permitted), permit("r"), assign()]).valid == "valid"
     verdict = check([*changes, access(not is_permitted), permit("r"), assign()])
     kind = "wrongful-denial" if is_permitted else "unauthorized-access"
     assert (verdict.valid, [one.kind for one in verdict.evidence]) == ("invalid", [kind])
@@ -68,7 +69,11 @@ def test_a_crashed_change_may_take_effect_after_a_later_one():
 
 @pytest.mark.parametrize(
     ("operations", "reason"),
-    [(GRANTED, "nothing to check"), ([permit("x")], "history:1: this permit cannot be checked")],
+    [
+        (GRANTED, "nothing to check"),
+        ([access(False)], "no access was permitted"),
+        ([permit("x")], "history:1: this permit cannot be checked"),
+    ],
 )
 def test_a_history_that_proves_nothing_is_unknown(operations, reason):
     verdict = check(operations)
