@@ -19,6 +19,7 @@ from __future__ import annotations
 
 import io
 import itertools
+import math
 import selectors
 import shutil
 import sys
@@ -46,6 +47,8 @@ _FREE_DISK_BYTES = 64 << 20
 _TRIAL_FREE_DISK_BYTES = 1 << 30
 """The free space that a trial on real processes needs. Systems reserve space for their logs, and crash if
 they cannot, which a hunt would report as a bug."""
+STOP_SECONDS = 15.0
+"""How long the trials of a stopped hunt get to recover and be checked. Then a second interrupt ends them."""
 _DRAWS_MAX = 20
 """How many trials are drawn at most to find one that fits in the remaining time."""
 _POLL_SECONDS = 0.25
@@ -293,7 +296,12 @@ class Scheduler:
         """End all workers gracefully, and record their last updates. A second Ctrl-C ends the wait."""
         for worker in self._workers.values():
             worker.interrupt()
+        give_up = math.inf if self.record.hunt is None else time.monotonic() + STOP_SECONDS
         while self._workers:
+            if time.monotonic() > give_up:
+                give_up = math.inf
+                for worker in self._workers.values():
+                    worker.interrupt()
             for _, sender in self._receive_updates():
                 self._try_to_save_record()
                 if sender is not None:

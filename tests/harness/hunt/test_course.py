@@ -144,6 +144,21 @@ def test_a_resumed_hunt_keeps_its_trials_and_draws_the_same_ones(script, tmp_pat
     assert len(last(tmp_path).entries) == 5
 
 
+def test_a_trial_that_outlasts_a_ctrl_c_is_interrupted_again(script, tmp_path, monkeypatch):
+    interrupts, receive_update = [], Scripted.receive_update
+
+    def hang(worker):
+        return worker.entry if len(interrupts) == 1 else receive_update(worker)
+
+    monkeypatch.setattr("splitbrain.harness.night.scheduler.STOP_SECONDS", 0.01)
+    monkeypatch.setattr(Scripted, "interrupt", lambda worker: interrupts.append(worker))
+    monkeypatch.setattr(Scripted, "receive_update", hang)
+    script += [VALID, "Ctrl-C"]
+    assert main(HUNT) == 130
+    assert len(interrupts) == 2
+    assert [entry.state for entry in last(tmp_path).entries] == ["done", "interrupted"]
+
+
 def test_a_trial_that_the_budget_left_no_time_for_is_not_counted(script, tmp_path):
     script += [VALID, "Ctrl-C"]
     assert main(HUNT) == 130
