@@ -73,7 +73,7 @@ async def files(disks: bool, seconds: float) -> dict[str, float]:
 
 async def writes(name: str, disks: bool, seconds: float) -> float:
     """Return the system's writes per second, for all clients together."""
-    system, options = registry.system(name), Options(NODES, servers=len(NODES))
+    system, options = registry.create_system(name), Options(NODES, servers=len(NODES))
     count = 0
 
     async def write(client: int) -> None:

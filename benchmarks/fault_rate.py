@@ -25,11 +25,11 @@ _JUDGED = store.KEPT | store.FAILED
 
 def count_faults(root: Path) -> list[int]:
     """Return the number of effective faults of each run in the store that has a verdict."""
-    if hunts := night.nights(root):
+    if hunts := night.list_nights(root):
         runs = [run for entry in night.read(hunts[0]).entries for run in entry.runs]
         trials = [run.trial for run in runs if run.trial is not None and run.outcome in _JUDGED]
     else:
-        results = {directory: store.read_results(directory) for directory in store.runs(root)}
+        results = {directory: store.read_results(directory) for directory in store.list_runs(root)}
         trials = [
             collect_statistics(directory, one, {})
             for directory, one in results.items()

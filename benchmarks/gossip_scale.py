@@ -109,7 +109,7 @@ def _event(effect: Effect) -> str | None:
 
 
 def _fire(pool: Pool, node: str, name: str) -> None:
-    pool.input(node, lambda core, now_ns: core.fire(name, b"", False, now_ns))
+    pool.input(node, lambda core, now_ns: core.send_user_event(name, b"", False, now_ns))
 
 
 def alarms(pool: Pool, seconds: int) -> Alarms:

@@ -20,7 +20,7 @@ from pathlib import Path
 from typing import Any
 
 from splitbrain.harness import registry
-from splitbrain.harness.worlds import Cluster, Shape, Shaping
+from splitbrain.harness.worlds import Cluster, Shape, TrafficShapingWorld
 from splitbrain.harness.worlds.conformance import Probes
 
 NODES = ("n1", "n2", "n3")
@@ -144,8 +144,8 @@ def main() -> None:
     parser.add_argument("--world", default="netns")
     parser.add_argument("--only", default="", help="those rows whose names have this in them; or rate")
     options = parser.parse_args()
-    world = registry.world(options.world)
-    if not isinstance(world, Shaping):
+    world = registry.create_world(options.world)
+    if not isinstance(world, TrafficShapingWorld):
         parser.error(f"the links of {world.name} are no kernel's")
     print(f"{world.name}: links are shaped by {world.shaped_by()}")
 

@@ -17,7 +17,7 @@ from pathlib import Path
 
 from tests.support.mutants.document import IN_WHOLE_AGENTS, ON_REAL_PROCESSES, put, section
 from tests.support.mutants.grounds import Ground, System
-from tests.support.mutants.hunting import DRILLS, EQUIVALENT, MISSING, MUTANTS, Catch, Mutant, hunt
+from tests.support.mutants.hunting import DRILLS, EQUIVALENT, MISSING, MUTANTS, HuntResult, Mutant, hunt
 
 DRILL_SEEDS = 10
 
@@ -40,7 +40,7 @@ Written by `python -m benchmarks.mutants`.
 """
 
 
-def row(mutant: Mutant, catch: Catch) -> str:
+def row(mutant: Mutant, catch: HuntResult) -> str:
     kinds = ", ".join(f"{kind} {count}" for kind, count in catch.kinds.most_common())
     first = "not found" if catch.first_seed is None else f"{catch.first_seed}, {catch.first_seconds:.1f} s"
     density = f"{catch.kinds.total()} of {catch.seeds}"

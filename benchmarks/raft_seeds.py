@@ -29,7 +29,7 @@ from random import Random
 from splitbrain.impl.raft import Config, InvariantViolation
 from splitbrain.impl.raft.types import MILLISECOND_NS
 from splitbrain.impl.simulation.raft.invariants import PropertyViolated
-from splitbrain.impl.simulation.raft.settings import Faults, Load, Setting, draw_swarm_setting
+from splitbrain.impl.simulation.raft.settings import ClientLoad, Faults, Setting, draw_swarm_setting
 from splitbrain.impl.simulation.raft.simulation import Simulation
 
 CHUNK = 50
@@ -52,7 +52,7 @@ WINDOWS = Setting(
         partitions=3,
         crash_interval_ns=5000 * MILLISECOND_NS,
     ),
-    load=Load(proposal_interval_ns=300 * MILLISECOND_NS, read_interval_ns=300 * MILLISECOND_NS),
+    load=ClientLoad(proposal_interval_ns=300 * MILLISECOND_NS, read_interval_ns=300 * MILLISECOND_NS),
 )
 
 

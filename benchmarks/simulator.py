@@ -28,7 +28,7 @@ from statistics import median
 from tempfile import TemporaryDirectory
 
 from splitbrain.harness import report
-from splitbrain.harness.assembly import checkers_of, test_of
+from splitbrain.harness.assembly import build_checkers, build_test
 from splitbrain.harness.history import History
 from splitbrain.harness.run.checking import judge
 from splitbrain.harness.run.loop import run_in
@@ -66,11 +66,11 @@ def measure(record: TestRecord) -> Run:
     with TemporaryDirectory(prefix="splitbrain-") as folder:
         directory = Path(folder)
         with measured.phase("simulation"):
-            world, test = Sim(), test_of(record)
+            world, test = Sim(), build_test(record)
             problems = run_in(test, world, directory, PhaseRecorder())
         with measured.phase("checks"):
             history = History.read(directory / "history.jsonl")
-            results = judge(history, checkers_of(test), problems, test.nemesis.safety_only)
+            results = judge(history, build_checkers(test), problems, test.nemesis.safety_only)
         with measured.phase("report"):
             write_test(directory, record)
             write_results(directory, results)
@@ -79,7 +79,7 @@ def measure(record: TestRecord) -> Run:
         sys.stderr.write(f"seed {record.seed}: {results.outcome}: {results.summary}\n")
     loop, cluster = world.loop, world.cluster
     assert loop is not None and cluster is not None
-    datagrams, segments = cluster.traffic()
+    datagrams, segments = cluster.count_packets_sent()
     measured.virtual_seconds = loop.now_ns / 1e9
     measured.counts = {
         "operations": results.operations,

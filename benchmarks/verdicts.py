@@ -20,7 +20,7 @@ from random import Random
 import msgspec
 
 from splitbrain import workloads
-from splitbrain.harness.assembly import test_of
+from splitbrain.harness.assembly import build_test
 from splitbrain.harness.history import Op
 from splitbrain.harness.simulation import scenario
 from splitbrain.harness.simulation.sweep import Plan, parse_seeds
@@ -48,7 +48,7 @@ def draw_run(seed: int) -> TestRecord:
             rate=20.0,
         )
         record = plan.record(workload, seed)
-        if test_of(record).promise is not None:
+        if build_test(record).promise is not None:
             return record
 
 

@@ -17,7 +17,7 @@ from collections import defaultdict
 from pathlib import Path
 
 from splitbrain.harness import registry
-from splitbrain.harness.worlds import Configurable, World
+from splitbrain.harness.worlds import ConfigurableWorld, World
 from splitbrain.harness.worlds.conformance import Probes
 
 NODES = ("n1", "n2", "n3", "n4", "n5")
@@ -78,8 +78,8 @@ def main() -> None:
     parser.add_argument("worlds", nargs="*", default=["netns", "docker"], metavar="WORLD")
     options = parser.parse_args()
     for name in options.worlds:
-        world = registry.world(name)
-        if isinstance(world, Configurable) and "hosts" in world.options:
+        world = registry.create_world(name)
+        if isinstance(world, ConfigurableWorld) and "hosts" in world.options:
             world.options["hosts"] = options.hosts
         if missing := world.missing():
             print(f"{name}: {missing}")

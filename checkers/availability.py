@@ -23,7 +23,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import Any
 
-from splitbrain.harness.faults.timeline import conditions, is_fault, last_heal_ns
+from splitbrain.harness.faults.timeline import find_last_heal_time_ns, is_fault, list_cluster_conditions
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.verdict import Evidence, Verdict
 
@@ -48,7 +48,7 @@ class Availability:
             "recovery seconds bound": self.recovery,
             **_count_successes(history, pairs),
         }
-        heal = last_heal_ns(history)
+        heal = find_last_heal_time_ns(history)
         if heal is None:
             return self._build_unknown_verdict(
                 "The cluster was not whole at the end: recovery cannot be judged.", details
@@ -150,7 +150,7 @@ def _count_successes(history: History, pairs: Iterable[_Pair]) -> dict[str, Any]
 
     The counts are given per node, and separately for operations that began with and without an active fault.
     """
-    broken = [condition for condition in conditions(history) if not condition.whole]
+    broken = [condition for condition in list_cluster_conditions(history) if not condition.whole]
     begins = [condition.begin_ns for condition in broken]
     counts: dict[str, list[int]] = {}
     for invoke, completion in pairs:

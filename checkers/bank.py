@@ -92,7 +92,7 @@ class Bank:
         rounded = errors.pop(_ROUNDED, [])
         evidence = [
             Evidence(
-                kind=describe.slug(kind),
+                kind=describe.slugify(kind),
                 summary=f"{kind}: {describe.format_process(history, row)} {what} "
                 f"({describe.format_event_time(history, event)}).",
                 operations=describe.list_event_indices(history, [row]),

@@ -39,7 +39,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from splitbrain.checkers._common import describe
-from splitbrain.checkers._common.quantiles import quantiles
+from splitbrain.checkers._common.quantiles import compute_quantiles
 from splitbrain.harness.history import FAIL, INFO, OK, History
 from splitbrain.harness.verdict import Evidence, Validity, Verdict, worst
 
@@ -106,7 +106,7 @@ class Delivery:
             evidence=evidence[:EVIDENCE_MAX],
             details={
                 **{what: counts[what] for what in _COUNTS},
-                "seconds to delivery": quantiles(
+                "seconds to delivery": compute_quantiles(
                     [seconds for queue in queues for seconds in queue.delivery_latency_seconds]
                 ),
                 "guarantee": self.guarantee,
@@ -416,7 +416,7 @@ class _QueueHistory:
         key = self.history.keys[int(self.history.operations.key[rows[0]])]
         where = "" if key is None else f" on key {key}"
         return Evidence(
-            kind=describe.slug(kind),
+            kind=describe.slugify(kind),
             summary=f"{kind.capitalize()}{where}: {text}{more}.",
             operations=describe.list_event_indices(self.history, rows),
             key=key,

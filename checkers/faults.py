@@ -35,12 +35,12 @@ from splitbrain.harness.faults.timeline import (
     LEADER_TARGETS,
     Condition,
     Fault,
-    conditions,
     describe_target,
-    effective_faults,
     has_effect,
-    injected_faults,
-    links_in,
+    list_cluster_conditions,
+    list_effective_faults,
+    list_injected_faults,
+    parse_links,
 )
 from splitbrain.harness.history import OK, History
 from splitbrain.harness.verdict import Evidence, Verdict
@@ -75,10 +75,13 @@ class Faults:
         return "faults"
 
     def check(self, history: History) -> Verdict:
-        done = injected_faults(history)
-        effective = effective_faults(history)
+        done = list_injected_faults(history)
+        effective = list_effective_faults(history)
         clients = _OperationIndex(history)
-        down = {condition.begin_ns: condition.dead | condition.paused for condition in conditions(history)}
+        down = {
+            condition.begin_ns: condition.dead | condition.paused
+            for condition in list_cluster_conditions(history)
+        }
         accounts = [self._describe_fault(fault, clients, down) for fault in effective[:FAULTS_MAX]]
         details: dict[str, Any] = {"faults": accounts} if accounts else {}
         if len(effective) > FAULTS_MAX:
@@ -154,7 +157,7 @@ class Faults:
         value = fault.value if isinstance(fault.value, dict) else {}
         if not fault.effects.isolates or value.get("target") not in LEADER_TARGETS or "note" in value:
             return frozenset()
-        left = Condition(0, 0, cut=links_in(value, "cut") or frozenset(), dead=fault.nodes)
+        left = Condition(0, 0, cut=parse_links(value, "cut") or frozenset(), dead=fault.nodes)
         groups = [group.intersection(self.servers) for group in left.components(self.nodes)]
         largest = max(groups, key=len, default=frozenset())
         # Only the first datacenter is asked for its leader. Of two servers, either may be the one cut off.
@@ -214,7 +217,7 @@ class Faults:
         Nodes that are dead or paused do not count towards a majority.
         """
         value = fault.value if isinstance(fault.value, dict) else {}
-        if (cut := links_in(value, "cut")) is not None:
+        if (cut := parse_links(value, "cut")) is not None:
             groups = list(Condition(0, 0, cut=cut, dead=down).components(self.nodes))
             if len(groups) == 1 and not down:
                 yield "still connected", self.nodes
@@ -232,7 +235,7 @@ class Faults:
             )
             return
         hit = {*fault.nodes, *value.get("clocks", ()), value.get("leader")}
-        hit |= {node for link in links_in(value, "links") or () for node in link}
+        hit |= {node for link in parse_links(value, "links") or () for node in link}
         yield "hit", [node for node in self.nodes if node in hit]
         if spared := [node for node in self.nodes if node not in hit]:
             yield "spared", spared
@@ -267,7 +270,7 @@ class Faults:
         Return None if there was no such period. Call this only if no operation succeeded during the faults.
         """
         others = [fault for fault in effective if not fault.effects.isolates]
-        for condition in conditions(history):
+        for condition in list_cluster_conditions(history):
             seconds = (condition.end_ns - condition.begin_ns) / 1e9
             if condition.whole or seconds < _DURATION_SHARE_MIN * self.seconds:
                 continue

@@ -41,7 +41,7 @@ from splitbrain.checkers._common.calls import (
     report_first_anomaly_of_each_kind,
 )
 from splitbrain.harness.faults.kinds import CLOCK
-from splitbrain.harness.faults.timeline import last_heal_ns
+from splitbrain.harness.faults.timeline import find_last_heal_time_ns
 from splitbrain.harness.history import History
 from splitbrain.harness.verdict import Verdict
 
@@ -94,7 +94,7 @@ class Leases:
             leases, reads = _parse_leases_and_reads(history)
         except ValueError as error:
             return Verdict(checker=self.name, valid="unknown", summary=f"{error}.")
-        healed = last_heal_ns(history)
+        healed = find_last_heal_time_ns(history)
         granted = [lease for lease in leases if lease.grant.ended is not None]
         anomalies = [one for lease in granted for one in _check_keys(lease, reads)]
         lingering: list[Anomaly] = []

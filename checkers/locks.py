@@ -39,8 +39,8 @@ from numpy.typing import NDArray
 
 from splitbrain.checkers._common import describe
 from splitbrain.checkers._common.monotonic import find_decreases
-from splitbrain.checkers._common.values import hashable
-from splitbrain.harness.faults.timeline import last_heal_ns
+from splitbrain.checkers._common.values import make_hashable
+from splitbrain.harness.faults.timeline import find_last_heal_time_ns
 from splitbrain.harness.history import FAIL, OK, History
 from splitbrain.harness.verdict import Evidence, Validity, Verdict, worst
 
@@ -130,7 +130,7 @@ class Locks:
 
 def _find_first_success_after_heal_ns(history: History) -> int | None:
     """Return the time of the first success after the last heal, or None."""
-    heal_ns = last_heal_ns(history)
+    heal_ns = find_last_heal_time_ns(history)
     if heal_ns is None:
         return None
     operations = history.operations
@@ -247,7 +247,7 @@ class _LockHistory:
         found = []
         holders: dict[Any, int] = {}
         for row, given in zip(self.token_row.tolist(), self.tokens, strict=True):
-            other = holders.setdefault(hashable(given), row)
+            other = holders.setdefault(make_hashable(given), row)
             if operations.process[other] != operations.process[row]:  # otherwise the holder renewed the lock
                 text = f"{self._describe_operation(row)}, and {self._describe_operation(other)}"
                 found.append(self._build_evidence("token given twice", text, [other, row]))
@@ -297,7 +297,7 @@ class _LockHistory:
     def _build_evidence(self, kind: str, description: str, rows: list[int]) -> Evidence:
         where = "" if self.key is None else f" on key {self.key}"
         return Evidence(
-            kind=describe.slug(kind),
+            kind=describe.slugify(kind),
             summary=f"{kind.capitalize()}{where}: {description}.",
             operations=describe.list_event_indices(self.history, rows),
             key=self.key,

@@ -27,7 +27,7 @@ from typing import Any, NamedTuple
 
 from splitbrain.checkers._common import describe
 from splitbrain.checkers._common.describe import value_text
-from splitbrain.checkers._common.values import from_hashable, hashable
+from splitbrain.checkers._common.values import from_hashable, make_hashable
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.verdict import Evidence, Validity, Verdict
 
@@ -80,7 +80,7 @@ class _SuccessfulOperation(NamedTuple):
     def list_records(self) -> list[_LogRecord]:
         value = self.ended.value
         shown = [value] if self.begun.f == "send" else value["records"]
-        return [_LogRecord(offset, hashable(message), self) for offset, message in shown]
+        return [_LogRecord(offset, make_hashable(message), self) for offset, message in shown]
 
 
 class _LogRecord(NamedTuple):
@@ -104,7 +104,7 @@ class _Anomaly(NamedTuple):
     def to_evidence(self) -> Evidence:
         key = self.operations[0].begun.key
         return Evidence(
-            kind=describe.slug(self.kind),
+            kind=describe.slugify(self.kind),
             summary=f"{self.kind.capitalize()} in log {key}: {self.text}.",
             operations=sorted({event.index for one in self.operations for event in one}),
             key=key,
@@ -127,7 +127,7 @@ class _LogHistory:
         ]
         self.done = sorted(done, key=lambda one: one.ended.index)
         self.offered = {
-            hashable(begun.value): begun.index
+            make_hashable(begun.value): begun.index
             for begun, ended in pairs
             if begun.f == "send" and (ended is None or ended.type != "fail")
         }

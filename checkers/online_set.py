@@ -23,7 +23,7 @@ from itertools import islice
 from typing import Any
 
 from splitbrain.checkers._common import describe
-from splitbrain.checkers._common.values import from_hashable, hashable
+from splitbrain.checkers._common.values import from_hashable, make_hashable
 from splitbrain.harness.history import Op
 from splitbrain.harness.verdict import Violation
 
@@ -66,7 +66,7 @@ class SetFollower:
             if op.f == "read":
                 self._open[op.process] = len(one.known), None
             else:
-                element = hashable(op.value)
+                element = make_hashable(op.value)
                 one.attempts.setdefault(element, []).append(op.index)
                 self._open[op.process] = op.index, element
             return None
@@ -93,7 +93,7 @@ class SetFollower:
         return None
 
     def _check_read(self, one: _SetState, op: Op, known: int) -> Violation | None:
-        elements = list(map(hashable, op.value or ()))
+        elements = list(map(make_hashable, op.value or ()))
         view = set(elements)
         if len(view) < len(elements):
             twice = next(element for element in elements if elements.count(element) > 1)

@@ -21,7 +21,7 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
-from splitbrain.checkers._common.quantiles import QUANTILES, quantiles
+from splitbrain.checkers._common.quantiles import QUANTILES, compute_quantiles
 from splitbrain.harness.history import FAIL, OK, History
 from splitbrain.harness.verdict import Verdict
 
@@ -68,10 +68,10 @@ class Performance:
                 "info": _compute_rates_per_window(
                     at[mine & done & ~ok & (operations.outcome != FAIL)], count, window
                 ),
-                "latency ms": quantiles(latency_ms[good]),
+                "latency ms": compute_quantiles(latency_ms[good]),
                 "latency ms over time": _compute_quantiles_per_window(latency_ms[good], at[good], count),
             }
-        overall = quantiles(latency_ms[ok])
+        overall = compute_quantiles(latency_ms[ok])
         rate = float(ok.sum()) / seconds
         text = ", ".join(f"{_format_percentile(q)} {ms:.1f} ms" for q, ms in overall.items())
         return Verdict(
@@ -105,5 +105,5 @@ def _compute_quantiles_per_window(
     """Return each latency quantile per window, or None for a window in which no operation ended."""
     order = np.argsort(at, kind="stable")
     groups = np.split(latency_ms[order], np.searchsorted(at[order], np.arange(1, count)))
-    by_window = [quantiles(group) for group in groups]
+    by_window = [compute_quantiles(group) for group in groups]
     return {str(q): [found.get(str(q)) for found in by_window] for q in QUANTILES}

@@ -27,7 +27,7 @@ from typing import Any
 from splitbrain.checkers._common import describe
 from splitbrain.checkers._common.initial_values import resolve_specified_initial_values
 from splitbrain.checkers._common.register_columns import NotARegister
-from splitbrain.checkers._common.values import from_hashable, hashable
+from splitbrain.checkers._common.values import from_hashable, make_hashable
 from splitbrain.harness.history import FAIL, OK, History
 from splitbrain.harness.verdict import Evidence, Validity, Verdict
 
@@ -181,7 +181,7 @@ def _collect_last_read_evidence(history: History, read: _LastReadAnalysis) -> It
     def build_evidence(kind: str, summary: str, rows: list[int]) -> Evidence:
         events = describe.list_event_indices(history, rows)
         return Evidence(
-            kind=describe.slug(kind),
+            kind=describe.slugify(kind),
             summary=f"{kind}: {summary}",
             operations=events,
             key=key,
@@ -207,4 +207,4 @@ def _to_canonical_json(element: Any) -> str:
     """Return an element as canonical JSON, so that equal elements have equal text."""
     if isinstance(element, float) and element.is_integer():
         element = int(element)
-    return json.dumps(from_hashable(hashable(element)), sort_keys=True)
+    return json.dumps(from_hashable(make_hashable(element)), sort_keys=True)

@@ -33,9 +33,9 @@ from typing import Any
 
 from splitbrain.checkers._common import describe
 from splitbrain.checkers._common.initial_values import resolve_specified_initial_values
-from splitbrain.checkers._common.quantiles import quantiles
+from splitbrain.checkers._common.quantiles import compute_quantiles
 from splitbrain.checkers._common.register_columns import NotARegister
-from splitbrain.checkers._common.values import from_hashable, hashable
+from splitbrain.checkers._common.values import from_hashable, make_hashable
 from splitbrain.harness.faults.timeline import is_fault
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.verdict import Evidence, Validity, Verdict, worst
@@ -133,7 +133,7 @@ class SetFull:
             evidence=evidence[:EVIDENCE_MAX],
             details={
                 **{what: total[what] for what in _COUNTS},
-                "stable latency seconds": quantiles(latencies),
+                "stable latency seconds": compute_quantiles(latencies),
                 "linearizable": self.linearizable,
             },
         )
@@ -195,7 +195,7 @@ class _SetHistory:
         self.history = history
         self.where = "" if key is None else f" of key {key}"
         self.elements = {
-            hashable(value): _ElementTimeline(value, None, begun=-1, known=-1) for value in first
+            make_hashable(value): _ElementTimeline(value, None, begun=-1, known=-1) for value in first
         }
         self.reads: list[tuple[Op, Op]] = []
         self.counts: Counter[str] = Counter()
@@ -208,7 +208,9 @@ class _SetHistory:
             if completion is not None and completion.type == "ok":
                 self.reads.append((invoke, completion))
             return
-        element = self.elements.setdefault(hashable(invoke.value), _ElementTimeline(invoke.value, invoke))
+        element = self.elements.setdefault(
+            make_hashable(invoke.value), _ElementTimeline(invoke.value, invoke)
+        )
         if completion is not None and completion.type == "fail":
             return
         if element.begun is None:
@@ -221,7 +223,7 @@ class _SetHistory:
     def compare_reads_with_adds(self, settled: float | None) -> None:
         views: list[tuple[Op, Op, set[Any]]] = []
         for invoke, completion in self.reads:
-            values = [hashable(value) for value in completion.value or ()]
+            values = [make_hashable(value) for value in completion.value or ()]
             view = set(values)
             if len(view) < len(values):
                 repeated = [value for value, count in Counter(values).items() if count > 1]
@@ -347,7 +349,7 @@ class _SetHistory:
         self, kind: str, summary: str, shown: list[Op | None], elements: list[Any]
     ) -> Evidence:
         return Evidence(
-            kind=describe.slug(kind),
+            kind=describe.slugify(kind),
             summary=summary + ".",
             operations=sorted({op.index for op in shown if op is not None}),
             key=self.key,

@@ -283,7 +283,7 @@ def _to_evidence(anomalies: Sequence[_Anomaly]) -> Evidence:
     first = anomalies[0]
     more = f" ({len(anomalies) - 1:,} more messages likewise)" if len(anomalies) > 1 else ""
     return Evidence(
-        kind=describe.slug(first.kind),
+        kind=describe.slugify(first.kind),
         summary=f"{first.kind.capitalize()}: {first.text}{more}.",
         operations=sorted({event.index for event in first.events}),
         details={"kind": first.kind, "messages": [one.message for one in anomalies[:_EXAMPLES_MAX]]},

@@ -20,7 +20,7 @@ from __future__ import annotations
 import numpy as np
 
 from splitbrain.checkers._common import describe
-from splitbrain.harness.faults.timeline import first_non_link_fault, kind_name
+from splitbrain.harness.faults.timeline import find_first_non_link_fault, parse_fault_name
 from splitbrain.harness.history import OK, History
 from splitbrain.harness.verdict import Evidence, Verdict
 
@@ -35,9 +35,9 @@ class TotalAvailability:
 
     def check(self, history: History) -> Verdict:
         operations = history.operations
-        other = first_non_link_fault(history)
+        other = find_first_non_link_fault(history)
         end = len(history) if other is None else other.index
-        scope = "" if other is None else f" before the first {kind_name(other.f)}"
+        scope = "" if other is None else f" before the first {parse_fault_name(other.f)}"
         judged = (operations.complete >= 0) & (operations.complete < end)
         count = int(judged.sum())
         unserved = [

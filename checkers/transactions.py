@@ -283,7 +283,7 @@ def _anomaly_to_evidence(name: str, case: dict[str, Any]) -> Evidence:
         ]
     summary = "; ".join(f"{one['text']} ({one['edge']}: {one['why']})" for one in details.get("cycle", []))
     return Evidence(
-        kind=describe.slug(name),
+        kind=describe.slugify(name),
         summary=f"{name}: {summary or json.dumps(case)[:300]}",
         operations=sorted({op["index"] for op in ops if isinstance(op.get("index"), int)}),
         details=details,

@@ -27,7 +27,7 @@ import numpy as np
 
 from splitbrain.checkers._common import describe
 from splitbrain.checkers._common.monotonic import find_decreases
-from splitbrain.checkers._common.values import hashable
+from splitbrain.checkers._common.values import make_hashable
 from splitbrain.harness.history import OK, History
 from splitbrain.harness.verdict import Evidence, Validity, Verdict, worst
 
@@ -54,7 +54,7 @@ class UniqueIds:
         ids = [given for given in ids if given is not None]
         holders: dict[tuple[int, Any], list[int]] = {}
         for row, key, given in zip(rows.tolist(), operations.key[rows].tolist(), ids, strict=True):
-            holders.setdefault((key, hashable(given)), []).append(row)
+            holders.setdefault((key, make_hashable(given)), []).append(row)
         twice = [given for given in holders.values() if len(given) > 1]
         evidence = [_build_evidence(history, "duplicate", given) for given in twice[:EVIDENCE_MAX]]
         back: list[tuple[int, int]] = []
@@ -97,7 +97,7 @@ def _build_evidence(history: History, kind: str, rows: list[int] | tuple[int, in
     where = "" if key is None else f" on key {key}"
     joined = ", and ".join(text[:3]) if kind == "duplicate" else f"{text[1]}, after {text[0]}"
     return Evidence(
-        kind=describe.slug(kind),
+        kind=describe.slugify(kind),
         summary=f"{kind.capitalize()}{where}: {joined}.",
         operations=describe.list_event_indices(history, list(rows)),
         key=key,

@@ -21,9 +21,9 @@ from typing import Any, Protocol
 import msgspec
 
 from splitbrain.checkers import Checker
-from splitbrain.checkers._common.values import hashable
-from splitbrain.harness.faults.kinds import KINDS, kind_of
-from splitbrain.harness.faults.timeline import Fault, election_kills, has_effect, injected_faults
+from splitbrain.checkers._common.values import make_hashable
+from splitbrain.harness.faults.kinds import KINDS, get_fault_kind
+from splitbrain.harness.faults.timeline import Fault, find_election_kills, has_effect, list_injected_faults
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.verdict import Evidence, Verdict
 
@@ -145,7 +145,9 @@ class Exempted:
         A fault does so if it brings the number of crashed nodes up to the `count` of an exemption. Nodes that
         are still down from earlier faults count too.
         """
-        done = sorted([*election_kills(history), *injected_faults(history)], key=lambda fault: fault.begin_ns)
+        done = sorted(
+            [*find_election_kills(history), *list_injected_faults(history)], key=lambda fault: fault.begin_ns
+        )
         for number, fault in enumerate(done):
             lasting = [one for one in done[:number] if one.end_ns > fault.begin_ns]
             for exemption in exemptions:
@@ -168,7 +170,7 @@ class Exempted:
         A kill yields one set, and a rolling restart one set per node. Crashes count only if they match the
         nodes and the type of crash in `exemption`.
         """
-        kind = kind_of(fault.kind, fault.value)
+        kind = get_fault_kind(fault.kind, fault.value)
         is_known = fault.kind in KINDS
         crashes = kind.kills or not is_known or (kind.restarts != "never" and has_effect(fault.value))
         if not crashes or (exemption.after == "power cut" and not kind.loses_unsynced):
@@ -211,13 +213,13 @@ def _find_reads_of_unwritten_values(history: History) -> Iterator[Evidence]:
     if not {invoke.f for invoke in invocations} <= {"read", "write", "cas"}:
         return
     written = {
-        (one.key, hashable(one.value[1] if one.f == "cas" else one.value))
+        (one.key, make_hashable(one.value[1] if one.f == "cas" else one.value))
         for one in invocations
         if one.f != "read"
     }
     for invoke, done in history.pairs():
         is_value = invoke.f == "read" and done is not None and done.type == "ok" and done.value is not None
-        if is_value and done is not None and (invoke.key, hashable(done.value)) not in written:
+        if is_value and done is not None and (invoke.key, make_hashable(done.value)) not in written:
             yield Evidence(
                 kind="unexpected",
                 summary=f"Process {invoke.process} read {done.value!r}, which no client wrote.",
@@ -237,11 +239,11 @@ def _hide_unacknowledged_writes(history: History) -> History:
     for invoke, completion in history.pairs():
         if invoke.f in ("add", "write", "cas") and (completion is None or completion.type == "info"):
             written = invoke.value[1] if invoke.f == "cas" else invoke.value
-            begun.setdefault((invoke.key, hashable(written)), invoke.index)
+            begun.setdefault((invoke.key, make_hashable(written)), invoke.index)
 
     def is_unacknowledged(op: Op, value: Any) -> bool:
         # A read that ended before the write began stays, and is a violation.
-        return value is not None and begun.get((op.key, hashable(value)), op.index) < op.index
+        return value is not None and begun.get((op.key, make_hashable(value)), op.index) < op.index
 
     def hide_in_read(op: Op) -> Op:
         if op.f != "read" or op.type != "ok":

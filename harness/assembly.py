@@ -19,7 +19,14 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 
 from splitbrain.harness.faults.kinds import KINDS
-from splitbrain.harness.store import ADAPTER, FORMAT, WORKLOAD, JudgingRecord, SaidRecord, TestRecord
+from splitbrain.harness.store import (
+    ADAPTER,
+    FORMAT,
+    WORKLOAD,
+    DeclaredPropertiesRecord,
+    TestRecord,
+    VerdictSettingsRecord,
+)
 
 _HOST_DEPENDENT = frozenset({"swarm", "all", *(name for name, kind in KINDS.items() if kind.depends_on_host)})
 """The nemeses whose available faults depend on the host, and not only on the world."""
@@ -41,7 +48,7 @@ def new_test_record(spec: Spec) -> TestRecord:
     return TestRecord(**msgspec.structs.asdict(spec), name=name, started="", command=[], promise="", marks=[])
 
 
-def test_of(record: TestRecord, *, from_record: bool = False) -> Test:
+def build_test(record: TestRecord, *, from_record: bool = False) -> Test:
     """Build the runnable `Test` that a record describes. Raises `registry.UnknownName` or
     `nemesis.NemesisError`.
 
@@ -69,7 +76,7 @@ def test_of(record: TestRecord, *, from_record: bool = False) -> Test:
         system=system,
         options=options,
         workload=chosen,
-        nemesis=nemesis.package(
+        nemesis=nemesis.build_package(
             record.nemesis,
             capabilities=capabilities.union(
                 record.besides,
@@ -117,7 +124,7 @@ def build_test_for_recheck(record: TestRecord, *, untrusted: bool = False) -> Te
         system = _build_stub_adapter(record, chosen)
         # The checkers of a user's workload may call any method of the user's adapter.
         with suppress(registry.UnknownName):
-            system = registry.system(record.system)
+            system = registry.create_system(record.system)
     return Test(
         name=record.name,
         system=system,
@@ -144,10 +151,10 @@ def probe_capabilities(world: World, nemesis: str) -> dict[str, Any]:
     `besides` lists the supported capabilities, and `forbidden` gives the reason for each unsupported one. The
     result is empty if `nemesis` needs no such capability. Raises SetupError.
     """
-    from splitbrain.harness.worlds import HostDependent
+    from splitbrain.harness.worlds import HostDependentWorld
 
     named = {name.strip().partition(":")[0] for name in nemesis.split(",")}
-    if not isinstance(world, HostDependent) or _HOST_DEPENDENT.isdisjoint(named):
+    if not isinstance(world, HostDependentWorld) or _HOST_DEPENDENT.isdisjoint(named):
         return {}
     return {"besides": sorted(world.besides()), "forbidden": dict(world.forbidden())}
 
@@ -167,8 +174,8 @@ def _load_adapter_and_workload(record: TestRecord) -> tuple[System, Workload, fr
     """Return the record's adapter, workload and world capabilities, looked up in the registry."""
     from splitbrain.harness import registry
 
-    world = registry.world(record.world)
-    return registry.system(record.system), find_workload(record.workload), world.capabilities
+    world = registry.create_world(record.world)
+    return registry.create_system(record.system), find_workload(record.workload), world.capabilities
 
 
 def _build_stub_adapter_and_workload(record: TestRecord) -> tuple[System, Workload, frozenset[str]]:
@@ -205,7 +212,7 @@ def complete_record(record: TestRecord, test: Test, world: World) -> TestRecord:
 
     This adds the system's promise, the faults' chart marks and the software versions, among other fields.
     """
-    from splitbrain.harness.store import MarkRecord, versions
+    from splitbrain.harness.store import MarkRecord, collect_versions
 
     return msgspec.structs.replace(
         record,
@@ -216,18 +223,18 @@ def complete_record(record: TestRecord, test: Test, world: World) -> TestRecord:
             for mark in test.nemesis.marks
         ],
         skipped={**record.skipped, **test.nemesis.skipped},
-        versions=versions(),
+        versions=collect_versions(),
         said=collect_declared_properties(test, world),
         judging=build_judging_record(test),
     )
 
 
-def collect_declared_properties(test: Test, world: World) -> SaidRecord:
+def collect_declared_properties(test: Test, world: World) -> DeclaredPropertiesRecord:
     """Collect the adapter's and the world's properties that affect the verdict, for storing in test.json."""
     from splitbrain.harness.systems import Replicated
 
     system, options = test.system, test.options
-    return SaidRecord(
+    return DeclaredPropertiesRecord(
         promise=test.promise,
         recovery_bound=system.recovery_bound(options),
         fault_seconds=system.fault_seconds(options),
@@ -237,10 +244,10 @@ def collect_declared_properties(test: Test, world: World) -> SaidRecord:
     )
 
 
-def build_judging_record(test: Test) -> JudgingRecord:
+def build_judging_record(test: Test) -> VerdictSettingsRecord:
     """Collect the settings of the test's script and nemesis that affect the verdict, for storing in
     test.json."""
-    return JudgingRecord(
+    return VerdictSettingsRecord(
         final=test.script is None or test.script.final,
         safety_only=test.nemesis.safety_only,
         asked=[sorted(kinds) for kinds in test.nemesis.asked],
@@ -266,16 +273,16 @@ def find_workload(name: str) -> Workload:
     from splitbrain.harness import registry
     from splitbrain.harness.test import Workload
 
-    made: Workload = registry.find("workload", name, workloads.registry(), Workload)
+    made: Workload = registry.create_by_name("workload", name, workloads.registry(), Workload)
     return made
 
 
-def checkers_of(test: Test) -> list[Checker]:
+def build_checkers(test: Test) -> list[Checker]:
     """Return the workload's checkers, plus the checkers that all runs share, such as replica convergence."""
     return _add_common_checkers(test, test.workload.checkers(test))
 
 
-def in_process_checkers(test: Test) -> list[Checker]:
+def build_in_process_checkers(test: Test) -> list[Checker]:
     """Return the test's checkers, set up to run in this process. Subprocesses are too slow for many short
     runs."""
     from splitbrain.checkers.isolation import Isolation

@@ -31,10 +31,10 @@ from splitbrain.harness.options import (
     WrongOption,
     add_options,
     apply_limit_option,
+    get_option_value,
     rerun,
     resolve,
     validate,
-    value,
 )
 from splitbrain.harness.suite.run import OUTCOME, Promise
 
@@ -73,10 +73,10 @@ def pytest_configure(config: pytest.Config) -> None:
         validate.check_night(config.option)
     except (InvalidSetting, WrongOption) as error:
         raise pytest.UsageError(str(error)) from error
-    if value(config.option, "seed") is None:
+    if get_option_value(config.option, "seed") is None:
         same = worker["testrunuid"].encode() if worker else os.urandom(4)
         config.option.splitbrain_seed = zlib.crc32(same)
-    if value(config.option, "nightly"):
+    if get_option_value(config.option, "nightly"):
         config.stash[_NIGHT] = _plan_night(config)
 
 
@@ -102,7 +102,7 @@ def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
     night."""
     if FIXTURE not in metafunc.fixturenames:
         return
-    if value(metafunc.config.option, "nightly"):
+    if get_option_value(metafunc.config.option, "nightly"):
         tests = list(metafunc.config.stash[_NIGHT].tests)
         metafunc.parametrize(FIXTURE, tests, ids=tests, indirect=True)
         return
@@ -134,7 +134,7 @@ def pytest_collection_modifyitems(config: pytest.Config, items: Sequence[pytest.
     pytest would show a UsageError from `pytest_generate_tests` as a collection error, so it is raised here.
     """
     if any(FIXTURE in getattr(item, "fixturenames", ()) for item in items):
-        if value(config.option, "nightly"):
+        if get_option_value(config.option, "nightly"):
             config.stash[_HEADER] = config.stash[_NIGHT].header()
             return
         _choose_world(config)
@@ -159,13 +159,16 @@ def pytest_xdist_node_collection_finished(node: Any, ids: Sequence[str]) -> None
 
 
 def _list_selected_runs(config: pytest.Config) -> list[tuple[str, str]]:
-    return [(workload, value(config.option, "nemesis")) for workload in _list_selected_workloads(config)]
+    return [
+        (workload, get_option_value(config.option, "nemesis"))
+        for workload in _list_selected_workloads(config)
+    ]
 
 
 def _list_selected_workloads(config: pytest.Config) -> list[str]:
     from splitbrain import workloads
 
-    asked = value(config.option, "workload")
+    asked = get_option_value(config.option, "workload")
     return list(workloads.DEFAULT) if asked is None else workloads.named(asked)
 
 
@@ -179,13 +182,13 @@ def _check_options(config: pytest.Config) -> None:
     from splitbrain.nemesis import NemesisError
 
     try:
-        validate.check(config.option)
+        validate.validate_options(config.option)
         for number, (workload, nemesis) in enumerate(_list_selected_runs(config)):
             test = _build_test(config, workload, nemesis)
-            if number == 0 and (missing := execution.find_missing(test, resolve.world(config.option))):
+            if number == 0 and (missing := execution.find_missing(test, resolve.build_world(config.option))):
                 raise pytest.UsageError(missing)
             unpromised = assembly.explain_missing_promise(test)
-            if unpromised and value(config.option, "workload") not in (None, "all"):
+            if unpromised and get_option_value(config.option, "workload") not in (None, "all"):
                 # The user named this workload, and could mistake a skip for a pass.
                 raise pytest.UsageError(f"--workload={workload}: {unpromised}")
     except (WrongOption, registry.UnknownName, NemesisError) as error:
@@ -193,7 +196,7 @@ def _check_options(config: pytest.Config) -> None:
 
 
 def _build_test(config: pytest.Config, workload: str, nemesis: str) -> Test:
-    return assembly.test_of(resolve.record(config.option, workload, nemesis))
+    return assembly.build_test(resolve.build_test_record(config.option, workload, nemesis))
 
 
 # --- One run -------------------------------------------------------------------------------------------
@@ -210,13 +213,13 @@ def splitbrain_promise(request: pytest.FixtureRequest) -> Promise | PlannedRun:
     named that workload, the session has already stopped with a usage error.
     """
     config: pytest.Config = request.config
-    if value(config.option, "nightly"):
+    if get_option_value(config.option, "nightly"):
         from splitbrain.harness.suite.night import PlannedRun
 
         return PlannedRun(config.stash[_NIGHT], request.param, request)
     workload, nemesis = request.param
-    record = resolve.record(config.option, workload, nemesis)
-    test = assembly.test_of(record)
+    record = resolve.build_test_record(config.option, workload, nemesis)
+    test = assembly.build_test(record)
     if test.promise is None:
         pytest.skip(f"skipped: {assembly.explain_missing_promise(test)}")
     reason = config.stash.get(_NO_REAL_WORLD, None)
@@ -234,42 +237,44 @@ def pytest_report_collectionfinish(config: pytest.Config) -> list[str]:
 
 
 def _format_header_lines(config: pytest.Config) -> list[str]:
-    from splitbrain.harness.test import online_checkers
+    from splitbrain.harness.test import get_online_checkers
     from splitbrain.harness.worlds import SetupError
 
-    lines = [
-        f"splitbrain: {value(config.option, 'system')} in world {value(config.option, 'world')}, "
-        f"seed {value(config.option, 'seed')}, results in {Path(value(config.option, 'store')).resolve()}"
-    ]
-    places = resolve.places(config.option)
+    system, world, seed, store_path = (
+        get_option_value(config.option, name) for name in ("system", "world", "seed", "store")
+    )
+    lines = [f"splitbrain: {system} in world {world}, seed {seed}, results in {Path(store_path).resolve()}"]
+    places = resolve.find_named_hosts(config.option)
     if places is not None:
-        named = zip(resolve.nodes(config.option), places, strict=False)
+        named = zip(resolve.list_node_names(config.option), places, strict=False)
         lines.append(f"splitbrain: {', '.join(f'{node} is {place}' for node, place in named)}")
     if resolve.is_adopting(config.option):
-        setting = ", and --setting affects only its clients" if value(config.option, "setting") else ""
+        setting = (
+            ", and --setting affects only its clients" if get_option_value(config.option, "setting") else ""
+        )
         lines.append(
-            f"splitbrain: {value(config.option, 'system')} runs there already: its adapter does not install, "
+            f"splitbrain: {system} runs there already: its adapter does not install, "
             f"start or initialize it{setting}"
         )
     with suppress(SetupError):  # the run reports it
         shaped_by = _build_test(config, *_list_selected_runs(config)[0]).shaped_by(
-            resolve.world(config.option)
+            resolve.build_world(config.option)
         )
         lines += [f"splitbrain: links are shaped by {shaped_by}"] * (shaped_by is not None)
-    if value(config.option, "nemesis") == "none":
+    if get_option_value(config.option, "nemesis") == "none":
         lines.append("splitbrain: no faults; add some with --nemesis=partition,kill,pause")
     if (unused := validate.explain_unused_interval(config.option)) is not None:
         lines.append(f"splitbrain: {unused}")
     reason = config.stash.get(_NO_REAL_WORLD, None)
     if reason is not None:
         lines.append(f"splitbrain: simulated, since this machine cannot do {REAL_WORLD}: {reason}")
-    if value(config.option, "stop_on_violation"):
+    if get_option_value(config.option, "stop_on_violation"):
         lines += [
             f"splitbrain: {name} cannot be checked during the run{stale}: it is checked at the end"
             for name in _list_selected_workloads(config)
             for test in [_build_test(config, name, "none")]
             for stale in ["" if test.fresh else " where reads may be stale"]
-            if not online_checkers(test)
+            if not get_online_checkers(test)
         ]
     unpromised = {
         name: assembly.explain_missing_promise(_build_test(config, name, "none"))

@@ -23,7 +23,7 @@ from typing import Any
 
 from splitbrain.harness.errors import describe_exception
 from splitbrain.harness.systems import System
-from splitbrain.harness.systems.known import Known
+from splitbrain.harness.systems.known import KnownResult
 from splitbrain.harness.worlds import World
 from splitbrain.harness.worlds.catalogue import WORLDS as WORLDS
 
@@ -59,29 +59,29 @@ class UnknownName(Exception):
     """
 
 
-def world(name: str) -> World:
+def create_world(name: str) -> World:
     """Return a new instance of the named world. Raises UnknownName."""
-    made: World = find("world", name, WORLDS, World)
+    made: World = create_by_name("world", name, WORLDS, World)
     return made
 
 
-def known(names: Sequence[str]) -> Iterator[tuple[str, Known]]:
+def iter_known_results(names: Sequence[str]) -> Iterator[tuple[str, KnownResult]]:
     """Yield (system name, expected test result) for each result that the named systems' adapters declare.
 
     With no names, cover all systems. Raises UnknownName.
     """
     for name in names or SYSTEMS:
-        for one in getattr(sys.modules[type(system(name)).__module__], "KNOWN", ()):
+        for one in getattr(sys.modules[type(create_system(name)).__module__], "KNOWN", ()):
             yield name, one
 
 
-def system(name: str) -> System:
+def create_system(name: str) -> System:
     """Return a new instance of the named system's adapter. Raises UnknownName."""
-    made: System = find("system", name, SYSTEMS, System)
+    made: System = create_by_name("system", name, SYSTEMS, System)
     return made
 
 
-def find(kind: str, name: str, table: Mapping[str, str], protocol: type) -> Any:
+def create_by_name(kind: str, name: str, table: Mapping[str, str], protocol: type) -> Any:
     """Return a new instance of the class called `name`, which is a key of `table` or has the form
     `module:Class`.
 
@@ -90,7 +90,7 @@ def find(kind: str, name: str, table: Mapping[str, str], protocol: type) -> Any:
     """
     if name not in table and ":" not in name:
         raise UnknownName(f"no {kind} {name!r}; there are {', '.join(table)}, or your own as module:Class")
-    factory = load(kind, name, table.get(name), search_here=name not in table)
+    factory = import_class(kind, name, table.get(name), search_here=name not in table)
     lacking = sorted(getattr(factory, "__abstractmethods__", ()))
     if not lacking:
         try:
@@ -117,7 +117,7 @@ def is_implementation(named: object, protocol: type) -> bool:
     return inspect.isclass(named) and all(hasattr(named, method) for method in methods)
 
 
-def load(kind: str, name: str, target: str | None = None, *, search_here: bool) -> Callable[[], Any]:
+def import_class(kind: str, name: str, target: str | None = None, *, search_here: bool) -> Callable[[], Any]:
     """Import and return the class that `target` names in the form `module:Class`. `target` defaults to
     `name`.
 
@@ -161,7 +161,7 @@ def make_missing_module_error(kind: str, name: str, module: str) -> UnknownName:
 
 @contextmanager
 def extend_module_search_path(directories: Sequence[Path]) -> Iterator[None]:
-    """Within a block, make `load` also look for modules in these directories, after all others.
+    """Within a block, make `import_class` also look for modules in these directories, after all others.
 
     Modules imported from them are removed from `sys.modules` afterwards, because a later call may use other
     modules with the same names.
@@ -184,7 +184,7 @@ def extend_module_search_path(directories: Sequence[Path]) -> Iterator[None]:
 
 
 def list_used_search_directories() -> list[Path]:
-    """Return the extra search directories from which `load` has imported a module.
+    """Return the extra search directories from which `import_class` has imported a module.
 
     The extra directories are those that were passed to the enclosing `extend_module_search_path` block.
     """

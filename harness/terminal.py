@@ -14,7 +14,7 @@ _UNSAFE = re.compile(
 )
 
 
-def printable(text: str) -> str:
+def make_printable(text: str) -> str:
     r"""Return the text as one line that cannot control a terminal. Unsafe characters become `\x1b`, `\n`, ...
 
     Apply it to each line of a message, not to the joined lines.

@@ -14,14 +14,14 @@ from random import Random
 from typing import Any, ClassVar, Protocol, runtime_checkable
 
 from splitbrain.harness.faults.kinds import NETWORK
-from splitbrain.harness.faults.timeline import is_start, kind_name
+from splitbrain.harness.faults.timeline import is_start, parse_fault_name
 from splitbrain.harness.generator import Operation, Source
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.systems import Options, Promise, System
 from splitbrain.harness.systems.keys import Below
-from splitbrain.harness.systems.lookups import Lookup, Lookups
+from splitbrain.harness.systems.lookups import LeaderLookups, Lookup
 from splitbrain.harness.verdict import Verdict, Violation
-from splitbrain.harness.worlds import Adopted, Cluster, SetupError, Shaping, World
+from splitbrain.harness.worlds import Cluster, ClusterOfExistingNodes, SetupError, TrafficShapingWorld, World
 
 SINGLE_KEYS = frozenset({"linearizable", "consistent-prefix"})
 """The consistency models of registers and sets: one for fresh reads, and one for stale reads."""
@@ -195,7 +195,7 @@ class HasOnlineCheckers(Protocol):
     def followers(self, test: Test) -> Sequence[Follower]: ...
 
 
-def online_checkers(test: Test) -> Sequence[Follower]:
+def get_online_checkers(test: Test) -> Sequence[Follower]:
     """Return the workload's online checkers; none if it can only be checked after the run."""
     return test.workload.followers(test) if isinstance(test.workload, HasOnlineCheckers) else ()
 
@@ -222,7 +222,7 @@ class Environment:
     plans: list[tuple[float, str, Any]] = field(default_factory=list)
     """The planned steps of a slow nemesis operation, as (event loop time, function, resolved value). If the
     run ends during the operation, it records them so that its scenario can repeat them."""
-    lookups: Lookups = field(default_factory=Lookups)
+    lookups: LeaderLookups = field(default_factory=LeaderLookups)
     _starting: dict[str, asyncio.Lock] = field(default_factory=dict)
 
     async def start(self, node: str) -> None:
@@ -233,7 +233,7 @@ class Environment:
         async with self._starting.setdefault(node, asyncio.Lock()):
             if self.cluster.running(node):
                 return
-            if isinstance(self.cluster, Adopted):
+            if isinstance(self.cluster, ClusterOfExistingNodes):
                 await self.cluster.start_again(node)
             else:
                 await self.system.start(self.cluster, self.options_for(node), node)
@@ -320,7 +320,7 @@ class Package:
     @property
     def kinds(self) -> frozenset[str]:
         """The kinds of fault that the package's nemesis can start."""
-        return frozenset(kind_name(f) for f in self.nemesis.fs if is_start(f))
+        return frozenset(parse_fault_name(f) for f in self.nemesis.fs if is_start(f))
 
 
 @dataclass(frozen=True, slots=True)
@@ -393,7 +393,11 @@ class Test:
         """
         client = await self.system.kv(cluster, self.options, node)
         self.require_methods(client, *methods)
-        return Below(f"splitbrain/{cluster.run_name}/", client) if isinstance(cluster, Adopted) else client
+        return (
+            Below(f"splitbrain/{cluster.run_name}/", client)
+            if isinstance(cluster, ClusterOfExistingNodes)
+            else client
+        )
 
     def require_methods(self, client: Any, *methods: str) -> None:
         """Raise SetupError unless the client has each of `methods` as a coroutine function."""
@@ -441,7 +445,7 @@ class Test:
             or NETWORK.name in self.nemesis.kinds
             or {"loss", "duplication", "delay"} & self.nemesis.capabilities
         )
-        return world.shaped_by() if shaped and isinstance(world, Shaping) else None
+        return world.shaped_by() if shaped and isinstance(world, TrafficShapingWorld) else None
 
     def random(self, purpose: str) -> Random:
         """Return a random number generator derived from the seed. Each `purpose` gets an independent

@@ -35,7 +35,7 @@ from splitbrain.impl.server.watch_runner import WatchRunner
 from splitbrain.impl.settings.flags import UsageError
 from splitbrain.impl.settings.load import load, with_node_id
 from splitbrain.impl.state import StateError
-from splitbrain.impl.storage import Corrupt, DiskFailed, UnknownVersion
+from splitbrain.impl.storage import CorruptData, DiskFailed, UnknownVersion
 from splitbrain.impl.tls.settings import BrokenTls, TlsContexts
 
 if TYPE_CHECKING:
@@ -51,7 +51,7 @@ log = logging.getLogger("agent")
 AgentFactory = Callable[[AgentConfig, Ports], Agent]
 
 
-class Failed(Exception):
+class FatalError(Exception):
     """A fatal error with its exit `code`. The message gives the cause and the remedy."""
 
     def __init__(self, code: int, text: str) -> None:
@@ -83,33 +83,33 @@ class AgentRunner:
         return Watch()
 
     async def __call__(self, ports: Ports) -> int:
-        """Run the agent, and return 0 after it has stopped on request. Raises Failed."""
+        """Run the agent, and return 0 after it has stopped on request. Raises FatalError."""
         try:
             await self._serve(ports)
         except (BrokenConfig, BrokenTls) as error:
-            raise Failed(BROKEN_INPUT, str(error)) from error
+            raise FatalError(BROKEN_INPUT, str(error)) from error
         except StateError as error:
-            raise Failed(BROKEN_INPUT, str(error)) from error
+            raise FatalError(BROKEN_INPUT, str(error)) from error
         except UnknownVersion as error:
             text = (
                 f"{self.config.data_dir}: {error}\nKeep the data directory as it is. "
                 "If no newer version has run here, the file's header is damaged."
             )
-            raise Failed(BROKEN_INPUT, text) from error
-        except Corrupt as error:
+            raise FatalError(BROKEN_INPUT, text) from error
+        except CorruptData as error:
             text = (
                 f"{self.config.data_dir}: {error}\nDo not repair it by hand: remove this server from the "
                 "cluster, empty its data directory, and start it again as a new one."
             )
-            raise Failed(BROKEN_INPUT, text) from error
+            raise FatalError(BROKEN_INPUT, text) from error
         except DiskFailed as error:
             text = f"{self.config.data_dir}: {error}: make room, or replace the disk"
-            raise Failed(MACHINE_ERROR, text) from error
+            raise FatalError(MACHINE_ERROR, text) from error
         except OSError as error:
-            raise Failed(MACHINE_ERROR, explain_os_error(error)) from error
+            raise FatalError(MACHINE_ERROR, explain_os_error(error)) from error
         except Exception as error:
             log.exception("a bug")
-            raise Failed(BUG, f"{type(error).__name__}: {error}") from error
+            raise FatalError(BUG, f"{type(error).__name__}: {error}") from error
         return OK
 
     async def _serve(self, ports: Ports) -> None:
@@ -175,15 +175,15 @@ class AgentRunner:
 
 def program(arguments: Sequence[str], make: AgentFactory = Agent) -> AgentRunner:
     """Return the `AgentRunner` for the arguments after `proconsul`, which must start with "agent". Raises
-    Failed."""
+    FatalError."""
     if arguments[:1] != ["agent"]:
-        raise Failed(USAGE_ERROR, "expected: agent ...")
+        raise FatalError(USAGE_ERROR, "expected: agent ...")
     try:
         config, warnings = load(arguments[1:])
     except UsageError as error:
-        raise Failed(USAGE_ERROR, str(error)) from error
+        raise FatalError(USAGE_ERROR, str(error)) from error
     except BrokenConfig as error:
-        raise Failed(BROKEN_INPUT, str(error)) from error
+        raise FatalError(BROKEN_INPUT, str(error)) from error
     return AgentRunner(config, warnings, make, arguments[1:])
 
 

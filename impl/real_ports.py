@@ -35,7 +35,7 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import cast
 
-from splitbrain.impl.net.addresses import UNIX, host_port
+from splitbrain.impl.net.addresses import UNIX, join_host_port
 from splitbrain.impl.ports import Address, Ports, check_name
 
 LISTEN_BACKLOG = 1024
@@ -331,7 +331,7 @@ def _add_address_to_errors(address: Address) -> Iterator[None]:
         yield
     except OSError as error:
         why = os.strerror(error.errno) if error.errno else str(error)
-        where = address[0] if address[0].startswith(UNIX) else host_port(*address)
+        where = address[0] if address[0].startswith(UNIX) else join_host_port(*address)
         raise OSError(error.errno, f"cannot listen on {where}: {why}") from error
 
 

@@ -207,7 +207,7 @@ class Reply(msgspec.Struct, Generic[Result_co], frozen=True):
     """Whether ACLs removed anything from the result."""
 
 
-class Code(StrEnum):
+class FailureCode(StrEnum):
     """The kind of a request's failure, which decides whether it may be retried."""
 
     NO_LEADER = "no leader"
@@ -229,18 +229,18 @@ class Code(StrEnum):
 class RequestFailed(Exception):
     """A request's error response. The HTTP API shows its message in the body of a 500 response."""
 
-    def __init__(self, text: str, code: Code = Code.REFUSED) -> None:
+    def __init__(self, text: str, code: FailureCode = FailureCode.REFUSED) -> None:
         super().__init__(text)
         self.code = code
 
     @property
     def is_rate_limited(self) -> bool:
-        return self.code in (Code.RETRY_ELSEWHERE, Code.RETRY_LATER)
+        return self.code in (FailureCode.RETRY_ELSEWHERE, FailureCode.RETRY_LATER)
 
     @property
     def is_retryable(self) -> bool:
         """Whether any kind of request, including a write, may safely be retried after this failure."""
-        return self.code in (Code.NO_LEADER, Code.BUSY)
+        return self.code in (FailureCode.NO_LEADER, FailureCode.BUSY)
 
 
 @cache

@@ -44,21 +44,27 @@ the main phase (`Package.final_generator`) undo whatever is left, and the last o
 """
 
 from splitbrain.nemesis.catalogue import registry, unsurvivable_faults
-from splitbrain.nemesis.composition import NONE, Composed, compose, describe_missing_capabilities, draw
+from splitbrain.nemesis.composition import (
+    NONE,
+    ComposedNemesis,
+    build_seeded_package,
+    compose,
+    describe_missing_capabilities,
+)
 from splitbrain.nemesis.factory import Factory, NemesisError
 from splitbrain.nemesis.schedule import Timing
-from splitbrain.nemesis.selection import package
+from splitbrain.nemesis.selection import build_package
 
 __all__ = (
     "NONE",
-    "Composed",
+    "ComposedNemesis",
     "Factory",
     "NemesisError",
     "Timing",
+    "build_package",
+    "build_seeded_package",
     "compose",
     "describe_missing_capabilities",
-    "draw",
-    "package",
     "registry",
     "unsurvivable_faults",
 )

@@ -7,7 +7,7 @@ from typing import Any
 
 from splitbrain.harness import generator as gen
 from splitbrain.harness.faults import values
-from splitbrain.harness.faults.kinds import kind_of
+from splitbrain.harness.faults.kinds import get_fault_kind
 from splitbrain.harness.generator import Operation
 from splitbrain.harness.systems import ABILITIES
 from splitbrain.harness.test import Environment, Nemesis, Package
@@ -24,7 +24,9 @@ RUN_CAPABILITIES = {
 `--nemesis=all` silently leaves their faults out."""
 
 
-def draw(name: str, factory: Factory, nodes: int, timing: Timing, seed: int, able: frozenset[str]) -> Package:
+def build_seeded_package(
+    name: str, factory: Factory, nodes: int, timing: Timing, seed: int, able: frozenset[str]
+) -> Package:
     """Call `factory` to build the package of the nemesis `name`, with a random schedule that depends on
     `seed`.
 
@@ -61,20 +63,22 @@ def compose(
     whole = Package(
         name=name,
         capabilities=frozenset[str]().union(*(package.capabilities for package in packages)),
-        nemesis=Composed([package.nemesis for package in packages]),
+        nemesis=ComposedNemesis([package.nemesis for package in packages]),
         generator=gen.any_of(*(package.generator for package in packages)),
         final_generator=gen.concat(*(package.final_generator for package in packages)),
         marks=tuple(mark for package in packages for mark in package.marks),
         core=gen.concat(*cores) if cores else None,
         asked=tuple(package.kinds for package in packages if package.generator is not None),
-        safety_only=any(package.safety_only or kind_of(package.name).safety_only for package in packages),
+        safety_only=any(
+            package.safety_only or get_fault_kind(package.name).safety_only for package in packages
+        ),
         skipped=skipped,
         spare={kind: spare for package in packages for kind, spare in package.spare.items()},
     )
     return delay_faults_until_moment(moment, whole, packages) if moment else whole
 
 
-class Composed:
+class ComposedNemesis:
     """A nemesis that combines several others. It dispatches each operation to the one that handles the
     operation's `f`."""
 
@@ -85,7 +89,7 @@ class Composed:
         self.fs = frozenset(self._by_f)
 
     async def invoke(self, environment: Environment, operation: Operation) -> Any:
-        if wrong := values.find_mistake(operation.f, operation.value, environment.cluster.nodes):
+        if wrong := values.find_value_error(operation.f, operation.value, environment.cluster.nodes):
             raise InjectionError(wrong)
         return await self._by_f[operation.f].invoke(environment, operation)
 

@@ -179,7 +179,9 @@ async def _draw_plan(environment: Environment, given: Any) -> dict[str, Any]:
         plan["absence"] = round(random.uniform(*(ABSENCE_SECONDS if longer else BOOT_SECONDS)), 3)
     if special:
         leader = plan["leader"] if target == VOTERS else (await targets.choose_leader(environment))[0]
-        others = [node for node in nodes if node in targets.servers(environment) and node != leader]
+        others = [
+            node for node in nodes if node in targets.list_target_servers(environment) and node != leader
+        ]
         chosen = random.sample(others, (len(others) + 1) // 2)
         plan["nodes"] = sorted([*chosen, leader] if target == WRITERS else chosen)
         plan["heirless"] = True

@@ -75,7 +75,7 @@ class _UserNemesisAdapter:
         self._hit.update(dict.fromkeys(nodes))
         told = await self._own.start(cluster, nodes)
         fields = {} if told is None else {"told": told}
-        return {"target": nodes_of.target_name(operation.value), "nodes": nodes, **note, **fields}
+        return {"target": nodes_of.get_target_name(operation.value), "nodes": nodes, **note, **fields}
 
 
 class _PlaceholderNemesis(Nemesis):
@@ -96,7 +96,9 @@ def load_factory(name: str, from_record: bool) -> Factory:
     cannot be found.
     """
     try:
-        own: Nemesis = _PlaceholderNemesis() if from_record else registry.find("nemesis", name, {}, Nemesis)
+        own: Nemesis = (
+            _PlaceholderNemesis() if from_record else registry.create_by_name("nemesis", name, {}, Nemesis)
+        )
     except registry.UnknownName as error:
         raise NemesisError(str(error)) from error
     kind = re.sub(r"(?<=[a-z0-9])(?=[A-Z])", "-", name.rpartition(":")[2]).lower()

@@ -71,7 +71,7 @@ class Disk:
             self._affected.update(nodes)
             for node in nodes:
                 await cluster.set_disk(node, condition)
-        return {"target": targets.target_name(target), "nodes": nodes, "condition": condition, **note}
+        return {"target": targets.get_target_name(target), "nodes": nodes, "condition": condition, **note}
 
     def _limit_to_minority(self, environment: Environment, nodes: Sequence[str]) -> list[str]:
         """Return those of `nodes` whose log may be damaged without costing the cluster its majority.

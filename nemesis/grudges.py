@@ -41,7 +41,7 @@ def complete_grudge(components: Iterable[Sequence[str]]) -> Grudge:
     )
 
 
-def one_way(senders: Sequence[str], receivers: Sequence[str]) -> Grudge:
+def one_way_grudge(senders: Sequence[str], receivers: Sequence[str]) -> Grudge:
     """Return the links to cut (a grudge) so that the senders cannot reach the receivers. The reverse
     direction still works."""
     return frozenset((sender, receiver) for sender in senders for receiver in receivers)

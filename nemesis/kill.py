@@ -34,7 +34,7 @@ class Kill:
             return {"nodes": await restart_nodes(environment)}
         nodes, note = await targets.choose_nodes(environment, operation.value)
         await asyncio.gather(*(environment.cluster.kill(node) for node in nodes))
-        return {"target": targets.target_name(operation.value), "nodes": nodes, **note}
+        return {"target": targets.get_target_name(operation.value), "nodes": nodes, **note}
 
 
 async def restart_nodes(environment: Environment, nodes: Sequence[str] | None = None) -> Sequence[str]:

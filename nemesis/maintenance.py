@@ -62,7 +62,7 @@ class Maintenance:
         nodes, note = await targets.choose_nodes(environment, target)
         waited = round(loop.time() - began, 9)
         fields = {
-            "target": targets.target_name(target),
+            "target": targets.get_target_name(target),
             "nodes": nodes,
             "condition": work,
             "waited": waited,

@@ -67,7 +67,7 @@ class Membership:
             return {}
         given, system = operation.value, environment.system
         target, change = (given, given["change"]) if isinstance(given, Mapping) else given
-        target_name = targets.target_name(target) if isinstance(given, Mapping) else f"{change} {target}"
+        target_name = targets.get_target_name(target) if isinstance(given, Mapping) else f"{change} {target}"
         loop = asyncio.get_running_loop()
         begun = loop.time()
         nodes, note = await targets.choose_nodes(environment, target)

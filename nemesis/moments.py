@@ -30,7 +30,7 @@ from typing import Any
 import msgspec
 
 from splitbrain.harness import generator as gen
-from splitbrain.harness.faults.kinds import KILL, kind_of
+from splitbrain.harness.faults.kinds import KILL, get_fault_kind
 from splitbrain.harness.faults.timeline import AWAIT_MOMENT, is_start
 from splitbrain.harness.generator import PENDING, Context, Generator, Operation, Step, nanoseconds
 from splitbrain.harness.history import Op
@@ -78,7 +78,7 @@ def delay_faults_until_moment(moment: str, whole: Package, parts: Sequence[Packa
 
     `parts` are the packages that `whole` was composed of.
     """
-    actions = [part for part in parts if all(kind_of(name).operator_action for name in part.kinds)]
+    actions = [part for part in parts if all(get_fault_kind(name).operator_action for name in part.kinds)]
     faults = [part for part in parts if part not in actions and part.generator is not None]
     name, _ = parse_moment(moment)
     if name == ACTION and not (actions and faults):
@@ -87,10 +87,12 @@ def delay_faults_until_moment(moment: str, whole: Package, parts: Sequence[Packa
         )
     if name == ELECTION or not (actions and faults):
         generator = PostponedSchedule(gen.lift(whole.generator))
-        return replace(whole, nemesis=AtMoment(whole.nemesis, moment), generator=generator)
+        return replace(whole, nemesis=MomentTriggeredNemesis(whole.nemesis, moment), generator=generator)
     return replace(
         whole,
-        nemesis=AtMoment(whole.nemesis, moment, frozenset(f for part in actions for f in part.nemesis.fs)),
+        nemesis=MomentTriggeredNemesis(
+            whole.nemesis, moment, frozenset(f for part in actions for f in part.nemesis.fs)
+        ),
         generator=ActionAndFaultSchedule(
             actions=gen.any_of(*(part.generator for part in actions)),
             faults=gen.any_of(*(part.generator for part in faults)),
@@ -148,7 +150,7 @@ def _get_step_time(step: Step) -> float:
     return step[0].time if isinstance(step, tuple) and step[0].time is not None else float("inf")
 
 
-class AtMoment:
+class MomentTriggeredNemesis:
     """A wrapper that delays each fault of a nemesis until the event that `--moment` names.
 
     Operations whose `f` is in `exempt` are not delayed.
@@ -241,7 +243,11 @@ async def _cause_election(environment: Environment, note: dict[str, Any]) -> Non
     before = await targets.ask_for_leader(environment)
     await await_idle()
     if before is not None:
-        others = [node for node in targets.servers(environment) if cluster.running(node) and node != before]
+        others = [
+            node
+            for node in targets.list_target_servers(environment)
+            if cluster.running(node) and node != before
+        ]
         heir = environment.random.choice(others) if isinstance(system, Reconfigurable) and others else None
         note["deposed"] = {"leader": before, "heir": heir, "after": round(loop.time() - began, 9)}
         no_fault = {"nodes": [], "moment": ELECTION, "waited": note["deposed"]["after"], **note}
@@ -297,7 +303,7 @@ class _LogFollower:
         wanted = text.encode()
         while True:
             for node, path in self._paths.items():
-                self._read[node] = node_logs.resume_at(path, self._read[node])
+                self._read[node] = node_logs.find_resume_offset(path, self._read[node])
                 new = _read_from_offset(path, self._read[node])
                 self._read[node] += new.rfind(b"\n") + 1  # the last line may be incomplete
                 if wanted in new:

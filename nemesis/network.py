@@ -78,7 +78,10 @@ class Network:
             await cluster.shape(distances)
             return reset
         links, note = await _resolve_links(environment, operation.value["links"])
-        shape, repeats = values.shape_of(operation.value), values.repeats_of(operation.value)
+        shape, repeats = (
+            values.parse_link_shape(operation.value),
+            values.parse_repeat_intervals(operation.value),
+        )
         farther = {
             link: replace(shape, latency_ms=shape.latency_ms + distances[link].latency_ms)
             for link in links
@@ -195,7 +198,9 @@ def build_network_package(nodes: int, timing: Timing, random: Random, able: froz
         name="network",
         capabilities=frozenset()
         if possible
-        else frozenset[str]().union(*(values.network_needs(specification) for specification in offered)),
+        else frozenset[str]().union(
+            *(values.find_required_capabilities(specification) for specification in offered)
+        ),
         nemesis=Network(),
         generator=Operation("start-network", SLOW_LINKS, time=nanoseconds(LEAD_IN / 2))
         if timing.short_reigns and "delay" in able
@@ -214,11 +219,11 @@ def _keep_supported_effects(
     A named fault (one with a `target` field) is not reduced: it is returned unchanged, or the result is None.
     """
     if "target" in specification:
-        return specification if values.network_needs(specification) <= able else None
+        return specification if values.find_required_capabilities(specification) <= able else None
     kept = {
         name: value
         for name, value in specification.items()
-        if values.network_needs({"links": "all", name: value}) <= able
+        if values.find_required_capabilities({"links": "all", name: value}) <= able
     }
     return kept if len(kept) > 1 else None
 
@@ -232,7 +237,7 @@ def _parse_specification(text: str) -> dict[str, Any]:
             fields[name.strip()] = float(value)
         except ValueError:
             fields[name.strip()] = value.strip()
-    if why := values.find_mistake("start-network", fields, ()):
+    if why := values.find_value_error("start-network", fields, ()):
         raise UnknownTarget(f"{text}: {'join parameters with `+`, not `:`' if ':' in text else why}")
     return {"target": text, **fields}
 

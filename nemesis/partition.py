@@ -76,7 +76,7 @@ class Partition:
         else:
             grudge, note = await _draw_grudge(environment, operation.value)
         await environment.cluster.cut(grudge)
-        return {"target": targets.target_name(operation.value), "cut": sorted(grudge), **note}
+        return {"target": targets.get_target_name(operation.value), "cut": sorted(grudge), **note}
 
     async def _draw_leader_minority_grudge(
         self, environment: Environment, *, first: bool
@@ -91,7 +91,7 @@ class Partition:
             environment if first else replace(environment, where=self._where)
         )
         self._where = environment.where
-        nodes, servers = environment.cluster.nodes, targets.servers(environment)
+        nodes, servers = environment.cluster.nodes, targets.list_target_servers(environment)
         leader, note = await targets.choose_leader(environment)
         if len(servers) < 3:  # the others would be no majority
             return grudges.complete_grudge(grudges.split_one(nodes, leader)), note
@@ -111,7 +111,7 @@ async def _draw_grudge(
     to record in the history."""
     environment = targets.pin_datacenter(environment)
     nodes, random = environment.cluster.nodes, environment.random
-    servers = targets.servers(environment)
+    servers = targets.list_target_servers(environment)
     ring = servers if len(servers) >= 3 else nodes
     note: dict[str, Any] = {}
     if isinstance(target, Mapping):
@@ -142,7 +142,7 @@ async def _draw_grudge(
             raise ValueError(f"no such target: {target!r}; there are {', '.join(TARGETS)}")
     if target in ("one-way", "datacenter-one-way"):
         senders, receivers = random.sample(sides, 2)
-        return grudges.one_way(senders, receivers), note
+        return grudges.one_way_grudge(senders, receivers), note
     return grudges.complete_grudge(sides), note
 
 

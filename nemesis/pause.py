@@ -33,7 +33,7 @@ class Pause:
             nodes, note = await self._choose_nodes(environment, operation.value)
             self._paused.update(nodes)
             await asyncio.gather(*(cluster.pause(node) for node in nodes))
-            return {"target": targets.target_name(operation.value), "nodes": nodes, **note}
+            return {"target": targets.get_target_name(operation.value), "nodes": nodes, **note}
         # A node that was killed meanwhile is restarted by the nemesis that killed it.
         nodes = [node for node in cluster.nodes if node in self._paused and cluster.running(node)]
         await asyncio.gather(*(cluster.resume(node) for node in nodes))

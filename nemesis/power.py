@@ -28,7 +28,7 @@ class Power:
         nodes, note = await targets.choose_nodes(environment, operation.value)
         note |= await targets.report_nodes_without_writes(environment, nodes)
         await asyncio.gather(*(environment.cluster.power_off(node) for node in nodes))
-        return {"target": targets.target_name(operation.value), "nodes": nodes, **note}
+        return {"target": targets.get_target_name(operation.value), "nodes": nodes, **note}
 
 
 def build_power_package(nodes: int, timing: Timing, random: Random, able: frozenset[str]) -> Package:

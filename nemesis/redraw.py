@@ -14,10 +14,10 @@ from random import Random
 import msgspec
 
 from splitbrain.harness import generator as gen
-from splitbrain.harness.faults.kinds import kind_of
-from splitbrain.harness.faults.timeline import is_fault, is_start, kind_name
+from splitbrain.harness.faults.kinds import get_fault_kind
+from splitbrain.harness.faults.timeline import is_fault, is_start, parse_fault_name
 from splitbrain.harness.generator import PENDING, Context, Generator, Operation, Step, nanoseconds
-from splitbrain.harness.generator.core import Wrapper, fill
+from splitbrain.harness.generator.core import GeneratorWrapper, fill
 from splitbrain.harness.history import Op
 from splitbrain.harness.test import Package, SpareFaults
 from splitbrain.nemesis.schedule import (
@@ -36,7 +36,7 @@ SPARE_TURN_SECONDS = 4.0
 """The length of a spare fault and the quiet after it, unless the system needs longer."""
 
 
-class RetryAfterRestart(Wrapper, frozen=True):
+class RetryAfterRestart(GeneratorWrapper, frozen=True):
     """A wrapper around a fault schedule that retries a fault which found all nodes down.
 
     The schedule is suspended until a node has been restarted. Then the fault is repeated, and the schedule
@@ -70,7 +70,7 @@ class RetryAfterRestart(Wrapper, frozen=True):
         return again, RetryAfterRestart(self.source, self.late + again.time - self.order.time, again)
 
     def update(self, context: Context, event: Op) -> Generator:
-        updated = Wrapper.update(self, context, event)
+        updated = GeneratorWrapper.update(self, context, event)
         assert isinstance(updated, RetryAfterRestart)
         if self.order is None or not isinstance(event.value, Mapping) or not is_fault(event.f):
             return updated
@@ -83,7 +83,7 @@ class RetryAfterRestart(Wrapper, frozen=True):
 
 def _has_started_nodes(completed: Op) -> bool:
     """Return whether this completed nemesis operation started or restarted any node."""
-    starts = not is_start(completed.f) and kind_of(kind_name(completed.f)).stop_starts != "none"
+    starts = not is_start(completed.f) and get_fault_kind(parse_fault_name(completed.f)).stop_starts != "none"
     return bool(completed.value.get("restarted") or (starts and completed.value.get("nodes")))
 
 

@@ -63,7 +63,7 @@ class Resources:
             if self._limits.descriptors is not None:
                 closed = await asyncio.gather(*(_is_refusing_connections(cluster, node) for node in nodes))
                 self._closed.update(node for node, is_closed in zip(nodes, closed, strict=True) if is_closed)
-            return {"target": targets.target_name(operation.value), "nodes": nodes, **note}
+            return {"target": targets.get_target_name(operation.value), "nodes": nodes, **note}
         hit = {node: self._hit[node] for node in cluster.nodes if node in self._hit}
         self._hit.clear()
         await asyncio.gather(*(cluster.starve(node, NO_LIMITS) for node in hit))
@@ -90,7 +90,7 @@ def _has_logged_shortage(log: Path, since: int) -> bool:
     """Return whether the log mentions running out of memory or file descriptors after the byte offset
     `since`."""
     with log.open("rb") as file:
-        file.seek(node_logs.resume_at(log, since))
+        file.seek(node_logs.find_resume_offset(log, since))
         return _SHORTAGE_MESSAGE.search(file.read()) is not None
 
 

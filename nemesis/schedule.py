@@ -27,7 +27,7 @@ import msgspec
 
 from splitbrain.harness.faults.timeline import is_start
 from splitbrain.harness.generator import Context, Generator, Operation, Step, nanoseconds
-from splitbrain.harness.generator.core import Wrapper
+from splitbrain.harness.generator.core import GeneratorWrapper
 from splitbrain.harness.history import NEMESIS, Op
 
 LEADER = "leader"
@@ -83,7 +83,7 @@ class UnknownTarget(Exception):
     """The error for a target name that a nemesis does not have. The message lists the valid targets."""
 
 
-class PostponedSchedule(Wrapper, frozen=True):
+class PostponedSchedule(GeneratorWrapper, frozen=True):
     """A schedule that is delayed by `late` nanoseconds, plus the time that its faults wait for `--moment`."""
 
     late: int = 0
@@ -100,7 +100,7 @@ class PostponedSchedule(Wrapper, frozen=True):
         return PostponedSchedule(self.source.update(context, event), late)
 
 
-class DurationPreservingSchedule(Wrapper, frozen=True):
+class DurationPreservingSchedule(GeneratorWrapper, frozen=True):
     """A schedule that is delayed whenever a fault starts late, so that the fault lasts as long as planned.
 
     The nemesis does one operation at a time, and one may take seconds. Without this, the operations that

@@ -6,7 +6,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 from random import Random
 
-from splitbrain.harness.faults.kinds import kind_of
+from splitbrain.harness.faults.kinds import get_fault_kind
 from splitbrain.harness.test import Package
 from splitbrain.harness.worlds import shapes
 from splitbrain.nemesis import custom
@@ -14,9 +14,9 @@ from splitbrain.nemesis.catalogue import registry, unsurvivable_faults
 from splitbrain.nemesis.composition import (
     NONE,
     RUN_CAPABILITIES,
+    build_seeded_package,
     compose,
     describe_missing_capabilities,
-    draw,
 )
 from splitbrain.nemesis.factory import Factory, NemesisError
 from splitbrain.nemesis.schedule import Timing, UnknownTarget
@@ -29,7 +29,7 @@ _LINK_CAPABILITIES = shapes.SHAPE_CAPABILITIES | {"cut", "resets"}
 """The capabilities that act on links. A single node has no links."""
 
 
-def package(
+def build_package(
     names: str,
     *,
     capabilities: frozenset[str],
@@ -72,7 +72,7 @@ def package(
         name
         for name, factory in factories.items()
         if not together
-        and not (kind_of(name).spares_majority or kind_of(name).operator_action)
+        and not (get_fault_kind(name).spares_majority or get_fault_kind(name).operator_action)
         and factory(nodes, timing, Random(0), capabilities).capabilities <= capabilities
     ]
     for name, factory in factories.items():
@@ -84,7 +84,7 @@ def package(
             turn=(taking_turns.index(name), len(taking_turns)) if name in taking_turns else (0, 1),
         )
         try:
-            made = draw(name, factory, nodes, own, seed, capabilities)
+            made = build_seeded_package(name, factory, nodes, own, seed, capabilities)
         except UnknownTarget as error:
             raise NemesisError(f"{name}: {error}") from error
         lacking = made.capabilities - capabilities

@@ -14,7 +14,7 @@ from random import Random
 from splitbrain.harness.generator import Operation
 from splitbrain.harness.test import Package
 from splitbrain.nemesis.catalogue import registry
-from splitbrain.nemesis.composition import compose, describe_missing_capabilities, draw
+from splitbrain.nemesis.composition import build_seeded_package, compose, describe_missing_capabilities
 from splitbrain.nemesis.disk import build_broken_disk_package
 from splitbrain.nemesis.factory import NemesisError
 from splitbrain.nemesis.kill import build_kill_package
@@ -68,7 +68,7 @@ def build_swarm_package(
     packages: list[Package] = []
     for name, factory in factories.items():
         own = replace(timing, period=random.choice(PERIODS))
-        package = draw(name, factory, nodes, own, seed, capabilities)
+        package = build_seeded_package(name, factory, nodes, own, seed, capabilities)
         if name in drawn:
             packages.append(package)
         elif name == "kill" and core:

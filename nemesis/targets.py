@@ -56,7 +56,7 @@ def pin_datacenter(environment: Environment) -> Environment:
     return environment if environment.where else replace(environment, where=choose_datacenter(environment))
 
 
-def servers(environment: Environment) -> Sequence[str]:
+def list_target_servers(environment: Environment) -> Sequence[str]:
     """Return the servers of the datacenter that a fault hits."""
     where = choose_datacenter(environment)
     return where.nodes[: where.servers]
@@ -92,7 +92,7 @@ def find_server_at_position(environment: Environment, target: str) -> str:
 
     If `--moment` has chosen a node (`environment.one`), return that node instead.
     """
-    possible = servers(environment)
+    possible = list_target_servers(environment)
     return environment.one or possible[(int(target.removeprefix(POSITION)) - 1) % len(possible)]
 
 
@@ -121,7 +121,7 @@ async def _await_leader(environment: Environment) -> tuple[str, dict[str, Any]]:
                 await asyncio.sleep(_LEADER_POLL)
     except TimeoutError:
         pass
-    possible = servers(environment)
+    possible = list_target_servers(environment)
     running = [node for node in possible if cluster.running(node)]
     why = "no leader was known" if named else "the adapter names no leader"
     return environment.random.choice(running or possible), {"note": f"{why}; another node was taken"}
@@ -142,7 +142,7 @@ async def _await_leader_loss(environment: Environment) -> None:
 
 async def ask_for_leader(environment: Environment) -> str | None:
     """Return the leader of the fault's datacenter, if the system names one in time."""
-    return await environment.lookups.ask(
+    return await environment.lookups.find_leader(
         environment.system, environment.cluster, choose_datacenter(environment)
     )
 
@@ -162,7 +162,7 @@ def filter_possible_targets(nodes: int, *possible: str) -> list[str]:
     return [target for target in possible if nodes >= 3 or target != "minority"]
 
 
-def target_name(target: Any) -> Any:
+def get_target_name(target: Any) -> Any:
     """Return the name under which the history records a target. `target` is either that name, or the recorded
     value of a fault that is replayed."""
     return target.get("target", "given") if isinstance(target, Mapping) else target
@@ -177,7 +177,7 @@ async def choose_nodes(
     """
     environment = pin_datacenter(environment)
     cluster, random = environment.cluster, environment.random
-    possible = servers(environment)
+    possible = list_target_servers(environment)
     note: dict[str, Any] = {}
     if isinstance(target, Mapping):
         chosen = target["nodes"]

@@ -49,7 +49,7 @@ class Upgrade:
         await self._restart_in_turn(environment, nodes, environment.options.upgraded())
         to = list(map(redaction.redact_assignment, environment.options.upgrade_to))
         return {
-            "target": targets.target_name(operation.value),
+            "target": targets.get_target_name(operation.value),
             "nodes": nodes,
             "to": to,
             "waited": waited,

@@ -29,7 +29,7 @@ Change = Callable[[Mapping[str, Any]], Mapping[str, Any]]
 """A function from the values read to the values to write. It may raise `Refused`."""
 
 
-class Atomic(Protocol):
+class AtomicClient(Protocol):
     """The common interface through which workloads run transactions, whichever kind the system's client
     supports.
 
@@ -52,22 +52,24 @@ class Atomic(Protocol):
     async def close(self) -> None: ...
 
 
-async def open_atomic_client(test: Test, cluster: Cluster, node: str) -> Atomic:
-    """Open a client of the node, and wrap it in the matching `Atomic` adapter. Raises SetupError if the
+async def open_atomic_client(test: Test, cluster: Cluster, node: str) -> AtomicClient:
+    """Open a client of the node, and wrap it in the matching `AtomicClient` adapter. Raises SetupError if the
     client does not support transactions."""
     client = await test.kv(cluster, node)
     if hasattr(client, "perform"):
-        return OneShotAtomic(client)
+        return OneShotAtomicClient(client)
     if hasattr(client, "begin"):
         test.require_methods(client, "begin", "read", "write", "commit", "rollback")
-        return InteractiveAtomic(client)
+        return InteractiveAtomicClient(client)
     test.require_methods(client, "read_all", "write_all")
-    return OptimisticAtomic(client)
+    return OptimisticAtomicClient(client)
 
 
-class OneShotAtomic:
-    """The `Atomic` adapter for a client that sends each transaction as one request. Writes therefore cannot
-    depend on reads."""
+class OneShotAtomicClient:
+    """The `AtomicClient` adapter for a client that sends each transaction as one request.
+
+    Writes therefore cannot depend on reads.
+    """
 
     def __init__(self, client: Any) -> None:
         self._client: OneShotTransactions = client
@@ -82,8 +84,8 @@ class OneShotAtomic:
         raise SetupError("the system's clients send whole transactions, so a write cannot depend on a read")
 
 
-class InteractiveAtomic:
-    """The `Atomic` adapter for a client with interactive transactions (begin, read, write, commit)."""
+class InteractiveAtomicClient:
+    """The `AtomicClient` adapter for a client with interactive transactions (begin, read, write, commit)."""
 
     def __init__(self, client: Any) -> None:
         self._client: Interactive = client
@@ -136,8 +138,8 @@ class InteractiveAtomic:
             raise Disconnected(f"nothing was committed: {error}") from error
 
 
-class OptimisticAtomic:
-    """The `Atomic` adapter for a `Transactional` client, using optimistic concurrency control.
+class OptimisticAtomicClient:
+    """The `AtomicClient` adapter for a `Transactional` client, using optimistic concurrency control.
 
     It reads the keys, and then writes only if none of them has changed.
     """
@@ -186,4 +188,4 @@ class OptimisticAtomic:
         return done
 
 
-Sent, Open, Optimistic = OneShotAtomic, InteractiveAtomic, OptimisticAtomic
+Sent, Open, Optimistic = OneShotAtomicClient, InteractiveAtomicClient, OptimisticAtomicClient

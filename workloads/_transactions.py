@@ -16,7 +16,7 @@ import msgspec
 from splitbrain.harness.generator import PENDING, Context, Generator, Operation, Step
 from splitbrain.harness.history import Op
 from splitbrain.harness.systems import Promise
-from splitbrain.workloads._atomic import Atomic
+from splitbrain.workloads._atomic import AtomicClient
 
 KEYS_AT_A_TIME = 5
 """The number of active keys. Each is chosen twice as often as the one before it."""
@@ -34,7 +34,7 @@ PROBE = Operation("txn", [["r", "probe", None]])
 class TransactionClient:
     """A workload client that executes each `txn` operation as one transaction."""
 
-    def __init__(self, client: Atomic) -> None:
+    def __init__(self, client: AtomicClient) -> None:
         self._client = client
         self.close = client.close
 

@@ -17,7 +17,7 @@ from splitbrain.harness.generator import Context, Operation, Source
 from splitbrain.harness.systems.clients import Refused
 from splitbrain.harness.test import Checker, Client, Test, Workload
 from splitbrain.harness.worlds import Cluster
-from splitbrain.workloads._atomic import Atomic, open_atomic_client
+from splitbrain.workloads._atomic import AtomicClient, open_atomic_client
 from splitbrain.workloads._checkers import common_checkers
 
 ACCOUNTS = tuple(f"account{number}" for number in range(8))
@@ -57,7 +57,7 @@ class BankClient:
     """The client of the `bank` workload. It runs each transfer, and each read of all balances, as one
     transaction."""
 
-    def __init__(self, client: Atomic) -> None:
+    def __init__(self, client: AtomicClient) -> None:
         self._client = client
         self.close = client.close
 

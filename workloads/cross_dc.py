@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from splitbrain.harness.generator import Source
 from splitbrain.harness.test import Test
-from splitbrain.workloads.register import Register, RegisterGenerator, first_keys
+from splitbrain.workloads.register import Register, RegisterGenerator, create_initial_keys
 
 
 class CrossDc(Register):
@@ -19,4 +19,4 @@ class CrossDc(Register):
 
     def generator(self, test: Test) -> Source:
         homes = [f"dc{number}/" for number in range(1, test.options.datacenters + 1)]
-        return RegisterGenerator(first_keys(homes), len(homes))
+        return RegisterGenerator(create_initial_keys(homes), len(homes))

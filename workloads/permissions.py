@@ -24,7 +24,7 @@ from splitbrain.harness.history import Op
 from splitbrain.harness.systems import clients
 from splitbrain.harness.systems.clients import KV, Indeterminate, Refused
 from splitbrain.harness.test import Checker, Client, Test, Workload
-from splitbrain.harness.worlds import Adopted, Cluster, SetupError
+from splitbrain.harness.worlds import Cluster, ClusterOfExistingNodes, SetupError
 from splitbrain.workloads._checkers import common_checkers
 
 ACTIVE_TENANTS = 2
@@ -57,7 +57,7 @@ class Permissions(Workload):
         return 1.5  # the accesses after the last restart are the final check
 
     async def open(self, test: Test, cluster: Cluster, node: str) -> Client:
-        if isinstance(cluster, Adopted):
+        if isinstance(cluster, ClusterOfExistingNodes):
             raise SetupError(
                 "the workload permissions turns on access control, which would lock out your own clients: "
                 "run it on nodes that splitbrain starts"

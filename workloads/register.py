@@ -51,7 +51,7 @@ class Register(Workload):
     models = SINGLE_KEYS
 
     def generator(self, test: Test) -> Source:
-        return RegisterGenerator(first_keys(), KEYS_AT_A_TIME)
+        return RegisterGenerator(create_initial_keys(), KEYS_AT_A_TIME)
 
     def probe(self) -> Operation:
         return Operation("read", key="probe")
@@ -151,7 +151,7 @@ class _ActiveKey(msgspec.Struct, frozen=True):
         return _ActiveKey(f"{self.home}r{number}", is_deletable=self.is_deletable, home=self.home)
 
 
-def first_keys(homes: Sequence[str] = ("",) * KEYS_AT_A_TIME) -> tuple[_ActiveKey, ...]:
+def create_initial_keys(homes: Sequence[str] = ("",) * KEYS_AT_A_TIME) -> tuple[_ActiveKey, ...]:
     """Return the keys that a run starts with, one for each key prefix in `homes`.
 
     Only the last key, and the keys that later replace it, may be deleted by clients.

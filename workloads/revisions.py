@@ -27,7 +27,7 @@ from splitbrain.harness.generator import PENDING, Context, Generator, Operation,
 from splitbrain.harness.history import Op
 from splitbrain.harness.systems.clients import NOT_SENT, Ranges, Refused, Revisioned
 from splitbrain.harness.test import SINGLE_KEYS, Checker, Client, Test, Workload
-from splitbrain.harness.worlds import Adopted, Cluster, SetupError
+from splitbrain.harness.worlds import Cluster, ClusterOfExistingNodes, SetupError
 from splitbrain.workloads._checkers import common_checkers
 from splitbrain.workloads._settled import delay_by_staleness_bound
 
@@ -97,7 +97,7 @@ class Revisions(Workload):
         return float(operation.value["pause"]) + WAIT_SECONDS if operation.f == "poll" else 0.0
 
     async def open(self, test: Test, cluster: Cluster, node: str) -> Client:
-        if isinstance(cluster, Adopted):
+        if isinstance(cluster, ClusterOfExistingNodes):
             raise SetupError(
                 "the workload revisions compacts the whole store, which would discard the history of your "
                 "own keys: run it on nodes that splitbrain starts"

@@ -16,7 +16,7 @@ from splitbrain.harness import registry
 from splitbrain.harness.faults.kinds import KINDS
 from splitbrain.harness.faults.values import FAULTS
 from splitbrain.harness.night import plan
-from splitbrain.harness.options import names
+from splitbrain.harness.options import list_option_names
 from splitbrain.harness.simulation import formatting, scenario
 from splitbrain.nemesis import NemesisError
 
@@ -60,7 +60,7 @@ _SCENARIO = {
 _NAMES = [*registry.SYSTEMS, *registry.WORLDS, *workloads.registry(), *KINDS]
 _VALUES = [*NUMBERS, *b'true false [] {} "" "1" [1] [1,2] [[1]] ["n1"] "\\u001b" "a:b" ","'.split(), b"\n"]
 _PLAN_WORDS = [
-    *map(str.encode, [*names("plan"), *_NAMES]),
+    *map(str.encode, [*list_option_names("plan"), *_NAMES]),
     *b"seeds budget survey all none swarm leader nan inf 1e-320 2026-01-31 {a=1}".split(),
     *_VALUES * 4,
 ]
@@ -77,17 +77,17 @@ def _prepare() -> None:
     A `module:Class` in an input would otherwise be imported and called.
     """
     plan.read(None, [], seed=1)
-    proconsul = registry.system("proconsul")
+    proconsul = registry.create_system("proconsul")
     bugs = proconsul.bugs()  # listed by a child process
     type(proconsul).bugs = lambda self: bugs  # type: ignore[method-assign]
-    find = registry.find
+    find = registry.create_by_name
 
     def find_built_in(kind: str, name: str, table: Mapping[str, str], protocol: type) -> Any:
         if name not in table or (kind == "world" and name in _REMOTE_WORLDS):
             raise registry.UnknownName(f"the fuzzer has no {kind} {name!r}")
         return find(kind, name, table, protocol)
 
-    registry.find = find_built_in
+    registry.create_by_name = find_built_in
 
 
 def _read_plan(data: bytes) -> None:

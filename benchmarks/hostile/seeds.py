@@ -17,7 +17,7 @@ from splitbrain.impl.features import COMMANDS, QUERIES, ROUTES, TABLES, snapshot
 from splitbrain.impl.gossip import keys, serf_messages, wire
 from splitbrain.impl.raft.messages import Message
 from splitbrain.impl.server import bootstrap, membership
-from splitbrain.impl.server.servers import lan_tags
+from splitbrain.impl.server.servers import build_lan_tags
 
 from .mutation import FLOATS, IDS, NAMES, NUMBERS
 from .sandbox import NODE_ID
@@ -26,7 +26,7 @@ TOKEN = IDS[3]
 """The management token."""
 VERSIONS = (1, 5, 2, 2, 5, 4)
 ADDRESS = b"\x7f\0\0\2"
-_PEER = lan_tags(AgentConfig(node_name="n2", node_id=IDS[2], server=True, bootstrap_expect=3))
+_PEER = build_lan_tags(AgentConfig(node_name="n2", node_id=IDS[2], server=True, bootstrap_expect=3))
 TAGS = serf_messages.encode_tags(_PEER)
 MEMBERS = {"n1": TAGS, "n2": TAGS, "n2.dc2": serf_messages.encode_tags(_PEER | {"dc": "dc2"})}
 

@@ -17,7 +17,7 @@ from benchmarks.known_bugs.rows import Row
 from splitbrain.harness import store
 from splitbrain.harness.index.hunt import summarize
 from splitbrain.harness.night import plan
-from splitbrain.harness.options import parsed, value
+from splitbrain.harness.options import get_option_value, parse_options
 from splitbrain.harness.store import night
 
 SPLITBRAIN = (str(Path(sysconfig.get_path("scripts"), "splitbrain")),)
@@ -77,13 +77,13 @@ class Hunt:
         The copies are planned as the trials of a new hunt, so they share the machine as the original did.
         Raises HuntError.
         """
-        given = parsed([*self._release.options, *options])
-        entry = plan.build_entry(given, value(given, "workload"), value(given, "seed"))
+        given = parse_options([*self._release.options, *options])
+        entry = plan.build_entry(given, get_option_value(given, "workload"), get_option_value(given, "seed"))
         record = night.NightRecord(
-            started=store.now(),
+            started=store.format_current_time(),
             plan=night.PlanRecord(path=None, text=""),
             budget_seconds=plan.parse_duration(self._budget),
-            versions=store.versions(),
+            versions=store.collect_versions(),
             entries=[entry] * count,
             hunt=night.HuntRecord(
                 options=[*self._release.options, f"--world={entry.world}"], seed=0, trials_max=count
@@ -123,7 +123,7 @@ class Hunt:
                 process.wait()
 
     def _read_record(self) -> night.NightRecord | None:
-        return next(map(night.read, night.nights(self._directory)), None)
+        return next(map(night.read, night.list_nights(self._directory)), None)
 
     def _take_failures(self, waiting: dict[Row, Result]) -> Iterator[tuple[Row, Failure]]:
         """Yield the failures of the rows in `waiting`, and remove those rows."""

@@ -7,7 +7,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
 from benchmarks.known_bugs.releases import Release
-from splitbrain.checkers._common.describe import slug
+from splitbrain.checkers._common.describe import slugify
 from splitbrain.harness.store import Results
 
 
@@ -39,7 +39,7 @@ def describe_failures(results: Results) -> Iterator[str]:
     for verdict in results.verdicts:
         if verdict.valid == "invalid":
             for evidence in verdict.evidence:
-                kind = evidence.kind or slug(str(evidence.details.get("kind", "")))  # as a baseline has it
+                kind = evidence.kind or slugify(str(evidence.details.get("kind", "")))  # as a baseline has it
                 yield f"{verdict.checker}/{kind}: {evidence.summary}"
     for problem in results.problems:
         yield f"problem/{problem.kind}: {problem.message}"

@@ -58,7 +58,7 @@ def report_first_anomaly_of_each_kind(anomalies: Iterable[Anomaly]) -> list[Evid
         first.setdefault(anomaly.kind, anomaly)
     return [
         Evidence(
-            kind=describe.slug(kind),
+            kind=describe.slugify(kind),
             summary=f"{kind.capitalize()}: {text}.",
             operations=sorted({event.index for call in calls for event in call if event is not None}),
             details={"kind": kind},

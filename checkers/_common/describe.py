@@ -10,7 +10,7 @@ from typing import Any
 from splitbrain.harness.history import FAIL, OK, History, Op, edn
 
 
-def slug(name: str) -> str:
+def slugify(name: str) -> str:
     """Convert the name of an anomaly to lower case with hyphens, for `Evidence.kind`.
 
     For example, "Stale read" becomes "stale-read".
@@ -20,14 +20,14 @@ def slug(name: str) -> str:
 
 def value_text(value: Any) -> str:
     """Format a value for a message, and shorten it if it is long."""
-    text = plain_text(value)
+    text = format_value_unquoted(value)
     return text if len(text) <= 60 else f"{text[:40]}... ({len(text)} characters)"
 
 
 _NEEDS_QUOTES = re.compile(r"|nothing|null|nil|true|false|-?\d.*|[\[{\"].*", re.DOTALL)
 
 
-def plain_text(value: Any) -> str:
+def format_value_unquoted(value: Any) -> str:
     """Format a value for a message. A string is quoted only if it could be mistaken for another value."""
     if value is None:
         return "nothing"
@@ -40,7 +40,7 @@ def _format_element(value: Any) -> str:
     """Format an element of a collection: as JSON, except for EDN's keywords, sets and maps."""
     if isinstance(value, str):
         return value if _KEYWORD.fullmatch(value) else json.dumps(value)
-    if isinstance(value, edn.Pairs):
+    if isinstance(value, edn.MapAsPairs):
         return "{" + ", ".join(f"{_format_element(key)}: {_format_element(one)}" for key, one in value) + "}"
     if isinstance(value, list | tuple):
         text = ", ".join(map(_format_element, value))
@@ -78,7 +78,7 @@ def _describe_type(value: Any) -> str:
     if isinstance(value, str):
         return "keyword" if value.startswith(":") else "string"
     if isinstance(value, list):
-        return {edn.Set: "set", edn.Pairs: "map"}.get(type(value), "list")
+        return {edn.Set: "set", edn.MapAsPairs: "map"}.get(type(value), "list")
     return "number" if type(value) in (int, float) else "map" if isinstance(value, dict) else "constant"
 
 

@@ -27,7 +27,7 @@ from numpy.typing import NDArray
 from splitbrain.checkers._common import describe
 from splitbrain.checkers._common.register_columns import NotARegister, Registers
 from splitbrain.checkers._common.register_kinds import CAS
-from splitbrain.checkers._common.values import INFER_INITIAL, hashable
+from splitbrain.checkers._common.values import INFER_INITIAL, make_hashable
 from splitbrain.harness.history import FAIL, History
 from splitbrain.harness.verdict import Verdict
 
@@ -84,8 +84,8 @@ def infer_initial_values(history: History, columns: Registers) -> dict[int, Any]
     found: dict[int, Any] = {}
     early = early[np.argsort(columns.finish[early], kind="stable")]
     for at in early[np.unique(columns.observed[early], return_index=True)[1]].tolist():
-        key, value = int(columns.key[at]), observed_value(history, columns, at)
-        if columns.finish[at] < tried.get((key, hashable(value)), columns.horizon + 1):
+        key, value = int(columns.key[at]), get_observed_value(history, columns, at)
+        if columns.finish[at] < tried.get((key, make_hashable(value)), columns.horizon + 1):
             found.setdefault(key, value)
     return found
 
@@ -102,9 +102,9 @@ def find_candidate_initial_values(
     found: dict[int, dict[Any, Any]] = {key: {} for key in keys}
     tried = _find_first_failed_writes(history)
     for at in early.tolist():
-        key, value = int(columns.key[at]), observed_value(history, columns, at)
-        if columns.finish[at] < tried.get((key, hashable(value)), columns.horizon + 1):
-            found[key].setdefault(hashable(value), value)
+        key, value = int(columns.key[at]), get_observed_value(history, columns, at)
+        if columns.finish[at] < tried.get((key, make_hashable(value)), columns.horizon + 1):
+            found[key].setdefault(make_hashable(value), value)
     return {key: list(values.values()) for key, values in found.items()}
 
 
@@ -116,7 +116,7 @@ def _find_reads_before_first_write(columns: Registers) -> NDArray[np.int64]:
     return np.flatnonzero((columns.observed >= 0) & (columns.start < over[columns.key]))
 
 
-def observed_value(history: History, columns: Registers, at: int) -> Any:
+def get_observed_value(history: History, columns: Registers, at: int) -> Any:
     """Return the value that a read returned or a cas expected."""
     operations, row = history.operations, int(columns.row[at])
     if columns.kind[at] >= CAS:
@@ -133,9 +133,9 @@ def _find_first_failed_writes(history: History) -> dict[tuple[int, Any], int]:
     for key, begun in zip(operations.key[rows].tolist(), operations.invoke[rows].tolist(), strict=True):
         op = history.ops[begun]
         if op.f == "write":
-            found.setdefault((key, hashable(op.value)), begun)
+            found.setdefault((key, make_hashable(op.value)), begun)
         elif isinstance(op.value, list | tuple) and len(op.value) == 2:
-            found.setdefault((key, hashable(op.value[1])), begun)
+            found.setdefault((key, make_hashable(op.value[1])), begun)
     return found
 
 
@@ -150,7 +150,7 @@ def annotate_with_initial_values(verdict: Verdict, initial: Mapping[int | str | 
     details = verdict.details | {"initial": [[name, value] for name, value in initial.items()]}
     if verdict.valid not in ("valid", "allowed"):
         return msgspec.structs.replace(verdict, details=details)
-    values = {hashable(value): describe.value_text(value) for value in initial.values()}
+    values = {make_hashable(value): describe.value_text(value) for value in initial.values()}
     if len(values) == 1:
         [value] = values.values()
         provided = f"if it began with {value}, which was read before any client wrote it"

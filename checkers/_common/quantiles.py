@@ -10,7 +10,7 @@ from numpy.typing import NDArray
 QUANTILES = (0.5, 0.95, 0.99, 1.0)
 
 
-def quantiles(values: NDArray[np.float64] | NDArray[np.int64] | Sequence[float]) -> dict[str, float]:
+def compute_quantiles(values: NDArray[np.float64] | NDArray[np.int64] | Sequence[float]) -> dict[str, float]:
     """Return the median, 95th and 99th percentile and maximum of the values, or {} if there are none.
 
     The keys are "0.5", "0.95", "0.99" and "1.0". Each result is one of the values, rounded to six places. A

@@ -18,7 +18,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from splitbrain.checkers._common.register_kinds import CAS, READ, WRITE
-from splitbrain.checkers._common.values import hashable
+from splitbrain.checkers._common.values import make_hashable
 from splitbrain.harness.history import FAIL, NOTHING, OK, PAIR, PLAIN, History, Values
 
 FailedCas = Literal["dropped", "observed"]
@@ -187,7 +187,7 @@ def _build_malformed_cas_error(history: History, event: int) -> NotARegister:
 def _assign_value_codes(values: list[Any]) -> NDArray[np.int64]:
     """Return an integer code for each value. Equal values get equal codes, and None gets NOTHING."""
     codes: dict[Any, int] = {None: NOTHING}
-    return np.array([codes.setdefault(hashable(value), len(codes)) for value in values], np.int64)
+    return np.array([codes.setdefault(make_hashable(value), len(codes)) for value in values], np.int64)
 
 
 _KINDS = {"read": READ, "write": WRITE, "cas": CAS}

@@ -18,14 +18,14 @@ INFER_INITIAL: Final = object()
 
 _HASHED_AS_IS = frozenset({int, float, str, type(None)})
 _SCALARS = _HASHED_AS_IS | {bool}
-_EDN_ONLY = frozenset({edn.Set, edn.Pairs})
+_EDN_ONLY = frozenset({edn.Set, edn.MapAsPairs})
 
 
 _EDN = b"edn "
 """The prefix of a key that is EDN text, used where JSON would be ambiguous. No JSON text starts with it."""
 
 
-def hashable(value: Any) -> Any:
+def make_hashable(value: Any) -> Any:
     """Convert a value, which may be a list or a dict, to a form that can be a dict key. Equal values get
     equal keys.
     """
@@ -41,7 +41,7 @@ def hashable(value: Any) -> Any:
 
 
 def from_hashable(hashed: Any) -> Any:
-    """Convert a result of `hashable` back to the original value."""
+    """Convert a result of `make_hashable` back to the original value."""
     if not isinstance(hashed, bytes):
         return hashed
     if hashed.startswith(_EDN):
@@ -54,7 +54,8 @@ def _encode_as_edn_key(value: Any) -> bytes:
 
 
 def _has_edn_collection(value: Any) -> bool:
-    """Return whether the value contains an `edn.Set` or `edn.Pairs`, which JSON would encode as a list."""
+    """Return whether the value contains an `edn.Set` or `edn.MapAsPairs`, which JSON would encode as a
+    list."""
     if value.__class__ in (list, tuple):
         return not _SCALARS.issuperset(map(type, value)) and any(map(_has_edn_collection, value))
     if isinstance(value, dict):

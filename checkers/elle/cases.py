@@ -52,7 +52,7 @@ class Case:
                 for transaction, edge, reason in zip(self.transactions, self.edges, self.reasons, strict=True)
             ]
         return Evidence(
-            kind=describe.slug(self.type),
+            kind=describe.slugify(self.type),
             summary=f"{self.type}: {self.summary}",
             operations=sorted(events - {-1}),
             details=details,

@@ -26,7 +26,7 @@ from splitbrain.checkers._common.values import INFER_INITIAL
 from splitbrain.harness import limits
 from splitbrain.harness.history import BrokenHistory, edn, files, formats
 from splitbrain.harness.history.arguments import add_arguments, read_options
-from splitbrain.harness.terminal import printable
+from splitbrain.harness.terminal import make_printable
 
 if TYPE_CHECKING:
     from splitbrain.checkers import Checker
@@ -93,12 +93,12 @@ def _announce_kernel_compilation() -> None:
 
 
 def _print_error(line: str) -> None:
-    sys.stderr.write(printable(line) + "\n")
+    sys.stderr.write(make_printable(line) + "\n")
 
 
 class _Parser(argparse.ArgumentParser):
     def error(self, message: str) -> NoReturn:
-        self.exit(WRONG_OPTIONS, f"elle-py: {printable(message)}\n")
+        self.exit(WRONG_OPTIONS, f"elle-py: {make_printable(message)}\n")
 
 
 def _build_parser() -> argparse.ArgumentParser:
@@ -282,7 +282,7 @@ def _check_file(file: str, options: Options) -> int:
 
         sys.stdout.write(json.dumps(analysis, indent=1) + "\n")
     else:
-        sys.stdout.write(f"{printable(file)} \t {result}\n")
+        sys.stdout.write(f"{make_printable(file)} \t {result}\n")
         if verdict is not None and (result != "true" or "provided" in verdict.details):
             _print_error(f"{file}: {verdict.summary}")
             for evidence in verdict.evidence[:1]:

@@ -21,7 +21,7 @@ from typing import Any, Literal
 import numpy as np
 from numpy.typing import NDArray
 
-from splitbrain.checkers._common.values import hashable
+from splitbrain.checkers._common.values import make_hashable
 from splitbrain.harness.history import OK, BrokenHistory, History
 
 Workload = Literal["list-append", "rw-register"]
@@ -260,7 +260,7 @@ class _MicroOperationBuilder:
                 raise self._build_not_a_transaction_error(event, micro)
             f, key, value = micro
             self.kind.append(FUNCTIONS[f])
-            code = self.keys.setdefault(hashable(key), len(self.keys))
+            code = self.keys.setdefault(make_hashable(key), len(self.keys))
             if code == len(self.key_names):
                 self.key_names.append(key if type(key) in (int, str) else json.dumps(key))
             self.key.append(code)
@@ -282,7 +282,7 @@ class _MicroOperationBuilder:
             value = int(value)
         if type(value) is int and -ATOM < value < ATOM:
             return value
-        code = self.atoms.setdefault(hashable(value), len(self.atoms))
+        code = self.atoms.setdefault(make_hashable(value), len(self.atoms))
         if code == len(self.atom_names):
             self.atom_names.append(value if isinstance(value, str) else json.dumps(value))
         return ATOM + code

@@ -6,7 +6,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import Any
 
-from splitbrain.checkers._common.describe import plain_text
+from splitbrain.checkers._common.describe import format_value_unquoted
 from splitbrain.checkers.elle.transactions import Transactions
 from splitbrain.harness.history import FAIL, OK
 
@@ -47,11 +47,11 @@ class Reason:
 
 def value_text(value: Any) -> str:
     if not isinstance(value, list):
-        return plain_text(value)
+        return format_value_unquoted(value)
     if len(value) > SHOWN_MAX:
-        ends = [*map(plain_text, value[:2]), "...", *map(plain_text, value[-4:])]
+        ends = [*map(format_value_unquoted, value[:2]), "...", *map(format_value_unquoted, value[-4:])]
         return f"[{' '.join(ends)}] ({len(value)})"
-    return f"[{' '.join(map(plain_text, value))}]"
+    return f"[{' '.join(map(format_value_unquoted, value))}]"
 
 
 def transaction_text(transactions: Transactions, transaction: int, *, short: bool = False) -> str:

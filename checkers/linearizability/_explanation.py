@@ -107,7 +107,7 @@ class ZoneExplainer:
         if found == _zones.CONFLICT:
             details["blocks"] = [self._describe_zone(*at[:2]), self._describe_zone(*at[2:])]
         return Evidence(
-            kind=describe.slug(kind),
+            kind=describe.slugify(kind),
             summary=f"{kind}{where}: {summary}",
             operations=describe.list_event_indices(self.history, named),
             accused=int(self.history.operations.invoke[guilty]),
@@ -452,7 +452,7 @@ def build_misplaced_append_evidence(history: History, found: MisplacedAppend) ->
     where = "" if name is None else f" on key {name}"
     rows = sorted({one, other, *found.all_reads, *found.makers})
     return Evidence(
-        kind=describe.slug(kind),
+        kind=describe.slugify(kind),
         summary=f"{kind}{where}: {description}.",
         operations=describe.list_event_indices(history, rows),
         key=name,
@@ -502,7 +502,7 @@ class VersionExplainer:
         name = self.history.keys[self.key]
         where = "" if name is None else f" on key {name}"
         return Evidence(
-            kind=describe.slug(kind),
+            kind=describe.slugify(kind),
             summary=f"{kind}{where}: {summary}",
             operations=describe.list_event_indices(self.history, rows),
             accused=int(self.history.operations.invoke[guilty]),

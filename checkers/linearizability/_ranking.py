@@ -12,7 +12,7 @@ from dataclasses import dataclass
 
 import numpy as np
 
-from splitbrain.harness.faults.timeline import injected_faults
+from splitbrain.harness.faults.timeline import list_injected_faults
 from splitbrain.harness.history import History
 from splitbrain.harness.verdict import Evidence
 
@@ -45,7 +45,7 @@ def rank_violations(
     over = np.array([one.event if one.over is None else max(one.over, 0) for one in found])
     at = history.time[event]
     when = np.full(len(found), 2)
-    for fault in injected_faults(history):
+    for fault in list_injected_faults(history):
         when[(when == 2) & (at >= fault.begin_ns)] = 1
         when[(at >= fault.begin_ns) & (at <= fault.end_ns)] = 0
     searched = np.array([one.over is None for one in found])

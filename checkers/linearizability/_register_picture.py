@@ -6,7 +6,7 @@ from collections.abc import Hashable, Sequence
 from typing import Any
 
 from splitbrain.checkers._common import describe
-from splitbrain.checkers._common.values import hashable
+from splitbrain.checkers._common.values import make_hashable
 from splitbrain.checkers.linearizability._picture import build_diagram, to_model_calls
 from splitbrain.checkers.linearizability.models import IMPOSSIBLE, Call, CasRegister, Kv
 from splitbrain.harness.history import FAIL, History
@@ -27,9 +27,9 @@ class _FailedCasRegister(CasRegister):
 
     def step(self, state: Any, call: Call) -> Any:
         if call.f == _FAILED:
-            return state if hashable(call.argument[0]) != state else IMPOSSIBLE
-        if call.f == "cas" and hashable(call.argument[0]) in self.granted:
-            return hashable(call.argument[1])
+            return state if make_hashable(call.argument[0]) != state else IMPOSSIBLE
+        if call.f == "cas" and make_hashable(call.argument[0]) in self.granted:
+            return make_hashable(call.argument[1])
         return super().step(state, call)
 
 
@@ -64,11 +64,11 @@ def build_register_diagram(
     for at, row in enumerate(rows):
         if operations.outcome[row] == FAIL:
             calls[at] = Call(_FAILED, calls[at].argument, calls[at].argument)
-    given = frozenset(hashable(calls[rows.index(row)].argument[0]) for row in trusted)
-    values: set[Hashable] = {hashable(initial)}
+    given = frozenset(make_hashable(calls[rows.index(row)].argument[0]) for row in trusted)
+    values: set[Hashable] = {make_hashable(initial)}
     if not from_start:
-        values |= {hashable(call.result) for call in calls if call.f == "read"}
-        values |= {hashable(call.argument[0]) for call in calls if call.f in ("cas", _FAILED)}
+        values |= {make_hashable(call.result) for call in calls if call.f == "read"}
+        values |= {make_hashable(call.argument[0]) for call in calls if call.f in ("cas", _FAILED)}
     best = None
     for value in sorted(values, key=repr):
         drawn = build_diagram(history, _FailedCasRegister(value, given), rows, why, calls, without)

@@ -69,7 +69,7 @@ def build_stale_read_evidence(
     name = history.keys[key]
     where = "" if name is None else f" on key {name}"
     return Evidence(
-        kind=describe.slug(KIND),
+        kind=describe.slugify(KIND),
         summary=f"{KIND}{where}: {summary}",
         operations=describe.list_event_indices(history, named),
         accused=int(operations.invoke[read]),

@@ -30,7 +30,7 @@ from dataclasses import dataclass
 from typing import Any, ClassVar, Final, Self
 
 from splitbrain.checkers._common.decimals import is_number, is_rounded, to_exact_number
-from splitbrain.checkers._common.values import hashable
+from splitbrain.checkers._common.values import make_hashable
 from splitbrain.harness.history import History
 
 IMPOSSIBLE: Final = object()
@@ -63,7 +63,7 @@ class Call:
 
     def may_have_returned(self, value: Any) -> bool:
         """Return whether the call may have returned `value`: its result equals `value`, or is UNKNOWN."""
-        return self.result is UNKNOWN or hashable(self.result) == hashable(value)
+        return self.result is UNKNOWN or make_hashable(self.result) == make_hashable(value)
 
     # Earlier names.
     gave = may_have_returned
@@ -130,12 +130,12 @@ class Register(Model):
     read_only = frozenset({"read"})
 
     def holding(self, value: Any) -> Any:
-        return hashable(value)
+        return make_hashable(value)
 
     def step(self, state: Any, call: Call) -> Any:
         if call.f == "write":
-            return hashable(call.argument)
-        return state if hashable(call.result) == state else IMPOSSIBLE
+            return make_hashable(call.argument)
+        return state if make_hashable(call.result) == state else IMPOSSIBLE
 
 
 class CasRegister(Register):
@@ -150,7 +150,7 @@ class CasRegister(Register):
         if call.f != "cas":
             return super().step(state, call)
         old, new = _require_pair(call, "[old, new]")
-        return hashable(new) if hashable(old) == state else IMPOSSIBLE
+        return make_hashable(new) if make_hashable(old) == state else IMPOSSIBLE
 
 
 @dataclass(frozen=True)
@@ -168,8 +168,10 @@ class MultiRegister(Model):
 
     def holding(self, value: Any) -> Any:
         if not isinstance(value, dict):
-            return (((), hashable(value)),)
-        return tuple(sorted(((hashable(key), hashable(held)) for key, held in value.items()), key=repr))
+            return (((), make_hashable(value)),)
+        return tuple(
+            sorted(((make_hashable(key), make_hashable(held)) for key, held in value.items()), key=repr)
+        )
 
     def keys(self, history: History) -> list[Any]:
         """Return the keys that the history reads or writes."""
@@ -188,13 +190,13 @@ class MultiRegister(Model):
                 raise ModelFailed(f"a txn is a list of [function, key, value], not {call.argument!r}"[:200])
             f, key, value = operation
             if f in ("write", "w"):
-                values[hashable(key)] = hashable(value)
+                values[make_hashable(key)] = make_hashable(value)
             elif f not in ("read", "r"):
                 raise ModelFailed(f"a multi-register has read and write, not {f!r}")
             elif call.result is not UNKNOWN:
                 # The key () holds the initial value of all keys that were not yet read or written.
-                held = values.setdefault(hashable(key), values.get((), hashable(value)))
-                if held != hashable(value):
+                held = values.setdefault(make_hashable(key), values.get((), make_hashable(value)))
+                if held != make_hashable(value):
                     return IMPOSSIBLE
         return tuple(sorted(values.items(), key=repr))
 
@@ -336,13 +338,13 @@ class Set(Model):
     initial = frozenset[Hashable]()
 
     def holding(self, value: Any) -> Any:
-        return frozenset(map(hashable, _require_type(value, list, "a list")))
+        return frozenset(map(make_hashable, _require_type(value, list, "a list")))
 
     def step(self, state: Any, call: Call) -> Any:
         if call.f == "read":
-            elements = [hashable(element) for element in call.result or ()]
+            elements = [make_hashable(element) for element in call.result or ()]
             return state if len(elements) == len(state) and state == set(elements) else IMPOSSIBLE
-        element = hashable(call.argument)
+        element = make_hashable(call.argument)
         present = element in state
         if call.f == "contains":
             return state if call.result is present else IMPOSSIBLE
@@ -379,8 +381,8 @@ class Queue(Model):
         if call.f == self.puts:
             if call.argument is None:
                 raise ModelFailed(f"{call.f} null: null is what an empty container gives")
-            return self.put(state, hashable(call.argument))
-        if call.result is not UNKNOWN and hashable(call.result) != self.next(state):
+            return self.put(state, make_hashable(call.argument))
+        if call.result is not UNKNOWN and make_hashable(call.result) != self.next(state):
             return IMPOSSIBLE
         return self.rest(state) if call.f == self.takes else state
 
@@ -451,7 +453,7 @@ class UnorderedQueue(Queue):
         if call.result is UNKNOWN:
             after = {_remove_element(held, element) for held in state for element in held or (None,)}
         else:
-            taken = hashable(call.result)
+            taken = make_hashable(call.result)
             after = {_remove_element(held, taken) for held in state if taken in (held or (None,))}
         return frozenset(after) if after else IMPOSSIBLE
 
@@ -477,12 +479,12 @@ class Log(Model):
     initial = ()
 
     def holding(self, value: Any) -> Any:
-        return tuple(map(hashable, _require_type(value, list, "a list")))
+        return tuple(map(make_hashable, _require_type(value, list, "a list")))
 
     def step(self, state: Any, call: Call) -> Any:
         if call.f == "append":
             return (
-                (*state, hashable(call.argument))
+                (*state, make_hashable(call.argument))
                 if call.result in (None, UNKNOWN, len(state))
                 else IMPOSSIBLE
             )
@@ -491,7 +493,7 @@ class Log(Model):
         if type(call.argument) is not int or call.argument < 0:
             raise ModelFailed(f"an offset is a number from 0 up, not {call.argument!r}"[:200])
         there = state[call.argument] if call.argument < len(state) else None
-        return state if hashable(call.result) == there else IMPOSSIBLE
+        return state if make_hashable(call.result) == there else IMPOSSIBLE
 
 
 # --- By name -------------------------------------------------------------------------------------------

@@ -54,7 +54,7 @@ from bisect import bisect_left
 from typing import Any, Final, Protocol
 
 from splitbrain.checkers._common import describe
-from splitbrain.checkers._common.values import from_hashable, hashable
+from splitbrain.checkers._common.values import from_hashable, make_hashable
 from splitbrain.harness.history import Op
 from splitbrain.harness.verdict import Violation
 
@@ -259,9 +259,9 @@ class RegisterFollower:
         if key is None:
             return
         if op.f == "write":
-            value, made_from = hashable(op.value), _WRITE
+            value, made_from = make_hashable(op.value), _WRITE
         elif op.f == "cas" and isinstance(op.value, list | tuple) and len(op.value) == 2:
-            made_from, value = map(hashable, op.value)
+            made_from, value = map(make_hashable, op.value)
         else:
             self._give_up_on_key(op, f"{op.f} is not an operation of a register")
             return
@@ -281,7 +281,7 @@ class RegisterFollower:
             self._discard_old_versions(op.index)
 
     def _check_read(self, key: _RegisterState, op: Op, start: int) -> Violation | None:
-        version = key.versions.get(hashable(op.value))
+        version = key.versions.get(make_hashable(op.value))
         if version is None:
             return _build_unwritten_value_violation(op, op.value)
         block = version.block

@@ -51,7 +51,7 @@ def find_registered_instances(history: History) -> dict[Any, Instance]:
         if invoke.f not in ("register", "deregister") or outcome == "fail":
             continue
         if invoke.f == "register":
-            one = found[invoke.value] = Instance(invoke.value, invoke.key, node_of(invoke), invoke)
+            one = found[invoke.value] = Instance(invoke.value, invoke.key, get_target_node(invoke), invoke)
             if completion is not None and outcome == "ok":
                 one.runs_ns = completion.time
         elif invoke.value in found:
@@ -62,7 +62,7 @@ def find_registered_instances(history: History) -> dict[Any, Instance]:
     return found
 
 
-def node_of(invoke: Op) -> str:
+def get_target_node(invoke: Op) -> str:
     """Return the node to which the operation was sent. Raises ValueError if it has none."""
     if invoke.node is None:
         raise ValueError(f"event {invoke.index}: {invoke.f} needs the node to which it was sent")

@@ -14,7 +14,7 @@ from dataclasses import dataclass, replace
 from functools import cached_property
 from typing import Any, NamedTuple
 
-from splitbrain.harness.faults.timeline import Condition, conditions
+from splitbrain.harness.faults.timeline import Condition, list_cluster_conditions
 from splitbrain.harness.history import History
 
 SEEN_ALIVE = frozenset({"alive", "suspect"})
@@ -70,7 +70,7 @@ class Membership:
         names = tuple(nodes) or tuple(sorted({sample.observer for sample in found}))
         departures = list(_find_graceful_leaves(history))
         end_ns = int(history.time[-1]) if len(history) else 0
-        injected = conditions(history)
+        injected = list_cluster_conditions(history)
         known = injected
         for departure in departures:
             known = list(_apply_leave(known, departure))

@@ -27,8 +27,8 @@ from typing import Any, NamedTuple
 
 import numpy as np
 
-from splitbrain.checkers._common.quantiles import quantiles
-from splitbrain.harness.faults.timeline import conditions
+from splitbrain.checkers._common.quantiles import compute_quantiles
+from splitbrain.harness.faults.timeline import list_cluster_conditions
 from splitbrain.harness.history import History
 from splitbrain.harness.verdict import Evidence, Verdict
 
@@ -56,7 +56,7 @@ class Coordinates:
         pairs = list(_read_estimates(history))
         calm = [
             (one.begin_ns + (int(self.settle * 1e9) if one.begin_ns else 0), one.end_ns)
-            for one in conditions(history)
+            for one in list_cluster_conditions(history)
             if one.whole
         ]
         judged = [
@@ -69,7 +69,7 @@ class Coordinates:
                 checker=self.name, valid="unknown", summary=f"There is nothing to judge: {why}; {bound}."
             )
         errors = np.array([one.relative_error for one in judged])
-        found = quantiles(errors)
+        found = compute_quantiles(errors)
         beyond = [
             f"the {words} of the relative error is {found[q]:.3g}"
             for q, limit, words in (("0.5", self.median, "median"), ("0.95", self.p95, "95th percentile"))

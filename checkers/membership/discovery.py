@@ -35,7 +35,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from splitbrain.checkers._common import describe
-from splitbrain.checkers.membership._instances import Instance, find_registered_instances, node_of
+from splitbrain.checkers.membership._instances import Instance, find_registered_instances, get_target_node
 from splitbrain.checkers.membership._membership import ConditionInterval, Membership
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.verdict import Evidence, Validity, Verdict, worst
@@ -113,7 +113,7 @@ class _Lookup:
 
 def _read_lookups(history: History) -> list[_Lookup]:
     return [
-        _Lookup(node_of(invoke), invoke.key, invoke, completion, frozenset(completion.value))
+        _Lookup(get_target_node(invoke), invoke.key, invoke, completion, frozenset(completion.value))
         for invoke, completion in history.pairs()
         if invoke.f == "discover" and completion is not None and completion.type == "ok"
     ]
@@ -191,7 +191,7 @@ class _DiscoveryCheck:
         summary = f"At {look.end.time / 1e9:.3f} s {look.node} {description}."
         details: dict[str, Any] = {"kind": kind, "node": look.node}
         self.evidence.append(
-            Evidence(kind=describe.slug(kind), summary=summary, operations=events, details=details)
+            Evidence(kind=describe.slugify(kind), summary=summary, operations=events, details=details)
         )
 
 

@@ -37,7 +37,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from splitbrain.checkers._common import describe
-from splitbrain.checkers.membership._instances import Instance, find_registered_instances, node_of
+from splitbrain.checkers.membership._instances import Instance, find_registered_instances, get_target_node
 from splitbrain.checkers.membership._membership import ConditionInterval, Membership
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.verdict import Evidence, Validity, Verdict, worst
@@ -91,7 +91,7 @@ class Failover:
             check.measure_outages(answers, stretch, component)
             for asked, answered in answers:
                 settled = asked.time - stretch.begin_ns >= self.bound * 1e9
-                if settled and answered.time <= stretch.end_ns and node_of(asked) in component:
+                if settled and answered.time <= stretch.end_ns and get_target_node(asked) in component:
                     check.check_response(asked, answered, stretch, component)
         validities: list[Validity] = ["valid"]
         if check.evidence:
@@ -198,7 +198,9 @@ class _FailoverCheck:
                 return True
             return False if one.begun.time > answered.time else None
 
-        own = next(name for name, one in self.checker.datacenters.items() if node_of(asked) in one.nodes)
+        own = next(
+            name for name, one in self.checker.datacenters.items() if get_target_node(asked) in one.nodes
+        )
         datacenters = self.checker.datacenters
         there = {
             name: _is_any_running(is_running, [one for one in of_it if one.node in datacenter.nodes])
@@ -245,7 +247,7 @@ class _FailoverCheck:
         summary = f"At {answered.time / 1e9:.3f} s {asked.node} {description}."
         details: dict[str, Any] = {"kind": kind, "node": asked.node}
         self.evidence.append(
-            Evidence(kind=describe.slug(kind), summary=summary, operations=events, details=details)
+            Evidence(kind=describe.slugify(kind), summary=summary, operations=events, details=details)
         )
 
 

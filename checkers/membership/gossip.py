@@ -47,7 +47,7 @@ from splitbrain.checkers.membership._membership import (
     Membership,
     Sample,
 )
-from splitbrain.harness.faults.timeline import FAULTS, OBSERVATIONS, last_heal_ns
+from splitbrain.harness.faults.timeline import FAULTS, OBSERVATIONS, find_last_heal_time_ns
 from splitbrain.harness.history import History
 from splitbrain.harness.verdict import Evidence, Validity, Verdict, worst
 
@@ -99,7 +99,7 @@ class Gossip:
         for departure in membership.departures:
             self._check_graceful_leave(membership, departure, found)
         found.evidence.sort(key=lambda one: one.operations)
-        converged, doubts = _measure_convergence_seconds(membership, last_heal_ns(history))
+        converged, doubts = _measure_convergence_seconds(membership, find_last_heal_time_ns(history))
         return self._build_verdict(history, membership, found, converged, doubts, bounds)
 
     # --- The rules -----------------------------------------------------------------------------------------
@@ -380,7 +380,7 @@ class _GossipFindings:
     ) -> None:
         details: dict[str, Any] = {"kind": kind, "observer": observer, "target": target}
         self.evidence.append(
-            Evidence(kind=describe.slug(kind), summary=description, operations=events, details=details)
+            Evidence(kind=describe.slugify(kind), summary=description, operations=events, details=details)
         )
 
 

@@ -123,7 +123,7 @@ class _IndexedLookups:
             f"{describe.describe(self.history, row)} at index {self.index[row]}" for row in rows
         )
         return Evidence(
-            kind=describe.slug(kind),
+            kind=describe.slugify(kind),
             summary=f"{what}{'' if key is None else f' on key {key}'}: {text}.",
             operations=describe.list_event_indices(self.history, list(rows)),
             key=key,

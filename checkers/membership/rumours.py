@@ -34,7 +34,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from splitbrain.checkers._common import describe
-from splitbrain.checkers._common.quantiles import quantiles
+from splitbrain.checkers._common.quantiles import compute_quantiles
 from splitbrain.checkers.membership._membership import ConditionInterval, Membership
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.verdict import Evidence, Validity, Verdict, worst
@@ -98,7 +98,7 @@ class UserEvents:
                 "looks": len(looks),
                 "deliveries judged": len(check.seconds),
                 "deliveries not checked in time": check.unseen,
-                "spread seconds": quantiles(check.seconds),
+                "spread seconds": compute_quantiles(check.seconds),
                 "violations by kind": dict(Counter(str(one.details["kind"]) for one in check.evidence)),
                 "spread seconds bound": self.spread,
                 "formula": self.formula,
@@ -244,7 +244,7 @@ class _UserEventCheck:
         details: dict[str, Any] = {"kind": kind, "node": look.node}
         summary = f"At {_format_time(look.end)} {look.node} {problem}."
         self.evidence.append(
-            Evidence(kind=describe.slug(kind), summary=summary, operations=events, details=details)
+            Evidence(kind=describe.slugify(kind), summary=summary, operations=events, details=details)
         )
 
 

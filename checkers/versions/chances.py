@@ -18,7 +18,7 @@ from dataclasses import dataclass
 import numpy as np
 from numpy.typing import NDArray
 
-from splitbrain.harness.faults.timeline import Condition, conditions
+from splitbrain.harness.faults.timeline import Condition, list_cluster_conditions
 from splitbrain.harness.history import OK, History
 
 
@@ -43,7 +43,7 @@ def find_forced_stale_reads(
     """
     found = [np.zeros(0, np.int64)]
     cut = False
-    for condition in conditions(history):
+    for condition in list_cluster_conditions(history):
         if condition.cut and (winning := _find_majority_side(condition, servers, nodes)) is not None:
             cut = True
             found.append(_find_stale_reads_in_partition(history, condition, winning))

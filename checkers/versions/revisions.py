@@ -92,7 +92,7 @@ class Revisions:
             )
             if anomalies:
                 summary += f" {len(anomalies)} of the reads were stale, which is allowed."
-        details = figures | Counter(describe.slug(one.kind) for one in anomalies)
+        details = figures | Counter(describe.slugify(one.kind) for one in anomalies)
         return Verdict(checker=self.name, valid=valid, summary=summary, evidence=evidence, details=details)
 
     def _find_anomalies(self, calls: ParsedOperations) -> Iterator[Anomaly]:

@@ -141,7 +141,7 @@ class Incarnations:
         restarting."""
         if node is None or (self._nodes and node not in self._nodes):
             return None
-        life = self._restarts.life(node, event)
+        life = self._restarts.get_process_generation(node, event)
         return None if life is None else (node, life)
 
     # Earlier names.
@@ -230,7 +230,7 @@ class _EvidenceBuilder:
         version = int(self.known.registers.observed[at])
         operations = words.add_observed_writes(operations, at)
         return Evidence(
-            kind=describe.slug(kind),
+            kind=describe.slugify(kind),
             summary=f"{node} broke {kind}{words.format_key_suffix(version)}: {description}.",
             operations=words.event_indices(operations),
             accused=words.invocation_index(at),

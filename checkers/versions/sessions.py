@@ -348,7 +348,7 @@ class _SessionCheck:
         words = self.words
         operations = words.add_observed_writes(operations, accused)
         return Evidence(
-            kind=describe.slug(kind),
+            kind=describe.slugify(kind),
             summary=f"{kind.capitalize()}{words.format_key_suffix(version)}: {description}.",
             operations=words.event_indices(operations),
             accused=words.invocation_index(accused),

@@ -30,7 +30,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from splitbrain.checkers._common.initial_values import annotate_with_initial_values
-from splitbrain.checkers._common.quantiles import quantiles
+from splitbrain.checkers._common.quantiles import compute_quantiles
 from splitbrain.checkers._common.register_columns import NotARegister
 from splitbrain.checkers._common.register_kinds import READ
 from splitbrain.checkers.versions._explain import VersionDescriber
@@ -72,7 +72,7 @@ class Staleness:
             wrong |= measured.versions_least > self.versions
         worst_first = np.argsort(-measured.seconds_least, kind="stable")
         stale = int((measured.seconds_least > 0).sum())
-        figures = quantiles(measured.seconds_least)
+        figures = compute_quantiles(measured.seconds_least)
         summary = (
             f"{stale} of {len(measured.read)} reads were certainly stale: {figures['0.5']:.3g} s median "
             f"over all reads, at worst {figures['1.0']:.3g} s and {measured.versions_least.max()} "
@@ -110,10 +110,10 @@ class Staleness:
         return {
             "reads": len(measured.read),
             "certainly stale": int((measured.seconds_least > 0).sum()),
-            "seconds at least": quantiles(measured.seconds_least),
-            "seconds at most": quantiles(measured.seconds_most),
-            "versions at least": quantiles(measured.versions_least),
-            "versions at most": quantiles(measured.versions_most),
+            "seconds at least": compute_quantiles(measured.seconds_least),
+            "seconds at most": compute_quantiles(measured.seconds_most),
+            "versions at least": compute_quantiles(measured.versions_least),
+            "versions at most": compute_quantiles(measured.versions_most),
             "bound seconds": self.seconds,
             "bound versions": self.versions,
             "certainly beyond the bound": wrong,

@@ -40,13 +40,13 @@ import numpy as np
 from numpy.typing import NDArray
 
 from splitbrain.checkers._common import describe
-from splitbrain.checkers._common.quantiles import quantiles
+from splitbrain.checkers._common.quantiles import compute_quantiles
 from splitbrain.checkers._common.register_columns import NotARegister
 from splitbrain.checkers.versions._explain import VersionDescriber
 from splitbrain.checkers.versions._seen import build_version_facts, find_regressions
 from splitbrain.checkers.versions._versions import Versions, find_number_conflicts, infer_versions
 from splitbrain.checkers.versions.servers import assign_incarnations
-from splitbrain.harness.faults.timeline import conditions
+from splitbrain.harness.faults.timeline import list_cluster_conditions
 from splitbrain.harness.history import FAIL, INFO, OK, History, Op
 from splitbrain.harness.verdict import Evidence, Validity, Verdict, worst
 
@@ -238,7 +238,7 @@ class _WatchCheck:
         self.end_ns = int(history.time[-1])
         self.calm = [
             (one.begin_ns + (int(checker.settle * 1e9) if one.begin_ns else 0), one.end_ns)
-            for one in conditions(history)
+            for one in list_cluster_conditions(history)
             if one.whole
         ]
 
@@ -357,7 +357,7 @@ class _WatchCheck:
         key = self.history.keys[int(self.history.operations.key[row])]
         where = "" if key is None else f" on key {key}"
         return Evidence(
-            kind=describe.slug(kind),
+            kind=describe.slugify(kind),
             summary=f"{kind.capitalize()}{where}: {description}.",
             operations=describe.list_event_indices(self.history, [row, *rows]),
             key=key,
@@ -369,7 +369,7 @@ class _WatchCheck:
     ) -> Evidence:
         words = self.words
         return Evidence(
-            kind=describe.slug(kind),
+            kind=describe.slugify(kind),
             summary=f"{kind.capitalize()}{words.format_key_suffix(version)}: {description}.",
             operations=words.event_indices(operations),
             key=words.get_key(version),
@@ -392,5 +392,5 @@ class _WatchCheck:
             "waited in vain": int((answered & ~later & (seconds >= watches.wait)).sum()),
             "spurious": int((answered & ~later & (seconds < watches.wait)).sum()),
             "not answered": int((watches.outcome >= INFO).sum()),
-            "wake-up seconds": quantiles(delays or [0.0]),
+            "wake-up seconds": compute_quantiles(delays or [0.0]),
         }

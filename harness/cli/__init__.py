@@ -40,7 +40,7 @@ from splitbrain.harness.cli._output import INTERNAL_ERROR as OWN_BUG
 from splitbrain.harness.cli._output import USAGE_ERROR as USAGE_ERROR
 from splitbrain.harness.cli._output import print_error, print_line
 from splitbrain.harness.limits import InvalidSetting
-from splitbrain.harness.terminal import printable
+from splitbrain.harness.terminal import make_printable
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
@@ -55,7 +55,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
         with apply_limit_option(options):
             code: int = options.run(options)
     except InvalidSetting as error:
-        print_error(printable(f"splitbrain {words[0]}: {error}"))
+        print_error(make_printable(f"splitbrain {words[0]}: {error}"))
         return USAGE_ERROR
     except KeyboardInterrupt:
         return 128 + signal.SIGINT
@@ -68,7 +68,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
 class _Parser(argparse.ArgumentParser):
     def error(self, message: str) -> NoReturn:
         self.print_usage(sys.stderr)
-        self.exit(USAGE_ERROR, f"{self.prog}: {printable(message)}\n")
+        self.exit(USAGE_ERROR, f"{self.prog}: {make_printable(message)}\n")
 
 
 def _build_parser() -> argparse.ArgumentParser:
@@ -136,7 +136,7 @@ def _run_test(words: Sequence[str]) -> int:
     if code == pytest.ExitCode.USAGE_ERROR:
         for word in words:
             name = word.partition("=")[0]
-            near = get_close_matches(name, [f"--{one}" for one in run_options.names()], 1, 0.8)
+            near = get_close_matches(name, [f"--{one}" for one in run_options.list_option_names()], 1, 0.8)
             if name.startswith("--") and near and near != [name]:
                 print_error(f"splitbrain test: {name}: did you mean {near[0]}?")
     return int(code)
@@ -149,7 +149,7 @@ def _list_bugs(options: argparse.Namespace) -> int:
     from splitbrain.harness import registry
 
     try:
-        found = registry.system(options.system).bugs()
+        found = registry.create_system(options.system).bugs()
     except registry.UnknownName as error:
         print_error(f"splitbrain bugs: {error}")
         return USAGE_ERROR

@@ -15,7 +15,7 @@ from splitbrain.harness import limits
 from splitbrain.harness.cli._output import BROKEN_INPUT, USAGE_ERROR
 from splitbrain.harness.cli._trust import add_trust_option
 from splitbrain.harness.history import BrokenHistory, History, arguments, edn, files, formats
-from splitbrain.harness.terminal import printable
+from splitbrain.harness.terminal import make_printable
 
 if TYPE_CHECKING:
     from splitbrain.harness.store import Outcome, Results
@@ -103,11 +103,11 @@ def _run_with_limits(
 
 
 def _print_line(line: str) -> None:
-    sys.stdout.write(printable(line) + "\n")
+    sys.stdout.write(make_printable(line) + "\n")
 
 
 def _print_to_stderr(line: str) -> None:
-    sys.stderr.write(printable(line) + "\n")
+    sys.stderr.write(make_printable(line) + "\n")
 
 
 def _report_usage_error(command: str, message: str) -> int:
@@ -123,11 +123,11 @@ def _run_check(options: argparse.Namespace) -> int:
     from splitbrain.checkers.linearizability.models import UnknownModel
     from splitbrain.harness import registry
     from splitbrain.harness.report.embedded_run import NoEmbeddedRun
-    from splitbrain.harness.run.checking import most_severe
+    from splitbrain.harness.run.checking import pick_most_severe
     from splitbrain.harness.run.progress import show_compilation
     from splitbrain.harness.store import EXIT_CODES, StoreError
     from splitbrain.harness.store.errors import format_without_store_advice
-    from splitbrain.harness.trust import Untrusted, search_path
+    from splitbrain.harness.trust import TrustRequired, search_path
     from splitbrain.nemesis import NemesisError
 
     if options.model is not None or options.initial is not None:
@@ -164,7 +164,7 @@ def _run_check(options: argparse.Namespace) -> int:
                 NoEmbeddedRun,
                 registry.UnknownName,
                 NemesisError,
-                Untrusted,
+                TrustRequired,
                 OSError,
             ) as error:
                 broken = True
@@ -180,7 +180,7 @@ def _run_check(options: argparse.Namespace) -> int:
             if advice is not None:
                 sys.stdout.flush()
                 _print_to_stderr(f"{history}: {advice}")
-    return BROKEN_INPUT if broken else EXIT_CODES[most_severe(outcomes)]
+    return BROKEN_INPUT if broken else EXIT_CODES[pick_most_severe(outcomes)]
 
 
 def _is_custom_model(model: str) -> bool:
@@ -315,7 +315,7 @@ def _check_run_or_history(
     import any module that the run's test.json names.
     """
     from splitbrain.harness import index, store
-    from splitbrain.harness.assembly import checkers_of
+    from splitbrain.harness.assembly import build_checkers
     from splitbrain.harness.execution.recheck import load_stored_test
     from splitbrain.harness.run.checking import check_and_write_results, judge
 
@@ -340,7 +340,7 @@ def _check_run_or_history(
             history, options.model or default
         ) if results.outcome == "unknown" else None
     test = load_stored_test(path, untrusted=untrusted, own_code_only=not options.trust)
-    checkers, safety_only = checkers_of(test), test.nemesis.safety_only
+    checkers, safety_only = build_checkers(test), test.nemesis.safety_only
     try:
         earlier = store.read_results(path)
     except FileNotFoundError:

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any
 
 from splitbrain.harness.cli._output import BROKEN_INPUT, USAGE_ERROR, print_error, print_line
-from splitbrain.harness.terminal import printable
+from splitbrain.harness.terminal import make_printable
 
 
 def add_clean_command(commands: argparse._SubParsersAction[Any]) -> None:
@@ -45,7 +45,7 @@ def add_clean_command(commands: argparse._SubParsersAction[Any]) -> None:
 
 def _run_clean(options: argparse.Namespace) -> int:
     from splitbrain.harness import index
-    from splitbrain.harness.store import LOCK, NewerFormat, file_locks, formats, runs
+    from splitbrain.harness.store import LOCK, NewerFormat, file_locks, formats, list_runs
 
     if options.machines:
         return _remove_leftovers_from_machines(options.hosts)
@@ -58,10 +58,10 @@ def _run_clean(options: argparse.Namespace) -> int:
     try:
         formats.check_store(options.store)
     except NewerFormat as error:
-        print_error(printable(f"splitbrain clean: {error}; nothing was deleted"))
+        print_error(make_printable(f"splitbrain clean: {error}; nothing was deleted"))
         return BROKEN_INPUT
     seen: dict[str, int] = {}
-    for directory in runs(options.store):  # newest first
+    for directory in list_runs(options.store):  # newest first
         test = directory.parent.name
         seen[test] = seen.get(test, 0) + 1
         # A run that holds its lock is still in progress.
@@ -80,13 +80,13 @@ def _run_clean(options: argparse.Namespace) -> int:
 def _remove_leftovers_from_machines(hosts: str | None) -> int:
     from splitbrain.harness import registry
     from splitbrain.harness.store import EXIT_CODES
-    from splitbrain.harness.worlds import Cleanable, Configurable, SetupError
+    from splitbrain.harness.worlds import CleanableWorld, ConfigurableWorld, SetupError
 
     code = 0
     for name in registry.WORLDS:
-        world = registry.world(name)
-        if isinstance(world, Cleanable):
-            if isinstance(world, Configurable):
+        world = registry.create_world(name)
+        if isinstance(world, CleanableWorld):
+            if isinstance(world, ConfigurableWorld):
                 world.tell = partial(_print_with_world_prefix, name)
                 if "hosts" in world.options:
                     world.options["hosts"] = hosts

@@ -14,12 +14,12 @@ from typing import TYPE_CHECKING, Any
 from splitbrain.harness.cli import night
 from splitbrain.harness.cli._output import USAGE_ERROR
 from splitbrain.harness.cli._trust import add_trust_option
-from splitbrain.harness.options import WrongOption, add_options, list_non_defaults, value
+from splitbrain.harness.options import WrongOption, add_options, get_option_value, list_non_defaults
 from splitbrain.harness.options.numbers import parse_count
-from splitbrain.harness.terminal import printable
+from splitbrain.harness.terminal import make_printable
 
 if TYPE_CHECKING:
-    from splitbrain.harness.hunt.space import Space
+    from splitbrain.harness.hunt.space import TrialSpace
     from splitbrain.harness.night.process import Machines
     from splitbrain.harness.store.night import RecordWriter
 
@@ -55,15 +55,15 @@ def _run_hunt_command(options: argparse.Namespace) -> int:
     from splitbrain.harness.night.plan import PlanError
     from splitbrain.harness.registry import UnknownName
     from splitbrain.harness.store import StoreError
-    from splitbrain.harness.trust import Untrusted
+    from splitbrain.harness.trust import TrustRequired
     from splitbrain.harness.workers.dask import NoCluster
     from splitbrain.harness.worlds import SetupError
 
-    root = Path(value(options, "store"))
+    root = Path(get_option_value(options, "store"))
     try:
         machines = night.choose_machines(options)
         writer, space = _open_hunt_to_resume(root, options) if options.resume else _create_hunt(root, options)
-    except (PlanError, StoreError, NoCluster, WrongOption, UnknownName, Untrusted, SetupError) as error:
+    except (PlanError, StoreError, NoCluster, WrongOption, UnknownName, TrustRequired, SetupError) as error:
         return _print_error(str(error), USAGE_ERROR)
     signal.signal(signal.SIGTERM, night.interrupt_on_sigterm)
     with closing(writer):
@@ -74,24 +74,24 @@ def _list_options_for_every_trial(options: argparse.Namespace) -> list[str]:
     return [word for word in list_non_defaults(options, "hunt") if not word.startswith(_HUNT_OPTION_PREFIXES)]
 
 
-def _create_hunt(root: Path, options: argparse.Namespace) -> tuple[RecordWriter, Space]:
+def _create_hunt(root: Path, options: argparse.Namespace) -> tuple[RecordWriter, TrialSpace]:
     from splitbrain.harness.hunt import session
     from splitbrain.harness.hunt.space import build_space
     from splitbrain.harness.night import plan
     from splitbrain.harness.options import resolve
     from splitbrain.harness.store import night as record
 
-    budget = plan.parse_duration(value(options, "budget") or plan.HUNT_BUDGET)
+    budget = plan.parse_duration(get_option_value(options, "budget") or plan.HUNT_BUDGET)
     if (missing := resolve.choose_world(options)) is not None:
         _print_line(f"The hunt uses the simulator: {missing}")
     space = build_space(_list_options_for_every_trial(options), is_local=options.on is None)
-    seed = value(options, "seed")
+    seed = get_option_value(options, "seed")
     seed = zlib.crc32(os.urandom(4)) if seed is None else seed
     planned = session.create_record(space, budget, seed, options.trials)
     return record.create(root, planned), space
 
 
-def _open_hunt_to_resume(root: Path, options: argparse.Namespace) -> tuple[RecordWriter, Space]:
+def _open_hunt_to_resume(root: Path, options: argparse.Namespace) -> tuple[RecordWriter, TrialSpace]:
     from splitbrain.harness.hunt.space import build_space
     from splitbrain.harness.night import plan
     from splitbrain.harness.store import night as record
@@ -100,12 +100,12 @@ def _open_hunt_to_resume(root: Path, options: argparse.Namespace) -> tuple[Recor
         word for word in list_non_defaults(options, "hunt") if not word.startswith(("--store=", "--budget="))
     ]:
         raise plan.PlanError(f"--resume: the hunt has its options already, so leave out {given[0]}")
-    directory = next(filter(record.is_hunt, record.nights(root)), None)
+    directory = next(filter(record.is_hunt, record.list_nights(root)), None)
     if directory is None:
         raise plan.PlanError(f"--resume: there is no hunt in {root}")
     writer = record.RecordWriter(directory)
     try:
-        stored, hunt, budget = writer.record, writer.record.hunt, value(options, "budget")
+        stored, hunt, budget = writer.record, writer.record.hunt, get_option_value(options, "budget")
         assert hunt is not None
         if stored.finished is not None and budget is None:
             raise plan.PlanError(
@@ -127,7 +127,10 @@ def _open_hunt_to_resume(root: Path, options: argparse.Namespace) -> tuple[Recor
 
 
 def _check_hunt_trust(writer: RecordWriter) -> None:
-    """Check that the hunt may be resumed without `--trust`. Raises Untrusted, WrongOption, UnknownName."""
+    """Check that the hunt may be resumed without `--trust`.
+
+    Raises TrustRequired, WrongOption, UnknownName.
+    """
     from splitbrain.harness.hunt.space import build_placeholder_trials
 
     assert writer.record.hunt is not None
@@ -139,7 +142,7 @@ def _format_resume_hint(writer: RecordWriter, root: Path) -> str:
     return night.format_resume_hint("hunt", root, lambda: _check_hunt_trust(writer))
 
 
-def _run_and_report(writer: RecordWriter, space: Space, root: Path, machines: Machines) -> int:
+def _run_and_report(writer: RecordWriter, space: TrialSpace, root: Path, machines: Machines) -> int:
     from splitbrain.harness.hunt import session
     from splitbrain.harness.hunt.obstacles import HuntAborted
     from splitbrain.harness.index.hunt import summarize
@@ -165,10 +168,10 @@ def _run_and_report(writer: RecordWriter, space: Space, root: Path, machines: Ma
 
 
 def _print_line(text: str) -> None:
-    sys.stdout.write(printable(text) + "\n")
+    sys.stdout.write(make_printable(text) + "\n")
     sys.stdout.flush()
 
 
 def _print_error(text: str, code: int) -> int:
-    sys.stderr.writelines(printable(line) + "\n" for line in f"splitbrain hunt: {text}".splitlines())
+    sys.stderr.writelines(make_printable(line) + "\n" for line in f"splitbrain hunt: {text}".splitlines())
     return code

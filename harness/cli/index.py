@@ -12,7 +12,7 @@ from typing import Any
 
 from splitbrain.harness.cli._output import BROKEN_INPUT, USAGE_ERROR
 from splitbrain.harness.cli._trust import add_trust_option
-from splitbrain.harness.terminal import printable
+from splitbrain.harness.terminal import make_printable
 
 PORT = 8700
 
@@ -123,10 +123,10 @@ def _report_missing_store(command: str, path: Path) -> int:
 
 
 def _print_line(line: str) -> None:
-    sys.stdout.write(f"{printable(line)}\n")
+    sys.stdout.write(f"{make_printable(line)}\n")
     sys.stdout.flush()
 
 
 def _report_error(line: str, code: int) -> int:
-    sys.stderr.write(f"{printable(line)}\n")
+    sys.stderr.write(f"{make_printable(line)}\n")
     return code

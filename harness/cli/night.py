@@ -20,9 +20,9 @@ from typing import TYPE_CHECKING, Any
 
 from splitbrain.harness.cli._output import USAGE_ERROR
 from splitbrain.harness.cli._trust import add_trust_option
-from splitbrain.harness.options import Options, WrongOption, add_options, value
+from splitbrain.harness.options import Options, WrongOption, add_options, get_option_value
 from splitbrain.harness.options.numbers import parse_count
-from splitbrain.harness.terminal import printable
+from splitbrain.harness.terminal import make_printable
 
 if TYPE_CHECKING:
     from splitbrain.harness.night.process import Machines
@@ -91,10 +91,10 @@ def _run_night_command(options: argparse.Namespace) -> int:
     from splitbrain.harness.registry import UnknownName
     from splitbrain.harness.store import StoreError
     from splitbrain.harness.store import night as record
-    from splitbrain.harness.trust import Untrusted
+    from splitbrain.harness.trust import TrustRequired
     from splitbrain.harness.workers.dask import NoCluster
 
-    root = Path(value(options, "store"))
+    root = Path(get_option_value(options, "store"))
     try:
         if options.list:
             night, hunts = _plan_night_and_hunts(options, options.plan)
@@ -117,7 +117,7 @@ def _run_night_command(options: argparse.Namespace) -> int:
         except BaseException:
             writer.close()
             raise
-    except (PlanError, StoreError, NoCluster, WrongOption, UnknownName, Untrusted) as error:
+    except (PlanError, StoreError, NoCluster, WrongOption, UnknownName, TrustRequired) as error:
         return _print_error(f"splitbrain night: {error}", USAGE_ERROR)
     signal.signal(signal.SIGTERM, interrupt_on_sigterm)
     try:
@@ -158,17 +158,17 @@ def _plan_night_and_hunts(options: Options, path: Path | None) -> tuple[NightRec
     from splitbrain.harness.night import order, plan
     from splitbrain.harness.store import night as record
 
-    seed = value(options, "seed")
+    seed = get_option_value(options, "seed")
     if seed is None:
         seed = zlib.crc32(os.urandom(4))
     made = plan.read(path, plan.list_overrides(options), seed)
-    budget = value(options, "budget")
-    earlier = record.read_recent_nights(Path(value(options, "store")))
+    budget = get_option_value(options, "budget")
+    earlier = record.read_recent_nights(Path(get_option_value(options, "store")))
     night = record.NightRecord(
-        started=store.now(),
+        started=store.format_current_time(),
         plan=made.record,
         budget_seconds=made.budget_seconds if budget is None else plan.parse_duration(budget),
-        versions=store.versions(),
+        versions=store.collect_versions(),
         entries=order.order_entries(made.entries, earlier),
     )
     return night, nightly.create_records(made, seed)
@@ -184,7 +184,7 @@ def _open_night_to_resume(root: Path, options: argparse.Namespace) -> RecordWrit
         raise plan.PlanError(
             f"--resume: the night has a plan already, so leave out {options.plan or given[0]}"
         )
-    folder = next((one for one in record.nights(root) if not record.is_hunt(one)), None)
+    folder = next((one for one in record.list_nights(root) if not record.is_hunt(one)), None)
     if folder is None:
         raise plan.PlanError(f"--resume: there is no night in {root}")
     writer = record.RecordWriter(folder)
@@ -192,14 +192,14 @@ def _open_night_to_resume(root: Path, options: argparse.Namespace) -> RecordWrit
     if night.finished is not None:
         writer.close()
         raise plan.PlanError(f"--resume: the last night in {root} was finished at {night.finished}")
-    budget = value(options, "budget")
+    budget = get_option_value(options, "budget")
     if budget is not None:
         night.budget_seconds = night.spent_seconds + plan.parse_duration(budget)
     return writer
 
 
 def check_trust(writer: RecordWriter, entries: Iterable[EntryRecord]) -> None:
-    """Raise Untrusted if resuming these entries of a stored night requires the `--trust` flag.
+    """Raise TrustRequired if resuming these entries of a stored night requires the `--trust` flag.
 
     The flag is required if, for example, an entry chooses machines or names untrusted code. Raises
     WrongOption or UnknownName if an entry is invalid.
@@ -214,13 +214,15 @@ def check_trust(writer: RecordWriter, entries: Iterable[EntryRecord]) -> None:
     file = writer.folder / "night.json"
     for entry in entries:
         options = plan.parse_entry_options(entry, writer.folder)
-        for setting in value(options, "setting"):
+        for setting in get_option_value(options, "setting"):
             if "=" not in setting:
                 raise WrongOption(f"{file}: --setting={setting}: must be NAME=VALUE")
-        given = [(row, parsed) for row in TABLE if (parsed := value(options, row.name)) is not None]
+        given = [
+            (row, parsed) for row in TABLE if (parsed := get_option_value(options, row.name)) is not None
+        ]
         for row, parsed in given:
             if row.world is not None:
-                raise trust.Untrusted(
+                raise trust.TrustRequired(
                     file, f"--{row.name}", str(parsed), "chooses machines or their software"
                 )
         fields = {row.field: row.to_field(parsed) for row, parsed in given if row.field is not None}
@@ -233,12 +235,12 @@ def check_trust(writer: RecordWriter, entries: Iterable[EntryRecord]) -> None:
 def format_resume_hint(command: str, root: Path, check: Callable[[], None]) -> str:
     """Return a hint such as "continue it with splitbrain night --resume".
 
-    The hint includes `--trust` if calling `check` raises Untrusted.
+    The hint includes `--trust` if calling `check` raises TrustRequired.
     """
     from splitbrain.harness import trust
 
     store = [] if root == Path("store") else [f"--store={root}"]
-    flag = trust.trust_flag_for(check)
+    flag = trust.compute_trust_flag(check)
     return f"continue it with {shlex.join(['splitbrain', command, '--resume', *store, *flag])}"
 
 
@@ -255,7 +257,7 @@ def _format_night_resume_hint(writer: RecordWriter, root: Path) -> str:
 def _run_and_report(
     scheduler: Scheduler, writer: RecordWriter, root: Path, run_hunts: Callable[[], list[Outcome]]
 ) -> int:
-    from splitbrain.harness.run.checking import most_severe
+    from splitbrain.harness.run.checking import pick_most_severe
     from splitbrain.harness.store import EXIT_CODES, StoreError
 
     entries = scheduler.record.entries
@@ -277,7 +279,7 @@ def _run_and_report(
     has_verdict = of_hunts or any(entry.outcomes for entry in entries)
     if not has_verdict or any(entry.state == "interrupted" for entry in entries):
         outcomes.append("unknown")
-    return EXIT_CODES[most_severe(["valid", *outcomes])]
+    return EXIT_CODES[pick_most_severe(["valid", *outcomes])]
 
 
 def format_entry(entry: EntryRecord) -> str:
@@ -307,10 +309,10 @@ def _format_scheduling_reason(entry: EntryRecord) -> str:
 
 
 def _print_line(text: str) -> None:
-    sys.stdout.write(printable(text) + "\n")
+    sys.stdout.write(make_printable(text) + "\n")
     sys.stdout.flush()
 
 
 def _print_error(text: str, code: int) -> int:
-    sys.stderr.write(printable(text) + "\n")
+    sys.stderr.write(make_printable(text) + "\n")
     return code

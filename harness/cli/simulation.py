@@ -23,12 +23,12 @@ from splitbrain.harness.options import (
     WrongOption,
     add_limit_option,
     add_options,
+    get_option_value,
     list_non_defaults,
     validate,
-    value,
 )
 from splitbrain.harness.options.numbers import parse_count
-from splitbrain.harness.terminal import printable
+from splitbrain.harness.terminal import make_printable
 
 if TYPE_CHECKING:
     from splitbrain.harness.simulation.scenario import Scenario
@@ -148,21 +148,21 @@ def _build_plan(options: argparse.Namespace) -> Plan:
     import msgspec
 
     from splitbrain import workloads
-    from splitbrain.harness.assembly import explain_missing_promise, test_of
+    from splitbrain.harness.assembly import build_test, explain_missing_promise
     from splitbrain.harness.simulation.sweep import Plan
 
-    validate.check(options)
+    validate.validate_options(options)
     if (unused := validate.explain_unused_interval(options)) is not None:
         raise WrongOption(unused)
-    plan = Plan.from_options(options, workloads.named(value(options, "workload")))
+    plan = Plan.from_options(options, workloads.named(get_option_value(options, "workload")))
     refusals = {
         name: why
         for name in plan.workloads
-        if (why := explain_missing_promise(test_of(plan.record(name, 0))))
+        if (why := explain_missing_promise(build_test(plan.record(name, 0))))
     }
     promised = tuple(name for name in plan.workloads if name not in refusals)
     for name, why in refusals.items():
-        if value(options, "workload") != "all" or not promised:
+        if get_option_value(options, "workload") != "all" or not promised:
             raise WrongOption(f"--workload={name}: {why}")
     if refusals:
         _print_line(f"skipped, since {plan.system} does not promise them here: {', '.join(refusals)}")
@@ -170,7 +170,7 @@ def _build_plan(options: argparse.Namespace) -> Plan:
 
 
 def _print_line(line: str) -> None:
-    sys.stdout.write(printable(line) + "\n")
+    sys.stdout.write(make_printable(line) + "\n")
 
 
 def _print_lines(text: str) -> None:
@@ -179,7 +179,7 @@ def _print_lines(text: str) -> None:
 
 
 def _report_error(line: str, code: int) -> int:
-    sys.stderr.write(printable(line) + "\n")
+    sys.stderr.write(make_printable(line) + "\n")
     return code
 
 
@@ -198,8 +198,8 @@ def _run_sweep(options: argparse.Namespace) -> int:
     from rich.live import Live
 
     from splitbrain.harness.registry import UnknownName
-    from splitbrain.harness.run.checking import most_severe
-    from splitbrain.harness.simulation.scenario import trust_flag
+    from splitbrain.harness.run.checking import pick_most_severe
+    from splitbrain.harness.simulation.scenario import suggest_trust_flag
     from splitbrain.harness.simulation.sweep import SeedResult, SweepTotals, parse_seeds, sweep
     from splitbrain.harness.store import EXIT_CODES
     from splitbrain.harness.workers.dask import NoCluster
@@ -227,7 +227,7 @@ def _run_sweep(options: argparse.Namespace) -> int:
             nonlocal last_printed
             if seed.failure is not None:
                 found = f"{seed.workload}, seed {seed.seed}: {seed.failure}: {seed.summary}"
-                console.print(printable(found), soft_wrap=True)
+                console.print(make_printable(found), soft_wrap=True)
             live.update(tally.format_progress_line())
             if not console.is_terminal and time.monotonic() - last_printed > 10:
                 last_printed = time.monotonic()
@@ -250,13 +250,13 @@ def _run_sweep(options: argparse.Namespace) -> int:
     for line in tally.format_summary_lines():
         _print_line(line)
     if tally.last_kept is not None:
-        command = shlex.join(["splitbrain", "shrink", *trust_flag(tally.last_kept)])
+        command = shlex.join(["splitbrain", "shrink", *suggest_trust_flag(tally.last_kept)])
         _print_line(f"their scenarios are in {options.failures}: minimize them with {command}")
     if interrupted:
         _print_line("stopped by Ctrl-C before all seeds were run")
         if not tally.failures:
             return INTERRUPTED
-    return EXIT_CODES[most_severe(tally.outcomes)]
+    return EXIT_CODES[pick_most_severe(tally.outcomes)]
 
 
 # --- splitbrain replay --------------------------------------------------------------------------------------
@@ -264,12 +264,12 @@ def _run_sweep(options: argparse.Namespace) -> int:
 
 def _run_replay(options: argparse.Namespace) -> int:
     from splitbrain.harness import registry
-    from splitbrain.harness.run.recorder import Unwritable
+    from splitbrain.harness.run.recorder import UnwritableHistory
     from splitbrain.harness.simulation import formatting
     from splitbrain.harness.simulation.replay import replay
     from splitbrain.harness.simulation.scenario import BrokenScenario, check_trust, read
     from splitbrain.harness.store import EXIT_CODES, StoreError
-    from splitbrain.harness.trust import Untrusted
+    from splitbrain.harness.trust import TrustRequired
     from splitbrain.nemesis import NemesisError
 
     try:
@@ -280,9 +280,9 @@ def _run_replay(options: argparse.Namespace) -> int:
         scenario.test(world)  # report an invalid scenario before printing anything
         _print_lines(formatting.format_timeline(scenario))
         directory, results, notes = replay(scenario, world, options.store, trusted=options.trust)
-    except (BrokenScenario, Untrusted) as error:
+    except (BrokenScenario, TrustRequired) as error:
         return _report_error(f"splitbrain replay: {error}", BROKEN_INPUT)
-    except (registry.UnknownName, NemesisError, StoreError, Unwritable, OSError) as error:
+    except (registry.UnknownName, NemesisError, StoreError, UnwritableHistory, OSError) as error:
         return _report_error(f"splitbrain replay: {_describe_error(error)}", USAGE_ERROR)
     except asyncio.CancelledError:  # before the first operation, or by a second Ctrl-C
         return _report_error("splitbrain replay: stopped by Ctrl-C", INTERRUPTED)
@@ -306,11 +306,11 @@ def _run_shrink(options: argparse.Namespace) -> int:
         read,
         simulate,
         simulate_seed,
-        trust_flag,
+        suggest_trust_flag,
         write,
     )
-    from splitbrain.harness.simulation.shrink import NotFailing, shrink
-    from splitbrain.harness.trust import Untrusted, search_path
+    from splitbrain.harness.simulation.shrink import ScenarioDoesNotFail, shrink
+    from splitbrain.harness.trust import TrustRequired, search_path
     from splitbrain.nemesis import NemesisError
 
     small: Scenario | None = None
@@ -325,12 +325,12 @@ def _run_shrink(options: argparse.Namespace) -> int:
 
     def format_command(name: str) -> str:
         # The result names only what this process has run: the user's options, or a scenario that passed.
-        flag = ["--trust"] if options.trust else trust_flag(out, small or scenario)
+        flag = ["--trust"] if options.trust else suggest_trust_flag(out, small or scenario)
         return shlex.join([*search_path.build_pythonpath_prefix(out), "splitbrain", name, *flag, str(out)])
 
     def report_run_limit(runs: int) -> None:
         sys.stderr.write(
-            f"\nstopped after {runs} runs (--runs); to go on: {printable(format_command('shrink'))}"
+            f"\nstopped after {runs} runs (--runs); to go on: {make_printable(format_command('shrink'))}"
         )
 
     path, record, interrupted = Path(options.scenario), None, False
@@ -347,7 +347,7 @@ def _run_shrink(options: argparse.Namespace) -> int:
             scenario = read(path)
             if not options.trust:
                 check_trust(scenario, path)
-    except (BrokenScenario, Untrusted) as error:
+    except (BrokenScenario, TrustRequired) as error:
         return _report_error(f"splitbrain shrink: {error}", BROKEN_INPUT)
     except (WrongOption, UnknownName, NemesisError, ValueError, OSError) as error:
         return _report_error(f"splitbrain shrink: {_describe_error(error)}", USAGE_ERROR)
@@ -362,7 +362,7 @@ def _run_shrink(options: argparse.Namespace) -> int:
         small = shrink(
             scenario, runs_max=options.runs, on_progress=save_smaller_scenario, on_exhausted=report_run_limit
         )
-    except (NotFailing, UnknownName, NemesisError) as error:
+    except (ScenarioDoesNotFail, UnknownName, NemesisError) as error:
         return _report_error(f"splitbrain shrink: {error}", USAGE_ERROR)
     except KeyboardInterrupt:
         if small is None:

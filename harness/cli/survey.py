@@ -26,7 +26,7 @@ from splitbrain.harness import options as run_options
 from splitbrain.harness import registry
 from splitbrain.harness.options import resolve, validate
 from splitbrain.harness.options.numbers import parse_count
-from splitbrain.harness.systems.known import Known
+from splitbrain.harness.systems.known import KnownResult
 
 if TYPE_CHECKING:
     from splitbrain.harness.store import Results
@@ -57,7 +57,7 @@ class SurveyRow(msgspec.Struct, kw_only=True):
     reproduce it."""
 
     system: str
-    known: Known
+    known: KnownResult
     runs: list[SurveyRun] = []
     missing: str = ""
     """The reason why the row could not be run, if any."""
@@ -118,7 +118,7 @@ def _run_survey(options: argparse.Namespace) -> int:
     try:
         rows = [
             SurveyRow(system=name, known=known)
-            for name, known in registry.known(options.systems)
+            for name, known in registry.iter_known_results(options.systems)
             if (known.short or not options.short) and options.k in f"{known.sentence} {known.run}"
         ]
         _read_rows(options.store)
@@ -159,13 +159,16 @@ def _run_survey_row(row: SurveyRow, runs: int, root: Path) -> None:
 
     for seed in range(1, runs + 1):
         words = [f"--system={row.system}", *shlex.split(row.known.run), f"--seed={seed}", f"--store={root}"]
-        options = run_options.parsed([*words, f"--world={run_options.REAL_WORLD}"])
-        workload, nemesis = run_options.value(options, "workload"), run_options.value(options, "nemesis")
+        options = run_options.parse_options([*words, f"--world={run_options.REAL_WORLD}"])
+        workload, nemesis = (
+            run_options.get_option_value(options, "workload"),
+            run_options.get_option_value(options, "nemesis"),
+        )
         try:
-            validate.check(options)
-            record = resolve.record(options, workload, nemesis)
+            validate.validate_options(options)
+            record = resolve.build_test_record(options, workload, nemesis)
             directory, results = execute(
-                record, assembly.test_of(record), resolve.world(options), root, sys.stdout
+                record, assembly.build_test(record), resolve.build_world(options), root, sys.stdout
             )
         except (MissingDependency, run_options.WrongOption) as missing:
             row.missing = str(missing)
@@ -219,7 +222,11 @@ def save_row(new: SurveyRow, root: Path, table: Path) -> None:
     stored = {(row.system, row.known.run): row for row in _read_rows(root)}
     if new.runs or (new.system, new.known.run) not in stored:
         stored[new.system, new.known.run] = new
-    rows = [stored[name, known.run] for name, known in registry.known(()) if (name, known.run) in stored]
+    rows = [
+        stored[name, known.run]
+        for name, known in registry.iter_known_results(())
+        if (name, known.run) in stored
+    ]
     root.mkdir(parents=True, exist_ok=True)
     table.parent.mkdir(parents=True, exist_ok=True)
     (root / FILE).write_bytes(msgspec.json.format(msgspec.json.encode(rows)) + b"\n")

@@ -12,9 +12,14 @@ from typing import TextIO
 import msgspec
 
 from splitbrain.harness import index, store
-from splitbrain.harness.assembly import checkers_of, complete_record, in_process_checkers, write_sources
+from splitbrain.harness.assembly import (
+    build_checkers,
+    build_in_process_checkers,
+    complete_record,
+    write_sources,
+)
 from splitbrain.harness.execution.inspection import hold_for_inspection
-from splitbrain.harness.execution.recheck import trust_flag
+from splitbrain.harness.execution.recheck import suggest_trust_flag
 from splitbrain.harness.execution.warmup import WarmUp, lock_unless_compiled
 from splitbrain.harness.history import History
 from splitbrain.harness.run.checking import decide_outcome, judge, write_results_and_report
@@ -22,11 +27,10 @@ from splitbrain.harness.run.crowding import CROWDED, CpuLoadMonitor
 from splitbrain.harness.run.loop import run_in
 from splitbrain.harness.run.problems import Problem
 from splitbrain.harness.run.progress import PhaseRecorder, Progress, show_compilation
-from splitbrain.harness.run.recorder import Unwritable
+from splitbrain.harness.run.recorder import UnwritableHistory
 from splitbrain.harness.store import ProblemRecord, Results, TestRecord
-from splitbrain.harness.test import Test
-from splitbrain.harness.test import online_checkers as followers_of
-from splitbrain.harness.worlds import Cluster, Configurable, SetupError, World
+from splitbrain.harness.test import Test, get_online_checkers
+from splitbrain.harness.worlds import Cluster, ConfigurableWorld, SetupError, World
 
 
 class MissingDependency(Exception):
@@ -61,8 +65,8 @@ def execute(
     `is_trial` marks a hunt's run: if it passes, it gets no report or scenario. The caller updates the index.
     `crowding` measures the CPU load, so that a timeout on an overloaded machine is not blamed on the system.
 
-    Raises MissingDependency if a dependency is not installed, and StoreError or Unwritable if no event can be
-    written. Raises KeyboardInterrupt on Ctrl-C before the first operation, and on a second Ctrl-C.
+    Raises MissingDependency if a dependency is not installed, and StoreError or UnwritableHistory if no event
+    can be written. Raises KeyboardInterrupt on Ctrl-C before the first operation, and on a second Ctrl-C.
     """
     if (missing := find_missing(test, world)) is not None:
         raise MissingDependency(missing)
@@ -70,7 +74,7 @@ def execute(
         record = msgspec.structs.replace(record, shaped_by=test.shaped_by(world))
     except SetupError as error:
         raise MissingDependency(str(error)) from error
-    directory = store.create(root, record.name).resolve()
+    directory = store.create_run_directory(root, record.name).resolve()
     with store.hold_run_lock(directory):
         began(directory)
         record = complete_record(record, test, world)
@@ -89,7 +93,7 @@ def execute(
                     store.write_results(directory, results)
                     return directory, results
             else:
-                results = judge(history, checkers_of(test), problems, test.nemesis.safety_only)
+                results = judge(history, build_checkers(test), problems, test.nemesis.safety_only)
             results = write_results_and_report(directory, results)
         # Other worlds need more than a scenario has: hosts, an image.
         if record.world == "sim" or (record.world == "netns" and results.outcome in ("invalid", "allowed")):
@@ -106,7 +110,7 @@ def _check_trial(
     test: Test, history: History, problems: Sequence[Problem], crowding: CpuLoadMonitor | None
 ) -> Results:
     """Check the history of a hunt's trial. The history is short, so all checkers run in this process."""
-    results = judge(history, in_process_checkers(test), problems, test.nemesis.safety_only)
+    results = judge(history, build_in_process_checkers(test), problems, test.nemesis.safety_only)
     if results.outcome != "no liveness" or crowding is None or not crowding.was_saturated():
         return results
     # The recovery has repeated its wait. A checker's bound, such as that of availability, was not extended.
@@ -129,10 +133,10 @@ def _run_with_progress(
 ) -> tuple[Sequence[Problem], PhaseRecorder]:
     """Run the test with a progress display, and return its problems and the boundaries of its phases."""
     progress = Progress(test.name, test.nemesis.marks, terminal)
-    if isinstance(world, Configurable):
+    if isinstance(world, ConfigurableWorld):
         world.tell = progress.print_line
     phases = PhaseRecorder(progress)
-    followers = followers_of(test) if stop_on_violation else ()
+    followers = get_online_checkers(test) if stop_on_violation else ()
 
     async def pause_at_violation(broken: str, cluster: Cluster) -> None:
         if stop_on_violation:
@@ -150,7 +154,7 @@ def _run_with_progress(
                 crowding=crowding,
             )
             return problems, phases
-    except Unwritable as error:
+    except UnwritableHistory as error:
         if not (directory / "history.jsonl").exists():
             raise
         # The history so far is still checked.
@@ -159,7 +163,9 @@ def _run_with_progress(
     except asyncio.CancelledError:
         history = directory / "history.jsonl"
         if history.exists() and history.stat().st_size:
-            judged = shlex.join(["splitbrain", "check", *trust_flag(directory, record), str(directory)])
+            judged = shlex.join(
+                ["splitbrain", "check", *suggest_trust_flag(directory, record), str(directory)]
+            )
             progress.print_line(
                 f"The run ended without a verdict. To check its history so far, run: {judged}"
             )

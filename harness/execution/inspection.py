@@ -6,7 +6,7 @@ import asyncio
 import os
 from collections.abc import Callable
 
-from splitbrain.harness.worlds import Cluster, Enterable
+from splitbrain.harness.worlds import Cluster, ClusterWithShell
 
 
 async def hold_for_inspection(
@@ -20,7 +20,7 @@ async def hold_for_inspection(
     for node in cluster.nodes:
         state = "running" if cluster.running(node) else "not running"
         say(f"  {node}  {cluster.address(node)}  {state}  {cluster.home(node)}")
-    if not isinstance(cluster, Enterable):
+    if not isinstance(cluster, ClusterWithShell):
         say("This world's nodes cannot be entered; their logs are in those directories.")
         return
     for node in cluster.nodes:

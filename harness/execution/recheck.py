@@ -22,7 +22,7 @@ def load_stored_test(directory: Path, *, untrusted: bool = False, own_code_only:
     The result cannot be run. test.json may name Python modules. With `untrusted`, none of them is imported.
     With `own_code_only`, only the user's own are, as `harness.trust` defines them.
 
-    Raises StoreError, `trust.Untrusted`, `registry.UnknownName` or `nemesis.NemesisError`.
+    Raises StoreError, `trust.TrustRequired`, `registry.UnknownName` or `nemesis.NemesisError`.
     """
     record = store.read_test(directory)
     if own_code_only and not untrusted:
@@ -36,12 +36,12 @@ def load_stored_test(directory: Path, *, untrusted: bool = False, own_code_only:
     return assembly.build_test_for_recheck(record, untrusted=untrusted)
 
 
-def trust_flag(directory: Path, record: TestRecord) -> list[str]:
+def suggest_trust_flag(directory: Path, record: TestRecord) -> list[str]:
     """Return `["--trust"]` if `splitbrain check` would refuse this run without that flag, and otherwise `[]`.
 
     Use it only to suggest a command for a run that the user has just made.
     """
-    return trust.trust_flag_for(lambda: _should_import_user_code(directory / "test.json", record))
+    return trust.compute_trust_flag(lambda: _should_import_user_code(directory / "test.json", record))
 
 
 def _should_import_user_code(file: Path, record: TestRecord) -> bool:
@@ -49,7 +49,7 @@ def _should_import_user_code(file: Path, record: TestRecord) -> bool:
     again.
 
     The result is True if the check needs the modules and they are the user's own code. It is False if the run
-    can be checked without them. Otherwise `trust.Untrusted` or `registry.UnknownName` is raised.
+    can be checked without them. Otherwise `trust.TrustRequired` or `registry.UnknownName` is raised.
     """
     is_self_contained = record.said is not None and ":" not in record.workload
     if is_self_contained and record.judging is not None:
@@ -65,7 +65,7 @@ def _should_import_user_code(file: Path, record: TestRecord) -> bool:
         if record.judging is None:
             trust.check_code(file, "world", record.world)
             trust.check_nemesis(file, record.nemesis)
-    except (trust.Untrusted, registry.UnknownName):
+    except (trust.TrustRequired, registry.UnknownName):
         if is_self_contained:
             return False
         raise
@@ -79,12 +79,12 @@ def _upgrade_record(record: TestRecord, results: Results | None, untrusted: bool
     are any.
     """
     try:
-        test = assembly.test_of(record, from_record=untrusted)
+        test = assembly.build_test(record, from_record=untrusted)
     except registry.UnknownName:
         if record.said is None:
             raise
-        test = assembly.test_of(record, from_record=True)
-    said = record.said or assembly.collect_declared_properties(test, registry.world(record.world))
+        test = assembly.build_test(record, from_record=True)
+    said = record.said or assembly.collect_declared_properties(test, registry.create_world(record.world))
     judging = assembly.build_judging_record(test)
     if results is not None:
         verdicts = {verdict.checker: verdict.valid for verdict in results.verdicts}

@@ -144,7 +144,7 @@ def _warm_up_workload_checkers(workload: str) -> None:
     The sample loses writes on purpose, so that the code that explains an anomaly is compiled too.
     """
     from splitbrain.harness import registry, store
-    from splitbrain.harness.assembly import checkers_of, test_of
+    from splitbrain.harness.assembly import build_checkers, build_test
     from splitbrain.harness.history import History
     from splitbrain.harness.run.checking import check_and_write_results
     from splitbrain.harness.run.loop import run_in
@@ -160,13 +160,13 @@ def _warm_up_workload_checkers(workload: str) -> None:
         extra={"fault": "lose-writes"},
     )
     record = msgspec.structs.replace(plan.record(workload, seed=1), world="memory")
-    test = test_of(record)
+    test = build_test(record)
     with tempfile.TemporaryDirectory() as name:
         directory = Path(name)
         store.write_test(directory, record)
-        problems = run_in(test, registry.world(record.world), directory, PhaseRecorder())
+        problems = run_in(test, registry.create_world(record.world), directory, PhaseRecorder())
         history = History.read(directory / "history.jsonl", keep=True)
-        check_and_write_results(directory, history, checkers_of(test), problems)
+        check_and_write_results(directory, history, build_checkers(test), problems)
 
 
 def _warm_up_linearizability_search() -> None:
@@ -174,7 +174,7 @@ def _warm_up_linearizability_search() -> None:
 
     The history writes one value twice, which makes the checker use its search.
     """
-    from splitbrain.harness.assembly import checkers_of, test_of
+    from splitbrain.harness.assembly import build_checkers, build_test
     from splitbrain.harness.history import History, Op
     from splitbrain.harness.run.checking import judge
     from splitbrain.harness.simulation.sweep import Plan
@@ -184,8 +184,10 @@ def _warm_up_linearizability_search() -> None:
     for process, (f, asked, answered) in enumerate(steps):
         ops.append(Op(len(ops), len(ops), "invoke", process, f, "x", asked))
         ops.append(Op(len(ops), len(ops), "ok", process, f, "x", answered))
-    test = test_of(Plan(workloads=("register",), nemesis="none", system="memory").record("register", seed=1))
-    judge(History(ops), checkers_of(test), [])
+    test = build_test(
+        Plan(workloads=("register",), nemesis="none", system="memory").record("register", seed=1)
+    )
+    judge(History(ops), build_checkers(test), [])
 
 
 if __name__ == "__main__":

@@ -109,7 +109,7 @@ KINDS: Mapping[str, FaultKind] = {
 """Every built-in kind, by the name that `--nemesis` takes."""
 
 
-def kind_of(name: str, value: Any = None) -> FaultKind:
+def get_fault_kind(name: str, value: Any = None) -> FaultKind:
     """Return the `FaultKind` for a name such as "partition".
 
     An unknown fault is assumed to disturb links, restart nodes and lose unsynced writes. Slow and broken

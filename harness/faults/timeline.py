@@ -21,7 +21,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace
 from typing import Any
 
-from splitbrain.harness.faults.kinds import KILL, KINDS, FaultKind, kind_of
+from splitbrain.harness.faults.kinds import KILL, KINDS, FaultKind, get_fault_kind
 from splitbrain.harness.history import COMPARE, History, Op
 
 Link = tuple[str, str]
@@ -54,7 +54,7 @@ FAULTS = frozenset(f for kind in KINDS.values() for f in (kind.start, kind.stop)
 """The functions of all built-in faults."""
 
 
-def began_ns(begun: Op, completed: Op) -> int:
+def get_effect_time_ns(begun: Op, completed: Op) -> int:
     """Return the time in nanoseconds at which a nemesis operation took effect.
 
     That is normally the time of its completion. If the completion's value has a `waited` field, it is that
@@ -74,7 +74,7 @@ def is_start(f: str) -> bool:
     return f.startswith("start-")
 
 
-def kind_name(f: str) -> str:
+def parse_fault_name(f: str) -> str:
     """Return the fault's name in an operation name: "kill" for "start-kill" or "stop-kill". Other names are
     returned unchanged."""
     return f.partition("-")[2] if is_fault(f) else f
@@ -88,7 +88,7 @@ def _read_nodes(value: Any, field: str) -> frozenset[str] | None:
     return None
 
 
-def links_in(value: Any, field: str) -> frozenset[Link] | None:
+def parse_links(value: Any, field: str) -> frozenset[Link] | None:
     """Return the (sender, receiver) pairs in `value[field]`, or None if that is missing or is not a list of
     pairs."""
     listed = value.get(field) if isinstance(value, Mapping) else None
@@ -153,7 +153,7 @@ class Fault:
     kind: str
     """The name in its functions after `start-` and `stop-`, such as "partition" or "kill"."""
     begin_ns: int
-    """When its start took effect (`began_ns`)."""
+    """When its start took effect (`get_effect_time_ns`)."""
     end_ns: int
     """The invocation of the operation that ended it, or the last event."""
     value: Any
@@ -165,7 +165,7 @@ class Fault:
     @property
     def effects(self) -> FaultKind:
         """What this type of fault does to a cluster."""
-        return kind_of(self.kind, self.value)
+        return get_fault_kind(self.kind, self.value)
 
     @property
     def nodes(self) -> frozenset[str]:
@@ -173,7 +173,7 @@ class Fault:
         return _read_nodes(self.value, "nodes") or frozenset()
 
 
-def conditions(history: History) -> list[Condition]:
+def list_cluster_conditions(history: History) -> list[Condition]:
     """Return the successive states of the cluster: which links were cut, and which nodes were dead or paused.
 
     There is a gap between two states while a fault is starting or stopping, because the state is unknown
@@ -198,7 +198,9 @@ def _replay_faults(history: History) -> Iterator[tuple[Op, Op | None, Condition 
     current: Condition | None = Condition(0, 0)
     for begun, completed in history.nemesis:
         if is_fault(begun.f):
-            current = None if current is None or completed is None else condition_after(current, completed)
+            current = (
+                None if current is None or completed is None else compute_next_condition(current, completed)
+            )
             yield begun, completed, current
 
 
@@ -240,7 +242,7 @@ def has_effect(value: Any) -> bool:
     return not whom or any(whom)
 
 
-def injected_faults(history: History) -> list[Fault]:
+def list_injected_faults(history: History) -> list[Fault]:
     """Return all faults that were injected, ordered by their beginnings.
 
     A fault ends with the stop of its kind, with the next start of its kind, with any other operation that
@@ -260,13 +262,15 @@ def injected_faults(history: History) -> list[Fault]:
             continue
         if verb == "start":
             lasting[kind] = len(found)
-            found.append(Fault(kind, began_ns(begun, completed), int(history.time[-1]), completed.value))
+            found.append(
+                Fault(kind, get_effect_time_ns(begun, completed), int(history.time[-1]), completed.value)
+            )
         else:
             leaders += _read_leader_changes(completed.value)
     return [replace(one, leaders=_select_leader_changes(leaders, one)) for one in found]
 
 
-def election_kills(history: History) -> Iterator[Fault]:
+def find_election_kills(history: History) -> Iterator[Fault]:
     """Yield a "kill" fault for each leader that the nemesis restarted in order to force an election.
 
     The nemesis does that for a fault that must strike during an election. The history has no `start-kill` for
@@ -284,12 +288,12 @@ def election_kills(history: History) -> Iterator[Fault]:
             yield Fault(KILL.name, begun.time, completed.time, {"nodes": [leader]})
 
 
-def effective_faults(history: History) -> list[Fault]:
+def list_effective_faults(history: History) -> list[Fault]:
     """Return the injected faults, without those that affected nothing or were too short to matter."""
-    known = conditions(history)
+    known = list_cluster_conditions(history)
     return [
         fault
-        for fault in injected_faults(history)
+        for fault in list_injected_faults(history)
         if has_effect(fault.value) and _has_lasted_long_enough(fault, known)
     ]
 
@@ -350,7 +354,7 @@ def _select_leader_changes(
     return tuple(declared)
 
 
-def condition_after(current: Condition, completed: Op) -> Condition | None:
+def compute_next_condition(current: Condition, completed: Op) -> Condition | None:
     """Return the state of the cluster after a fault was started or stopped, given the state `current` before.
 
     `completed` is that operation's completion. Return None if the new state cannot be derived from it.
@@ -358,9 +362,9 @@ def condition_after(current: Condition, completed: Op) -> Condition | None:
     value, starts = completed.value, is_start(completed.f)
     if completed.error is not None or not isinstance(value, dict):
         return None
-    kind = kind_of(kind_name(completed.f), value if starts else None)
+    kind = get_fault_kind(parse_fault_name(completed.f), value if starts else None)
     nodes = _read_nodes(value, "nodes")
-    cut = links_in(value, "cut") if kind.cuts else current.cut
+    cut = parse_links(value, "cut") if kind.cuts else current.cut
     if cut is None or kind.damages_disk or (nodes is None and (kind.kills or kind.pauses)):
         return None
     nodes = nodes or frozenset()
@@ -380,12 +384,12 @@ def condition_after(current: Condition, completed: Op) -> Condition | None:
     return Condition(completed.time, current.end_ns, cut, dead, paused, vague)
 
 
-def last_heal_ns(history: History) -> int | None:
+def find_last_heal_time_ns(history: History) -> int | None:
     """Return the time in nanoseconds at which the last fault was healed.
 
     Return None if a fault is still active at the end of the history, or if that is unknown.
     """
-    known = conditions(history)
+    known = list_cluster_conditions(history)
     faults = [pair for pair in history.nemesis if is_fault(pair[0].f)]
     if len(known) != len(faults) + 1 or not known[-1].whole:
         return None
@@ -397,13 +401,13 @@ def last_heal_ns(history: History) -> int | None:
     return heal
 
 
-def first_non_link_fault(history: History) -> Op | None:
+def find_first_non_link_fault(history: History) -> Op | None:
     """Return the first invocation of the nemesis that may affect more than links."""
     for begun, completed in history.nemesis:
         if begun.f in OBSERVATIONS or (is_fault(begun.f) and not is_start(begun.f)):
             continue
         restarted = completed is not None and _read_nodes(completed.value, "restarted")
-        if restarted or not kind_of(kind_name(begun.f)).affects_only_links:
+        if restarted or not get_fault_kind(parse_fault_name(begun.f)).affects_only_links:
             return begun
     return None
 
@@ -427,7 +431,7 @@ class Restarts:
                 self._unseen.append((begun.index, end))
                 continue
             starts = is_start(begun.f)
-            kind = kind_of(kind_name(begun.f), (value or {}) if starts else None)
+            kind = get_fault_kind(parse_fault_name(begun.f), (value or {}) if starts else None)
             nodes = _read_nodes(value, "nodes")
             if kind.restarts == "during the operation" or _read_nodes(value, "restarted"):
                 self._unseen.append((begun.index, end))
@@ -445,7 +449,7 @@ class Restarts:
         for node in nodes or ():
             self._replaced.setdefault(node, []).append(event)
 
-    def life(self, node: str, event: int) -> int | None:
+    def get_process_generation(self, node: str, event: int) -> int | None:
         """Return a number that identifies the node's process at the event with index `event`. It grows when
         the node restarts.
 
@@ -462,4 +466,4 @@ class Restarts:
 TOLD_LATER = STOP_FIELDS
 meant = describe_target
 hits = has_effect
-faults = injected_faults
+faults = list_injected_faults

@@ -38,7 +38,7 @@ class _CrashPointValue(_NodeListValue):
     absence: Seconds | None = None
 
 
-class Repeats(msgspec.Struct):
+class RepeatIntervals(msgspec.Struct):
     """How often a network fault flaps its links and resets their connections, in seconds. 0 means never."""
 
     flap_seconds: Seconds = 0.0
@@ -50,7 +50,7 @@ class Repeats(msgspec.Struct):
 Links = Literal["all", "one", "leader", "to-one", "from-one", "pair", "half", "between"]
 
 
-class _NetworkFaultValue(Repeats, kw_only=True):
+class _NetworkFaultValue(RepeatIntervals, kw_only=True):
     links: Links | list[tuple[str, str]]
 
 
@@ -91,12 +91,12 @@ OBSERVED = frozenset({"restarted", "lookups", "unverified"})
 _OF_MOMENT = frozenset({"moment", "waited", "missed", "deposed"})
 
 _NO_SHAPE = frozenset(
-    {"links", "target", "note", "reset", *Repeats.__struct_fields__, *OBSERVED, *_OF_MOMENT}
+    {"links", "target", "note", "reset", *RepeatIntervals.__struct_fields__, *OBSERVED, *_OF_MOMENT}
 )
 """The fields of a network fault's value that are not fields of `Shape`."""
 
 
-def find_mistake(f: str, value: Any, nodes: Collection[str]) -> str | None:
+def find_value_error(f: str, value: Any, nodes: Collection[str]) -> str | None:
     """Validate the value of the fault operation `f`, and return an error message, or None if it is valid.
 
     For example, it is an error to cut a link to a node that is not in `nodes`. A value that only names a
@@ -116,7 +116,7 @@ def find_mistake(f: str, value: Any, nodes: Collection[str]) -> str | None:
             if not isinstance(order.links, str) and (why := _find_unknown_link(order.links, nodes)):
                 return why
             try:
-                shape_of(value)
+                parse_link_shape(value)
             except ValueError as error:
                 return str(error)
             return None
@@ -142,24 +142,24 @@ def _find_invalid_fields(kind: Callable[..., object], values: Iterable[Mapping[s
     return None
 
 
-def shape_of(value: Mapping[str, Any]) -> Shape:
+def parse_link_shape(value: Mapping[str, Any]) -> Shape:
     """Return the loss, delay and other link properties that a network fault's value specifies. Raises
     ValueError for an invalid field."""
     fields = {name: item for name, item in value.items() if name not in _NO_SHAPE}
     if unknown := sorted(fields.keys() - NEEDS.keys()):
-        known = ", ".join([*NEEDS, *Repeats.__struct_fields__])
+        known = ", ".join([*NEEDS, *RepeatIntervals.__struct_fields__])
         raise ValueError(f"nothing of a link is called {' or '.join(unknown)}; there are {known}")
     return msgspec.convert(fields, Shape)
 
 
-def repeats_of(value: Mapping[str, Any]) -> Repeats:
-    return msgspec.convert(value, Repeats)
+def parse_repeat_intervals(value: Mapping[str, Any]) -> RepeatIntervals:
+    return msgspec.convert(value, RepeatIntervals)
 
 
-def network_needs(value: Mapping[str, Any]) -> frozenset[str]:
+def find_required_capabilities(value: Mapping[str, Any]) -> frozenset[str]:
     """Return the capabilities that a world needs for a network fault."""
     resets = {"resets"} if value.get("reset_seconds") else set()
-    return shape_of(value).needs() | resets
+    return parse_link_shape(value).needs() | resets
 
 
 def _find_unknown_link(links: Iterable[tuple[str, str]], nodes: Collection[str]) -> str | None:

@@ -15,12 +15,12 @@ from splitbrain.harness.generator.core import (
     PENDING,
     Context,
     Generator,
+    GeneratorWrapper,
     Operation,
     Pending,
     Source,
     Step,
     Thread,
-    Wrapper,
     lift,
     replace_at,
     update_all,
@@ -160,7 +160,7 @@ def _select_threads(predicate: Callable[[Thread], bool], concurrency: int, threa
     return sum(1 << i for i, name in enumerate(names) if threads >> i & 1 and predicate(name))
 
 
-class _OnThreads(Wrapper, frozen=True):
+class _OnThreads(GeneratorWrapper, frozen=True):
     mask: Callable[[int, int], int]
     """Maps the concurrency and the mask of available threads to the mask of selected threads."""
 

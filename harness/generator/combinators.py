@@ -16,10 +16,10 @@ from splitbrain.harness.generator.core import (
     Context,
     Generator,
     GeneratorError,
+    GeneratorWrapper,
     Operation,
     Source,
     Step,
-    Wrapper,
     is_generator,
     lift,
 )
@@ -46,7 +46,7 @@ def phases(*sources: Source) -> Generator:
     return lift([synchronize(source) for source in sources])
 
 
-class _Synchronize(Wrapper, frozen=True):
+class _Synchronize(GeneratorWrapper, frozen=True):
     def op(self, context: Context) -> Step:
         return self.source.op(context) if context.free == context.threads else PENDING
 
@@ -59,7 +59,7 @@ def synchronize(source: Source) -> Generator:
 # --- Repeating and limiting --------------------------------------------------------------------------
 
 
-class _Limit(Wrapper, frozen=True):
+class _Limit(GeneratorWrapper, frozen=True):
     remaining: int
 
     def op(self, context: Context) -> Step:
@@ -79,7 +79,7 @@ def once(source: Source) -> Generator:
     return limit(1, source)
 
 
-class _Repeat(Wrapper, frozen=True):
+class _Repeat(GeneratorWrapper, frozen=True):
     remaining: int
 
     def op(self, context: Context) -> Step:
@@ -98,7 +98,7 @@ def repeat(source: Source, count: int = -1) -> Generator:
     return _Repeat(lift(source), count)
 
 
-class _Cycle(Wrapper, frozen=True):
+class _Cycle(GeneratorWrapper, frozen=True):
     original: Generator
     remaining: int
 
@@ -122,7 +122,7 @@ def cycle(source: Source, count: int = -1) -> Generator:
     return _Cycle(generator, generator, count)
 
 
-class _ProcessLimit(Wrapper, frozen=True):
+class _ProcessLimit(GeneratorWrapper, frozen=True):
     count: int
     seen: frozenset[int | str]
 
@@ -145,7 +145,7 @@ def process_limit(count: int, source: Source) -> Generator:
     return _ProcessLimit(lift(source), count, frozenset())
 
 
-class _ConcurrencyLimit(Wrapper, frozen=True):
+class _ConcurrencyLimit(GeneratorWrapper, frozen=True):
     count: int
     busy: frozenset[int | str]
 
@@ -174,7 +174,7 @@ def _is_completion(event: Op) -> bool:
     return event.type != "invoke"
 
 
-class _UntilOk(Wrapper, frozen=True):
+class _UntilOk(GeneratorWrapper, frozen=True):
     active: frozenset[int | str]
     done: bool
 
@@ -202,7 +202,7 @@ def until_ok(source: Source) -> Generator:
 # --- Transforming ------------------------------------------------------------------------------------
 
 
-class _Map(Wrapper, frozen=True):
+class _Map(GeneratorWrapper, frozen=True):
     function: Callable[[Operation], Operation]
 
     def op(self, context: Context) -> Step:
@@ -224,7 +224,7 @@ def f_map(names: dict[str, str], source: Source) -> Generator:
     return map_operations(rename, source)
 
 
-class _Filter(Wrapper, frozen=True):
+class _Filter(GeneratorWrapper, frozen=True):
     predicate: Callable[[Operation], bool]
 
     def op(self, context: Context) -> Step:
@@ -243,7 +243,7 @@ def filter_operations(predicate: Callable[[Operation], bool], source: Source) ->
     return _Filter(lift(source), predicate)
 
 
-class _OnUpdate(Wrapper, frozen=True):
+class _OnUpdate(GeneratorWrapper, frozen=True):
     function: Callable[[Generator, Context, Op], Source]
 
     def op(self, context: Context) -> Step:
@@ -263,7 +263,7 @@ def on_update(function: Callable[[Generator, Context, Op], Source], source: Sour
     return _OnUpdate(lift(source), function)
 
 
-class _WithOwnRandomStream(Wrapper, frozen=True):
+class _WithOwnRandomStream(GeneratorWrapper, frozen=True):
     name: str
     position: int
 
@@ -288,7 +288,7 @@ def keyed(name: str, source: Source) -> Generator:
 # --- Debugging ---------------------------------------------------------------------------------------
 
 
-class _Trace(Wrapper, frozen=True):
+class _Trace(GeneratorWrapper, frozen=True):
     label: str
     write: Callable[[str], None]
 
@@ -307,7 +307,7 @@ def trace(label: str, source: Source, write: Callable[[str], None] = _log.info) 
     return _Trace(lift(source), label, write)
 
 
-class _Validate(Wrapper, frozen=True):
+class _Validate(GeneratorWrapper, frozen=True):
     def op(self, context: Context) -> Step:
         try:
             step = self.source.op(context)

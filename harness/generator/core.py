@@ -436,7 +436,7 @@ class FunctionGenerator(msgspec.Struct, frozen=True):
         )
 
 
-class Wrapper(msgspec.Struct, frozen=True):
+class GeneratorWrapper(msgspec.Struct, frozen=True):
     """Base class of generators that wrap one source and pass every event on to it."""
 
     source: Generator

@@ -152,7 +152,7 @@ def imperfect(
     return simulate(source, complete, concurrency=concurrency, seed=seed, limit=limit)
 
 
-def invocations(events: Iterable[Op]) -> list[Op]:
+def filter_invocations(events: Iterable[Op]) -> list[Op]:
     """Return the events that begin an operation, including the nemesis's."""
     begun: list[Op] = []
     nemesis_busy = False

@@ -13,10 +13,10 @@ from splitbrain.harness.generator.core import (
     Context,
     Generator,
     GeneratorError,
+    GeneratorWrapper,
     Operation,
     Source,
     Step,
-    Wrapper,
     lift,
     replace_at,
     update_all,
@@ -29,7 +29,7 @@ def nanoseconds(seconds: float) -> int:
     return round(seconds * SECOND)
 
 
-class _TimeLimit(Wrapper, frozen=True):
+class _TimeLimit(GeneratorWrapper, frozen=True):
     duration: int
     end: int | None
 
@@ -50,7 +50,7 @@ def time_limit(seconds: float, source: Source) -> Generator:
     return _TimeLimit(lift(source), nanoseconds(seconds), None)
 
 
-class _Stagger(Wrapper, frozen=True):
+class _Stagger(GeneratorWrapper, frozen=True):
     interval: int
     next_time: int
 
@@ -77,7 +77,7 @@ def stagger(seconds: float, source: Source) -> Generator:
     return _Stagger(lift(source), nanoseconds(seconds), 0)
 
 
-class _Delay(Wrapper, frozen=True):
+class _Delay(GeneratorWrapper, frozen=True):
     interval: int
     next_time: int | None
 

@@ -78,7 +78,7 @@ def build_columns(ops: Sequence[Op]) -> Columns:
     return Columns(
         time=np.fromiter(field_values("time"), np.int64, count),
         type=np.fromiter(map(TYPE_CODES.__getitem__, field_values("type")), np.int8, count),
-        process=np.fromiter(map(process_code, field_values("process")), np.int64, count),
+        process=np.fromiter(map(encode_process, field_values("process")), np.int64, count),
         f=np.fromiter(map(fs.__getitem__, field_values("f")), np.int32, count),
         key=np.fromiter(map(keys.__getitem__, field_values("key")), np.int32, count),
         node=np.fromiter(map(nodes.__getitem__, field_values("node")), np.int32, count),
@@ -89,7 +89,7 @@ def build_columns(ops: Sequence[Op]) -> Columns:
     )
 
 
-def process_code(process: int | str) -> int:
+def encode_process(process: int | str) -> int:
     """Return the integer that stands for a process: a client's own number, -1 for the nemesis, or else -2."""
     if isinstance(process, str):
         return NEMESIS_CODE if process == NEMESIS else OTHER_PROCESS_CODE

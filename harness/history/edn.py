@@ -6,7 +6,7 @@ Rules
    `"x"`, but not from the string `":x"`.
 2. Vectors and lists become lists, and maps become dicts. Symbols and characters become strings, a tagged
    element becomes the element, and a ratio a float. A set becomes a `Set`, and a map that no dict can hold
-   becomes `Pairs`. `checkers._common.values` defines which values are equal.
+   becomes `MapAsPairs`. `checkers._common.values` defines which values are equal.
 3. The writer emits only what the specification allows. A string is written as a keyword only if it is a legal
    one.
 4. The reader also accepts what Clojure prints, because Jepsen's files contain it: ratios, hexadecimal
@@ -46,7 +46,7 @@ class Set(list[Any]):
     """The elements of a set, in a canonical order."""
 
 
-class Pairs(list[Any]):
+class MapAsPairs(list[Any]):
     """An EDN map that a Python dict cannot represent, as a sorted list of [key, value] pairs.
 
     Examples are a map with a vector as a key, and a map with both 1 and true as keys.
@@ -269,7 +269,7 @@ def _build_set_or_map(bracket: str, items: list[Any], exact: bool) -> Any:
         pass  # a key is a collection
     if exact:
         _refuse_duplicates(list(map(dumps, keys)), "a map has the key")
-    return Pairs(sorted(map(list, zip(keys, values, strict=True)), key=dumps))
+    return MapAsPairs(sorted(map(list, zip(keys, values, strict=True)), key=dumps))
 
 
 def _refuse_duplicates(texts: list[str], what: str) -> None:
@@ -359,7 +359,7 @@ def dumps(value: Any) -> str:
         if math.isinf(value):
             return "##Inf" if value > 0 else "##-Inf"
         return repr(value)
-    if isinstance(value, dict | Pairs):
+    if isinstance(value, dict | MapAsPairs):
         pairs = value.items() if isinstance(value, dict) else value
         return "{" + ", ".join(sorted(f"{dumps(key)} {dumps(item)}" for key, item in pairs)) + "}"
     if isinstance(value, Set):

@@ -107,7 +107,7 @@ def _check_records_are_maps(records: Records, options: ReadOptions) -> None:
     maps = records.maps
     if not set(map(type, maps)) <= {dict}:
         at = next(at for at, one in enumerate(maps) if type(one) is not dict)
-        what = "a map with repeated keys" if isinstance(maps[at], edn.Pairs) else quote_briefly(maps[at])
+        what = "a map with repeated keys" if isinstance(maps[at], edn.MapAsPairs) else quote_briefly(maps[at])
         raise records.error_at(at, f"an event is a map of fields, not {what}")
     for edge, neighbour in ((0, 1), (-1, -2)):
         if len(maps) > 2 and not records.untyped and is_record(maps[neighbour], options):

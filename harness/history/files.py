@@ -220,7 +220,7 @@ def is_uncompressed_file(path: Path) -> bool:
         return file.read(2) != _GZIP
 
 
-def load(path: Path) -> bytes:
+def read_unpacked(path: Path) -> bytes:
     """Return the unpacked content of a file. Raises BrokenHistory, LimitExceeded, OSError."""
     if not is_uncompressed_file(path):
         return b"".join(read_chunks(path))
@@ -261,7 +261,7 @@ def _detect_utf16_or_utf32(head: bytes) -> str | None:
     return {b"\1\0\1\0": "utf-16-le", b"\0\1\0\1": "utf-16-be"}.get(zeros)
 
 
-def decode(path: Path, data: bytes, notes: list[str] | None = None) -> str:
+def decode_text(path: Path, data: bytes, notes: list[str] | None = None) -> str:
     """Decode a file's content as UTF-8. Raises BrokenHistory if it is not valid.
 
     If `notes` is given, invalid text is instead read as Latin-1, and a warning is appended to `notes`.

@@ -104,7 +104,7 @@ def _read_any_format(path: Path, options: ReadOptions, keep: bool) -> History:
     is_run = files.is_stored_run(path)
     if is_run and not options.changes_content and (history := native.read_run(path, keep)) is not None:
         return history
-    data = files.load(path)
+    data = files.read_unpacked(path)
     if not is_run and not options.changes_content:
         history = native.read_file(path, data, options)
         if history is not None:
@@ -190,11 +190,11 @@ def _parse_records(path: Path, data: bytes, options: ReadOptions) -> Records:
     if format_.start:
         data = b"\n" * data.count(b"\n", 0, format_.start) + data[format_.start :]
     if format_.name == "csv":
-        records = csv_text.parse(path, files.decode(path, data, notes), format_.separator)
+        records = csv_text.parse(path, files.decode_text(path, data, notes), format_.separator)
     elif format_.name == "json":
         records = json_text.parse(path, data, options)
     elif format_.name == "edn":
-        text = files.decode(path, data)
+        text = files.decode_text(path, data)
         records = edn_text.parse(path, text, data.lstrip(b"\n")[:1] in b"[(", options)
     else:
         records = _parse_log(path, data, notes)
@@ -203,7 +203,7 @@ def _parse_records(path: Path, data: bytes, options: ReadOptions) -> Records:
 
 
 def _parse_log(path: Path, data: bytes, notes: list[str]) -> Records:
-    text = files.decode(path, data, notes)
+    text = files.decode_text(path, data, notes)
     if edn_text.is_log(text):
         return edn_text.parse_log(path, text)
     raise BrokenHistory(path, 1, f"none of the known formats ({_KNOWN}): {quote_briefly(text[:200].strip())}")

@@ -140,7 +140,7 @@ def _decode_documents(path: Path, data: bytes) -> tuple[_JsonPunctuation, list[A
     except RecursionError:  # an unpaired quote hid the brackets from the outline
         raise limits.LimitExceeded(path, limits.NESTING) from None
     except (msgspec.MsgspecError, UnicodeDecodeError) as error:
-        files.decode(path, data)
+        files.decode_text(path, data)
         byte = re.search(r"\(byte (\d+)\)", str(error))
         exponent = None if byte or "range" not in str(error) else re.search(rb"[0-9][eE]|[0-9]{300}", data)
         position = int(byte[1]) if byte else exponent.start() if exponent else len(data.rstrip())

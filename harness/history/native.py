@@ -44,7 +44,9 @@ def read_run(path: Path, keep: bool) -> History | None:
     Return None if an operation such as a cas is `ok` but returned `false`. The caller must then use the
     general reader, which interprets such results.
     """
-    history = History.read(path, keep=keep, load=files.load, inspect=partial(json_text.check_limits, path))
+    history = History.read(
+        path, keep=keep, load=files.read_unpacked, inspect=partial(json_text.check_limits, path)
+    )
     return None if _has_ok_with_false_result(history) else history
 
 

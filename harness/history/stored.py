@@ -20,7 +20,7 @@ from splitbrain.harness.history.columns import (
     Values,
     build_columns,
     build_value_columns,
-    process_code,
+    encode_process,
 )
 from splitbrain.harness.history.op import TYPE_CODES, BrokenHistory, NotAnEvent, Op, decode, decode_lines
 
@@ -179,7 +179,7 @@ def _scan_events(path: Path, body: bytes, inspect: Inspect | None = None) -> Eve
             inspect(line, at + 1)
         op = _decode_event(path, at + 1, line)
         scanned.number[at], scanned.time[at], scanned.type[at] = op.index, op.time, TYPE_CODES[op.type]
-        scanned.process[at] = process_code(op.process)
+        scanned.process[at] = encode_process(op.process)
         scanned.f[at], scanned.key[at], scanned.node[at] = fs[op.f], keys[op.key], nodes[op.node]
         scanned.version[at] = -1 if op.version is None else op.version
         one = build_value_columns([op.value])

@@ -6,10 +6,10 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from random import Random
 
-from splitbrain.harness.faults.kinds import MAINTENANCE, MEMBERSHIP, UPGRADE, kind_of
+from splitbrain.harness.faults.kinds import MAINTENANCE, MEMBERSHIP, UPGRADE, get_fault_kind
 from splitbrain.harness.hunt.experience import TrialStatistics
-from splitbrain.harness.hunt.space import Space
-from splitbrain.harness.options import Options, parsed, value
+from splitbrain.harness.hunt.space import TrialSpace
+from splitbrain.harness.options import Options, get_option_value, parse_options
 from splitbrain.harness.store.night import EntryRecord
 from splitbrain.nemesis.moments import ACTION, ELECTION, LOG
 from splitbrain.nemesis.sequences import ROLLING, SEQUENCES, SUCCESSIVE
@@ -52,15 +52,15 @@ class Faults:
 
 
 def draw_faults(
-    space: Space, given: Options, nodes: int | None, experience: TrialStatistics, random: Random
+    space: TrialSpace, given: Options, nodes: int | None, experience: TrialStatistics, random: Random
 ) -> Faults:
     """Draw the faults for a cluster of `nodes` nodes. `given` has the user's options, which are kept."""
     draw = _FaultSampler(space, nodes, experience, random)
-    nemesis, moment = value(given, "nemesis"), value(given, "moment")
+    nemesis, moment = get_option_value(given, "nemesis"), get_option_value(given, "moment")
     if nemesis is not None:
         return replace(draw.draw_durations(nemesis.split(",")), moment=moment or "")
     faults = draw.draw_mixture() if moment is not None else None
-    needs_faults = any(value(given, name) for name in ("interval", "fault-duration", "upgrade-to"))
+    needs_faults = any(get_option_value(given, name) for name in ("interval", "fault-duration", "upgrade-to"))
     styles: dict[Callable[[], Faults | None], int] = {
         draw.draw_mixture: 10,
         draw.draw_sequence: 8,
@@ -83,13 +83,15 @@ class _FaultSampler:
     A method returns None if the system, the world or the earlier trials do not allow its style.
     """
 
-    def __init__(self, space: Space, nodes: int | None, experience: TrialStatistics, random: Random) -> None:
+    def __init__(
+        self, space: TrialSpace, nodes: int | None, experience: TrialStatistics, random: Random
+    ) -> None:
         self._space = space
         self._experience = experience
         self._random = random
         self._has_peers = nodes != 1
         self._kinds = [kind for kind in space.kinds[nodes] if kind not in (MAINTENANCE.name, UPGRADE.name)]
-        self._isolating = [kind for kind in self._kinds if kind_of(kind).isolates]
+        self._isolating = [kind for kind in self._kinds if get_fault_kind(kind).isolates]
         operations = space.operations if MAINTENANCE.name in space.kinds[nodes] else ()
         self._maintenance = [f"{MAINTENANCE.name}:{operation}" for operation in operations]
 
@@ -118,7 +120,7 @@ class _FaultSampler:
 
     def draw_outage(self) -> Faults | None:
         """Draw brief kills of all nodes at once."""
-        kinds = self._draw_fault_kinds([kind for kind in self._isolating if kind_of(kind).kills], 1)
+        kinds = self._draw_fault_kinds([kind for kind in self._isolating if get_fault_kind(kind).kills], 1)
         return self.draw_durations([f"{kinds[0]}:all"], _BRIEF, _QUIET[2:]) if kinds else None
 
     def draw_fault_after_operator_action(self) -> Faults | None:
@@ -132,14 +134,14 @@ class _FaultSampler:
             return None
         action = self._experience.draw_favouring_underused(dict.fromkeys(actions, 1.0), self._random)
         # A crash interrupts the work for good, and any other fault only delays it.
-        killing = [kind for kind in self._isolating if kind_of(kind).kills]
+        killing = [kind for kind in self._isolating if get_fault_kind(kind).kills]
         [kind] = self._draw_fault_kinds(self._random.choice([killing or self._isolating, self._isolating]), 1)
         line = self._space.moments.get(action.partition(":")[2])
         moment = self._add_random_delay(
             self._random.choice([ACTION, LOG + line, LOG + line]) if line else ACTION
         )
-        target = "one" if self._random.random() < 3 / 4 or not kind_of(kind).kills else "all"
-        durations = _BRIEF if kind_of(kind).kills and self._random.random() < 3 / 4 else _LONG[:-1]
+        target = "one" if self._random.random() < 3 / 4 or not get_fault_kind(kind).kills else "all"
+        durations = _BRIEF if get_fault_kind(kind).kills and self._random.random() < 3 / 4 else _LONG[:-1]
         return replace(
             self.draw_durations([f"{kind}:{target}", action], durations, _QUIET[2:-1]), moment=moment
         )
@@ -159,7 +161,7 @@ class _FaultSampler:
         if actions := _list_operator_actions(model):
             return replace(self.draw_durations([f"{kind}:one", *actions], _BRIEF), moment=moment, model=model)
         # A node that comes back may be what logs the event, so the next fault has to be waiting by then.
-        duration = (value(parsed(model.options), "fault-duration") or 0.0) / (
+        duration = (get_option_value(parse_options(model.options), "fault-duration") or 0.0) / (
             self._space.fault_seconds or 1.0
         )
         duration = max(duration, _LONG[1])
@@ -187,7 +189,7 @@ class _FaultSampler:
         to serve requests.
         """
         duration, quiet = self._random.choice(durations), self._random.choice(quiets)
-        isolating = sum(kind_of(name.partition(":")[0]).isolates for name in names)
+        isolating = sum(get_fault_kind(name.partition(":")[0]).isolates for name in names)
         return Faults(names, duration, quiet + duration * max(0, isolating - 1) / 2)
 
     def _draw_fault_kinds(self, possible: Sequence[str], count: int) -> list[str]:
@@ -209,7 +211,7 @@ class _FaultSampler:
     def _add_random_target(self, kind: str) -> str:
         if kind == MEMBERSHIP.name:
             return kind + (self._random.choice(_CHANGES) if self._has_peers else ":restart")
-        if kind_of(kind).isolates and self._has_peers:
+        if get_fault_kind(kind).isolates and self._has_peers:
             return kind + self._random.choice(["", "", ":leader", ":one"])
         return kind
 
@@ -228,7 +230,7 @@ def _get_fault_weight(name: str) -> int:
     Faults that isolate nodes or change the membership are the most likely. A power cut is less likely than a
     kill, because it has a similar effect and needs a more expensive disk.
     """
-    kind = kind_of(name)
+    kind = get_fault_kind(name)
     if kind.isolates:
         return 2 if kind.loses_unsynced else 4
     return 3 if kind.operator_action else 1

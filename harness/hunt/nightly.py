@@ -17,7 +17,7 @@ from splitbrain.harness.hunt.space import build_placeholder_trials, build_space
 from splitbrain.harness.index.hunt import summarize
 from splitbrain.harness.night.plan import Plan, PlanError
 from splitbrain.harness.night.process import Machines
-from splitbrain.harness.options import WrongOption, parsed, value
+from splitbrain.harness.options import WrongOption, get_option_value, parse_options
 from splitbrain.harness.registry import UnknownName
 from splitbrain.harness.store import Outcome, night
 from splitbrain.harness.store.night import EntryRecord, NightRecord, RecordWriter
@@ -90,13 +90,14 @@ def _run_hunt(
     except (HuntAborted, PlanError, WrongOption, UnknownName, SetupError) as error:
         say(f"The hunt of {format_hunt_options(record)} cannot go on: {error}")
         if not record.entries:  # as for a run, a system that is not installed does not fail the night
-            given = parsed(hunt.options, "hunt")
+            given = parse_options(hunt.options, "hunt")
             names: dict[str, Any] = {
-                name: value(given, name) or "all" for name in ("system", "world", "workload", "nemesis")
+                name: get_option_value(given, name) or "all"
+                for name in ("system", "world", "workload", "nemesis")
             }
             record.entries.append(EntryRecord(**names, seed=hunt.seed, state="skipped", reason=str(error)))
         if not _has_begun_trial(record):
-            record.finished = store.now()
+            record.finished = store.format_current_time()
         writer.save()
         if not summarize(record).conclusive_trial_count:
             return

@@ -12,7 +12,7 @@ from splitbrain.harness import index, store
 from splitbrain.harness.execution.warmup import WarmUp
 from splitbrain.harness.hunt import trials
 from splitbrain.harness.hunt.obstacles import StartFailureDetector
-from splitbrain.harness.hunt.space import Space
+from splitbrain.harness.hunt.space import TrialSpace
 from splitbrain.harness.index import hunt as result
 from splitbrain.harness.night.admission import SharedMachine
 from splitbrain.harness.night.process import Machines, ThisMachine
@@ -23,21 +23,21 @@ _INDEX_SECONDS = 30.0
 """How old the index page may get while no trial has a new symptom."""
 
 
-def create_record(space: Space, budget_seconds: float, seed: int, trials_max: int | None) -> NightRecord:
+def create_record(space: TrialSpace, budget_seconds: float, seed: int, trials_max: int | None) -> NightRecord:
     """Return the record of a hunt that has not begun. Raises PlanError if no trial can be drawn."""
     trials.draw_trial(space, seed)
     return NightRecord(
-        started=store.now(),
+        started=store.format_current_time(),
         plan=PlanRecord(path=None, text=""),
         budget_seconds=budget_seconds,
-        versions=store.versions(),
+        versions=store.collect_versions(),
         entries=[],
         hunt=HuntRecord(options=list(space.fixed), seed=seed, trials_max=trials_max),
     )
 
 
 def run(
-    writer: RecordWriter, space: Space, root: Path, machines: Machines, say: Callable[[str], None]
+    writer: RecordWriter, space: TrialSpace, root: Path, machines: Machines, say: Callable[[str], None]
 ) -> None:
     """Run trials until the budget is spent, and pass each line of progress to `say`.
 

@@ -14,7 +14,14 @@ from splitbrain.harness import assembly, registry
 from splitbrain.harness.execution import find_missing
 from splitbrain.harness.faults.kinds import MAINTENANCE
 from splitbrain.harness.night.plan import PlanError
-from splitbrain.harness.options import SIMULATED_WORLD, Options, parsed, resolve, validate, value
+from splitbrain.harness.options import (
+    SIMULATED_WORLD,
+    Options,
+    get_option_value,
+    parse_options,
+    resolve,
+    validate,
+)
 from splitbrain.harness.store.night import EntryRecord
 from splitbrain.harness.systems import Operated, System, unknown_setting
 from splitbrain.harness.systems.search import SearchSpace, Setting
@@ -23,7 +30,7 @@ from splitbrain.nemesis import NemesisError
 
 
 @dataclass(frozen=True, slots=True)
-class Space:
+class TrialSpace:
     """The workloads, faults, cluster sizes and settings from which a hunt draws its trials."""
 
     fixed: Sequence[str]
@@ -47,7 +54,7 @@ class Space:
     def features(self) -> dict[str, list[str]]:
         """The names of all "workloads", "faults" and "settings" that can be drawn, for the hunt's summary."""
         kinds = {kind for some in self.kinds.values() for kind in some}
-        if value(parsed(self.fixed, "hunt"), "nemesis") is not None:
+        if get_option_value(parse_options(self.fixed, "hunt"), "nemesis") is not None:
             kinds = set()
         elif MAINTENANCE.name in kinds:
             kinds = kinds - {MAINTENANCE.name} | {f"{MAINTENANCE.name}:{one}" for one in self.operations}
@@ -55,29 +62,31 @@ class Space:
         return {"workloads": list(self.workloads), "faults": sorted(kinds), "settings": settings}
 
 
-def build_space(fixed: Sequence[str], *, is_local: bool = True) -> Space:
+def build_space(fixed: Sequence[str], *, is_local: bool = True) -> TrialSpace:
     """Build a hunt's search space: the workloads, faults, cluster sizes and settings that its trials may use.
 
     `fixed` has the user's command-line options, which apply to every trial and must name the world.
     `is_local` says that the trials run on this machine, so that the installed system can be examined. Raises
     PlanError, WrongOption and UnknownName.
     """
-    given = parsed(fixed, "hunt")
-    system = registry.system(value(given, "system"))
+    given = parse_options(fixed, "hunt")
+    system = registry.create_system(get_option_value(given, "system"))
     declared = _get_search_space(system)
     nodes = _list_node_counts(given, declared)
     widest = {count: _parse_options_with_all_faults(fixed, count) for count in dict.fromkeys(nodes)}
     largest = widest[max(widest, key=lambda count: count or 0)]
-    validate.check(largest)
-    names = workloads.named(value(given, "workload") or "all")
-    promises = _find_promises(largest, names, is_named=value(given, "workload") not in (None, "all"))
+    validate.validate_options(largest)
+    names = workloads.named(get_option_value(given, "workload") or "all")
+    promises = _find_promises(
+        largest, names, is_named=get_option_value(given, "workload") not in (None, "all")
+    )
     promised, sentences = [*promises], [*promises.values()]
     tests = {count: _build_test(options, promised[0]) for count, options in widest.items()}
-    test, world = _build_test(largest, promised[0]), resolve.world(largest)
+    test, world = _build_test(largest, promised[0]), resolve.build_world(largest)
     if is_local and (missing := find_missing(test, world)) is not None:
         raise PlanError(missing)
     settings, left_out = _select_settings(test, declared, can_ask=is_local and not world.foreign)
-    return Space(
+    return TrialSpace(
         fixed=fixed,
         workloads=promised,
         shares={name: 1 / sentences.count(sentence) for name, sentence in promises.items()},
@@ -106,7 +115,7 @@ def build_placeholder_trials(fixed: Sequence[str]) -> list[EntryRecord]:
             options=[*fixed, f"--workload={name}"],
             seed=0,
         )
-        for name in workloads.named(value(parsed(fixed, "hunt"), "workload") or "register")
+        for name in workloads.named(get_option_value(parse_options(fixed, "hunt"), "workload") or "register")
     ]
 
 
@@ -138,20 +147,22 @@ def _find_search_space_error(system: System, declared: object) -> str | None:
 
 
 def _list_node_counts(given: Options, declared: SearchSpace) -> Sequence[int | None]:
-    if value(given, "nodes") is not None or resolve.places(given) is not None:
+    if get_option_value(given, "nodes") is not None or resolve.find_named_hosts(given) is not None:
         return [None]
-    servers = value(given, "servers") or 1
+    servers = get_option_value(given, "servers") or 1
     return [count for count in declared.nodes if count >= servers] or [servers]
 
 
 def _parse_options_with_all_faults(fixed: Sequence[str], nodes: int | None) -> Options:
     """Parse the user's options `fixed`, with `--nemesis=all` and `--nodes=<nodes>` as the defaults."""
-    return parsed(["--nemesis=all", *([f"--nodes={nodes}"] if nodes else []), *fixed])
+    return parse_options(["--nemesis=all", *([f"--nodes={nodes}"] if nodes else []), *fixed])
 
 
 def _build_test(options: Options, workload: str) -> Test:
     try:
-        return assembly.test_of(resolve.record(options, workload, value(options, "nemesis")))
+        return assembly.build_test(
+            resolve.build_test_record(options, workload, get_option_value(options, "nemesis"))
+        )
     except NemesisError as error:
         raise PlanError(str(error)) from error
 
@@ -163,7 +174,7 @@ def _find_promises(options: Options, names: Sequence[str], *, is_named: bool) ->
     `is_named` says that the user chose the workloads. Raises PlanError if the system has no promise for a
     workload that the user chose, or none for any workload.
     """
-    tests = {name: assembly.test_of(resolve.record(options, name, "none")) for name in names}
+    tests = {name: assembly.build_test(resolve.build_test_record(options, name, "none")) for name in names}
     refusals = {name: why for name, test in tests.items() if (why := assembly.explain_missing_promise(test))}
     if refusals and (is_named or len(refusals) == len(tests)):
         raise PlanError(next(iter(refusals.values())))

@@ -22,9 +22,9 @@ from splitbrain.harness import assembly
 from splitbrain.harness.faults.kinds import KINDS
 from splitbrain.harness.hunt.experience import TrialStatistics
 from splitbrain.harness.hunt.faults import Faults, draw_faults
-from splitbrain.harness.hunt.space import Space
+from splitbrain.harness.hunt.space import TrialSpace
 from splitbrain.harness.night import plan
-from splitbrain.harness.options import Options, parsed, resolve, value
+from splitbrain.harness.options import Options, get_option_value, parse_options, resolve
 from splitbrain.harness.store.night import EntryRecord, NightRecord
 from splitbrain.harness.test import Workload
 
@@ -54,7 +54,7 @@ _ATTEMPTS = 50
 _OF_MODEL = ("--concurrency=", "--rate=", "--setting=")
 
 
-def draw_trials(space: Space, record: NightRecord) -> Iterator[EntryRecord]:
+def draw_trials(space: TrialSpace, record: NightRecord) -> Iterator[EntryRecord]:
     """Yield the hunt's next trials, and count them in its record. Raises PlanError."""
     hunt = record.hunt
     assert hunt is not None
@@ -66,10 +66,10 @@ def draw_trials(space: Space, record: NightRecord) -> Iterator[EntryRecord]:
 
 
 def draw_trial(
-    space: Space, seed: int, settings: Settings = "some", experience: TrialStatistics | None = None
+    space: TrialSpace, seed: int, settings: Settings = "some", experience: TrialStatistics | None = None
 ) -> EntryRecord:
     """Draw one trial from `seed`. Raises PlanError if the user's options allow no trial that can run."""
-    random, given = Random(f"{seed}/hunt"), parsed(space.fixed, "hunt")
+    random, given = Random(f"{seed}/hunt"), parse_options(space.fixed, "hunt")
     experience = experience or TrialStatistics()
     for _ in range(_ATTEMPTS):
         nodes = random.choice(space.nodes)
@@ -81,15 +81,15 @@ def draw_trial(
             words = [*_draw_load_options(given, nodes, assembly.find_workload(name), is_high, random)]
             words += _draw_settings(space, settings, random)
         else:
-            name, nodes = model.workload, value(parsed(model.options), "nodes")
+            name, nodes = model.workload, get_option_value(parse_options(model.options), "nodes")
             words = [word for word in model.options if word.startswith(_OF_MODEL) and word not in space.fixed]
         words += [f"--nodes={nodes}"] if nodes else []
         words += _draw_timing_options(space, given, assembly.find_workload(name), faults, is_high, random)
         # The user's options come last, so they override the drawn ones.
-        options = parsed([*words, *space.fixed])
+        options = parse_options([*words, *space.fixed])
         entry = plan.build_entry(options, name, seed)
         if entry.state == "planned" and (
-            value(given, "nemesis") or not _has_no_promise_after_power_cut(options, entry)
+            get_option_value(given, "nemesis") or not _has_no_promise_after_power_cut(options, entry)
         ):
             return entry
     raise plan.PlanError(entry.reason)
@@ -103,14 +103,14 @@ def _has_no_promise_after_power_cut(options: Options, entry: EntryRecord) -> boo
     kinds = (KINDS.get(name.partition(":")[0]) for name in entry.nemesis.split(","))
     if not any(kind is not None and kind.loses_unsynced for kind in kinds):
         return False
-    promise = assembly.test_of(resolve.record(options, entry.workload, entry.nemesis)).promise
+    promise = assembly.build_test(resolve.build_test_record(options, entry.workload, entry.nemesis)).promise
     return promise is not None and any(
         one.after == "power cut" and one.count == 1 and not one.nodes and not one.recovers
         for one in promise.unless
     )
 
 
-def _draw_workload(space: Space, experience: TrialStatistics, random: Random) -> str:
+def _draw_workload(space: TrialSpace, experience: TrialStatistics, random: Random) -> str:
     """Draw a workload. A long one is drawn less often, so that it gets no more than its share of the time."""
     weights = {
         name: space.shares[name]
@@ -124,7 +124,7 @@ def _draw_workload(space: Space, experience: TrialStatistics, random: Random) ->
 def _draw_load_options(
     given: Options, nodes: int | None, workload: Workload, is_high: bool, random: Random
 ) -> Iterator[str]:
-    size = (nodes or value(given, "nodes") or 5) * value(given, "datacenters")
+    size = (nodes or get_option_value(given, "nodes") or 5) * get_option_value(given, "datacenters")
     clients = size * random.choice(_HIGH_CLIENTS_PER_NODE if is_high else _CLIENTS_PER_NODE)
     yield f"--concurrency={max(2, clients)}"
     rate = workload.rate * random.choice(_HIGH_RATES if is_high else _RATES)
@@ -132,7 +132,7 @@ def _draw_load_options(
 
 
 def _draw_timing_options(
-    space: Space, given: Options, workload: Workload, faults: Faults, is_high: bool, random: Random
+    space: TrialSpace, given: Options, workload: Workload, faults: Faults, is_high: bool, random: Random
 ) -> Iterator[str]:
     """Yield the command-line options for a trial's nemesis, the timing of its faults, and its time limit."""
     yield f"--nemesis={faults.nemesis}"
@@ -142,8 +142,8 @@ def _draw_timing_options(
     seconds = workload.time_limit if workload.time_limit > Workload.time_limit else least
     if faults.nemesis != "none":
         unit = space.fault_seconds or 1.0
-        duration = value(given, "fault-duration") or faults.duration * unit
-        interval = value(given, "interval") or float(f"{duration + faults.quiet * unit:.3g}")
+        duration = get_option_value(given, "fault-duration") or faults.duration * unit
+        interval = get_option_value(given, "interval") or float(f"{duration + faults.quiet * unit:.3g}")
         share = faults.duration / (faults.duration + faults.quiet)
         yield f"--interval={interval}"
         yield f"--fault-duration={interval * share:.3g}"
@@ -152,7 +152,7 @@ def _draw_timing_options(
     yield f"--time-limit={seconds:g}"
 
 
-def _draw_settings(space: Space, settings: Settings, random: Random) -> Iterator[str]:
+def _draw_settings(space: TrialSpace, settings: Settings, random: Random) -> Iterator[str]:
     chance = {"none": 0.0, "all": 1.0, "some": random.choice(_SETTING_CHANCES)}[settings]
     for name, values in space.settings.items():
         if random.random() < chance:

@@ -48,13 +48,18 @@ def select_runs_to_compare(seen: StoreSnapshot, name: str) -> ComparedRuns:
     for night in reversed(seen.nights):
         dated = len(plain) >= 8 and re.sub(r"\D", "", night.name).startswith(plain)
         if night.name == wanted or (dated and re.fullmatch(r"[\dT:\- ]+", wanted)):
-            return ComparedRuns(f"night of {words.date_text(night.name)}", night.runs)
+            return ComparedRuns(f"night of {words.format_date_and_time(night.name)}", night.runs)
     runs = [
-        run for night in seen.nights for run in night.runs if name in (run.version, words.version_text(run))
+        run
+        for night in seen.nights
+        for run in night.runs
+        if name in (run.version, words.format_system_version(run))
     ]
     if runs:
-        return ComparedRuns(words.version_text(runs[-1]), runs)
-    there = list(dict.fromkeys(words.version_text(run) for night in seen.nights for run in night.runs))
+        return ComparedRuns(words.format_system_version(runs[-1]), runs)
+    there = list(
+        dict.fromkeys(words.format_system_version(run) for night in seen.nights for run in night.runs)
+    )
     late = ", ".join(night.name for night in seen.nights[-3:])
     raise UnknownRunSelection(
         f"{name}: neither a run's directory, nor a night, nor a version in {seen.root}; "

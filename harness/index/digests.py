@@ -21,7 +21,7 @@ import msgspec
 
 from splitbrain.harness import store
 from splitbrain.harness.store import Outcome, Results, StoreError, TestRecord, file_locks, formats, paths
-from splitbrain.harness.store.signatures import symptoms
+from splitbrain.harness.store.signatures import list_failure_signatures
 
 FILE = "runs.jsonl"
 """The name of the file in the store."""
@@ -91,13 +91,13 @@ def summarize_run(run: str, night: str, test: TestRecord, results: Results) -> D
         run=run,
         night=night,
         system=test.system,
-        version=version_of(test),
+        version=describe_tested_version(test),
         world=test.world,
         workload=test.workload,
         nemesis=test.nemesis,
         options=format_distinguishing_options(_list_non_default_options(test)),
         outcome=results.outcome,
-        symptoms=tuple(symptoms(results)),
+        symptoms=tuple(list_failure_signatures(results)),
         said="" if results.outcome == "valid" else results.summary[:_SUMMARY_LENGTH_MAX],
         seconds=round(results.seconds, 3),
         operations=results.operations,
@@ -121,7 +121,7 @@ def _is_allowed_staleness(test: TestRecord, results: Results) -> bool:
     )
 
 
-def version_of(test: TestRecord) -> str:
+def describe_tested_version(test: TestRecord) -> str:
     """Return a text that identifies the tested software: its version, its `--agent` and its `--bug`.
 
     A system that reports no version is most likely the user's own, so the checked-out commit serves as its
@@ -205,7 +205,7 @@ def open_locked(root: Path) -> Iterator[DigestFile]:
     """Open the store's runs.jsonl for appending, and hold its lock within the `with` block. Raises
     StoreError.
     """
-    path = paths.check(root / FILE)
+    path = paths.require_safe_path(root / FILE)
     try:
         file = path.open("a+b")
     except OSError as error:
@@ -225,7 +225,7 @@ def read(root: Path) -> dict[str, Digest]:
 
     The file is read without taking its lock.
     """
-    path = paths.check(root / FILE)
+    path = paths.require_safe_path(root / FILE)
     try:
         return {one.run: one for one in _decode_lines(path, path.read_bytes())}
     except FileNotFoundError:
@@ -247,7 +247,7 @@ def _decode_lines(path: Path, lines: bytes) -> list[Digest]:
             try:
                 found.append(_decoder.decode(line))
             except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
-                formats.check(path, line, formats.DIGEST)  # otherwise it is damaged (rule 2)
+                formats.reject_newer_format(path, line, formats.DIGEST)  # otherwise it is damaged (rule 2)
     if (newest := max((one.format or 1 for one in found), default=1)) > formats.DIGEST:
         raise store.NewerFormat(path, newest, formats.DIGEST)
     return found

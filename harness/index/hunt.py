@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from splitbrain.harness.faults.kinds import KINDS, MAINTENANCE
-from splitbrain.harness.run.checking import most_severe
+from splitbrain.harness.run.checking import pick_most_severe
 from splitbrain.harness.store import FAILED, KEPT, Outcome
 from splitbrain.harness.store.night import EntryRecord, NightRecord, TrialRecord
 
@@ -83,7 +83,7 @@ class HuntSummary:
         If no trial failed, it is `valid` when most trials passed, and `unknown` otherwise.
         """
         if self.failures:
-            return most_severe(FAILED.intersection(self.outcomes))
+            return pick_most_severe(FAILED.intersection(self.outcomes))
         return "valid" if 2 * self.conclusive_trial_count > self.outcomes.total() else "unknown"
 
     @property

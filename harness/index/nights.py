@@ -101,7 +101,7 @@ def read_store(root: Path, kept: DigestFile | None = None) -> StoreSnapshot:
 
     `kept` is the open runs.jsonl file. If it is given, summaries of newly found runs are appended to it.
     """
-    paths.check(root / FOLDER)
+    paths.require_safe_path(root / FOLDER)
     there = frozenset(_list_run_directories(root))
     known = digests.read(root) if kept is None else kept.by_run
     new, unjudged = _read_new_runs(root, there, known)
@@ -115,7 +115,7 @@ def read_store(root: Path, kept: DigestFile | None = None) -> StoreSnapshot:
         if one.night not in nights:
             nights[one.night] = Night(one.night)
         nights[one.night].runs.append(one)
-    for folder in record.nights(root):  # a planned night is shown even if it has no run
+    for folder in record.list_nights(root):  # a planned night is shown even if it has no run
         nights.setdefault(folder.name, Night(folder.name))
     ordered = [nights[name] for name in sorted(nights)]
     return StoreSnapshot(
@@ -201,7 +201,7 @@ def _describe_progress(history: Path) -> str:
     """Return a run's progress from its last event, such as "12 s, 2,408 events"; "" before the first
     event."""
     try:
-        with paths.check(history).open("rb") as file:
+        with paths.require_safe_path(history).open("rb") as file:
             file.seek(max(0, history.stat().st_size - _LINES_SEEN))
             [*_, last, _] = file.read().split(b"\n")  # what follows the last newline is being written
         event = msgspec.json.decode(last)
@@ -213,7 +213,7 @@ def _describe_progress(history: Path) -> str:
 def _make_night_finder(root: Path, known: Iterable[Digest]) -> Callable[[str], str]:
     """Return a function that maps a run to its night. Call it for the runs in the order of their start
     times."""
-    records = [folder.name for folder in record.nights(root)]  # the newest first
+    records = [folder.name for folder in record.list_nights(root)]  # the newest first
     read: dict[str, frozenset[str]] = {}
     names = sorted({*records, *(one.night for one in known)})
 

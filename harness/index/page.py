@@ -31,7 +31,7 @@ def render_night_page(view: NightView, *, within: bool, live: bool = False) -> s
     Set `within` if the page goes into the night's own directory instead of the store's root, which changes
     its relative links. With `live`, the page polls its server for updates.
     """
-    word, tone, why = words.headline(view)
+    word, tone, why = words.build_headline(view)
     root, up = view.store.root, "../../" if within else ""
 
     def report_url(run: Digest) -> str | None:
@@ -88,7 +88,7 @@ def _build_calendar_square(seen: StoreSnapshot, night: Night, up: str) -> Calend
     tones = {words.TONES[run.outcome] for run in night.runs}
     tone: Tone = "bad" if "bad" in tones else "doubt" if "doubt" in tones or not tones else "good"
     href = f"{up}{record.FOLDER}/{night.name}/{PAGE}" if night.name in seen.pages else None
-    return CalendarSquare(night, tone, words.outcomes_text(night.runs), href)
+    return CalendarSquare(night, tone, words.format_outcome_counts(night.runs), href)
 
 
 def _group_by_month(seen: StoreSnapshot, up: str) -> Sequence[tuple[str, Sequence[CalendarSquare]]]:
@@ -142,5 +142,5 @@ def _draw_sparkline(line: MetricSeries) -> Trend:
         line,
         [" ".join(f"{x},{y}" for x, y in some) for some in segments if len(some) > 1],
         to_coordinates(len(line.values) - 1, line.last),
-        words.trend_text(line),
+        words.describe_trend(line),
     )

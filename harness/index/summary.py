@@ -20,7 +20,7 @@ def format_markdown(view: NightView) -> str:
 
 
 def _format_lines(view: NightView) -> Iterator[str]:
-    word, tone, why = words.headline(view)
+    word, tone, why = words.build_headline(view)
     yield f"### {_MARKS[tone]} {word}"
     yield ""
     yield " ".join([why, *map(escape_markdown, words.describe_plan_progress(view))])
@@ -64,7 +64,7 @@ def _format_grid(grid: Grid) -> Iterator[str]:
 def _format_cell(cell: Cell | None) -> str:
     if cell is None or cell.outcome is None:
         return cell.entry.state if cell is not None and cell.entry is not None else ""
-    more = words.cell_text(cell)
+    more = words.format_cell_note(cell)
     return f"{_MARKS[words.TONES[cell.outcome]]} {cell.outcome}{f' ({more})' if more else ''}"
 
 

@@ -44,7 +44,7 @@ NOTHING_TESTED = "Nothing was tested"
 """The headline of a night in which no client operation was attempted."""
 
 
-def headline(view: NightView) -> tuple[str, Tone, str]:
+def build_headline(view: NightView) -> tuple[str, Tone, str]:
     """Return the night's headline, the tone that selects its colour, and a sentence that counts the runs'
     outcomes."""
     runs, bugs = view.runs, view.bugs
@@ -84,7 +84,9 @@ def headline(view: NightView) -> tuple[str, Tone, str]:
     return (
         word,
         tone,
-        f"{outcomes_text(runs)}{_describe_fixed_bugs(bugs, runs[-1].night)}{_describe_unseen_bugs(bugs)}",
+        format_outcome_counts(runs)
+        + _describe_fixed_bugs(bugs, runs[-1].night)
+        + _describe_unseen_bugs(bugs),
     )
 
 
@@ -131,7 +133,7 @@ _STATES: Mapping[State, str] = {
 }
 
 
-def outcomes_text(runs: Sequence[Digest]) -> str:
+def format_outcome_counts(runs: Sequence[Digest]) -> str:
     """Return a sentence such as "Of 12 runs 7 were valid, 4 failed and 1 was inconclusive." """
     if not runs:
         return "No run has come to a verdict."
@@ -180,15 +182,15 @@ def describe_bug_history(bug: Bug) -> str:
                 return "New: seen in the first run that could show it."
             return f"{came}{_describe_first_sighting(bug)}. Seen in {often}."
         case "ongoing":
-            since = f" with {version_text(bug.first)}" if bug.first.version else ""
-            return f"Present since {date_text(bug.first.night)}{since}, in {often}."
+            since = f" with {format_system_version(bug.first)}" if bug.first.version else ""
+            return f"Present since {format_date_and_time(bug.first.night)}{since}, in {often}."
         case "fixed":
             assert bug.silent is not None
             changed = bug.silent.version != bug.last.version
-            by = f" with {version_text(bug.silent)}" if changed and bug.silent.version else ""
+            by = f" with {format_system_version(bug.silent)}" if changed and bug.silent.version else ""
             same = "" if changed or not bug.last.version else ", though the version is the same"
             return (
-                f"Fixed{by} on {date_text(bug.silent.night)}{same}: it was in "
+                f"Fixed{by} on {format_date_and_time(bug.silent.night)}{same}: it was in "
                 f"{often}{_format_version_suffix(bug.last) if changed else ''}, "
                 f"and is in none of the {bug.quiet} since."
             )
@@ -197,12 +199,12 @@ def describe_bug_history(bug: Bug) -> str:
             return (
                 f"Not seen in {runs} that could show it, which may be chance ({format_percent(bug.chance)}): "
                 f"before, it was in {often}. "
-                f"Last seen on {date_text(bug.last.night)}{_format_version_suffix(bug.last)}."
+                f"Last seen on {format_date_and_time(bug.last.night)}{_format_version_suffix(bug.last)}."
             )
         case "not looked for":
             return (
                 f"No run of this night could show it. It was in {often}, the last time on "
-                f"{date_text(bug.last.night)}{_format_version_suffix(bug.last)}."
+                f"{format_date_and_time(bug.last.night)}{_format_version_suffix(bug.last)}."
             )
 
 
@@ -214,20 +216,20 @@ def _describe_first_sighting(bug: Bug) -> str:
     """
     if bug.before is None:
         return ": nothing that could show it had run before"
-    date = date_text(bug.before.night)
+    date = format_date_and_time(bug.before.night)
     if not bug.first.version:
         return f": it was not there on {date}"
     if bug.before.version == bug.first.version:
-        return f", though {version_text(bug.first)} did not show it on {date}"
+        return f", though {format_system_version(bug.first)} did not show it on {date}"
     earlier = bug.before.version or "the earlier version"
-    return f" with {version_text(bug.first)}: {earlier} did not show it on {date}"
+    return f" with {format_system_version(bug.first)}: {earlier} did not show it on {date}"
 
 
 def _format_version_suffix(run: Digest) -> str:
-    return f" in {version_text(run)}" if run.version else ""
+    return f" in {format_system_version(run)}" if run.version else ""
 
 
-def version_text(run: Digest) -> str:
+def format_system_version(run: Digest) -> str:
     """Return the system and its version, such as "memory 1.3"; only the system if the version is unknown."""
     return f"{run.system} {run.version}".rstrip()
 
@@ -248,12 +250,12 @@ def format_percent(chance: float) -> str:
     return f"{100 * chance:.0f} %" if chance >= 0.01 else "below 1 %"
 
 
-def date_text(stamp: str) -> str:
+def format_date_and_time(stamp: str) -> str:
     """Format the name of a night's directory as "2026-03-04 22:00"."""
     return f"{stamp[:4]}-{stamp[4:6]}-{stamp[6:8]} {stamp[9:11]}:{stamp[11:13]}"
 
 
-def day_text(stamp: str) -> str:
+def format_day(stamp: str) -> str:
     return f"{stamp[:4]}-{stamp[4:6]}-{stamp[6:8]}"
 
 
@@ -262,7 +264,7 @@ def get_outcome_symbol(outcome: Outcome) -> str:
     return {"good": "✓", "kept": "✓", "bad": "✗", "doubt": "?"}[TONES[outcome]]
 
 
-def cell_text(cell: Cell) -> str:
+def format_cell_note(cell: Cell) -> str:
     """Return the note for a cell of the workload-by-nemesis table.
 
     The note says how many of the night's runs had the cell's outcome, and how many recent runs failed.
@@ -287,9 +289,9 @@ def format_system_and_world(system: str, world: str) -> str:
     return f"{system} in the {world} world"
 
 
-def versions_text(night: Night) -> str:
+def format_tested_versions(night: Night) -> str:
     """Return the systems and versions that a night tested, such as "memory 1.3, etcd 3.4.30"."""
-    return ", ".join(dict.fromkeys(version_text(run) for run in night.runs))
+    return ", ".join(dict.fromkeys(format_system_version(run) for run in night.runs))
 
 
 def check_command(view: NightView, one: UncheckedRun) -> str:
@@ -304,14 +306,14 @@ def format_run_label(run: Digest) -> str:
 
 def format_metric(name: str, value: float | None) -> str:
     """Format a metric's value with its unit, such as "2.1 ms"."""
-    return "not measured" if value is None else f"{number_text(value)} {FIGURES[name][1]}"
+    return "not measured" if value is None else f"{format_number(value)} {FIGURES[name][1]}"
 
 
-def number_text(value: float) -> str:
+def format_number(value: float) -> str:
     return f"{value:,.0f}" if value >= 99.95 else f"{value:.3g}"
 
 
-def trend_text(line: MetricSeries) -> str:
+def describe_trend(line: MetricSeries) -> str:
     """Return a sparkline's text for screen readers: "latency p99 in 6 nights: 1.2 ms to 3 ms, the last 2.1
     ms"."""
     values = [value for value in line.values if value is not None]
@@ -319,7 +321,7 @@ def trend_text(line: MetricSeries) -> str:
     return f"{FIGURES[line.figure][0]} in {pluralize(len(values), 'night')}: {low} to {high}, the last {last}"
 
 
-def change_text(line: MetricSeries) -> str:
+def describe_latest_change(line: MetricSeries) -> str:
     """Compare a metric's latest value with earlier nights, as in "12 ms, 2.1 ms at most in the 10 nights
     before"."""
     before = f"{len(line.earlier_values)} nights before"

@@ -49,7 +49,7 @@ _STATES_KEPT = 8
 _TOOLCHAIN = (sys.version, numba.__version__, llvmlite.__version__)
 """Compiled code depends on the binary interfaces of Python and Numba, so it is valid only for these."""
 
-_STATE = hashlib.sha256(repr((*_TOOLCHAIN, sources.digest())).encode()).hexdigest()
+_STATE = hashlib.sha256(repr((*_TOOLCHAIN, sources.hash_kernel_sources())).encode()).hexdigest()
 """The digest of the toolchain and of the sources of all kernels."""
 
 
@@ -138,7 +138,7 @@ class _KernelCache(_Cache):
         closed_over: bytes = serialize.dumps(values)  # type: ignore[no-untyped-call]
         # A closure or a function argument may come from a file that the kernel's module does not import.
         alone = not values and "Dispatcher" not in str(signature)
-        sources_digest = sources.digest(self._module if alone else None)
+        sources_digest = sources.hash_kernel_sources(self._module if alone else None)
         target = (*_TOOLCHAIN, codegen.magic_tuple())
         key = repr((self._function, str(signature), target, closed_over, sources_digest))
         return cache_directory() / f"{self._function}.{hashlib.sha256(key.encode()).hexdigest()[:16]}"

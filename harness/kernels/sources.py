@@ -55,7 +55,7 @@ _IMPORT = re.compile(r"^ *from splitbrain\.([\w.]+) import (\((?:[^()#]|#.*\n)*\
 
 
 @cache
-def digest(module: str | None = None) -> str:
+def hash_kernel_sources(module: str | None = None) -> str:
     """Return a hash of the source files that define Numba functions, and of the files that they import.
 
     If `module` is given, such as "splitbrain.checkers.linearizability.online", only that file and its imports
@@ -63,7 +63,7 @@ def digest(module: str | None = None) -> str:
     """
     texts = _read_sources()
     path = "" if module is None else module.removeprefix("splitbrain.").replace(".", "/")
-    found = transitive_imports(
+    found = find_transitive_imports(
         texts, [name for name in (f"{path}.py", f"{path}/__init__.py") if name in texts]
     )
     return hashlib.sha256(repr(sorted((name, texts[name]) for name in found)).encode()).hexdigest()
@@ -78,7 +78,7 @@ def _read_sources() -> Mapping[str, str]:
     }
 
 
-def transitive_imports(texts: Mapping[str, str], first: Sequence[str] = ()) -> set[str]:
+def find_transitive_imports(texts: Mapping[str, str], first: Sequence[str] = ()) -> set[str]:
     """Return the files in `first` and their transitive imports. `first` defaults to all files with
     kernels."""
     found: set[str] = set()
@@ -95,4 +95,4 @@ def transitive_imports(texts: Mapping[str, str], first: Sequence[str] = ()) -> s
 
 
 # Earlier names.
-needed = transitive_imports
+needed = find_transitive_imports

@@ -56,14 +56,14 @@ class Cluster:
         """Return the number of the workers' threads, or 1 while there is no worker."""
         return dask.count_worker_threads(self._client)
 
-    def start_worker(self, job: Job, output: Path) -> Remote:
-        return Remote(self._client, job)
+    def start_worker(self, job: Job, output: Path) -> RemoteWorker:
+        return RemoteWorker(self._client, job)
 
     def close(self) -> None:
         self._client.close()
 
 
-class Remote:
+class RemoteWorker:
     """An entry that runs on a Dask worker. Implements `harness.night.process.Worker`."""
 
     def __init__(self, client: Any, job: Job) -> None:

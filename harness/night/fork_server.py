@@ -155,9 +155,9 @@ def _preload_modules(system: str, world: str, workloads: Sequence[str]) -> None:
             assembly.find_workload(name)
     cpu_target.target_context.refresh()  # the first load of a kernel spends most of its time here
     if ":" not in system:
-        registry.system(system)
+        registry.create_system(system)
     if world == "netns":
-        registry.world(world).missing()  # the result of the probe is cached
+        registry.create_world(world).missing()  # the result of the probe is cached
 
 
 def _fork_and_monitor_worker(main: Callable[[], None], descriptors: Sequence[int]) -> None:

@@ -48,17 +48,17 @@ from splitbrain.harness.options import (
     SIMULATED_WORLD,
     Options,
     WrongOption,
+    get_option_value,
     list_non_defaults,
-    names,
-    parsed,
+    list_option_names,
+    parse_options,
     resolve,
     validate,
-    value,
 )
-from splitbrain.harness.options.text_files import NotText, read_text
+from splitbrain.harness.options.text_files import UnsupportedEncoding, read_text
 from splitbrain.harness.registry import UnknownName
 from splitbrain.harness.store.night import EntryRecord, PlanRecord
-from splitbrain.harness.terminal import printable
+from splitbrain.harness.terminal import make_printable
 
 BUILT_IN = f"""\
 budget = "1h"
@@ -95,7 +95,7 @@ class PlanError(Exception):
     def __str__(self) -> str:
         """Return one line of bounded length: the message may quote any value of the file."""
         text = super().__str__()
-        return printable(text[:_MESSAGE_LENGTH_MAX]) + "..." * (len(text) > _MESSAGE_LENGTH_MAX)
+        return make_printable(text[:_MESSAGE_LENGTH_MAX]) + "..." * (len(text) > _MESSAGE_LENGTH_MAX)
 
 
 @dataclass(frozen=True)
@@ -132,7 +132,7 @@ def read(path: Path | None, given: Sequence[str], seed: int) -> Plan:
         content = _parse_toml(text, name)
     except OSError as error:
         raise PlanError(f"{name}: {error.strerror}") from error
-    except (NotText, limits.LimitExceeded, limits.InvalidSetting) as error:
+    except (UnsupportedEncoding, limits.LimitExceeded, limits.InvalidSetting) as error:
         raise PlanError(str(error)) from error
     try:
         budget = parse_duration(content.pop("budget", "1h"))
@@ -243,7 +243,7 @@ def parse_duration(text: object) -> float:
 def parse_entry_options(entry: EntryRecord, store: Path) -> Options:
     """Return the parsed options of an entry's run."""
     words = [f"--{key}={getattr(entry, key)}" for key in _KEYS]
-    return parsed([*words, *entry.options, f"--seed={entry.seed}", f"--store={store}"])
+    return parse_options([*words, *entry.options, f"--seed={entry.seed}", f"--store={store}"])
 
 
 # --- From tables to runs -----------------------------------------------------------------------------------
@@ -253,7 +253,7 @@ def _expand_table(table: dict[str, Any], given: Sequence[str], seed: int) -> Ite
     """Yield an entry for each combination of a [[runs]] table. Raises PlanError, WrongOption, UnknownName."""
     from splitbrain import workloads
 
-    known = names("plan")
+    known = list_option_names("plan")
     seeds = table.pop("seeds", 1)
     if type(seeds) is not int or seeds < 1:
         raise PlanError(f"seeds: must be a whole number of at least 1, not {seeds!r}")
@@ -261,13 +261,13 @@ def _expand_table(table: dict[str, Any], given: Sequence[str], seed: int) -> Ite
         if key not in known:
             raise PlanError(f"no key {key!r}; there are seeds, {', '.join(known)}")
     for words in itertools.product(*(_expand_key_to_arguments(key, item) for key, item in table.items())):
-        options = parsed([*itertools.chain(*words), *given])
+        options = parse_options([*itertools.chain(*words), *given])
         resolve.choose_world(options)
-        validate.check(options)
-        simulated = value(options, "world") == SIMULATED_WORLD
+        validate.validate_options(options)
+        simulated = get_option_value(options, "world") == SIMULATED_WORLD
         if seeds > 1 and not simulated and not _includes_simulated_world(table):
             raise PlanError(f'seeds: only the simulator sweeps seeds; add world = "{SIMULATED_WORLD}"')
-        for workload in workloads.named(value(options, "workload") or "all"):
+        for workload in workloads.named(get_option_value(options, "workload") or "all"):
             yield build_entry(options, workload, seed, seeds if simulated else 1)
 
 
@@ -282,12 +282,14 @@ def _list_hunts(tables: Any, given: Sequence[str]) -> list[PlannedHunt]:
             budget, trials = parse_duration(table.pop("budget", HUNT_BUDGET)), table.pop("trials", None)
             if trials is not None and (type(trials) is not int or trials < 1):
                 raise PlanError(f"trials: must be a whole number of at least 1, not {trials!r}")
-            for key in table.keys() - names("plan"):
-                raise PlanError(f"no key {key!r}; there are budget, trials, {', '.join(names('plan'))}")
+            for key in table.keys() - list_option_names("plan"):
+                raise PlanError(
+                    f"no key {key!r}; there are budget, trials, {', '.join(list_option_names('plan'))}"
+                )
             for words in itertools.product(
                 *(_expand_key_to_arguments(key, item) for key, item in table.items())
             ):
-                options = parsed([*itertools.chain(*words), *given], "hunt")
+                options = parse_options([*itertools.chain(*words), *given], "hunt")
                 resolve.choose_world(options)
                 hunts.append(PlannedHunt(number, list_non_defaults(options, "hunt"), budget, trials))
         except (PlanError, WrongOption, UnknownName) as error:
@@ -307,11 +309,11 @@ def _list_survey_entries(given: Sequence[str], seed: int) -> Iterator[EntryRecor
     `given` has the command line's options. They filter the tests and do not override their options, because
     an expected result holds only for its own options.
     """
-    for system, known in registry.known(()):
+    for system, known in registry.iter_known_results(()):
         words = [f"--system={system}", f"--world={REAL_WORLD}", *shlex.split(known.run)]
         if set(given) <= set(words):
-            options = parsed(words)
-            entry = build_entry(options, value(options, "workload"), seed)
+            options = parse_options(words)
+            entry = build_entry(options, get_option_value(options, "workload"), seed)
             entry.known = known
             yield entry
 
@@ -338,10 +340,10 @@ def build_entry(options: Options, workload: str, seed: int, seeds: int = 1) -> E
     from splitbrain.harness import assembly
     from splitbrain.nemesis import NemesisError
 
-    nemesis = value(options, "nemesis")
+    nemesis = get_option_value(options, "nemesis")
     entry = EntryRecord(
-        system=value(options, "system"),
-        world=value(options, "world"),
+        system=get_option_value(options, "system"),
+        world=get_option_value(options, "world"),
         workload=workload,
         nemesis=nemesis,
         options=[word for word in list_non_defaults(options, "plan") if not word.startswith(_FIELD_PREFIXES)],
@@ -351,7 +353,7 @@ def build_entry(options: Options, workload: str, seed: int, seeds: int = 1) -> E
     options.splitbrain_seed = seed
     try:
         why_not = assembly.explain_missing_promise(
-            assembly.test_of(resolve.record(options, workload, nemesis))
+            assembly.build_test(resolve.build_test_record(options, workload, nemesis))
         )
     except NemesisError as error:
         _check_nemesis(options)
@@ -372,20 +374,25 @@ def _check_nemesis(options: Options) -> None:
     from splitbrain.harness.worlds import CAPABILITIES
     from splitbrain.nemesis.maintenance import OPERATION
 
-    system = registry.system(value(options, "system"))
+    system = registry.create_system(get_option_value(options, "system"))
     operations = [OPERATION + name for name in system.operations] if isinstance(system, Operated) else []
     everything = frozenset(
-        [*CAPABILITIES, *ABILITIES, *operations, *(["upgrade"] if value(options, "upgrade-to") else [])]
+        [
+            *CAPABILITIES,
+            *ABILITIES,
+            *operations,
+            *(["upgrade"] if get_option_value(options, "upgrade-to") else []),
+        ]
     )
     timing = nemesis.Timing(10.0, 1.0, 1.0)
     try:
-        nemesis.package(
-            value(options, "nemesis"),
+        nemesis.build_package(
+            get_option_value(options, "nemesis"),
             capabilities=everything,
             nodes=5,
             timing=timing,
             seed=0,
-            moment=value(options, "moment"),
+            moment=get_option_value(options, "moment"),
         )
     except nemesis.NemesisError as error:
         raise PlanError(f"nemesis: {error}") from error

@@ -120,7 +120,7 @@ class Scheduler:
                 if entry.state == "planned":
                     entry.state, entry.reason = "skipped", self.OUT_OF_TIME
                     yield entry
-            self.record.finished = store.now()
+            self.record.finished = store.format_current_time()
             self._save_record()
         except StoreError:
             terminal = io.StringIO()  # the index would fail for the same reason, and say so again
@@ -324,8 +324,8 @@ class _EntryRequirements:
     @classmethod
     def from_entry(cls, entry: EntryRecord, root: Path) -> _EntryRequirements:
         options = plan.parse_entry_options(entry, root)
-        places = frozenset(resolve.places(options) or ())
+        places = frozenset(resolve.find_named_hosts(options) or ())
         if entry.world == SIMULATED_WORLD:
             return cls(_SWEEP_SECONDS, places)
-        run = resolve.spec(options, entry.workload, entry.nemesis)
+        run = resolve.build_spec(options, entry.workload, entry.nemesis)
         return cls(run.time_limit + _OVERHEAD_SECONDS, places)

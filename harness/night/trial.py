@@ -9,11 +9,11 @@ from contextlib import suppress
 from pathlib import Path
 
 from splitbrain.harness.faults.kinds import MAINTENANCE
-from splitbrain.harness.faults.timeline import effective_faults
+from splitbrain.harness.faults.timeline import list_effective_faults
 from splitbrain.harness.history import History
 from splitbrain.harness.store import Results
 from splitbrain.harness.store.night import TrialRecord
-from splitbrain.harness.store.signatures import symptoms
+from splitbrain.harness.store.signatures import list_failure_signatures
 
 _RECORDS = ("test.json", "verdicts.json")
 """The files that the index needs to list a run."""
@@ -26,7 +26,7 @@ def collect_statistics(directory: Path, results: Results, events: Mapping[str, s
     """
     faults: Counter[str] = Counter()
     aimed = 0
-    for fault in effective_faults(History.read(directory / "history.jsonl")):
+    for fault in list_effective_faults(History.read(directory / "history.jsonl")):
         value = fault.value if isinstance(fault.value, dict) else {}
         is_work = fault.kind == MAINTENANCE.name and "condition" in value
         faults[f"{fault.kind}:{value['condition']}" if is_work else fault.kind] += 1
@@ -36,7 +36,9 @@ def collect_statistics(directory: Path, results: Results, events: Mapping[str, s
         with suppress(OSError):
             text = log.read_bytes()
             happened.update(name for name, line in events.items() if line.encode() in text)
-    return TrialRecord(symptoms=symptoms(results), faults=dict(faults), aimed=aimed, events=sorted(happened))
+    return TrialRecord(
+        symptoms=list_failure_signatures(results), faults=dict(faults), aimed=aimed, events=sorted(happened)
+    )
 
 
 def delete_history_logs_and_data(directory: Path) -> None:

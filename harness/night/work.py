@@ -40,7 +40,7 @@ from splitbrain.harness.night import import_path, plan, trial
 from splitbrain.harness.options import SIMULATED_WORLD, rerun, resolve
 from splitbrain.harness.run.checking import write_results_and_report
 from splitbrain.harness.run.crowding import CpuLoadMonitor
-from splitbrain.harness.run.recorder import Unwritable
+from splitbrain.harness.run.recorder import UnwritableHistory
 from splitbrain.harness.simulation import formatting, scenario, shrink, sweep
 from splitbrain.harness.simulation.stored_run import store_run
 from splitbrain.harness.store import Results, TestRecord, night
@@ -107,7 +107,7 @@ class EntryRunner:
                 self._run_once(self._make_test_record())
         except MissingDependency as missing:
             entry.state, entry.reason = "skipped", str(missing)
-        except (store.StoreError, Unwritable) as error:
+        except (store.StoreError, UnwritableHistory) as error:
             self._mark_interrupted(str(error))
         except KeyboardInterrupt:
             self._mark_interrupted("stopped by Ctrl-C")
@@ -128,7 +128,7 @@ class EntryRunner:
         return time.monotonic() < self._deadline
 
     def _make_test_record(self) -> TestRecord:
-        return resolve.record(self._options, self.entry.workload, self.entry.nemesis)
+        return resolve.build_test_record(self._options, self.entry.workload, self.entry.nemesis)
 
     def _run_once(self, test_record: TestRecord, failed: sweep.SeedRun | None = None) -> RunRecord:
         """Run the test once, and add the result to the entry.
@@ -142,8 +142,8 @@ class EntryRunner:
             entry.runs.append(done)
             self._send_update(entry)
 
-        test = assembly.test_of(test_record)
-        world = resolve.world(self._options)
+        test = assembly.build_test(test_record)
+        world = resolve.build_world(self._options)
         crowding = None
         if self._trial is not None and entry.world != SIMULATED_WORLD:
             crowding = CpuLoadMonitor(is_overbooked=self._trial.is_overbooked)
@@ -227,7 +227,9 @@ class EntryRunner:
         common = sweep.Plan.from_options(self._options, [self.entry.workload])
         failed = self._find_failing_seed(common)
         swept = common.record(self.entry.workload, self.entry.seed if failed is None else failed.result.seed)
-        again = msgspec.structs.replace(swept, started=store.now(), command=rerun.command(swept))
+        again = msgspec.structs.replace(
+            swept, started=store.format_current_time(), command=rerun.build_rerun_command(swept)
+        )
         done = self._run_once(again, failed)
         if (
             done.outcome not in (None, "setup failed", *store.KEPT)
@@ -265,7 +267,7 @@ class EntryRunner:
         entry.runs.insert(-1, run)
         entry.outcome = result.outcome
         entry.summary = f"{result.summary} (A rerun of seed {result.seed} had another outcome.)"
-        directory = store.create(self._root, test_record.name)
+        directory = store.create_run_directory(self._root, test_record.name)
         run.folder = directory.relative_to(self._root).as_posix()
         self._send_update(entry)
         store_run(directory, test_record, failed)
@@ -282,7 +284,7 @@ class EntryRunner:
 
         try:
             shrink.shrink(smallest, on_progress=remember_smallest, enough=lambda: time.monotonic() > deadline)
-        except shrink.NotFailing:  # the scenario lacks some of the run's random choices
+        except shrink.ScenarioDoesNotFail:  # the scenario lacks some of the run's random choices
             return
         except KeyboardInterrupt:
             pass  # keep the smallest scenario so far

@@ -341,7 +341,7 @@ def list_command_options(command: Command) -> list[Option]:
     return [option for option in TABLE if command in option.commands]
 
 
-def names(command: Command = "test") -> list[str]:
+def list_option_names(command: Command = "test") -> list[str]:
     """Return the names of the options that `command` accepts, such as "time-limit"."""
     return [option.name for option in list_command_options(command)]
 
@@ -389,7 +389,7 @@ class _RaisingParser(argparse.ArgumentParser):
         raise WrongOption(message.removeprefix("argument "))
 
 
-def parser(command: Command = "test") -> argparse.ArgumentParser:
+def build_parser(command: Command = "test") -> argparse.ArgumentParser:
     """Return an argument parser for the run options that `command` accepts.
 
     On invalid arguments, the parser raises WrongOption instead of exiting.
@@ -399,12 +399,12 @@ def parser(command: Command = "test") -> argparse.ArgumentParser:
     return made
 
 
-def parsed(words: Sequence[str], command: Command = "test") -> Options:
+def parse_options(words: Sequence[str], command: Command = "test") -> Options:
     """Parse `words` as options of `command`. Raises WrongOption."""
-    return parser(command).parse_args(words)
+    return build_parser(command).parse_args(words)
 
 
-def value(options: Options, name: str) -> Any:
+def get_option_value(options: Options, name: str) -> Any:
     """Return the value of the option `name`; None if the command does not have that option."""
     return getattr(options, _BY_DESTINATION[_to_attribute_name(name)].destination, None)
 
@@ -414,7 +414,7 @@ def list_non_defaults(options: Options, command: Command = "test") -> list[str]:
     return [
         word
         for option in list_command_options(command)
-        if (given := value(options, option.name)) not in (None, option.get_default(command))
+        if (given := get_option_value(options, option.name)) not in (None, option.get_default(command))
         for word in option.format_arguments(given)
     ]
 

@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from splitbrain.harness import limits
-from splitbrain.harness.options import TABLE, default_nodes, default_servers, parser
+from splitbrain.harness.options import TABLE, build_parser, default_nodes, default_servers
 
 if TYPE_CHECKING:
     from splitbrain.harness.store.spec import Spec
@@ -20,10 +20,14 @@ TYPED = "splitbrain_typed"
 """The attribute of pytest's options that holds the result of `recover_pytest_command`."""
 
 
-def command(spec: Spec, prefix: Sequence[str] | None = None) -> list[str]:
+def build_rerun_command(spec: Spec, prefix: Sequence[str] | None = None) -> list[str]:
     """Return the argv that repeats the run. It starts with `prefix`, by default `splitbrain test`."""
     adjusted = os.environ.get(limits.VARIABLE)
-    return [*(prefix or program()), *spec_to_arguments(spec), *([f"--limit={adjusted}"] if adjusted else [])]
+    return [
+        *(prefix or build_command_prefix()),
+        *spec_to_arguments(spec),
+        *([f"--limit={adjusted}"] if adjusted else []),
+    ]
 
 
 def spec_to_arguments(spec: Spec) -> list[str]:
@@ -73,12 +77,12 @@ def recover_pytest_command(arguments: Sequence[str], *, load_plugin: bool) -> li
     """
     ours = isolated_pytest_arguments()
     if list(arguments[: len(ours)]) == ours:
-        return [*program(), *parser().parse_known_args(arguments[len(ours) :])[1]]
+        return [*build_command_prefix(), *build_parser().parse_known_args(arguments[len(ours) :])[1]]
     plugin = ["-p", "splitbrain.harness.plugin"] if load_plugin else []
-    return [*_find_script("pytest", "pytest"), *plugin, *parser().parse_known_args(arguments)[1]]
+    return [*_find_script("pytest", "pytest"), *plugin, *build_parser().parse_known_args(arguments)[1]]
 
 
-def program() -> list[str]:
+def build_command_prefix() -> list[str]:
     """Return the argv prefix that invokes `splitbrain test` from the current directory."""
     return [*_find_script("splitbrain", "splitbrain.harness.cli"), "test"]
 

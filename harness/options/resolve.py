@@ -20,8 +20,8 @@ from splitbrain.harness.options import (
     WrongOption,
     default_nodes,
     default_servers,
+    get_option_value,
     rerun,
-    value,
 )
 
 if TYPE_CHECKING:
@@ -36,13 +36,17 @@ def choose_world(options: Options) -> str | None:
     An option such as `--hosts` implies its world. Otherwise prefer real processes, and fall back to the
     simulator if this machine cannot run them. Return the reason for that fallback, or None.
     """
-    if value(options, "world") is not None:
+    if get_option_value(options, "world") is not None:
         return None
     missing = None
-    implied = [option.world for option in TABLE if option.world and value(options, option.name) is not None]
+    implied = [
+        option.world
+        for option in TABLE
+        if option.world and get_option_value(options, option.name) is not None
+    ]
     if implied:
         chosen = implied[0]
-    elif value(options, "system") == IN_MEMORY:
+    elif get_option_value(options, "system") == IN_MEMORY:
         chosen = IN_MEMORY
     else:
         missing = _find_missing_for_real_world()
@@ -56,37 +60,37 @@ def _find_missing_for_real_world() -> str | None:
     """Return what this machine lacks to run nodes as real processes, or None if it lacks nothing."""
     from splitbrain.harness import registry
 
-    return registry.world(REAL_WORLD).missing()
+    return registry.create_world(REAL_WORLD).missing()
 
 
-def world(options: Options) -> World:
+def build_world(options: Options) -> World:
     """Return the world, configured with its options. Raises `registry.UnknownName`."""
     from splitbrain.harness import registry
-    from splitbrain.harness.worlds import Configurable
+    from splitbrain.harness.worlds import ConfigurableWorld
 
-    made = registry.world(value(options, "world"))
-    if isinstance(made, Configurable):
-        made.options.update({name: value(options, name) for name in made.options})
+    made = registry.create_world(get_option_value(options, "world"))
+    if isinstance(made, ConfigurableWorld):
+        made.options.update({name: get_option_value(options, name) for name in made.options})
     return made
 
 
-def places(options: Options) -> Sequence[str] | None:
+def find_named_hosts(options: Options) -> Sequence[str] | None:
     """Return the hosts or containers that the options name as nodes, or None. Raises SetupError."""
-    from splitbrain.harness.worlds import Configurable
+    from splitbrain.harness.worlds import ConfigurableWorld
 
-    chosen = world(options)
-    return chosen.places() if isinstance(chosen, Configurable) else None
+    chosen = build_world(options)
+    return chosen.places() if isinstance(chosen, ConfigurableWorld) else None
 
 
 def is_adopting(options: Options) -> bool:
     """Return whether the options name nodes on which the system already runs."""
-    from splitbrain.harness.worlds import Adopting
+    from splitbrain.harness.worlds import AdoptingWorld
 
-    chosen = world(options)
-    return isinstance(chosen, Adopting) and chosen.adopts
+    chosen = build_world(options)
+    return isinstance(chosen, AdoptingWorld) and chosen.adopts
 
 
-def nodes(options: Options) -> list[str]:
+def list_node_names(options: Options) -> list[str]:
     """Return the names of the run's nodes, ordered by datacenter.
 
     Without `--nodes`, there is one node for each host or container that the options list. Raises SetupError
@@ -95,8 +99,8 @@ def nodes(options: Options) -> list[str]:
     from splitbrain.harness.store.spec import node_names
     from splitbrain.harness.worlds import SetupError
 
-    there, datacenters = places(options), value(options, "datacenters")
-    if (number := value(options, "nodes")) is not None:
+    there, datacenters = find_named_hosts(options), get_option_value(options, "datacenters")
+    if (number := get_option_value(options, "nodes")) is not None:
         return node_names(number * datacenters, datacenters)
     if there is None:
         return node_names(default_nodes(datacenters) * datacenters, datacenters)
@@ -113,13 +117,13 @@ def build_spec_fields(options: Options) -> dict[str, Any]:
     given = {
         option.field: option.to_field(parsed)
         for option in TABLE
-        if option.field is not None and (parsed := value(options, option.name)) is not None
+        if option.field is not None and (parsed := get_option_value(options, option.name)) is not None
     }
-    names = nodes(options)
+    names = list_node_names(options)
     return {"servers": default_servers(len(names) // given["datacenters"]), **given, "nodes": names}
 
 
-def spec(options: Options, workload: str, nemesis: str) -> Spec:
+def build_spec(options: Options, workload: str, nemesis: str) -> Spec:
     """Build the `Spec` of one run from the options, a workload and a nemesis. Raises
     `registry.UnknownName`."""
     from splitbrain.harness import assembly
@@ -137,25 +141,25 @@ def spec(options: Options, workload: str, nemesis: str) -> Spec:
     return Spec(**complete)
 
 
-def record(options: Options, workload: str, nemesis: str) -> TestRecord:
+def build_test_record(options: Options, workload: str, nemesis: str) -> TestRecord:
     """Build the `TestRecord` of a run that starts now. It adds the start time and the hosts' capabilities to
     the `Spec`.
 
     Raises WrongOption if the hosts have to be asked for their capabilities and do not respond.
     """
     from splitbrain.harness import assembly
-    from splitbrain.harness.store import now
+    from splitbrain.harness.store import format_current_time
     from splitbrain.harness.worlds import SetupError
 
-    described = spec(options, workload, nemesis)
+    described = build_spec(options, workload, nemesis)
     try:
-        capabilities = assembly.probe_capabilities(world(options), nemesis)
+        capabilities = assembly.probe_capabilities(build_world(options), nemesis)
     except SetupError as error:
         raise WrongOption(str(error)) from error
     return msgspec.structs.replace(
         assembly.new_test_record(described),
-        started=now(),
-        command=rerun.command(described, getattr(options, rerun.TYPED, None)),
+        started=format_current_time(),
+        command=rerun.build_rerun_command(described, getattr(options, rerun.TYPED, None)),
         adopted=is_adopting(options),
         **capabilities,
     )

@@ -6,14 +6,22 @@ import shlex
 import shutil
 
 from splitbrain.harness import limits
-from splitbrain.harness.options import IN_MEMORY, TABLE, Options, WrongOption, default_nodes, resolve, value
+from splitbrain.harness.options import (
+    IN_MEMORY,
+    TABLE,
+    Options,
+    WrongOption,
+    default_nodes,
+    get_option_value,
+    resolve,
+)
 from splitbrain.harness.options import limits as run_limits
 
 _USUAL_TIME_LIMIT_SECONDS = 60.0
 """Stands for the workload's own time limit, because these checks do not know the workload."""
 
 
-def check(options: Options) -> None:
+def validate_options(options: Options) -> None:
     """Raise WrongOption if the options are invalid, whichever workload is run. Call `resolve.choose_world`
     first."""
     from splitbrain.harness import registry
@@ -23,51 +31,53 @@ def check(options: Options) -> None:
     _check_faults(options)
     try:
         _check_world(options)
-        nodes = len(resolve.nodes(options)) // value(options, "datacenters")
+        nodes = len(resolve.list_node_names(options)) // get_option_value(options, "datacenters")
         _check_datacenters(options)
         _check_settings(options)
         _check_bug(options)
     except (registry.UnknownName, SetupError) as error:
         raise WrongOption(str(error)) from error
-    if (servers := value(options, "servers")) is not None and servers > nodes:
-        where = " in each datacenter" if value(options, "datacenters") > 1 else ""
+    if (servers := get_option_value(options, "servers")) is not None and servers > nodes:
+        where = " in each datacenter" if get_option_value(options, "datacenters") > 1 else ""
         raise WrongOption(f"--servers={servers}: there are only {nodes} nodes{where}")
 
 
 def check_night(options: Options) -> None:
     """Raise WrongOption if `--plan` or `--budget` is given without `--nightly`, or `--stop-on-violation` with
     it."""
-    if value(options, "nightly"):
-        if value(options, "stop-on-violation"):
+    if get_option_value(options, "nightly"):
+        if get_option_value(options, "stop-on-violation"):
             raise WrongOption("--stop-on-violation: a night runs unattended; leave it out, or --nightly")
         return
     for name in ("plan", "budget"):
-        if value(options, name) is not None:
+        if get_option_value(options, name) is not None:
             raise WrongOption(f"--{name}: it has no effect without --nightly")
 
 
 def explain_unused_interval(options: Options) -> str | None:
     """Return a message if `--interval` or `--fault-duration` is given for a run without faults, or else None.
 
-    This is not an error in `check`, because a nightly plan applies one interval to all its nemeses, including
-    `none`.
+    This is not an error in `validate_options`, because a nightly plan applies one interval to all its
+    nemeses, including `none`.
     """
     for name in ("interval", "fault-duration"):
-        if value(options, name) is not None and _list_nemeses(options) == {"none"}:
+        if get_option_value(options, name) is not None and _list_nemeses(options) == {"none"}:
             return f"--{name}: it has no effect without a --nemesis"
     return None
 
 
 def _check_limits(options: Options) -> None:
     """Reject too many nodes, clients or faults, before anything is allocated for each of them."""
-    nodes, datacenters, clients = (value(options, name) for name in ("nodes", "datacenters", "concurrency"))
+    nodes, datacenters, clients = (
+        get_option_value(options, name) for name in ("nodes", "datacenters", "concurrency")
+    )
     given = [f"--nodes={nodes}"] * (nodes is not None) + [f"--datacenters={datacenters}"] * (datacenters > 1)
     try:
         total = (nodes or default_nodes(datacenters)) * datacenters
-        run_limits.check_nodes(total, value(options, "world"), " ".join(given) or "--nodes")
+        run_limits.check_nodes(total, get_option_value(options, "world"), " ".join(given) or "--nodes")
         limits.CLIENTS.check(clients, f"--concurrency={clients}")
         if _list_nemeses(options) != {"none"}:
-            times = {name: value(options, name) for name in ("time-limit", "interval")}
+            times = {name: get_option_value(options, name) for name in ("time-limit", "interval")}
             place = " ".join(f"--{name}={seconds:g}" for name, seconds in times.items() if seconds)
             seconds = times["time-limit"] or _USUAL_TIME_LIMIT_SECONDS
             run_limits.check_schedule(seconds, times["interval"], place or "--time-limit")
@@ -76,19 +86,19 @@ def _check_limits(options: Options) -> None:
 
 
 def _list_nemeses(options: Options) -> set[str]:
-    return {name.strip().partition(":")[0] for name in value(options, "nemesis").split(",")}
+    return {name.strip().partition(":")[0] for name in get_option_value(options, "nemesis").split(",")}
 
 
 def _check_faults(options: Options) -> None:
     """Raise WrongOption if an option about faults, such as `--moment`, conflicts with `--nemesis` or
     `--interval`."""
     nemeses = _list_nemeses(options)
-    if value(options, "moment") and nemeses == {"none"}:
+    if get_option_value(options, "moment") and nemeses == {"none"}:
         raise WrongOption("--moment: it sets the timing of faults, so it needs a --nemesis")
-    interval, duration = value(options, "interval"), value(options, "fault-duration")
+    interval, duration = get_option_value(options, "interval"), get_option_value(options, "fault-duration")
     if interval is not None and duration is not None and duration >= interval:
         raise WrongOption(f"--fault-duration={duration:g}: it must be shorter than --interval={interval:g}")
-    if value(options, "upgrade-to") and not nemeses & {"upgrade", "all"}:
+    if get_option_value(options, "upgrade-to") and not nemeses & {"upgrade", "all"}:
         raise WrongOption("--upgrade-to: it has no effect without --nemesis=upgrade")
 
 
@@ -97,11 +107,11 @@ def _check_settings(options: Options) -> None:
     from splitbrain.harness import registry
     from splitbrain.harness.systems import is_setting, unknown_setting
 
-    system = registry.system(value(options, "system"))
-    for setting in value(options, "setting"):
+    system = registry.create_system(get_option_value(options, "system"))
+    for setting in get_option_value(options, "setting"):
         if why := unknown_setting(system, setting) if is_setting(setting) else "must be NAME=VALUE":
             raise WrongOption(f"--setting={setting}: {why}")
-    for change in value(options, "upgrade-to"):
+    for change in get_option_value(options, "upgrade-to"):
         if (
             why := unknown_setting(system, change)
             if is_setting(change)
@@ -115,10 +125,10 @@ def _check_bug(options: Options) -> None:
     from splitbrain.harness import registry
     from splitbrain.harness.systems import unknown_bug
 
-    if bug := value(options, "bug"):
-        if value(options, "agent") is not None:
+    if bug := get_option_value(options, "bug"):
+        if get_option_value(options, "agent") is not None:
             raise WrongOption("--bug: known bugs are in the system's own agent, which --agent replaces")
-        if why := unknown_bug(registry.system(value(options, "system")), bug):
+        if why := unknown_bug(registry.create_system(get_option_value(options, "system")), bug):
             raise WrongOption(f"--bug={bug}: {why}")
 
 
@@ -128,7 +138,7 @@ def _explain_unrunnable_command(options: Options, command: str) -> str | None:
         program = next(iter(shlex.split(command)), "")
     except ValueError as error:
         return str(error)
-    if resolve.world(options).foreign or shutil.which(program) is not None:
+    if resolve.build_world(options).foreign or shutil.which(program) is not None:
         return None
     advice = ": quote the whole command once" if " " in program else ""
     return f"there is no program {program!r}{advice}"
@@ -138,13 +148,15 @@ def _check_datacenters(options: Options) -> None:
     """Reject datacenters that the system or the world does not support."""
     from splitbrain.harness import registry
 
-    number, latency = value(options, "datacenters"), value(options, "wan-latency")
-    most = registry.system(value(options, "system")).datacenters_max
+    number, latency = get_option_value(options, "datacenters"), get_option_value(options, "wan-latency")
+    most = registry.create_system(get_option_value(options, "system")).datacenters_max
     if number == 1 and latency is not None:
         raise WrongOption("--wan-latency: there is one datacenter; add more, as in --datacenters=3")
     if number > most:
-        raise WrongOption(f"--datacenters={number}: {value(options, 'system')} can have {most} at most")
-    if latency is not None and "delay" not in (chosen := resolve.world(options)).capabilities:
+        raise WrongOption(
+            f"--datacenters={number}: {get_option_value(options, 'system')} can have {most} at most"
+        )
+    if latency is not None and "delay" not in (chosen := resolve.build_world(options)).capabilities:
         raise WrongOption(f"--wan-latency: the {chosen.name} world cannot delay traffic between nodes")
 
 
@@ -155,20 +167,24 @@ def _check_world(options: Options) -> None:
     containers, or if the system cannot run in the world.
     """
     from splitbrain.harness import registry
-    from splitbrain.harness.worlds import Configurable
+    from splitbrain.harness.worlds import ConfigurableWorld
 
-    chosen = resolve.world(options)
-    taken = chosen.options if isinstance(chosen, Configurable) else {}
+    chosen = resolve.build_world(options)
+    taken = chosen.options if isinstance(chosen, ConfigurableWorld) else {}
     for option in TABLE:
-        if option.world and value(options, option.name) is not None and option.name not in taken:
+        if option.world and get_option_value(options, option.name) is not None and option.name not in taken:
             raise WrongOption(f"--{option.name}: the {chosen.name} world does not use this option")
-    if resolve.is_adopting(options) and value(options, "agent") is not None:
+    if resolve.is_adopting(options) and get_option_value(options, "agent") is not None:
         raise WrongOption("--agent: the nodes run a system already, and nothing else is started there")
-    there, wanted = resolve.places(options), value(options, "nodes")
-    if there is not None and wanted is not None and wanted * value(options, "datacenters") > len(there):
+    there, wanted = resolve.find_named_hosts(options), get_option_value(options, "nodes")
+    if (
+        there is not None
+        and wanted is not None
+        and wanted * get_option_value(options, "datacenters") > len(there)
+    ):
         raise WrongOption(f"--nodes={wanted}: there are only {len(there)}: {', '.join(there)}")
-    name, system = value(options, "world"), value(options, "system")
-    registry.system(system)
+    name, system = get_option_value(options, "world"), get_option_value(options, "system")
+    registry.create_system(system)
     if name != system and IN_MEMORY in (name, system) and ":" not in name + system:
         raise WrongOption(
             f"--system={system} cannot run in --world={name}: the memory world and the memory system work "

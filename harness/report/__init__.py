@@ -55,7 +55,7 @@ def render_page(run: Run) -> str:
 
     data, shown = _build_content(run)
     bokeh = figures.read_bokeh_script() if "charts" in data else ""
-    word, tone, why = formatting.headline(run.results)
+    word, tone, why = formatting.build_headline(run.results)
     scripts = {name: (_HERE / f"{name}.js").read_text(encoding="utf-8") for name in ("page", "protocol")}
     return pages.render(
         _HERE / "page.html",
@@ -126,7 +126,7 @@ def _build_content(run: Run) -> tuple[dict[str, Any], dict[str, Any]]:
     shown["levels"] = logs.LEVELS
     data["logs"] = [
         {"node": log.node, "lines": log.lines, "levels": log.levels, "times": log.times, "head": log.head,
-         "omitted": formatting.size_text(log.omitted) if log.omitted else "", "path": log.path}
+         "omitted": formatting.format_size(log.omitted) if log.omitted else "", "path": log.path}
         for log in found
     ]  # fmt: skip
     return data, shown
@@ -182,7 +182,7 @@ def _build_history_content(run: Run, data: dict[str, Any]) -> dict[str, Any]:
             for outcome in ("ok", "fail", "info")
         },
         "answered_by": charts.assign_datacenter_colours(answers),
-        "clocks": charts.clock_colours(offsets),
+        "clocks": charts.assign_clock_colours(offsets),
         "has": {"faults": bool(faults), "operations": bool(len(operations.start)), "membership": bool(bands)},
     }
 

@@ -23,7 +23,7 @@ import numpy as np
 from splitbrain.harness.report import series
 from splitbrain.harness.report.figures import Figure, Model, Source, make_fixed_ticker, map_columns
 from splitbrain.harness.report.figures import serialize_document as bokeh_document
-from splitbrain.harness.report.formatting import duration_text
+from splitbrain.harness.report.formatting import format_duration
 
 if TYPE_CHECKING:
     from numpy.typing import NDArray
@@ -231,7 +231,7 @@ class _ChartFactory:
         plot = self._new_figure("clocks", 240, _make_axis_range(low * 1.08, high * 1.08), label="offset")
         plot.set_ticks(ticks, ticks)
         drawn = []
-        for node, colour in clock_colours(offsets).items():
+        for node, colour in assign_clock_colours(offsets).items():
             times, values = offsets[node]
             source = Source(
                 {
@@ -348,7 +348,7 @@ class _ChartFactory:
         return plot
 
 
-def clock_colours(offsets: Iterable[str]) -> dict[str, str]:
+def assign_clock_colours(offsets: Iterable[str]) -> dict[str, str]:
     """Return a colour for each node whose clock was read."""
     return {node: DATACENTERS[number % len(DATACENTERS)] for number, node in enumerate(sorted(offsets))}
 
@@ -398,4 +398,4 @@ def _format_tick(decade: float) -> str:
 
 
 def _format_interval(start: float, end: float) -> str:
-    return f"{start:.3f} s to {end:.3f} s ({duration_text(end - start)})"
+    return f"{start:.3f} s to {end:.3f} s ({format_duration(end - start)})"

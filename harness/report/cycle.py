@@ -19,7 +19,7 @@ import msgspec
 
 from splitbrain.harness.history import History
 from splitbrain.harness.report.evidence import CHARACTER_WIDTH
-from splitbrain.harness.report.formatting import value_text
+from splitbrain.harness.report.formatting import format_value
 from splitbrain.harness.verdict import Evidence
 
 WORDS_MAX = 8
@@ -197,7 +197,7 @@ def _lay_out_arrow(
     ux, uy = ux / size, uy / size
     back = end[0] - 10 * ux, end[1] - 10 * uy
     head = [end, (back[0] - 5 * uy, back[1] + 5 * ux), (back[0] + 5 * uy, back[1] - 5 * ux)]
-    label = value_text(word.edge or "before", 12)
+    label = format_value(word.edge or "before", 12)
     return Arrow(
         line=f"M{start[0]:.1f} {start[1]:.1f}Q{control[0]:.1f} {control[1]:.1f} {back[0]:.1f} {back[1]:.1f}",
         head=" ".join(f"{x:.1f},{y:.1f}" for x, y in head),

@@ -44,7 +44,7 @@ def pack(directory: Path) -> str:
         _add_file(archive, _FORMAT_FILE, b'{"format": %d}\n' % formats.EMBEDDED_RUN)
         for name in FILES:
             try:
-                data = paths.check(directory / name).read_bytes()
+                data = paths.require_safe_path(directory / name).read_bytes()
             except (OSError, StoreError):
                 continue  # the page reports missing files
             _add_file(archive, name, data)
@@ -59,7 +59,9 @@ def _add_file(archive: tarfile.TarFile, name: str, data: bytes) -> None:
 
 def unpack(page: Path, directory: Path) -> None:
     """Write the page's run into the directory. Raises NoEmbeddedRun, NewerFormat, LimitExceeded, OSError."""
-    found = re.search(rb'<script type="text/plain" id="run">([A-Za-z0-9+/=]*)</script>', files.load(page))
+    found = re.search(
+        rb'<script type="text/plain" id="run">([A-Za-z0-9+/=]*)</script>', files.read_unpacked(page)
+    )
     if found is None:
         raise NoEmbeddedRun("this is not a run's report, or it is from an older splitbrain")
     if not found[1]:
@@ -76,7 +78,7 @@ def unpack(page: Path, directory: Path) -> None:
                     raise NoEmbeddedRun("its embedded run is damaged: it has more files than a run")
                 data = archive.extractfile(entry) if entry.isfile() else None
                 if data is not None and entry.name == _FORMAT_FILE:
-                    formats.check(page, data.read(_FORMAT_BYTES_MAX), formats.EMBEDDED_RUN)
+                    formats.reject_newer_format(page, data.read(_FORMAT_BYTES_MAX), formats.EMBEDDED_RUN)
                 elif data is not None and entry.name in FILES:
                     with (directory / entry.name).open("wb") as file:
                         shutil.copyfileobj(data, file)

@@ -17,7 +17,12 @@ import numpy as np
 from numpy.typing import NDArray
 
 from splitbrain.harness.history import OK, History
-from splitbrain.harness.report.formatting import duration_text, operation_text, outcome_hint, value_text
+from splitbrain.harness.report.formatting import (
+    format_duration,
+    format_operation,
+    format_outcome_hint,
+    format_value,
+)
 from splitbrain.harness.report.shades import FaultBand, LabelledFault, lay_out_fault_bands
 from splitbrain.harness.verdict import Evidence
 
@@ -87,7 +92,7 @@ class Diagram:
 def lay_out(history: History, evidence: Evidence, faults: Sequence[LabelledFault] = ()) -> Diagram | None:
     """Compute a timeline diagram of the operations in the evidence. Return None if it has no client
     operations."""
-    all_places = operation_indices(history, evidence)
+    all_places = list_operation_indices(history, evidence)
     if not all_places:
         return None
     shown = all_places[:OPERATIONS_MAX]
@@ -140,7 +145,7 @@ def measure_row_labels(labels: Sequence[str]) -> float:
     return max(map(len, labels), default=0) * CHARACTER_WIDTH + 4
 
 
-def operation_indices(history: History, evidence: Evidence) -> list[int]:
+def list_operation_indices(history: History, evidence: Evidence) -> list[int]:
     """Return the indices of the client operations that the evidence refers to, in order of invocation."""
     columns = history.operations
     named = [event for event in evidence.operations if 0 <= event < len(history)]
@@ -170,7 +175,7 @@ def _place_events(
             if event < horizon:
                 gap = float(history.time[event] - history.time[previous]) / 1e9
                 if gap >= BREAK_SECONDS:
-                    breaks.append(AxisBreak(at + _STEP, duration_text(gap)))
+                    breaks.append(AxisBreak(at + _STEP, format_duration(gap)))
                     at += 3 * _STEP
             previous_of_same = [
                 x[b] + width for (b, e), width in zip(spans, widths, strict=True) if e == event
@@ -196,9 +201,9 @@ def _format_bar_label(history: History, place: int, evidence: Evidence, culprit:
     complete = int(columns.complete[place])
     outcome = int(columns.outcome[place])
     invoke = history.ops[int(columns.invoke[place])]
-    label = operation_text(invoke, history.ops[complete] if complete >= 0 else None, outcome)
+    label = format_operation(invoke, history.ops[complete] if complete >= 0 else None, outcome)
     if invoke.key is not None and evidence.key is None:
-        label = f"{label} · key {value_text(invoke.key, 20)}"
+        label = f"{label} · key {format_value(invoke.key, 20)}"
     if culprit:
         mark = _MARKS.get(str(evidence.details.get("kind")))
         return f"{label} ({mark})" if mark else label
@@ -227,6 +232,6 @@ def _format_bar_tooltip(history: History, place: int) -> str:
     invoke = history.ops[int(columns.invoke[place])]
     end = history.ops[complete] if complete >= 0 else None
     until = f" to {end.time / 1e9:.6f} s" if end is not None else ""
-    hint = outcome_hint(outcome, end.error if end is not None else None)
-    did = f"{_format_row_label(history, place)}: {operation_text(invoke, end, outcome)}"
+    hint = format_outcome_hint(outcome, end.error if end is not None else None)
+    did = f"{_format_row_label(history, place)}: {format_operation(invoke, end, outcome)}"
     return f"{did}, {invoke.time / 1e9:.6f} s{until}{f' ({hint})' if hint else ''}"

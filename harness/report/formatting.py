@@ -57,7 +57,7 @@ _OUTCOMES = ("", "ok", "fail", "info", "open")
 _NOT_JUDGED = "The run ended before it was judged. The history up to then is shown below."
 
 
-def headline(results: Results | None) -> tuple[str, Tone, str]:
+def build_headline(results: Results | None) -> tuple[str, Tone, str]:
     """Return the report's headline, the tone that selects its colour, and one sentence that explains the
     outcome."""
     if results is None:
@@ -87,7 +87,7 @@ def _format_allowed_anomaly_headline(verdict: Verdict) -> str:
     if verdict.hoped:
         violation = _get_violation_headline(verdict) or "Something went wrong"
         return f"{violation}: the system does not promise otherwise"
-    kept = " and ".join(map(model_text, verdict.models.promised if verdict.models is not None else ()))
+    kept = " and ".join(map(format_model_name, verdict.models.promised if verdict.models is not None else ()))
     general = f"{kept[:1].upper()}{kept[1:]} held" if kept else _HEADLINES["allowed"][0]
     return _ALLOWED.get(verdict.checker, general)
 
@@ -104,7 +104,7 @@ def strip_evidence(summary: str, verdicts: Iterable[Verdict]) -> str:
     return summary
 
 
-def model_text(name: str) -> str:
+def format_model_name(name: str) -> str:
     """Format a consistency model's name for use in a sentence: "snapshot isolation"."""
     return name.replace("-", " ")
 
@@ -120,17 +120,19 @@ def describe_consistency_models(results: Results | None) -> Iterator[str]:
             continue
         described = [("Promised, and kept", models.promised), ("Held as well", models.held)]
         described.append(("Not promised, and did not hold", models.broken))
-        yield " ".join(f"{what}: {', '.join(map(model_text, names))}." for what, names in described if names)
+        yield " ".join(
+            f"{what}: {', '.join(map(format_model_name, names))}." for what, names in described if names
+        )
 
 
-def value_text(value: Any, limit: int = 48) -> str:
+def format_value(value: Any, limit: int = 48) -> str:
     """Format a value in about `limit` characters at most. A truncated value shows its full length."""
     if value is None:
         return "nothing"
     if isinstance(value, int) and not isinstance(value, bool):
         return str(value)
     if isinstance(value, list) and len(value) > 8:
-        shown = ", ".join(value_text(item, limit // 4) for item in value[:4])
+        shown = ", ".join(format_value(item, limit // 4) for item in value[:4])
         return f"[{shown}, … {len(value):,} in all]"
     if isinstance(value, dict) and value and all(isinstance(item, str) for item in value.values()):
         return _format_grouped_by_value(value, limit)
@@ -162,7 +164,9 @@ def _flatten_detail(name: str, value: Any) -> Iterator[tuple[str, str]]:
 def _format_detail(value: Any) -> str:
     if isinstance(value, float):
         return f"{value:,.4g}" if abs(value) < 1e4 else f"{value:,.0f}"
-    return f"{value:,}" if isinstance(value, int) and not isinstance(value, bool) else value_text(value, 200)
+    return (
+        f"{value:,}" if isinstance(value, int) and not isinstance(value, bool) else format_value(value, 200)
+    )
 
 
 def _format_grouped_by_value(value: dict[str, str], limit: int) -> str:
@@ -176,19 +180,19 @@ def _format_grouped_by_value(value: dict[str, str], limit: int) -> str:
     return text if len(text) <= limit else f"{text[: limit - 1]}…"
 
 
-def operation_text(invoke: Op, complete: Op | None, outcome: int) -> str:
+def format_operation(invoke: Op, complete: Op | None, outcome: int) -> str:
     """Format an operation without its process and time: "read 4", "cas 3 → 4", "r x [1 2], append y 3"."""
     f, argument = invoke.f, invoke.value
     result = complete.value if complete is not None and outcome == OK else None
     if (described := _format_transaction(argument if result is None else result, outcome == OK)) is not None:
         return described
     if f == "cas" and isinstance(argument, list) and len(argument) == 2:
-        return f"cas {value_text(argument[0], 20)} → {value_text(argument[1], 20)}"
+        return f"cas {format_value(argument[0], 20)} → {format_value(argument[1], 20)}"
     if argument is None:
-        return f"{f} {value_text(result)}" if outcome == OK else f"{f} …"
+        return f"{f} {format_value(result)}" if outcome == OK else f"{f} …"
     if result is None or result == argument:
-        return f"{f} {value_text(argument)}"
-    return f"{f} {value_text(argument)} → {value_text(result)}"
+        return f"{f} {format_value(argument)}"
+    return f"{f} {format_value(argument)} → {format_value(result)}"
 
 
 def _format_transaction(value: Any, known: bool) -> str | None:
@@ -208,26 +212,26 @@ def _format_transaction(value: Any, known: bool) -> str | None:
             ends = argument if len(argument) <= 6 else [argument[0], "…", *argument[-3:]]
             text = f"[{' '.join(map(str, ends))}]"
         else:
-            text = value_text(argument, 20) if known or f != "r" else "…"
+            text = format_value(argument, 20) if known or f != "r" else "…"
         parts.append(f"{f} {key} {text}")
     return ", ".join(parts)
 
 
-def outcome_text(outcome: int) -> str:
+def format_outcome(outcome: int) -> str:
     """Return the name of an outcome code: "ok", "fail", "info", or "open" if there was no completion."""
     return _OUTCOMES[outcome]
 
 
-def outcome_hint(outcome: int, error: str | None) -> str:
+def format_outcome_hint(outcome: int, error: str | None) -> str:
     """Format the outcome and error of an operation that is not ok. Return "" for one that is."""
     if outcome == OK:
         return ""
     if outcome == OPEN:
         return "no completion was recorded"
-    return f"{outcome_text(outcome)}: {error}" if error else outcome_text(outcome)
+    return f"{format_outcome(outcome)}: {error}" if error else format_outcome(outcome)
 
 
-def duration_text(seconds: float) -> str:
+def format_duration(seconds: float) -> str:
     """Format a duration with three significant digits and a suitable unit."""
     if not seconds:
         return "0 s"
@@ -249,7 +253,7 @@ def format_timestamp(iso: str) -> str:
         return iso
 
 
-def size_text(size: int) -> str:
+def format_size(size: int) -> str:
     """Format a size as bytes, KiB or MiB."""
     if size < 1024:
         return f"{size} bytes"
@@ -262,7 +266,7 @@ def get_fault_statistics(results: Results | None) -> list[dict[str, Any]]:
     return next((one.details.get("faults", []) for one in verdicts if one.checker == "faults"), [])
 
 
-def fault_line(fault: Mapping[str, Any]) -> str:
+def summarize_fault(fault: Mapping[str, Any]) -> str:
     """Summarize a fault in one line: its name, its length, each side's successful operations, and the
     leaders."""
     sides = ", ".join(
@@ -270,28 +274,30 @@ def fault_line(fault: Mapping[str, Any]) -> str:
         + (f" ({_format_nodes(side['down'])} down meanwhile)" if "down" in side else "")
         for side in fault["sides"]
     )
-    led = leaders_text(fault["leaders"])
-    return f"{fault_name(fault)}, {duration_text(fault['seconds'])}: {sides}{f'; {led}' if led else ''}"
+    led = format_leaders(fault["leaders"])
+    return (
+        f"{format_fault_name(fault)}, {format_duration(fault['seconds'])}: {sides}{f'; {led}' if led else ''}"
+    )
 
 
-def fault_name(fault: Mapping[str, Any]) -> str:
+def format_fault_name(fault: Mapping[str, Any]) -> str:
     """Return the fault's kind and target, such as "partition leader"."""
     if "clocks" in fault:
-        return f"{fault['fault']} ({fault_text((), fault)})"
+        return f"{fault['fault']} ({describe_fault_effect((), fault)})"
     return f"{fault['fault']} {fault['target']}" if "target" in fault else str(fault["fault"])
 
 
-def leaders_text(leaders: Sequence[tuple[float, str | None]]) -> str:
+def format_leaders(leaders: Sequence[tuple[float, str | None]]) -> str:
     """Format the leaders during a fault: "n3 led, n1 after 1.3 s". Return "" if they are unknown."""
     if not leaders:
         return ""
     (_, first), *later = leaders
-    shown = "".join(f", {node or 'no leader'} after {duration_text(at)}" for at, node in later[:3])
+    shown = "".join(f", {node or 'no leader'} after {format_duration(at)}" for at, node in later[:3])
     more = f", and {len(later) - 3} more changes" if len(later) > 3 else ""
     return (f"{first} led" if first else "no leader seen") + shown + more
 
 
-def fault_text(nodes: Sequence[str], value: Any) -> str:
+def describe_fault_effect(nodes: Sequence[str], value: Any) -> str:
     """Describe a fault from its completion's value: the cut or shaped links, skewed clocks, or affected
     nodes."""
     if isinstance(value, dict):
@@ -311,7 +317,7 @@ def fault_text(nodes: Sequence[str], value: Any) -> str:
         if isinstance(hit, list):
             how = " ".join(str(value[name]) for name in ("condition", "record", "step") if name in value)
             return (" ".join(map(str, hit)) or "no node") + (f": {how}" if how else "")
-    return "" if value is None else value_text(value)
+    return "" if value is None else format_value(value)
 
 
 def _describe_traffic_shaping(shape: Mapping[str, Any]) -> str:
@@ -349,7 +355,7 @@ def _describe_clock_skew(clock: Mapping[str, Any]) -> str:
     if clock.get("drift"):
         parts.append(f"drifts by {clock['drift']:+g} s a second")
     if clock.get("strobe"):
-        parts.append(f"{clock['strobe']:+g} s every other {duration_text(clock['period'])}")
+        parts.append(f"{clock['strobe']:+g} s every other {format_duration(clock['period'])}")
     if clock["rate"] != 1.0:
         parts.append(f"{clock['rate']:g} times as fast")
     return ", ".join(parts) or "no skew"

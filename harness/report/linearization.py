@@ -33,7 +33,7 @@ from splitbrain.harness.report.evidence import (
     Row,
     measure_row_labels,
 )
-from splitbrain.harness.report.formatting import duration_text, value_text
+from splitbrain.harness.report.formatting import format_duration, format_value
 from splitbrain.harness.report.shades import FaultBand, LabelledFault, lay_out_fault_bands
 from splitbrain.harness.verdict import Evidence
 
@@ -253,7 +253,7 @@ class _LinearizationLayout:
             operation = owner[moment]
             gap = self._seconds_between_events(previous, moment, owner)
             if gap >= BREAK_SECONDS:
-                breaks.append(AxisBreak(at_x + _STEP, duration_text(gap)))
+                breaks.append(AxisBreak(at_x + _STEP, format_duration(gap)))
                 at_x += _BREAK
             if moment == self.moments[operation][1]:
                 at_x = max(at_x, x[self.moments[operation][0]] + _measure_label(labels[operation]))
@@ -291,7 +291,7 @@ class _LinearizationLayout:
         return one.start if moment == self.moments[at][0] else one.finish
 
     def _format_bar_label(self, at: int) -> str:
-        text = value_text(self.operations[at].text, LABEL_MAX)
+        text = format_value(self.operations[at].text, LABEL_MAX)
         return f"✕ {text}" if at == self.stuck else text if self._has_ended(at) else f"{text} (unknown)"
 
     def _format_state_label(self, number: int) -> str:
@@ -300,7 +300,7 @@ class _LinearizationLayout:
             return ""
         following = self.order[number] if number < len(self.order) else None
         cut = following is not None and following not in self.shown
-        return value_text(self.states[number], STATE_MAX) + (" …" if cut else "")
+        return format_value(self.states[number], STATE_MAX) + (" …" if cut else "")
 
     def _measure_state_label(self, number: int) -> float:
         return _measure_label(self._format_state_label(number)) if self.states else 0.0
@@ -327,7 +327,7 @@ def _format_states(states: list[Any], steps: int) -> list[str]:
 
     A missing initial state is shown as "unknown". Return `[]` if the number of states is otherwise wrong.
     """
-    texts = [value_text(state, 400) for state in states]
+    texts = [format_value(state, 400) for state in states]
     if len(texts) == steps:
         texts.insert(0, "unknown")
     return texts if len(texts) == steps + 1 else []

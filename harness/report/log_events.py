@@ -9,7 +9,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 
-from splitbrain.harness.faults.timeline import conditions
+from splitbrain.harness.faults.timeline import list_cluster_conditions
 from splitbrain.harness.history import History
 from splitbrain.harness.report.logs import Log
 from splitbrain.harness.store.protocol_trace import Step
@@ -35,7 +35,7 @@ def extract_steps(logs: Iterable[Log], history: History | None) -> Sequence[Step
 
 def _extract_kill_steps(history: History) -> Iterator[Step]:
     dead: frozenset[str] = frozenset()
-    for condition in conditions(history):
+    for condition in list_cluster_conditions(history):
         yield from (
             Step(condition.begin_ns / 1e9, node, ended=True) for node in sorted(condition.dead - dead)
         )

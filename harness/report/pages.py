@@ -70,8 +70,8 @@ def _get_template_environment(directory: Path) -> Environment:
         lstrip_blocks=True,
     )
     environment.filters |= {
-        "duration": formatting.duration_text,
-        "size": formatting.size_text,
+        "duration": formatting.format_duration,
+        "size": formatting.format_size,
         "moment": formatting.format_timestamp,
         # Faults have a table of their own.
         "figures": lambda verdict: (
@@ -81,8 +81,8 @@ def _get_template_environment(directory: Path) -> Environment:
             if verdict.details.keys() - {"faults"}
             else []
         ),
-        "fault_name": formatting.fault_name,
-        "leaders": formatting.leaders_text,
+        "fault_name": formatting.format_fault_name,
+        "leaders": formatting.format_leaders,
         "count": lambda number: f"{number:,}",
     }
     return environment

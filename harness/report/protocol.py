@@ -7,7 +7,7 @@ from collections.abc import Iterable, Sequence
 from typing import Any
 
 from splitbrain.harness.history import History, Op
-from splitbrain.harness.report.formatting import value_text
+from splitbrain.harness.report.formatting import format_value
 from splitbrain.harness.report.shades import LabelledFault
 from splitbrain.harness.store import Results
 from splitbrain.harness.store.protocol_trace import Step
@@ -97,7 +97,7 @@ def _list_evidence_responses(results: Results | None, history: History | None) -
 
 def _describe_response(op: Op) -> str:
     key = "" if op.key is None else f" {op.key}"
-    return f"{op.node} answers {op.f}{key}: {value_text(op.value, 24)}"
+    return f"{op.node} answers {op.f}{key}: {format_value(op.value, 24)}"
 
 
 def _find_first_evidence(results: Results) -> Evidence | None:

@@ -111,7 +111,7 @@ def load(directory: Path) -> Run:
             warnings.append(
                 f"{path.relative_to(directory)} is not shown: it links to a file outside the run."
             )
-    warnings += [f"{line[0].upper()}{line[1:]}." for line in node_logs.describe_cuts(directory)]
+    warnings += [f"{line[0].upper()}{line[1:]}." for line in node_logs.describe_shortened_logs(directory)]
     logs.sort(key=lambda item: (order.get(item[0], len(order)), _natural_sort_key(item[0])))
     return Run(directory, test, history, results, _read_steps(directory, warnings), tuple(logs), warnings)
 
@@ -142,7 +142,7 @@ def read_source_files(run: Run) -> Sequence[tuple[str, str]]:
 
 def _read_record(path: Path, kind: type[_Record], without: str, warnings: list[str]) -> _Record | None:
     try:
-        return msgspec.json.decode(paths.check(path).read_bytes(), type=kind)
+        return msgspec.json.decode(paths.require_safe_path(path).read_bytes(), type=kind)
     except FileNotFoundError:
         warnings.append(f"{path.name} is missing: {without}.")
     except (OSError, StoreError, msgspec.MsgspecError, UnicodeDecodeError) as error:
@@ -152,7 +152,7 @@ def _read_record(path: Path, kind: type[_Record], without: str, warnings: list[s
 
 def _read_history(path: Path, warnings: list[str]) -> History | None:
     try:
-        history = History.read(paths.check(path))
+        history = History.read(paths.require_safe_path(path))
     except FileNotFoundError:
         warnings.append(f"{path.name} is missing: nothing was recorded.")
     except (BrokenHistory, OSError, StoreError) as error:

@@ -11,9 +11,14 @@ from dataclasses import dataclass, replace
 import numpy as np
 from numpy.typing import NDArray
 
-from splitbrain.harness.faults.timeline import CHECK_OFFSETS, began_ns
+from splitbrain.harness.faults.timeline import CHECK_OFFSETS, get_effect_time_ns
 from splitbrain.harness.history import FAIL, INFO, OK, History
-from splitbrain.harness.report.formatting import duration_text, fault_text, operation_text, outcome_hint
+from splitbrain.harness.report.formatting import (
+    describe_fault_effect,
+    format_duration,
+    format_operation,
+    format_outcome_hint,
+)
 from splitbrain.harness.store import MarkRecord, TestRecord
 
 Floats = NDArray[np.float64]
@@ -114,9 +119,11 @@ def build_operation_columns(history: History, test: TestRecord | None, nodes: Se
         zip(history.pairs(), columns.outcome.tolist(), strict=True)
     ):
         key = "" if invoke.key is None else f" · key {str(invoke.key)[:40]}"
-        text.append(operation_text(invoke, complete, outcome) + key)
+        text.append(format_operation(invoke, complete, outcome) + key)
         if outcome != OK:
-            hints[place] = outcome_hint(outcome, complete.error if complete is not None else None)[:200]
+            hints[place] = format_outcome_hint(outcome, complete.error if complete is not None else None)[
+                :200
+            ]
     return Operations(
         start=start,
         end=end,
@@ -172,8 +179,8 @@ def extract_fault_intervals(
                 continue
             if since is not None:
                 found.append(FaultInterval(number, since[0], at, since[1]))
-            began = began_ns(order, done) / 1e9
-            since = (began, fault_text(nodes, done.value)) if order.f in mark.start else None
+            began = get_effect_time_ns(order, done) / 1e9
+            since = (began, describe_fault_effect(nodes, done.value)) if order.f in mark.start else None
         if since is not None:
             found.append(FaultInterval(number, since[0], duration_seconds(history), since[1]))
     return sorted(found, key=lambda fault: fault.start)
@@ -236,7 +243,9 @@ def build_latency_table(history: History) -> list[Latencies]:
         quantiles = np.quantile(ok, [0.5, 0.95, 0.99, 1.0]).tolist() if len(ok) else []
         succeeded, failed = (int((outcome == which).sum()) for which in (OK, FAIL))
         unknown = len(outcome) - succeeded - failed
-        table.append(Latencies(f, succeeded, failed, unknown, [duration_text(value) for value in quantiles]))
+        table.append(
+            Latencies(f, succeeded, failed, unknown, [format_duration(value) for value in quantiles])
+        )
     return table
 
 

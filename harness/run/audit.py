@@ -22,9 +22,9 @@ from random import Random
 from typing import Any
 
 from splitbrain.harness.faults import values
-from splitbrain.harness.faults.kinds import KINDS, NETWORK, FaultKind, kind_of
-from splitbrain.harness.faults.timeline import is_start, kind_name, links_in
-from splitbrain.harness.worlds import Cluster, InjectionError, Link, Probed
+from splitbrain.harness.faults.kinds import KINDS, NETWORK, FaultKind, get_fault_kind
+from splitbrain.harness.faults.timeline import is_start, parse_fault_name, parse_links
+from splitbrain.harness.worlds import AuditableCluster, Cluster, InjectionError, Link
 
 LINKS_MAX = 210
 """The maximum number of links to probe: all links of 15 nodes. A larger cluster is sampled, because more
@@ -47,7 +47,7 @@ class FaultVerifier:
 
     def __init__(self, cluster: Cluster) -> None:
         self._cluster = cluster
-        self._probed = cluster if isinstance(cluster, Probed) else None
+        self._probed = cluster if isinstance(cluster, AuditableCluster) else None
         self._links: frozenset[Link] = frozenset()
         """The links that passed a probe before the first fault. No others can be checked."""
         self._unverified = "this world cannot probe links"
@@ -81,7 +81,7 @@ class FaultVerifier:
 
         Raises InjectionError if it did not. Returns a note on what could not be verified, or "".
         """
-        kind, starts = kind_of(kind_name(f)), is_start(f)
+        kind, starts = get_fault_kind(parse_fault_name(f)), is_start(f)
         if kind.degrades_links and starts:
             self._degrading.add(kind.name)
         else:
@@ -93,7 +93,7 @@ class FaultVerifier:
         if not kind.affects_only_links:
             return ""
         if kind.cuts:
-            self._cut = links_in(value, "cut") or frozenset()
+            self._cut = parse_links(value, "cut") or frozenset()
         await self._verify_cut_links()
         if kind is NETWORK and starts:
             await self._verify_traffic_shaping(value)
@@ -140,9 +140,9 @@ class FaultVerifier:
             raise InjectionError(f"no probe crossed {_describe_links(blocked)}, recorded as open")
 
     async def _verify_traffic_shaping(self, value: Mapping[str, Any]) -> None:
-        shape = values.shape_of(value)
-        links = self._links & (links_in(value, "links") or frozenset())
-        if not links or shape.protocol == "tcp" or values.repeats_of(value).flap_seconds:
+        shape = values.parse_link_shape(value)
+        links = self._links & (parse_links(value, "links") or frozenset())
+        if not links or shape.protocol == "tcp" or values.parse_repeat_intervals(value).flap_seconds:
             return
         assert self._probed is not None
         loop = asyncio.get_running_loop()

@@ -98,7 +98,7 @@ def decide_outcome(
         )
     ]
     reasons += [
-        (outcome_of(verdict), f"{verdict.checker}: {verdict.summary}")
+        (verdict_to_outcome(verdict), f"{verdict.checker}: {verdict.summary}")
         for verdict in verdicts
         if not (safety_only and verdict.outcome == "liveness")
     ]
@@ -158,17 +158,17 @@ def _add_problem_after_checking(results: Results, message: str) -> None:
     """Add a problem of the harness that occurred after the checkers had finished."""
     problem = ProblemRecord(kind="harness", message=message)
     results.problems.append(problem)
-    outcome = most_severe([results.outcome, _BY_PROBLEM[problem.kind]])
+    outcome = pick_most_severe([results.outcome, _BY_PROBLEM[problem.kind]])
     if outcome != results.outcome:
         results.outcome, results.summary = outcome, message
 
 
-def most_severe(outcomes: Iterable[Outcome]) -> Outcome:
+def pick_most_severe(outcomes: Iterable[Outcome]) -> Outcome:
     """Return the most severe outcome, or `unknown` if there is none."""
     return min(outcomes, key=WEIGHT.index, default="unknown")
 
 
-def outcome_of(verdict: Verdict) -> Outcome:
+def verdict_to_outcome(verdict: Verdict) -> Outcome:
     """Return the outcome that a run with only this verdict would have."""
     if verdict.valid == "invalid" and verdict.outcome == "liveness":
         return "no liveness"

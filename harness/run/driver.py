@@ -9,7 +9,7 @@ from splitbrain.harness.generator import Generator, GeneratorError, Source
 from splitbrain.harness.history import Op
 from splitbrain.harness.run.interpreter import Interpreter
 from splitbrain.harness.run.problems import Problems
-from splitbrain.harness.run.recorder import Recorder, Unwritable
+from splitbrain.harness.run.recorder import Recorder, UnwritableHistory
 
 
 class StoppedAtViolation(Exception):
@@ -66,7 +66,7 @@ class Driver:
                 await_clients=await_clients,
                 patient=patient,
             )
-        except (Unwritable, StoppedAtViolation):
+        except (UnwritableHistory, StoppedAtViolation):
             raise
         except Exception as error:
             what = str(error) if isinstance(error, GeneratorError) else f"{type(error).__name__}: {error}"

@@ -8,14 +8,14 @@ from typing import Any
 
 import msgspec
 
-from splitbrain.harness.faults.kinds import KINDS, kind_of
+from splitbrain.harness.faults.kinds import KINDS, get_fault_kind
 from splitbrain.harness.faults.timeline import (
     PLANNED,
-    effective_faults,
     faults,
     is_fault,
     is_start,
-    kind_name,
+    list_effective_faults,
+    parse_fault_name,
 )
 from splitbrain.harness.generator import Operation
 from splitbrain.harness.history import History, Op
@@ -73,9 +73,9 @@ class Injector:
                 raise InjectionError(str(error) or "one of its steps timed out") from error
             raise InjectionError(f"not done within {timeout:g} s") from None
         if is_start(operation.f):
-            self._leaders.on_fault_start(kind_name(operation.f))
+            self._leaders.on_fault_start(parse_fault_name(operation.f))
         elif is_fault(operation.f):
-            self._leaders.on_fault_stop(kind_name(operation.f))
+            self._leaders.on_fault_stop(parse_fault_name(operation.f))
             if isinstance(value, dict) and (changes := self._leaders.take_leader_changes()):
                 return {**value, "leaders": changes}
         return value
@@ -89,7 +89,7 @@ class Injector:
         cluster = self._environment.cluster
         started = {*self._environment.started}
         self._environment.started.clear()
-        if not is_start(f) and kind_of(kind_name(f)).stop_starts != "none":
+        if not is_start(f) and get_fault_kind(parse_fault_name(f)).stop_starts != "none":
             started -= {*value.get("nodes", ())}
         acted = asyncio.get_running_loop().time()
         try:
@@ -99,7 +99,7 @@ class Injector:
             raise FailedFault(str(error), self._describe_progress()) from error
         observed = {
             "restarted": [node for node in cluster.nodes if node in started and cluster.running(node)],
-            "lookups": self._environment.lookups.take(),
+            "lookups": self._environment.lookups.drain_recorded(),
             "unverified": unverified,
         }
         return {name: found for name, found in observed.items() if found}
@@ -118,7 +118,7 @@ class Injector:
         """Return the planned steps and leader lookups of the nemesis operation in progress, so that a replay
         can repeat it."""
         plans = [[round(at - self._began, 9), f, value] for at, f, value in self._environment.plans]
-        return {PLANNED: plans, "lookups": self._environment.lookups.take()}
+        return {PLANNED: plans, "lookups": self._environment.lookups.drain_recorded()}
 
     def replay_leader_lookups(self, lookups: Sequence[Lookup]) -> None:
         """Replay, in the background, the queries with which the recorded run asked the nodes who the leader
@@ -129,7 +129,7 @@ class Injector:
         environment = self._environment
         if lookups and isinstance(asyncio.get_running_loop(), VirtualTime):
             self._repeating = asyncio.create_task(
-                environment.lookups.repeat(
+                environment.lookups.replay(
                     lookups, environment.system, environment.cluster, environment.options
                 )
             )
@@ -141,7 +141,7 @@ class Injector:
         healed, when their outcomes are known.
         """
         history = History(list(self._events))
-        effective = {fault.kind for fault in effective_faults(history)}
+        effective = {fault.kind for fault in list_effective_faults(history)}
         # A disk that the system does not use stays unused.
         futile = {
             one.kind for one in faults(history) if isinstance(one.value, dict) and "unwritten" in one.value

@@ -48,7 +48,7 @@ from splitbrain.harness.generator import (
 )
 from splitbrain.harness.generator.core import EXHAUSTED
 from splitbrain.harness.history import NEMESIS, Op, OpType
-from splitbrain.harness.run.recorder import Recorder, Unrecordable
+from splitbrain.harness.run.recorder import Recorder, UnrecordableValue
 from splitbrain.harness.systems.clients import Disconnected, Indeterminate, Refused
 from splitbrain.harness.test import Client
 from splitbrain.harness.worlds import InjectionError, SetupError
@@ -437,7 +437,7 @@ class Interpreter:
     def _end_operation(self, thread: Thread, operation: Operation, ended: _Outcome) -> Op:
         try:
             return self._record_completion(thread, operation, *ended)
-        except Unrecordable as bug:
+        except UnrecordableValue as bug:
             self._on_bug(str(bug))
             return self._record_completion(
                 thread, operation, "info", operation.value, f"cannot be recorded: {bug}"

@@ -51,8 +51,8 @@ from splitbrain.harness.run.exits import CrashTracker
 from splitbrain.harness.run.phases import Phases
 from splitbrain.harness.run.problems import Problem as Problem
 from splitbrain.harness.run.problems import Problems
-from splitbrain.harness.run.recorder import Recorder, Unwritable
-from splitbrain.harness.run.startup import bring_up
+from splitbrain.harness.run.recorder import Recorder, UnwritableHistory
+from splitbrain.harness.run.startup import start_system
 from splitbrain.harness.store import StoreError
 from splitbrain.harness.store import protocol_trace as protocol
 from splitbrain.harness.systems import LEADER_SECONDS
@@ -63,7 +63,7 @@ from splitbrain.harness.worlds import (
     Cluster,
     Exit,
     InjectionError,
-    OnDemand,
+    OnDemandFeatureWorld,
     PackageInstaller,
     SetupError,
     World,
@@ -109,9 +109,9 @@ async def run(
 ) -> Result:
     """Run the test, and write `history.jsonl` and `nodes/` into the existing `directory`.
 
-    Most failures become `Result.problems`. Raises `harness.run.recorder.Unwritable` if the history cannot be
-    written, and asyncio.CancelledError after Ctrl-C during the set-up or a second Ctrl-C later. The world is
-    shut down in any case.
+    Most failures become `Result.problems`. Raises `harness.run.recorder.UnwritableHistory` if the history
+    cannot be written, and asyncio.CancelledError after Ctrl-C during the set-up or a second Ctrl-C later. The
+    world is shut down in any case.
     """
     return await _Run(test, world, directory, observer, followers, inspect, crowding).run()
 
@@ -182,7 +182,7 @@ class _Run:
         self._begin_phase("setup")
         cluster: Cluster | None = None
         try:
-            if isinstance(self.world, OnDemand):
+            if isinstance(self.world, OnDemandFeatureWorld):
                 self.world.needed = self.test.nemesis.capabilities
             if isinstance(self.world, PackageInstaller):
                 self.world.packages = getattr(self.test.system, "packages", DEFAULT_PACKAGES)
@@ -214,7 +214,9 @@ class _Run:
     def _write_protocol_trace(self, cluster: Cluster, recorder: Recorder) -> None:
         """Write the trace of the nodes' protocol steps for the report, if the world or the adapter has
         one."""
-        witnesses = [one for one in (cluster, self.test.system) if isinstance(one, protocol.Transparent)]
+        witnesses = [
+            one for one in (cluster, self.test.system) if isinstance(one, protocol.ReportsProtocolSteps)
+        ]
         if steps := [step for witness in witnesses for step in witness.steps()]:
             began = asyncio.get_running_loop().time() - recorder.now() / 1e9
             try:
@@ -248,11 +250,11 @@ class _Run:
         try:
             directory.mkdir()
         except OSError as error:
-            raise Unwritable(f"{directory}: {error.strerror}") from error
+            raise UnwritableHistory(f"{directory}: {error.strerror}") from error
         return directory
 
     async def _start_system(self, cluster: Cluster) -> None:
-        self.starting = asyncio.create_task(bring_up(self.test, cluster))
+        self.starting = asyncio.create_task(start_system(self.test, cluster))
         try:
             await self.starting
         except asyncio.CancelledError:
@@ -275,7 +277,7 @@ class _Run:
             return
         if version:
             with suppress(StoreError):  # writing the history reports a full disk
-                store.note_version(self.directory, version)
+                store.record_system_version(self.directory, version)
 
     # --- Failures and interruptions ------------------------------------------------------------------
 
@@ -299,7 +301,7 @@ class _Run:
         elif self.starting is not None:
             self.starting.cancel()
 
-    def _on_history_write_error(self, error: Unwritable) -> None:
+    def _on_history_write_error(self, error: UnwritableHistory) -> None:
         if self.phases is not None:
             self.phases.driver.interpreter.fail(error)
 

@@ -17,7 +17,7 @@ from splitbrain.harness.run.problems import Problems
 from splitbrain.harness.run.recorder import Recorder
 from splitbrain.harness.run.recovery import Recovery
 from splitbrain.harness.systems import Replicated
-from splitbrain.harness.systems.lookups import Lookups
+from splitbrain.harness.systems.lookups import LeaderLookups
 from splitbrain.harness.test import Environment, Script, Test
 from splitbrain.harness.worlds import (
     Cluster,
@@ -66,12 +66,12 @@ class Phases:
         )
         self.driver = Driver(interpreter, recorder, problems, on_phase)
         environment = Environment(
-            cluster, test.system, test.options, test.random("nemesis"), lookups=Lookups(recorder.now)
+            cluster, test.system, test.options, test.random("nemesis"), lookups=LeaderLookups(recorder.now)
         )
         self.injector = Injector(test.nemesis, environment, recorder.now, problems.add_bug)
 
     async def run(self) -> None:
-        """Run all phases, and close the clients. Raises StoppedAtViolation and Unwritable."""
+        """Run all phases, and close the clients. Raises StoppedAtViolation and UnwritableHistory."""
         script, recorder = self.test.script, self.driver.recorder
         await self.injector.calibrate_verifier()
         recorder.reset_clock()
@@ -213,7 +213,9 @@ class Phases:
             self.crowding.begin_wait()
         waited = 0.0
         while True:
-            value = await replicas.compare(system, self.cluster, options, bound, self.problems.add_bug)
+            value = await replicas.compare_replicas(
+                system, self.cluster, options, bound, self.problems.add_bug
+            )
             waited = value["waited"] = round(waited + value["waited"], 3)
             if not (value["differences"] and self.crowding is not None and self.crowding.should_wait_again()):
                 return value

@@ -27,33 +27,33 @@ _FLAGS = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_APPEND | getattr(os, "O_BIN
 _encoder = msgspec.json.Encoder(decimal_format="number")  # some databases return integers as decimals
 
 
-class Unwritable(Exception):
+class UnwritableHistory(Exception):
     """An error for a history file that cannot be written, for example because the disk is full."""
 
 
-class Unrecordable(Exception):
+class UnrecordableValue(Exception):
     """A generator, client or nemesis produced a value that is not JSON. The event was not recorded."""
 
 
 class Recorder:
     """A writer of history.jsonl that uses the running event loop's clock. Creating it may raise
-    Unwritable."""
+    UnwritableHistory."""
 
     def __init__(
-        self, path: Path, *, on_event: Callable[[Op], None], on_error: Callable[[Unwritable], None]
+        self, path: Path, *, on_event: Callable[[Op], None], on_error: Callable[[UnwritableHistory], None]
     ) -> None:
         self._loop = asyncio.get_running_loop()
         self._start = self._loop.time()
         try:
             self._file = os.open(path, _FLAGS, 0o644)
         except OSError as error:
-            raise Unwritable(f"{path}: {error.strerror}") from error
+            raise UnwritableHistory(f"{path}: {error.strerror}") from error
         self._path = path
         self._on_event = on_event
         self._on_error = on_error
         self._buffer = bytearray()
         self._flush_due: asyncio.TimerHandle | None = None
-        self._failure: Unwritable | None = None
+        self._failure: UnwritableHistory | None = None
         self.recorded = 0
         """The number of events so far."""
         self.counts: dict[str, dict[str, int]] = {}
@@ -78,7 +78,7 @@ class Recorder:
         error: str | None,
         node: str | None,
     ) -> Op:
-        """Write an event that happens now. Raises Unrecordable."""
+        """Write an event that happens now. Raises UnrecordableValue."""
         version = None
         if value.__class__ is Versioned:
             value, version = value
@@ -86,7 +86,7 @@ class Recorder:
         try:
             line = _encoder.encode(op)
         except Exception as error:  # TypeError, OverflowError or UnicodeEncodeError
-            raise Unrecordable(f"{f}: {type(error).__name__}: {error}") from error
+            raise UnrecordableValue(f"{f}: {type(error).__name__}: {error}") from error
         buffer = self._buffer
         buffer += line
         buffer += b"\n"
@@ -113,11 +113,11 @@ class Recorder:
                 written = os.write(self._file, self._buffer)
                 del self._buffer[:written]
         except OSError as error:
-            self._failure = Unwritable(f"{self._path}: {error.strerror}")
+            self._failure = UnwritableHistory(f"{self._path}: {error.strerror}")
             self._on_error(self._failure)
 
     def close(self) -> None:
-        """Flush and close. Raises Unwritable if anything was not written."""
+        """Flush and close. Raises UnwritableHistory if anything was not written."""
         self.flush()
         os.close(self._file)
         if self._failure is not None:

@@ -30,7 +30,7 @@ _MISSING = Versioned(None, 0)
 Copy = Mapping[str, Versioned]
 
 
-async def compare(
+async def compare_replicas(
     system: Replicated, cluster: Cluster, options: Options, seconds: float, on_bug: Callable[[str], None]
 ) -> dict[str, Any]:
     """Read and compare all replicas' data repeatedly, until they agree or `seconds` have passed.

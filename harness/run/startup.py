@@ -13,13 +13,13 @@ from splitbrain.harness.errors import describe_exception
 from splitbrain.harness.systems import Options, RejectsProbes, System, await_nodes
 from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.test import Test
-from splitbrain.harness.worlds import Adopted, Cluster, InjectionError, SetupError
+from splitbrain.harness.worlds import Cluster, ClusterOfExistingNodes, InjectionError, SetupError
 
 READY_TIMEOUT = 60.0
 """Seconds within which the system must serve."""
 
 
-async def bring_up(test: Test, cluster: Cluster) -> None:
+async def start_system(test: Test, cluster: Cluster) -> None:
     """Install and start the system, form its cluster, and wait until every node serves requests. Raises
     SetupError.
 
@@ -28,7 +28,7 @@ async def bring_up(test: Test, cluster: Cluster) -> None:
     system, options = test.system, test.options
     if distances := options.distances():
         await cluster.shape(distances)
-    if not isinstance(cluster, Adopted):
+    if not isinstance(cluster, ClusterOfExistingNodes):
         await _install_and_start_cluster(system, cluster, options)
     await _call_adapter(system, "await_ready", cluster, options, READY_TIMEOUT)
     began = asyncio.get_running_loop().time()

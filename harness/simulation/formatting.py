@@ -11,7 +11,7 @@ import msgspec
 from splitbrain.harness.simulation.scenario import Fault, Scenario, SimulatedRun
 from splitbrain.harness.simulation.script import Invocation
 from splitbrain.harness.store.spec import node_names
-from splitbrain.harness.terminal import printable
+from splitbrain.harness.terminal import make_printable
 
 
 def format_timeline(scenario: Scenario, played: SimulatedRun | None = None) -> str:
@@ -41,7 +41,7 @@ def format_timeline(scenario: Scenario, played: SimulatedRun | None = None) -> s
         for verdict in played.results.verdicts:
             if verdict.valid in ("invalid", "allowed"):
                 lines += [f"{'':12}     {evidence.summary}" for evidence in verdict.evidence[:1]]
-    return "\n".join(map(printable, lines))
+    return "\n".join(map(make_printable, lines))
 
 
 def _format_operation(scenario: Scenario, one: Invocation) -> str:
@@ -117,7 +117,7 @@ def format_pytest(scenario: Scenario) -> str:
         "from splitbrain.harness.simulation.scenario import Departed, Fault, Scenario, simulate\n"
         "from splitbrain.harness.simulation.script import Invocation\n\n\n"
         f"def test_{name}() -> None:\n"
-        f"    # {printable(scenario.failure or 'no failure')}\n"
+        f"    # {make_printable(scenario.failure or 'no failure')}\n"
         f"    scenario = Scenario(\n{body}\n    )\n"
         "    assert simulate(scenario).failure is None\n"
     )

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Any
 
-from splitbrain.harness.faults.timeline import PLANNED, began_ns, is_fault, is_start
+from splitbrain.harness.faults.timeline import PLANNED, get_effect_time_ns, is_fault, is_start
 from splitbrain.harness.faults.values import OBSERVED
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.run.progress import PhaseRecorder
@@ -78,7 +78,7 @@ def _convert_to_scenario_faults(begun: Op, completed: Op | None) -> Iterator[Rec
             yield completed.time, begun.f, value
             return
         # A fault that forced an election must force it again, so it starts at its invocation.
-        at_ns = begun.time if "deposed" in value else began_ns(begun, completed)
+        at_ns = begun.time if "deposed" in value else get_effect_time_ns(begun, completed)
         yield at_ns, begun.f, {name: item for name, item in value.items() if name not in OBSERVED}
     elif completed is not None and isinstance(completed.value, dict):
         for seconds, f, value in completed.value.get(PLANNED, ()):

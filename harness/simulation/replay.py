@@ -8,7 +8,7 @@ from pathlib import Path
 import msgspec
 
 from splitbrain.harness import index, registry, store
-from splitbrain.harness.assembly import checkers_of, complete_record, write_sources
+from splitbrain.harness.assembly import build_checkers, complete_record, write_sources
 from splitbrain.harness.history import History
 from splitbrain.harness.run.checking import check_and_write_results
 from splitbrain.harness.run.loop import run_in
@@ -35,7 +35,7 @@ def replay(
     faults.
     """
     test = scenario.test(world_name)
-    world: World = Sim(scenario.departed()) if world_name == Sim.name else registry.world(world_name)
+    world: World = Sim(scenario.departed()) if world_name == Sim.name else registry.create_world(world_name)
     notes = []
     if world_name != Sim.name and scenario.departures:
         notes.append(
@@ -43,7 +43,7 @@ def replay(
         )
     if world_name != Sim.name:
         notes.append("a real world has its own timing: a failure may not come every time")
-    directory = store.create(root, scenario.record(world_name).name).resolve()
+    directory = store.create_run_directory(root, scenario.record(world_name).name).resolve()
     with store.hold_run_lock(directory):
         results = _run_and_check(scenario, world_name, test, world, directory, trusted)
     index.refresh(directory.parents[1], sys.stderr)
@@ -77,11 +77,13 @@ def _run_and_check(
     flags = [f"--world={world_name}", *(["--trust"] if trusted else [])]
     record = msgspec.structs.replace(
         scenario.record(world_name),
-        started=store.now(),
+        started=store.format_current_time(),
         command=[*search_path.build_pythonpath_prefix(file), "splitbrain", "replay", *flags, str(file)],
     )
     store.write_test(directory, complete_record(record, test, world))
     write_sources(directory, test)
     problems = run_in(test, world, directory, PhaseRecorder())
     history = History.read(directory / "history.jsonl")
-    return check_and_write_results(directory, history, checkers_of(test), problems, test.nemesis.safety_only)
+    return check_and_write_results(
+        directory, history, build_checkers(test), problems, test.nemesis.safety_only
+    )

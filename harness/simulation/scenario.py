@@ -23,15 +23,20 @@ from typing import Annotated, Any
 import msgspec
 
 from splitbrain.harness import limits, registry, trust
-from splitbrain.harness.assembly import in_process_checkers, new_test_record, probe_capabilities, test_of
+from splitbrain.harness.assembly import (
+    build_in_process_checkers,
+    build_test,
+    new_test_record,
+    probe_capabilities,
+)
 from splitbrain.harness.faults import values as fault_values
 from splitbrain.harness.faults.kinds import KILL, MAINTENANCE
-from splitbrain.harness.faults.timeline import kind_name
+from splitbrain.harness.faults.timeline import parse_fault_name
 from splitbrain.harness.generator import Operation, nanoseconds
 from splitbrain.harness.history import History, json_text
 from splitbrain.harness.history.op import decode_lines
 from splitbrain.harness.options import limits as run_limits
-from splitbrain.harness.options.text_files import NotText, read_text
+from splitbrain.harness.options.text_files import UnsupportedEncoding, read_text
 from splitbrain.harness.run.checking import is_unknown_from_unresponsive_nodes, judge
 from splitbrain.harness.run.loop import run_in
 from splitbrain.harness.run.progress import PhaseRecorder
@@ -40,7 +45,7 @@ from splitbrain.harness.simulation.names import make_file_stem
 from splitbrain.harness.simulation.recording import PhaseTimes, extract_faults, extract_leader_lookups
 from splitbrain.harness.simulation.script import Invocation, ScriptedGenerator
 from splitbrain.harness.store import KEPT, Results, TestRecord, paths
-from splitbrain.harness.store.signatures import symptoms
+from splitbrain.harness.store.signatures import list_failure_signatures
 from splitbrain.harness.store.spec import BaseSpec, Spec, node_names
 from splitbrain.harness.systems.lookups import Lookup
 from splitbrain.harness.test import Script, Test
@@ -74,7 +79,7 @@ class Fault(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=
     @property
     def kind(self) -> str:
         """The name of the nemesis package that handles this fault."""
-        return kind_name(self.f)
+        return parse_fault_name(self.f)
 
 
 class Departed(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
@@ -160,13 +165,13 @@ class Scenario(BaseSpec, frozen=True, kw_only=True, forbid_unknown_fields=True):
         return msgspec.structs.replace(
             new_test_record(spec),
             name=f"{make_file_stem(self.workload)}-scenario",
-            **({} if world == "sim" else probe_capabilities(registry.world(world), self.nemesis)),
+            **({} if world == "sim" else probe_capabilities(registry.create_world(world), self.nemesis)),
         )
 
     def test(self, world: str = "sim") -> Test:
         """Build the test that replays this scenario. Raises `registry.UnknownName` or
         `nemesis.NemesisError`."""
-        test = test_of(self.record(world))
+        test = build_test(self.record(world))
         # An edited file may be out of order, and a generator waits for its first entry.
         operations = tuple(sorted(self.operations, key=attrgetter("at")))
         faults = [
@@ -208,7 +213,7 @@ def read(path: Path) -> Scenario:
         _check_version(path, data)
         scenario = msgspec.json.decode(data, type=Scenario)
         _check_limits(path, scenario)
-    except (NotText, limits.LimitExceeded, limits.InvalidSetting) as error:
+    except (UnsupportedEncoding, limits.LimitExceeded, limits.InvalidSetting) as error:
         raise BrokenScenario(str(error)) from error
     except msgspec.MsgspecError as error:
         offset = re.search(r" \(byte (\d+)\)$", str(error))
@@ -276,7 +281,7 @@ def _find_errors(scenario: Scenario) -> Iterator[str]:
     for number, fault in enumerate(scenario.faults):
         if fault.f not in fault_values.FAULTS:
             yield f"fault {number}: no {fault.f!r}; there are {', '.join(sorted(fault_values.FAULTS))}"
-        elif why := fault_values.find_mistake(fault.f, fault.value, nodes):
+        elif why := fault_values.find_value_error(fault.f, fault.value, nodes):
             yield f"fault {number}, {fault.f}: {why}"
     for number, departed in enumerate(scenario.departures):
         place = _PLACE.fullmatch(departed.place)
@@ -315,27 +320,29 @@ def write(scenario: Scenario, path: Path) -> None:
 def check_trust(scenario: Scenario, path: Path, world: str | None = None) -> None:
     """Check that the scenario in `path` may run without `--trust`, in its own world or in the user's `world`.
 
-    Raises `trust.Untrusted` or `registry.UnknownName`.
+    Raises `trust.TrustRequired` or `registry.UnknownName`.
     """
     trust.check_run(path, scenario, scenario.workload, None if world else scenario.world)
-    operations = getattr(registry.system(scenario.system), "operations", ())
+    operations = getattr(registry.create_system(scenario.system), "operations", ())
     for fault in scenario.faults:
         if fault.f == MAINTENANCE.start and operations:
             # The adapter gets this text, and may put it into a command.
             named = fault.value.get("condition") if isinstance(fault.value, dict) else fault.value
             named = named[-1] if isinstance(named, list) and named else named
             if named not in tuple(operations):
-                raise trust.Untrusted(path, "maintenance", str(named), "is not an operation of the system")
+                raise trust.TrustRequired(
+                    path, "maintenance", str(named), "is not an operation of the system"
+                )
 
 
-def trust_flag(path: Path, scenario: Scenario | None = None) -> list[str]:
+def suggest_trust_flag(path: Path, scenario: Scenario | None = None) -> list[str]:
     """Return `["--trust"]` if `replay` and `shrink` would refuse the scenario without that flag, and
     otherwise `[]`.
 
     Use it only for a scenario that the user has just made. If `scenario` is None, it is read from `path`.
     """
     try:
-        return trust.trust_flag_for(lambda: check_trust(scenario or read(path), path))
+        return trust.compute_trust_flag(lambda: check_trust(scenario or read(path), path))
     except (BrokenScenario, OSError):
         return []
 
@@ -375,7 +382,10 @@ class RunResult:
         """
         if self.evidence is not None:
             return self.shown, self.evidence.details.get("kind")
-        return self.shown, symptoms(self.results)[0] if self.shown in ("crashed", "unknown") else None
+        return self.shown, list_failure_signatures(self.results)[0] if self.shown in (
+            "crashed",
+            "unknown",
+        ) else None
 
 
 @dataclass(frozen=True)
@@ -390,12 +400,12 @@ class SimulatedRun(RunResult):
     """The number of power cuts that crash points triggered."""
 
 
-def play(scenario: Scenario) -> RunResult:
+def run_scenario(scenario: Scenario) -> RunResult:
     """Run the scenario in its own world, without keeping files. Raises the same exceptions as `simulate`."""
     if scenario.world == Sim.name:
         return simulate(scenario)
     return _run_and_check(
-        scenario.test(scenario.world), scenario.record(scenario.world), registry.world(scenario.world)
+        scenario.test(scenario.world), scenario.record(scenario.world), registry.create_world(scenario.world)
     )
 
 
@@ -414,7 +424,7 @@ def simulate_seed(record: TestRecord) -> SimulatedRun:
     Raises the same exceptions as `simulate`.
     """
     with disable_automatic_gc():
-        return _simulate_test(test_of(record), record, None)
+        return _simulate_test(build_test(record), record, None)
 
 
 def _simulate_test(
@@ -443,7 +453,7 @@ def _run_and_check(test: Test, record: TestRecord, world: World) -> RunResult:
             raise KeyboardInterrupt
         # `History.read` is lazy, and the file is about to be deleted.
         history = History(decode_lines((directory / "history.jsonl").read_bytes()))
-    results = judge(history, in_process_checkers(test), problems, test.nemesis.safety_only)
+    results = judge(history, build_in_process_checkers(test), problems, test.nemesis.safety_only)
     shown = failure_signature(results, test.nemesis.safety_only)
     return RunResult(results, shown, record_scenario(record, test, history, phases, world, shown), history)
 

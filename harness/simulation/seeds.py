@@ -53,7 +53,7 @@ class Plan(BaseSpec, frozen=True, kw_only=True):
         The rate and system settings that the plan does not fix are chosen at random from the seed.
         """
         random = Random(f"{seed}/knobs")
-        knobs = registry.system(self.system).knobs(random)
+        knobs = registry.create_system(self.system).knobs(random)
         fields = msgspec.structs.asdict(self) | {
             "seed": seed,
             "world": SIMULATED_WORLD,

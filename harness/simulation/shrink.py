@@ -31,7 +31,7 @@ from typing import Any
 
 import msgspec
 
-from splitbrain.harness.simulation.scenario import Fault, RunResult, Scenario, play
+from splitbrain.harness.simulation.scenario import Fault, RunResult, Scenario, run_scenario
 from splitbrain.harness.simulation.script import Invocation
 from splitbrain.harness.store.spec import node_names
 
@@ -55,7 +55,7 @@ PARTS_MAX = 64
 departures."""
 
 
-class NotFailing(Exception):
+class ScenarioDoesNotFail(Exception):
     """An error for a scenario that cannot be shrunk, because it does not fail."""
 
 
@@ -99,7 +99,7 @@ class Shrinker:
     def _reproduce_failure(self, candidate: Scenario) -> RunResult | None:
         self.runs += 1
         try:
-            played = play(candidate)
+            played = run_scenario(candidate)
         except (ValueError, KeyError):  # the candidate is not a valid scenario
             return None
         return played if played.reason == self.played.reason else None
@@ -139,15 +139,15 @@ def shrink(
     enough: Callable[[], bool] = lambda: False,
     on_exhausted: Callable[[int], object] = lambda runs: None,
 ) -> Scenario:
-    """Return the smallest scenario found that fails for the same reason. Raises NotFailing.
+    """Return the smallest scenario found that fails for the same reason. Raises ScenarioDoesNotFail.
 
     Shrinking stops when no pass makes progress, when `enough` returns True, or after `runs_max` runs. In the
     last case it calls `on_exhausted`. It calls `on_progress` with each new best scenario.
     """
     real = scenario.world != "sim"
-    played = _reproduce_on_real_processes(scenario) if real else play(scenario)
+    played = _reproduce_on_real_processes(scenario) if real else run_scenario(scenario)
     if played.shown is None:
-        raise NotFailing("the scenario does not fail: there is nothing to shrink")
+        raise ScenarioDoesNotFail("the scenario does not fail: there is nothing to shrink")
     runs_max = runs_max if runs_max is not None else REAL_RUNS_MAX if real else RUNS_MAX
     state = Shrinker(
         msgspec.structs.replace(scenario, failure=played.shown), played, runs_max, on_progress, enough
@@ -168,12 +168,12 @@ def shrink(
 
 
 def _reproduce_on_real_processes(scenario: Scenario) -> RunResult:
-    """Run the scenario on real processes until its recorded failure returns. Raises NotFailing."""
+    """Run the scenario on real processes until its recorded failure returns. Raises ScenarioDoesNotFail."""
     for _ in range(REAL_ATTEMPTS):
-        played = play(scenario)
+        played = run_scenario(scenario)
         if played.shown is not None and scenario.failure in (None, played.shown):
             return played
-    raise NotFailing(
+    raise ScenarioDoesNotFail(
         f"the failure did not return in {REAL_ATTEMPTS} runs: it is fixed, or depends on timing. "
         "A race shrinks better from a run with harsher faults, in which it happens several times. "
         f"The last run was {played.results.outcome}: {played.results.summary}"

@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from splitbrain.harness import registry, store
-from splitbrain.harness.assembly import checkers_of, complete_record, test_of, write_sources
+from splitbrain.harness.assembly import build_checkers, build_test, complete_record, write_sources
 from splitbrain.harness.history import History, encode
 from splitbrain.harness.run.checking import check_and_write_results
 from splitbrain.harness.simulation import scenario
@@ -18,13 +18,13 @@ def store_run(directory: Path, record: TestRecord, swept: SeedRun) -> None:
 
     If the simulator raised an exception, the history is empty. Raises StoreError.
     """
-    test, played = test_of(record), swept.played
+    test, played = build_test(record), swept.played
     if played is None:
         history, problems = History([]), [ProblemRecord(kind="harness", message=swept.result.summary)]
     else:
         history, problems = played.history, played.results.problems
     with store.hold_run_lock(directory):
-        store.write_test(directory, complete_record(record, test, registry.world(record.world)))
+        store.write_test(directory, complete_record(record, test, registry.create_world(record.world)))
         write_sources(directory, test)
         try:
             (directory / "history.jsonl").write_bytes(b"".join(map(encode, history.ops)))
@@ -32,4 +32,4 @@ def store_run(directory: Path, record: TestRecord, swept: SeedRun) -> None:
                 scenario.write(played.scenario, directory / "scenario.json")
         except OSError as error:
             raise store.make_unwritable_error(directory, error) from error
-        check_and_write_results(directory, history, checkers_of(test), problems, test.nemesis.safety_only)
+        check_and_write_results(directory, history, build_checkers(test), problems, test.nemesis.safety_only)

@@ -36,15 +36,15 @@ from splitbrain.harness.store.records import (
     FAILED,
     FORMAT,
     KEPT,
-    JudgingRecord,
+    DeclaredPropertiesRecord,
     MarkRecord,
     Outcome,
     ProblemRecord,
     Results,
-    SaidRecord,
     TestRecord,
+    VerdictSettingsRecord,
 )
-from splitbrain.harness.store.software_versions import CHECKOUT, versions
+from splitbrain.harness.store.software_versions import CHECKOUT, collect_versions
 
 __all__ = [
     "ADAPTER",
@@ -55,26 +55,26 @@ __all__ = [
     "KEPT",
     "LOCK",
     "WORKLOAD",
-    "JudgingRecord",
+    "DeclaredPropertiesRecord",
     "MarkRecord",
     "NewerFormat",
     "Outcome",
     "ProblemRecord",
     "Results",
-    "SaidRecord",
     "StoreError",
     "TestRecord",
-    "create",
+    "VerdictSettingsRecord",
+    "collect_versions",
+    "create_run_directory",
     "create_timestamped_directory",
+    "format_current_time",
     "hold_run_lock",
+    "list_runs",
     "make_unwritable_error",
-    "note_version",
-    "now",
     "read",
     "read_results",
     "read_test",
-    "runs",
-    "versions",
+    "record_system_version",
     "write",
     "write_results",
     "write_test",
@@ -89,7 +89,7 @@ LOCK = "lock"
 _Record = TypeVar("_Record", bound=msgspec.Struct)
 
 
-def create(root: Path, name: str) -> Path:
+def create_run_directory(root: Path, name: str) -> Path:
     """Create and return the directory for a new run of the test `name`, with `latest` links. Raises
     StoreError."""
     directory = create_timestamped_directory(root / name)
@@ -161,7 +161,7 @@ def read_results(directory: Path) -> Results:
     return read(directory / "verdicts.json", Results)
 
 
-def runs(root: Path) -> list[Path]:
+def list_runs(root: Path) -> list[Path]:
     """Return the directories of all runs in a store, the newest first."""
     found = (path.parent for path in root.glob("*/*/test.json"))
     directories = [one for one in found if not one.is_symlink() and not one.parent.is_symlink()]
@@ -182,7 +182,7 @@ def read(path: Path, kind: type[_Record]) -> _Record:
     Raises FileNotFoundError if there is no such file, and StoreError if it cannot be read or decoded.
     """
     try:
-        data = paths.check(path).read_bytes()
+        data = paths.require_safe_path(path).read_bytes()
         formats.check_file(path, data)
         return msgspec.json.decode(data, type=kind)
     except FileNotFoundError:
@@ -199,12 +199,12 @@ def _replace_symlink(path: Path, target: str) -> None:
     temporary.replace(path)
 
 
-def now() -> str:
+def format_current_time() -> str:
     """Return the local time with its offset, in ISO 8601."""
     return datetime.now().astimezone().strftime("%Y-%m-%dT%H:%M:%S%z")
 
 
-def note_version(directory: Path, version: str) -> None:
+def record_system_version(directory: Path, version: str) -> None:
     """Add the system's version to test.json, if that file exists. Raises StoreError."""
     try:
         record = read_test(directory)

@@ -37,7 +37,7 @@ class _FormatHeader(msgspec.Struct):
     trace_format: int = 1
 
 
-def check(place: object, data: bytes, known: int) -> None:
+def reject_newer_format(place: object, data: bytes, known: int) -> None:
     """Raise NewerFormat if the `format` field of the JSON in `data` is greater than `known`. Malformed JSON
     is ignored."""
     if (found := _parse_header(data).format) > known:
@@ -71,7 +71,7 @@ def check_directory(directory: Path) -> None:
 def check_store(root: Path) -> None:
     """Raise NewerFormat if a newer release wrote any of the store's runs, nights or lines of runs.jsonl."""
     for line in _read_bytes(root / "runs.jsonl").splitlines():
-        check(root / "runs.jsonl", line, DIGEST)
+        reject_newer_format(root / "runs.jsonl", line, DIGEST)
     for directory in sorted(root.glob("*/*/")):
         if not directory.is_symlink() and not directory.parent.is_symlink():
             check_directory(directory)
@@ -79,7 +79,7 @@ def check_store(root: Path) -> None:
 
 def _read_bytes(path: Path) -> bytes:
     with suppress(OSError, StoreError):
-        return paths.check(path).read_bytes()
+        return paths.require_safe_path(path).read_bytes()
     return b""
 
 

@@ -31,7 +31,7 @@ import msgspec
 
 from splitbrain.harness import store
 from splitbrain.harness.store import Outcome, StoreError, file_locks, formats, paths, redaction
-from splitbrain.harness.systems.known import Known
+from splitbrain.harness.systems.known import KnownResult
 
 FOLDER = "nights"
 """The store's subdirectory for nights."""
@@ -102,7 +102,7 @@ class EntryRecord(msgspec.Struct, kw_only=True):
     seeds: int = 1
     """How many consecutive seeds the simulator sweeps, from `seed` on. The first failing one, or else `seed`,
     is run again for a report."""
-    known: Known | None = None
+    known: KnownResult | None = None
     """The row of the survey that it runs."""
     state: State = "planned"
     reason: str = ""
@@ -237,7 +237,7 @@ def is_hunt(folder: Path) -> bool:
         return False
 
 
-def nights(root: Path) -> list[Path]:
+def list_nights(root: Path) -> list[Path]:
     """Return the directories of all nights in a store, the newest first."""
     folders = [path.parent for path in (root / FOLDER).glob("*/night.json") if not path.parent.is_symlink()]
     return sorted(folders, key=lambda folder: folder.name, reverse=True)
@@ -261,7 +261,7 @@ def read_hunts(folder: Path) -> list[NightRecord]:
 def read_recent_nights(root: Path) -> list[NightRecord]:
     """Return the store's latest nights, the newest first, without hunts and damaged records."""
     records = []
-    for folder in islice(filterfalse(is_hunt, nights(root)), _EARLIER_NIGHTS_MAX):
+    for folder in islice(filterfalse(is_hunt, list_nights(root)), _EARLIER_NIGHTS_MAX):
         with suppress(StoreError, FileNotFoundError):
             records.append(read(folder))
     return records

@@ -46,7 +46,7 @@ def may_follow(path: Path, directory: Path) -> bool:
     return _is_trusted or is_inside(path, directory)
 
 
-def check(path: Path) -> Path:
+def require_safe_path(path: Path) -> Path:
     """Check that a path in the store is safe to open, and return it. The path need not exist.
 
     Raises StoreError if the path is an untrusted symbolic link that points outside its directory, or if it is
@@ -69,13 +69,13 @@ def _is_pipe_or_device(path: Path) -> bool:
 
 
 def check_entries(directory: Path) -> None:
-    """Apply `check` to each entry of a directory, which need not exist. Raises StoreError."""
+    """Apply `require_safe_path` to each entry of a directory, which need not exist. Raises StoreError."""
     try:
         entries = sorted(directory.iterdir())
     except OSError:
         return
     for entry in entries:
-        check(entry)
+        require_safe_path(entry)
 
 
 def replace(path: Path, data: bytes) -> None:

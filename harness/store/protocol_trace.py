@@ -1,7 +1,7 @@
 """The trace of the nodes' protocol steps, a file beside the history from which the report draws its diagram.
 
-It comes from the simulator, or from an adapter that sees the nodes' messages (`Transparent`). Times are
-seconds since the run began, as in the history.
+It comes from the simulator, or from an adapter that sees the nodes' messages (`ReportsProtocolSteps`). Times
+are seconds since the run began, as in the history.
 """
 
 from __future__ import annotations
@@ -58,7 +58,7 @@ class Step(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 @runtime_checkable
-class Transparent(Protocol):
+class ReportsProtocolSteps(Protocol):
     """A cluster or an adapter that can report its nodes' protocol steps."""
 
     def steps(self) -> Sequence[Mapping[str, Any]]:
@@ -84,7 +84,7 @@ def read(directory: Path) -> Sequence[Step]:
     """Return the run's trace, which is empty if it has none. Raises OSError, StoreError and
     msgspec.MsgspecError."""
     try:
-        data = paths.check(directory / FILE).read_bytes()
+        data = paths.require_safe_path(directory / FILE).read_bytes()
     except FileNotFoundError:
         return ()
     return msgspec.json.Decoder(Step).decode_lines(data)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 
 from splitbrain.harness.history import Versioned
-from splitbrain.harness.store import SaidRecord
+from splitbrain.harness.store import DeclaredPropertiesRecord
 from splitbrain.harness.systems import MembershipBounds, Options, Promise, System
 from splitbrain.harness.worlds import Cluster, SetupError
 
@@ -13,7 +13,7 @@ from splitbrain.harness.worlds import Cluster, SetupError
 class RecordedSystem(System):
     """An adapter that only returns the recorded promise and time bounds. It cannot be started."""
 
-    def __init__(self, name: str, workload: str, said: SaidRecord) -> None:
+    def __init__(self, name: str, workload: str, said: DeclaredPropertiesRecord) -> None:
         self.name = name
         self._workload = workload
         self._said = said

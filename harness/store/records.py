@@ -47,7 +47,7 @@ class MarkRecord(msgspec.Struct, kw_only=True):
     colour: str
 
 
-class SaidRecord(msgspec.Struct, kw_only=True):
+class DeclaredPropertiesRecord(msgspec.Struct, kw_only=True):
     """The properties of the adapter and the world that affect a run's verdict, as stored in test.json.
 
     They allow a stored run to be checked without importing its adapter (see `harness.store.recorded_system`).
@@ -62,7 +62,7 @@ class SaidRecord(msgspec.Struct, kw_only=True):
     """The capabilities of the world and the adapter."""
 
 
-class JudgingRecord(msgspec.Struct, kw_only=True):
+class VerdictSettingsRecord(msgspec.Struct, kw_only=True):
     """The settings of a run's nemesis and final phase that affect its verdict, as stored in test.json."""
 
     final: bool
@@ -107,8 +107,8 @@ class TestRecord(Spec, frozen=True, kw_only=True):
     versions: dict[str, str] = msgspec.field(default_factory=dict)
     """The versions of splitbrain, Python, the kernel and, if it reports one, the system; and the checked-out
     commit."""
-    said: SaidRecord | None = None
-    judging: JudgingRecord | None = None
+    said: DeclaredPropertiesRecord | None = None
+    judging: VerdictSettingsRecord | None = None
 
 
 class ProblemRecord(msgspec.Struct, kw_only=True):

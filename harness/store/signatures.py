@@ -54,7 +54,7 @@ NOT_SET_UP = "The cluster did not come up"
 _NAME_MAX = 120
 
 
-def symptoms(results: Results) -> list[str]:
+def list_failure_signatures(results: Results) -> list[str]:
     """Return short names for the ways in which a run failed, with the likely cause first.
 
     The list is empty if the run passed. If the run was only inconclusive, it has the reasons for that.

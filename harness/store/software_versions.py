@@ -15,7 +15,7 @@ CHECKOUT = "checkout"
 _GIT_SECONDS = 2.0
 
 
-def versions() -> dict[str, str]:
+def collect_versions() -> dict[str, str]:
     """Return the versions of splitbrain, Python and the kernel, and the current directory's commit."""
     known = {"splitbrain": __version__, "python": platform.python_version(), "kernel": platform.release()}
     return known | _describe_checkout()

@@ -12,7 +12,7 @@ from splitbrain.harness import store
 from splitbrain.harness.cli.night import plan_night
 from splitbrain.harness.night.process import ThisMachine
 from splitbrain.harness.night.scheduler import Scheduler
-from splitbrain.harness.options import value
+from splitbrain.harness.options import get_option_value
 from splitbrain.harness.store import StoreError
 from splitbrain.harness.store import night as record
 from splitbrain.harness.store.night import EntryRecord
@@ -27,8 +27,8 @@ class Night:
 
     def __init__(self, config: pytest.Config) -> None:
         """Plan the night from pytest's options. Raises PlanError."""
-        path = value(config.option, "plan")
-        self.root = Path(value(config.option, "store"))
+        path = get_option_value(config.option, "plan")
+        self.root = Path(get_option_value(config.option, "store"))
         self._record = plan_night(config.option, None if path is None else Path(path))
         self.tests = {_format_test_id(entry): entry for entry in self._record.entries}
         """The entries by test ID, in the order of the plan."""

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
-from splitbrain.harness.options import resolve, value
+from splitbrain.harness.options import get_option_value, resolve
 
 if TYPE_CHECKING:
     from splitbrain.harness.store import Results, TestRecord
@@ -50,13 +50,13 @@ class Promise:
         An anomaly that the promise allows, such as a stale read, is reported as an expected failure (xfail).
         """
         from splitbrain.harness import execution, store
-        from splitbrain.harness.run.recorder import Unwritable
+        from splitbrain.harness.run.recorder import UnwritableHistory
 
         try:
             directory, results = self._execute_run()
         except execution.MissingDependency as missing:
             pytest.fail(f"{self._record.name}: setup failed: {missing}", pytrace=False)
-        except (store.StoreError, Unwritable) as error:
+        except (store.StoreError, UnwritableHistory) as error:
             pytest.exit(str(error), returncode=store.EXIT_CODES["setup failed"])
         record_outcome(self._properties, self._record.name, directory, results)
         if any(problem.kind == "interrupted" for problem in results.problems):
@@ -83,8 +83,8 @@ class Promise:
             return execute(
                 self._record,
                 self._test,
-                resolve.world(options),
-                Path(value(options, "store")),
+                resolve.build_world(options),
+                Path(get_option_value(options, "store")),
                 sys.stdout,
                 soon=self._later_workloads,
                 stop_on_violation=self._record.stop_on_violation,
@@ -98,7 +98,7 @@ def record_outcome(
     from splitbrain.harness.worlds import node_logs
 
     totals = f"{results.operations:>7,} ops in {results.seconds:5.1f} s  {_find_report_path(directory)}"
-    cuts = node_logs.describe_cuts(directory)
+    cuts = node_logs.describe_shortened_logs(directory)
     allowed = [results.summary] if results.outcome == "allowed" else []
     properties.append(
         (
@@ -129,7 +129,7 @@ def explain_failure(record: TestRecord, directory: Path, results: Results) -> st
     """Return the failure message for a run that has just ended: what went wrong, and how to investigate
     it."""
     from splitbrain.harness.report.formatting import strip_evidence
-    from splitbrain.harness.simulation.scenario import trust_flag
+    from splitbrain.harness.simulation.scenario import suggest_trust_flag
 
     lines = [f"{record.name}: {results.outcome}: {strip_evidence(results.summary, results.verdicts)}"]
     again = ["", f"report: {_find_report_path(directory)}", f"again:  {shlex.join(record.command)}"]
@@ -147,7 +147,9 @@ def explain_failure(record: TestRecord, directory: Path, results: Results) -> st
     lines += [f"problem: {problem.message}" for problem in results.problems]
     lines += again
     if results.outcome == "invalid" and (scenario := directory / "scenario.json").exists():
-        lines.append(f"shrink: {shlex.join(['splitbrain', 'shrink', *trust_flag(scenario), str(scenario)])}")
+        lines.append(
+            f"shrink: {shlex.join(['splitbrain', 'shrink', *suggest_trust_flag(scenario), str(scenario)])}"
+        )
     return "\n".join(lines)
 
 
@@ -182,8 +184,8 @@ def _format_disk_usage_warning(directory: Path) -> list[str]:
 def _format_fault_lines(results: Results) -> list[str]:
     """Return a one-line summary of each of the run's first `_FAULTS_SHOWN` faults, and a count of the
     rest."""
-    from splitbrain.harness.report.formatting import fault_line, get_fault_statistics
+    from splitbrain.harness.report.formatting import get_fault_statistics, summarize_fault
 
     faults = get_fault_statistics(results)
     more = [f"and {len(faults) - _FAULTS_SHOWN} more faults: see the report"]
-    return [fault_line(fault) for fault in faults[:_FAULTS_SHOWN]] + more * (len(faults) > _FAULTS_SHOWN)
+    return [summarize_fault(fault) for fault in faults[:_FAULTS_SHOWN]] + more * (len(faults) > _FAULTS_SHOWN)

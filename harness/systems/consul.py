@@ -18,7 +18,7 @@ from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.systems.consul_client import ConsulKV, check_response
 from splitbrain.harness.systems.consul_search import SEARCH_SPACE
 from splitbrain.harness.systems.http import HttpClient
-from splitbrain.harness.systems.known import Known, describe_missing_dependency
+from splitbrain.harness.systems.known import KnownResult, describe_missing_dependency
 from splitbrain.harness.systems.proconsul import (
     HTTP_PORT,
     SLACK,
@@ -39,26 +39,26 @@ random stagger of as much again (agent/ae/ae.go)."""
 
 _LIMITS = "https://developer.hashicorp.com/consul/api-docs/features/consistency"
 
-KNOWN: Sequence[Known] = (
-    Known(
+KNOWN: Sequence[KnownResult] = (
+    KnownResult(
         "Consistent reads and all writes are linearizable",
         "--workload=register --reads=consistent --nemesis=partition --nodes=5 --time-limit=30",
         "valid",
         _LIMITS,
     ),
-    Known(
+    KnownResult(
         "Stale reads return old values during a partition",
         "--workload=register --reads=stale --nemesis=partition --nodes=5 --time-limit=30",
         "allowed",
         _LIMITS,
     ),
-    Known(
+    KnownResult(
         "A lock has two holders while one of them is paused",
         "--workload=mutex --nemesis=pause --nodes=3 --time-limit=30",
         "allowed",
         "https://developer.hashicorp.com/consul/docs/dynamic-app-config/sessions",
     ),
-    Known(
+    KnownResult(
         "A semaphore admits no more holders than its limit",
         "--workload=semaphore --nemesis=partition --nodes=3 --time-limit=20",
         "valid",

@@ -27,11 +27,11 @@ from splitbrain.harness.systems.etcd_client import EtcdKV as EtcdKV
 from splitbrain.harness.systems.etcd_gateway import Gateway, LeaseExpired
 from splitbrain.harness.systems.etcd_search import SEARCH_SPACE
 from splitbrain.harness.systems.http import HttpClient
-from splitbrain.harness.systems.known import Known
+from splitbrain.harness.systems.known import KnownResult
 from splitbrain.harness.systems.log_patterns import LogPatterns
 from splitbrain.harness.systems.settings import CONVERGENCE_SECONDS, list_configurations
 from splitbrain.harness.systems.streams import open_stream
-from splitbrain.harness.worlds import Adopted, Cluster
+from splitbrain.harness.worlds import Cluster, ClusterOfExistingNodes
 
 GUARANTEES = "etcd documentation, KV API guarantees"
 WATCHES = "Watches are ordered, unique, reliable, atomic, resumable and bookmarkable"
@@ -72,7 +72,7 @@ _FAILURES = (Refused, Indeterminate, TimeoutError)
 
 
 KNOWN = (
-    Known(
+    KnownResult(
         "Serializable reads are stale",
         "--reads=stale --workload=register --nemesis=partition --nodes=3 --time-limit=20",
         "allowed",
@@ -80,32 +80,32 @@ KNOWN = (
         shown="stale",
         short=True,
     ),
-    Known(
+    KnownResult(
         "Transactions are strict serializable",
         "--workload=append --nemesis=partition,kill,pause --time-limit=30",
         "valid",
         "https://jepsen.io/analyses/etcd-3.4.3",
     ),
-    Known(
+    KnownResult(
         "A lock has two holders while one of them is paused",
         "--workload=mutex --nemesis=pause --nodes=3 --time-limit=20",
         "allowed",
         "https://jepsen.io/analyses/etcd-3.4.3",
         shown="two holders",
     ),
-    Known(
+    KnownResult(
         "Fencing tokens stop the writes of a holder whose lease has expired",
         "--workload=lock --nemesis=pause --nodes=3 --time-limit=20",
         "valid",
         "https://etcd.io/docs/v3.5/learning/why/",
     ),
-    Known(
+    KnownResult(
         "A power cut loses no acknowledged write",
         "--workload=set --rate=200 --nemesis=power:all --nodes=3 --time-limit=12",
         "valid",
         "https://etcd.io/docs/v3.4/learning/api_guarantees/",
     ),
-    Known(
+    KnownResult(
         "Without fsync a power cut loses acknowledged writes",
         "--agent='etcd --unsafe-no-fsync' --workload=set --rate=200 --nemesis=power:all --nodes=3 "
         "--time-limit=12",
@@ -431,7 +431,7 @@ class Etcd(System):
 
         Return None if the harness did not start the cluster, because it then has no users to log in as.
         """
-        return None if isinstance(cluster, Adopted) else self._tokens.setdefault(node, {})
+        return None if isinstance(cluster, ClusterOfExistingNodes) else self._tokens.setdefault(node, {})
 
     async def kv(self, cluster: Cluster, options: Options, node: str) -> KV:
         return self._open_client(cluster, node, serializable=options.reads == "stale")

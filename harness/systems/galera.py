@@ -11,7 +11,7 @@ from dataclasses import replace
 from typing import Any
 
 from splitbrain.harness.systems import Exemption, Options, Promise, System
-from splitbrain.harness.systems.known import Known, describe_missing_dependency
+from splitbrain.harness.systems.known import KnownResult, describe_missing_dependency
 from splitbrain.harness.systems.settings import (
     CONVERGENCE_SECONDS,
     collect_setting_values,
@@ -166,21 +166,21 @@ async def _run_query(cluster: Cluster, node: str, query: str) -> str:
 
 
 KNOWN = (
-    Known(
+    KnownResult(
         "A healthy cluster loses updates without innodb_snapshot_isolation",
         "--workload=append --nodes=3 --time-limit=15 --setting=innodb_snapshot_isolation=OFF",
         "allowed",
         "https://jepsen.io/blog/2026-03-16-mariadb-galera-cluster-12.1.2",
         shown="G-single",
     ),
-    Known(
+    KnownResult(
         "A healthy cluster serves stale reads",
         "--workload=register --nodes=3 --rate=500 --time-limit=15",
         "allowed",
         "https://jepsen.io/blog/2026-03-16-mariadb-galera-cluster-12.1.2",
         shown="Stale read",
     ),
-    Known(
+    KnownResult(
         "Killing one node loses no acknowledged write",
         "--workload=set --nodes=3 --nemesis=kill:one --rate=30 --time-limit=90 --interval=44",
         "valid",

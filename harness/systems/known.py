@@ -17,7 +17,7 @@ if TYPE_CHECKING:  # clients import adapters on hosts that have only the standar
 
 
 class _Results(Protocol):
-    """The part of a run's results (`harness.store.Results`) that `Known.matches` reads."""
+    """The part of a run's results (`harness.store.Results`) that `KnownResult.matches` reads."""
 
     @property
     def outcome(self) -> str: ...
@@ -28,7 +28,7 @@ class _Results(Protocol):
 
 
 @dataclass(frozen=True, slots=True)
-class Known:
+class KnownResult:
     """A published or documented test result for a system, with the options of a run that reproduces it."""
 
     sentence: str

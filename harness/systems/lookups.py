@@ -33,7 +33,7 @@ class Lookup(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields
     """The seconds after which the nemesis cancelled the request, if it did."""
 
 
-class Lookups:
+class LeaderLookups:
     """Asks the system for its current leader on behalf of the nemesis.
 
     In a simulated run it records each query, so that a replay can repeat it. `now` returns the run's time in
@@ -44,7 +44,7 @@ class Lookups:
         self._now = now
         self._made: list[Lookup] = []
 
-    async def ask(self, system: System, cluster: Cluster, datacenter: Options) -> str | None:
+    async def find_leader(self, system: System, cluster: Cluster, datacenter: Options) -> str | None:
         if not isinstance(asyncio.get_running_loop(), VirtualTime):
             return await who_leads(system, cluster, datacenter)
         await asyncio.sleep(_OWN_INSTANT_SECONDS)
@@ -57,13 +57,13 @@ class Lookups:
             self._made[place] = Lookup(began / 1e9, datacenter.nodes[0], (self._now() - began) / 1e9)
             raise
 
-    def take(self) -> list[list[object]]:
+    def drain_recorded(self) -> list[list[object]]:
         """Return the leader queries recorded since the last call, each as [at, node, timeout], and forget
         them."""
         made, self._made = self._made, []
         return [[one.at, one.node, one.timeout] for one in made]
 
-    async def repeat(
+    async def replay(
         self, recorded: Sequence[Lookup], system: System, cluster: Cluster, options: Options
     ) -> None:
         """Send the recorded leader queries again at their original times, and ignore the responses."""

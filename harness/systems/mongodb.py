@@ -20,7 +20,7 @@ from typing import Any
 from splitbrain.harness.history import Versioned
 from splitbrain.harness.systems import Exemption, Options, Promise, System, mongodb_settings, tail_of_log
 from splitbrain.harness.systems.clients import Indeterminate, Refused
-from splitbrain.harness.systems.known import Known, describe_missing_dependency
+from splitbrain.harness.systems.known import KnownResult, describe_missing_dependency
 from splitbrain.harness.systems.mongodb_settings import get_setting
 from splitbrain.harness.systems.settings import CONVERGENCE_SECONDS, list_configurations
 from splitbrain.harness.worlds import Cluster, SetupError
@@ -403,14 +403,14 @@ async def _toggle_priority(cluster: Cluster, options: Options, one: ReplicaSet, 
 
 
 KNOWN = (
-    Known(
+    KnownResult(
         "A failover loses writes that only the primary acknowledged",
         "--workload=set --nodes=3 --nemesis=partition:leader --setting=write_concern=1 --time-limit=20",
         "allowed",
         "https://www.mongodb.com/docs/manual/core/replica-set-rollbacks/",
         shown="Lost",
     ),
-    Known(
+    KnownResult(
         "Majority writes and linearizable reads are linearizable",
         "--workload=register --nodes=3 --nemesis=partition,kill --time-limit=20",
         "valid",

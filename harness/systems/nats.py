@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any
 
 from splitbrain.harness.systems import Exemption, Options, Promise, System, await_nodes, nats_settings
 from splitbrain.harness.systems.clients import Indeterminate, Refused
-from splitbrain.harness.systems.known import Known, describe_missing_dependency
+from splitbrain.harness.systems.known import KnownResult, describe_missing_dependency
 from splitbrain.harness.systems.nats_admin import MOVES, OPERATIONS, Admin, fetch_monitoring_data
 from splitbrain.harness.systems.nats_client import connect
 from splitbrain.harness.worlds import Cluster, SetupError
@@ -34,33 +34,33 @@ STALE_LEADER = "https://github.com/nats-io/nats-server/pull/7748"
 JEPSEN = "https://jepsen.io/analyses/nats-2.12.1"
 
 KNOWN = (
-    Known(
+    KnownResult(
         "A power cut of a majority loses acknowledged messages: 2.9 syncs once a minute",
         "--workload=queue --nemesis=power:majority --nodes=3 --time-limit=15",
         "allowed",
         JEPSEN,
         shown="Lost",
     ),
-    Known(
+    KnownResult(
         "A compare-and-set succeeds on an outdated revision, without any fault (up to 2.9.20)",
         "--workload=register --nodes=3 --time-limit=20",
         "invalid",
         LOST_UPDATE,
     ),
-    Known(
+    KnownResult(
         "An isolated leader serves stale reads",
         "--workload=register --nemesis=partition:leader --nodes=3 --time-limit=20 --rate=30",
         "allowed",
         STALE_LEADER,
         shown="Stale read",
     ),
-    Known(
+    KnownResult(
         "No acknowledged message is lost if servers are killed",
         "--workload=queue --nemesis=kill --nodes=3 --time-limit=25",
         "valid",
         JEPSEN,
     ),
-    Known(
+    KnownResult(
         "No acknowledged message is lost if servers are cut off",
         "--workload=queue --nemesis=partition --nodes=3 --time-limit=25",
         "valid",

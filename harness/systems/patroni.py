@@ -25,7 +25,7 @@ from splitbrain.harness.systems import (
 )
 from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.systems.http import HttpClient
-from splitbrain.harness.systems.known import Known, describe_missing_dependency
+from splitbrain.harness.systems.known import KnownResult, describe_missing_dependency
 from splitbrain.harness.systems.patroni_settings import PERIOD as PERIOD
 from splitbrain.harness.systems.patroni_settings import RETRY as RETRY
 from splitbrain.harness.systems.patroni_settings import TTL as TTL
@@ -255,20 +255,20 @@ async def _call_rest_api(
 _SYNCHRONOUS = "--setting=synchronous_mode=true --setting=synchronous_mode_strict=true"
 
 KNOWN = (
-    Known(
+    KnownResult(
         "A failover loses acknowledged writes, as replication is asynchronous by default",
         "--workload=set --nodes=3 --nemesis=partition --time-limit=80",
         "allowed",
         MODES,
         shown="Lost",
     ),
-    Known(
+    KnownResult(
         "In synchronous mode no write is lost if the primary is killed",
         f"--workload=set --nodes=3 --nemesis=kill:leader --time-limit=80 {_SYNCHRONOUS}",
         "valid",
         MODES,
     ),
-    Known(
+    KnownResult(
         "Up to 3.0.2 an isolated primary takes the leader lock back, which loses writes even in "
         "synchronous mode",
         f"--workload=set --nodes=3 --nemesis=partition:leader --time-limit=80 {_SYNCHRONOUS}",

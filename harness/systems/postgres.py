@@ -18,7 +18,7 @@ from typing import Any
 from splitbrain.harness.history import Versioned
 from splitbrain.harness.systems import Exemption, Options, Promise, System, postgres_search, postgres_settings
 from splitbrain.harness.systems.clients import Indeterminate, Refused
-from splitbrain.harness.systems.known import Known, describe_missing_dependency
+from splitbrain.harness.systems.known import KnownResult, describe_missing_dependency
 from splitbrain.harness.systems.postgres_settings import SCHEMA as SCHEMA
 from splitbrain.harness.systems.postgres_settings import SETTINGS as SETTINGS
 from splitbrain.harness.systems.postgres_settings import get_setting
@@ -286,7 +286,7 @@ async def query_first_row(cluster: Cluster, node: str, statement: str) -> str:
 
 
 KNOWN = (
-    Known(
+    KnownResult(
         "Repeatable read allows write skew (G2-item)",
         "--workload=append --nodes=1 --setting=isolation=repeatable-read --time-limit=10",
         "allowed",
@@ -294,40 +294,40 @@ KNOWN = (
         shown="G2-item",
         short=True,
     ),
-    Known(
+    KnownResult(
         "Serializable transactions are serializable",
         "--workload=append --nodes=1 --time-limit=10",
         "valid",
         ISOLATION,
     ),
-    Known(
+    KnownResult(
         "Read committed loses updates, so the total of a bank changes",
         "--workload=bank --nodes=1 --setting=isolation=read-committed --time-limit=8",
         "allowed",
         ISOLATION,
         shown="Wrong total",
     ),
-    Known(
+    KnownResult(
         "A sequence repeats no number, even if the server is killed",
         "--workload=ids --nodes=1 --nemesis=kill --time-limit=12",
         "valid",
         NUMBERS.source,
     ),
-    Known(
+    KnownResult(
         "Killing the server loses asynchronous commits",
         "--workload=set --nodes=1 --nemesis=kill --setting=synchronous_commit=off --time-limit=12",
         "allowed",
         ASYNCHRONOUS,
         shown="Lost",
     ),
-    Known(
+    KnownResult(
         "A replica serves stale reads",
         "--workload=register --nodes=2 --reads=stale --time-limit=10",
         "allowed",
         STALE.source,
         shown="Stale read",
     ),
-    Known(
+    KnownResult(
         "Repeatable read on one server has no long forks",
         "--workload=long-fork --nodes=1 --setting=isolation=repeatable-read --time-limit=5",
         "valid",

@@ -22,7 +22,7 @@ from splitbrain.harness.history import Versioned
 from splitbrain.harness.systems import Exemption, Options, Promise, System, await_nodes
 from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.systems.http import HttpClient
-from splitbrain.harness.systems.known import Known
+from splitbrain.harness.systems.known import KnownResult
 from splitbrain.harness.systems.search import SearchSpace, Setting
 from splitbrain.harness.systems.settings import CONVERGENCE_SECONDS, list_configurations
 from splitbrain.harness.worlds import Cluster
@@ -279,7 +279,7 @@ def _find_setup_error(options: Options) -> str | None:
 
 
 KNOWN = (
-    Known(
+    KnownResult(
         "Reads through the log are linearizable under partitions",
         "--workload=register --nodes=3 --nemesis=partition --time-limit=15",
         "valid",

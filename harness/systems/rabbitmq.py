@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING, Any
 
 from splitbrain.harness.systems import Exemption, Options, Promise, System, await_nodes, rabbitmq_settings
 from splitbrain.harness.systems.clients import Indeterminate, Refused
-from splitbrain.harness.systems.known import Known, describe_missing_dependency
+from splitbrain.harness.systems.known import KnownResult, describe_missing_dependency
 from splitbrain.harness.systems.rabbitmq_client import connect
 from splitbrain.harness.systems.rabbitmq_log import LOG
 from splitbrain.harness.systems.rabbitmq_settings import (
@@ -108,7 +108,7 @@ _QUORUM_QUEUES = "RabbitMQ documentation, Quorum Queues"
 _STREAMS = "RabbitMQ documentation, Streams: Data Safety"
 
 KNOWN = (
-    Known(
+    KnownResult(
         "A classic mirrored queue has two masters during a partition, and autoheal discards the confirmed "
         "messages of one",
         "--workload=queue --nemesis=partition:leader --nodes=2 --rate=30 --time-limit=60 --interval=29 "
@@ -117,7 +117,7 @@ KNOWN = (
         "https://aphyr.com/posts/315-jepsen-rabbitmq",
         shown="Lost",
     ),
-    Known(
+    KnownResult(
         "Quorum queues lose no confirmed message if brokers are cut off",
         "--workload=queue --nemesis=partition --nodes=3 --time-limit=40",
         "valid",

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any
 
 from splitbrain.harness.systems import Exemption, Options, Promise, System, redis_admin
 from splitbrain.harness.systems.clients import Indeterminate, Refused
-from splitbrain.harness.systems.known import Known, describe_missing_dependency
+from splitbrain.harness.systems.known import KnownResult, describe_missing_dependency
 from splitbrain.harness.systems.redis_admin import LOOKUP_SECONDS, SENTINEL_PORT, send_command
 from splitbrain.harness.systems.redis_client import ANSWER_SECONDS as ANSWER_SECONDS
 from splitbrain.harness.systems.redis_client import CAS as CAS
@@ -253,7 +253,7 @@ _CUT = "--nemesis=partition --nodes=3 --time-limit=20"
 _POWER = "--workload=set --nemesis=power:all --nodes=1 --time-limit=20"
 
 KNOWN = (
-    Known(
+    KnownResult(
         "An isolated master acknowledges writes, and the failover loses them",
         f"--workload=set {_CUT}",
         "allowed",
@@ -261,60 +261,60 @@ KNOWN = (
         shown="was acknowledged",
         short=True,
     ),
-    Known(
+    KnownResult(
         "After a failover INCR repeats numbers",
         f"--workload=ids {_CUT}",
         "allowed",
         _SENTINEL,
         shown="Duplicate",
     ),
-    Known(
+    KnownResult(
         "A failover loses acknowledged increments",
         f"--workload=counter {_CUT}",
         "allowed",
         _SENTINEL,
         shown="had been added",
     ),
-    Known(
+    KnownResult(
         "Keys are not linearizable while there are two masters",
         f"--workload=register {_CUT}",
         "allowed",
         _SENTINEL,
         shown="Not linearizable",
     ),
-    Known(
+    KnownResult(
         "With WAIT an isolated master acknowledges nothing, so INCR repeats no number",
         f"--workload=ids {_CUT} --setting=wait=1",
         "valid",
         _WAIT,
     ),
-    Known(
+    KnownResult(
         "WAIT does not roll back: clients read unconfirmed writes that the failover loses",
         f"--workload=set {_CUT} --setting=wait=1",
         "allowed",
         _WAIT,
         shown="was seen",
     ),
-    Known(
+    KnownResult(
         "A power cut loses the writes of the last second",
         _POWER,
         "allowed",
         _PERSISTENCE,
         shown="was acknowledged",
     ),
-    Known(
+    KnownResult(
         "With appendfsync=always a power cut loses nothing",
         f"{_POWER} --setting=appendfsync=always",
         "valid",
         _PERSISTENCE,
     ),
-    Known(
+    KnownResult(
         "A list used as a log gives one offset to two records while there are two masters",
         f"--workload=log {_CUT}",
         "allowed",
         _SENTINEL,
     ),
-    Known(
+    KnownResult(
         "A list on one server is a linearizable queue",
         "--workload=queue --nodes=1 --time-limit=5",
         "valid",

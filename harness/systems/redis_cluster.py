@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING, Any
 from splitbrain.harness.systems import Options, Promise, await_nodes, redis_admin
 from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.systems.keys import KeyPrefixClient
-from splitbrain.harness.systems.known import Known, describe_missing_dependency
+from splitbrain.harness.systems.known import KnownResult, describe_missing_dependency
 from splitbrain.harness.systems.redis import (
     Redis,
     build_start_script,
@@ -335,7 +335,7 @@ _WRITE_SAFETY = "https://redis.io/docs/latest/operate/oss_and_stack/reference/cl
 _CUT = "--nemesis=partition:leader --nodes=6 --time-limit=20"
 
 KNOWN = (
-    Known(
+    KnownResult(
         "An isolated master acknowledges writes until its node timeout, and loses them",
         f"--workload=set {_CUT}",
         "allowed",
@@ -343,14 +343,14 @@ KNOWN = (
         shown="was acknowledged",
         short=True,
     ),
-    Known(
+    KnownResult(
         "After a failover INCR repeats numbers",
         f"--workload=ids {_CUT}",
         "allowed",
         _WRITE_SAFETY,
         shown="Duplicate",
     ),
-    Known(
+    KnownResult(
         "With WAIT an isolated master acknowledges nothing, so INCR repeats no number",
         "--workload=ids --nemesis=partition:leader --nodes=9 --time-limit=20 --setting=wait=1",
         "valid",

@@ -11,7 +11,7 @@ from collections.abc import Mapping
 
 from splitbrain.harness.systems import MembershipBounds, Options, Promise, System
 from splitbrain.harness.systems.clients import Refused
-from splitbrain.harness.systems.known import Known, describe_missing_dependency
+from splitbrain.harness.systems.known import KnownResult, describe_missing_dependency
 from splitbrain.harness.worlds import Cluster
 
 PROBE_INTERVAL = 1.0
@@ -27,13 +27,13 @@ SLACK = 1.0
 """Seconds allowed for messages in flight and for querying an agent."""
 
 KNOWN = (
-    Known(
+    KnownResult(
         "All agents detect a killed agent and see it return; the report has the detection times",
         "--workload=gossip --nemesis=kill:one --nodes=3 --rate=10 --time-limit=30",
         "valid",
         "https://www.serf.io/docs/internals/gossip.html",
     ),
-    Known(
+    KnownResult(
         "Views agree after 20% packet loss; the report counts false positives (members seen as failed)",
         "--workload=gossip --nemesis=network:loss --nodes=5 --rate=10 --time-limit=30",
         "valid",

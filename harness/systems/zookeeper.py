@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any, Literal
 
 from splitbrain.harness.systems import Exemption, Options, Promise, System, zookeeper_jvm
 from splitbrain.harness.systems.clients import Indeterminate, Refused
-from splitbrain.harness.systems.known import Known, describe_missing_dependency
+from splitbrain.harness.systems.known import KnownResult, describe_missing_dependency
 from splitbrain.harness.systems.settings import list_configurations
 from splitbrain.harness.systems.streams import open_stream
 from splitbrain.harness.systems.zookeeper_client import ANSWER_SECONDS as ANSWER_SECONDS
@@ -320,7 +320,7 @@ _INTERNALS = "https://zookeeper.apache.org/doc/r3.8.0/zookeeperInternals.html#sc
 _CUT = "--nemesis=partition --nodes=3 --time-limit=20"
 
 KNOWN = (
-    Known(
+    KnownResult(
         "An isolated server serves stale reads, and no write is lost",
         "--workload=register --reads=stale --nemesis=partition:halves --nodes=3 --time-limit=20",
         "allowed",
@@ -328,19 +328,19 @@ KNOWN = (
         shown="Stale read",
         short=True,
     ),
-    Known(
+    KnownResult(
         "Writes and compare-and-sets are linearizable, and reads are fresh after a sync",
         f"--workload=register --reads=consistent {_CUT}",
         "valid",
         "https://aphyr.com/posts/291-jepsen-zookeeper",
     ),
-    Known(
+    KnownResult(
         "Sequence nodes have unique numbers",
         f"--workload=ids {_CUT} --rate=30",
         "valid",
         "https://zookeeper.apache.org/doc/r3.8.0/zookeeperProgrammers.html",
     ),
-    Known(
+    KnownResult(
         "Transaction ids work as fencing tokens for locks",
         f"--workload=lock {_CUT}",
         "valid",

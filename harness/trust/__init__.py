@@ -44,7 +44,7 @@ class _Nemesis(Protocol):
     def stop(self) -> object: ...
 
 
-class Untrusted(Exception):
+class TrustRequired(Exception):
     """The error for a file that names a command, a module or a setting that is allowed only with
     `--trust`."""
 
@@ -53,7 +53,7 @@ class Untrusted(Exception):
         super().__init__(f"{file}: {field} {shown!r} {reason}; if you trust this file, add --trust")
 
 
-def trust_flag_for(check: Callable[[], object]) -> list[str]:
+def compute_trust_flag(check: Callable[[], object]) -> list[str]:
     """Return `["--trust"]` if a command on a file needs that flag, and otherwise `[]`.
 
     `check` runs the trust checks on the file. They are evaluated as they would be in a newly started process.
@@ -62,7 +62,7 @@ def trust_flag_for(check: Callable[[], object]) -> list[str]:
     try:
         with modules.assume_new_process():
             check()
-    except (Untrusted, registry.UnknownName):
+    except (TrustRequired, registry.UnknownName):
         return ["--trust"]
     return []
 
@@ -71,7 +71,7 @@ def check_code(file: Path, kind: str, name: str) -> None:
     """Check that the untrusted `file` may use the system, workload or world called `name`.
 
     `kind` is "system", "workload" or "world". If `name` is an allowed `module:Class`, its module is imported.
-    Raises Untrusted or `registry.UnknownName`.
+    Raises TrustRequired or `registry.UnknownName`.
     """
     _check_class_may_load(file, kind, name, _PROTOCOLS[kind])
 
@@ -79,7 +79,7 @@ def check_code(file: Path, kind: str, name: str) -> None:
 def check_nemesis(file: Path, names: str) -> None:
     """Check that the untrusted `file` may use each of the comma-separated nemeses in `names`.
 
-    Imports the module of an allowed `module:Class`. Raises Untrusted or `registry.UnknownName`.
+    Imports the module of an allowed `module:Class`. Raises TrustRequired or `registry.UnknownName`.
     """
     for name in map(str.strip, names.split(",")):
         if name.partition(":")[0] not in KINDS:
@@ -90,34 +90,34 @@ def check_run(file: Path, spec: BaseSpec, workload: str, world: str | None) -> N
     """Check that the run described by the untrusted `file` may be started without `--trust`.
 
     The nemesis is left to `check_nemesis`. `world` is None if it comes from the command line and not the
-    file. Raises Untrusted or `registry.UnknownName`.
+    file. Raises TrustRequired or `registry.UnknownName`.
     """
     if spec.agent:
-        raise Untrusted(file, "agent", " ".join(spec.agent), "is a command")
+        raise TrustRequired(file, "agent", " ".join(spec.agent), "is a command")
     for target in spec.upgrade_to:
         if not is_setting(target):
-            raise Untrusted(file, "upgrade target", target, "is a command")
+            raise TrustRequired(file, "upgrade target", target, "is a command")
     if spec.bug and not re.fullmatch(rf"\w[\w.-]{{0,{NAME_MAX - 1}}}", spec.bug):
-        raise Untrusted(file, "bug", spec.bug, "is not a plain name")
+        raise TrustRequired(file, "bug", spec.bug, "is not a plain name")
     if world == "ssh":
-        raise Untrusted(file, "world", world, "runs commands on other machines")
+        raise TrustRequired(file, "world", world, "runs commands on other machines")
     for kind, name in (("system", spec.system), ("workload", workload), ("world", world or "")):
         check_code(file, kind, name)
-    system = registry.system(spec.system)
+    system = registry.create_system(spec.system)
     for name, value in [*spec.extra.items(), *(target.split("=", 1) for target in spec.upgrade_to)]:
         if not settings.is_harmless(system, name, value):
             # The value may be a secret, so it is not shown.
-            raise Untrusted(file, "setting", name, "could name a command, a file or an address")
+            raise TrustRequired(file, "setting", name, "could name a command, a file or an address")
 
 
 def _check_class_may_load(file: Path, kind: str, name: str, protocol: type) -> None:
     module, colon, _ = name.partition(":")
     if len(name) > NAME_MAX:
-        raise Untrusted(file, kind, name, f"is longer than {NAME_MAX} characters")
+        raise TrustRequired(file, kind, name, f"is longer than {NAME_MAX} characters")
     if not colon:
         return
     if not all(module.split(".")):  # Python would import `a` before it rejects `a.` or `a..b`
-        raise Untrusted(file, kind, name, "is not the name of a module")
+        raise TrustRequired(file, kind, name, "is not the name of a module")
     found = modules.find(module)
     if found is None:
         error = registry.make_missing_module_error(kind, name, module.partition(".")[0])
@@ -125,7 +125,7 @@ def _check_class_may_load(file: Path, kind: str, name: str, protocol: type) -> N
             raise error
         raise registry.UnknownName(f"{error}, but in {directory}; if you trust this file, add --trust")
     if (reason := modules.explain_import_refusal(found, file)) is not None:
-        raise Untrusted(file, kind, name, reason)
-    named = registry.load(kind, name, search_here=found.needs_current_directory)
+        raise TrustRequired(file, kind, name, reason)
+    named = registry.import_class(kind, name, search_here=found.needs_current_directory)
     if not registry.is_implementation(named, protocol):
-        raise Untrusted(file, kind, name, f"is not a class with the methods of a {kind}")
+        raise TrustRequired(file, kind, name, f"is not a class with the methods of a {kind}")

@@ -50,7 +50,10 @@ class ModuleLocation:
 
 
 def find(name: str) -> ModuleLocation | None:
-    """Find a module as `registry.load` would. Return None if even its outermost package is missing."""
+    """Find a module as `registry.import_class` would.
+
+    Return None if even its outermost package is missing.
+    """
     found = ModuleLocation(name, tuple(_find_specs(name)))
     if not found.is_complete:
         sys.path.append(os.getcwd())

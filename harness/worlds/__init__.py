@@ -394,7 +394,7 @@ class Cluster(Protocol):
 
 
 @runtime_checkable
-class Enterable(Protocol):
+class ClusterWithShell(Protocol):
     """A cluster on whose nodes the user can open a shell."""
 
     def enter(self, node: str) -> str:
@@ -404,7 +404,7 @@ class Enterable(Protocol):
 
 
 @runtime_checkable
-class Probed(Protocol):
+class AuditableCluster(Protocol):
     """A cluster that lets the harness verify that an injected fault took effect (`harness.run.audit`).
 
     It can send test datagrams over its links, and report whether a process is paused.
@@ -427,7 +427,7 @@ class Probed(Protocol):
 
 
 @runtime_checkable
-class Adopted(Protocol):
+class ClusterOfExistingNodes(Protocol):
     """A cluster of existing nodes on which the system was already running before the run.
 
     The harness does not install, start or bootstrap the system, and `start` does nothing. Closing the cluster
@@ -524,7 +524,7 @@ def make_unsupported_error(cluster: object, *capabilities: str) -> InjectionErro
 
 
 @runtime_checkable
-class Cleanable(Protocol):
+class CleanableWorld(Protocol):
     """A world that can remove the leftovers of runs that were killed."""
 
     def clean(self) -> Iterator[str]:
@@ -536,7 +536,7 @@ class Cleanable(Protocol):
 
 
 @runtime_checkable
-class Configurable(Protocol):
+class ConfigurableWorld(Protocol):
     """A world that takes command-line options and reports the progress of slow steps."""
 
     options: dict[str, str | None]
@@ -553,7 +553,7 @@ class Configurable(Protocol):
 
 
 @runtime_checkable
-class HostDependent(Protocol):
+class HostDependentWorld(Protocol):
     """A world whose capabilities depend on the hosts or containers that it is given."""
 
     def besides(self) -> frozenset[str]:
@@ -574,7 +574,7 @@ class HostDependent(Protocol):
 
 
 @runtime_checkable
-class OnDemand(Protocol):
+class OnDemandFeatureWorld(Protocol):
     """A world that sets up an expensive feature, such as disk faults, only if the run will use it.
 
     The harness sets `needed` before it opens a cluster.
@@ -593,7 +593,7 @@ class PackageInstaller(Protocol):
 
 
 @runtime_checkable
-class Shaping(Protocol):
+class TrafficShapingWorld(Protocol):
     """A world that can delay or drop packets, and can report which mechanism it uses to do so.
 
     The mechanism depends on what the nodes' kernels support.
@@ -609,8 +609,9 @@ class Shaping(Protocol):
 
 
 @runtime_checkable
-class Adopting(Protocol):
-    """A world that can be configured to use nodes on which the system is already running (see `Adopted`)."""
+class AdoptingWorld(Protocol):
+    """A world that can be configured to use nodes on which the system is already running (see
+    `ClusterOfExistingNodes`)."""
 
     adopts: bool
     """Whether the world is configured to adopt existing nodes."""
@@ -649,7 +650,7 @@ class World(Protocol):
 
 # The names of earlier releases.
 Limited = BaseCluster
-Varied = HostDependent
+Varied = HostDependentWorld
 Delivering = PackageInstaller
 Scarcity = ResourceLimits
 PLENTY = NO_LIMITS

@@ -39,7 +39,7 @@ class Attempt:
 ATTEMPT: ContextVar[Attempt | None] = ContextVar("attempt", default=None)
 
 
-def open_attempt() -> Attempt | None:
+def get_unfinished_attempt() -> Attempt | None:
     """Return the unfinished client operation that the calling code belongs to, or None.
 
     The result is also None if the operation has already completed. That can happen because a task that a

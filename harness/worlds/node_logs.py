@@ -17,7 +17,7 @@ MARKER = "log.cut"
 _TAIL_BYTES_MAX = 1 << 20
 
 
-def cut(log: Path) -> None:
+def shorten_log(log: Path) -> None:
     """Remove the middle of the log file, in place, if the file is over the size limit.
 
     Processes may keep writing meanwhile, provided that they opened the file in append mode.
@@ -36,7 +36,7 @@ def cut(log: Path) -> None:
         log.with_name(MARKER).touch()
 
 
-def resume_at(log: Path, offset: int) -> int:
+def find_resume_offset(log: Path, offset: int) -> int:
     """Return the offset at which to continue reading the log, after having read up to `offset`.
 
     This is `offset` itself, unless the log has been shortened to less than that.
@@ -45,7 +45,7 @@ def resume_at(log: Path, offset: int) -> int:
     return offset if offset <= size else min(size, limits.LOG.value // 2)
 
 
-def describe_cuts(run: Path) -> list[str]:
+def describe_shortened_logs(run: Path) -> list[str]:
     """Return the warnings about node logs that were shortened because they exceeded the size limit.
 
     `run` is the run's directory. The result is one line that names all affected nodes, or an empty list.

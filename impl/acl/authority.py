@@ -28,7 +28,7 @@ CASELESS = frozenset[Resource](("node", "service", "session", "query"))
 """The resources with case-insensitive names. Session rules use node names."""
 
 
-class Denied(Exception):
+class PermissionDenied(Exception):
     """A token lacks a permission. The message names the permission and the accessor id, never the secret."""
 
 
@@ -102,17 +102,17 @@ class Authorizer:
         return granted_access is Access.WRITE and all(access is Access.WRITE for access in below)
 
     def require(self, access: Access, resource: Resource, name: str = "") -> None:
-        """Raise Denied unless the token has `access` to the resource."""
+        """Raise PermissionDenied unless the token has `access` to the resource."""
         if not self.may(access, resource, name):
             raise self.make_denial(access, resource, name)
 
-    def make_denial(self, access: Access, resource: Resource, name: str = "") -> Denied:
-        """Return the Denied error for a missing permission, with Consul's message."""
+    def make_denial(self, access: Access, resource: Resource, name: str = "") -> PermissionDenied:
+        """Return the PermissionDenied error for a missing permission, with Consul's message."""
         anonymous = self.accessor == ANONYMOUS_ID
         who = "anonymous token" if anonymous else f"token with AccessorID '{self.accessor}'"
         where = f' on "{name}"' if name else ""
         why = " The anonymous token is used implicitly when a request does not specify a token."
-        return Denied(
+        return PermissionDenied(
             f"Permission denied: {who} lacks permission '{resource}:{access.name.lower()}'{where}"
             + (f".{why}" if anonymous else "")
         )

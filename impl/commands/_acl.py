@@ -146,7 +146,9 @@ def parse_node_identities(texts: Sequence[str]) -> list[AclObject]:
     return found
 
 
-def link_flags(kind: str, prefix: str = "", about: str = "may be given several times") -> tuple[Flag, Flag]:
+def define_id_and_name_flags(
+    kind: str, prefix: str = "", about: str = "may be given several times"
+) -> tuple[Flag, Flag]:
     """Define the pair of flags that select a policy or role by id or by name, such as `-policy-id` and
     `-policy-name`."""
     return (
@@ -155,7 +157,7 @@ def link_flags(kind: str, prefix: str = "", about: str = "may be given several t
     )
 
 
-def identity_flags(prefix: str = "") -> tuple[Flag, Flag]:
+def define_identity_flags(prefix: str = "") -> tuple[Flag, Flag]:
     several = "May be given several times."
     return (
         Flag(f"{prefix}service-identity", f"SERVICE or SERVICE:DATACENTER1,DATACENTER2,... {several}", ()),

@@ -111,8 +111,8 @@ ID = Flag("id", "The role's id, or a prefix of it.", value="id")
 NAME = Flag("name", "The role's name.", value="name")
 CONTENT = (
     Flag("description", "A description of the role.", value="text"),
-    *acl.link_flags("policy"),
-    *acl.identity_flags(),
+    *acl.define_id_and_name_flags("policy"),
+    *acl.define_identity_flags(),
 )
 
 COMMANDS = (

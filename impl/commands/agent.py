@@ -21,7 +21,7 @@ from splitbrain.impl.program import (
     OK,
     AgentFactory,
     AgentRunner,
-    Failed,
+    FatalError,
     explain_os_error,
     program,
 )
@@ -43,7 +43,7 @@ def run(arguments: Sequence[str], make: AgentFactory = Agent) -> int:
         made.set_log_level(made.config.log_level)
         with _hold_pid_file(made.config.pid_file), _open_data_directory(made.config) as directory:
             return _run_with_system_ports(made, directory)
-    except Failed as failure:
+    except FatalError as failure:
         return _report_failure(failure.code, str(failure))
     except OSError as error:
         return _report_failure(MACHINE_ERROR, explain_os_error(error))

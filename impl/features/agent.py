@@ -14,7 +14,7 @@ from splitbrain.impl.gossip import Member
 from splitbrain.impl.http.exchange import Exchange, Route
 from splitbrain.impl.http.parameters import parse_key
 from splitbrain.impl.http.response import Response
-from splitbrain.impl.net.addresses import host_port
+from splitbrain.impl.net.addresses import join_host_port
 from splitbrain.impl.version import VERSION
 
 STATUS = {"alive": 1, "leaving": 2, "left": 3, "failed": 4}
@@ -40,7 +40,8 @@ async def _get_agent_self(exchange: Exchange) -> Response:
                 "BootstrapExpect": config.bootstrap_expect,
                 "DevMode": config.dev,
                 "HTTPPort": config.http.port,
-                "SerfAdvertiseAddrLAN": f"tcp://{host_port(config.advertise_addr, config.serf_lan_port)}",
+                "SerfAdvertiseAddrLAN": "tcp://"
+                + join_host_port(config.advertise_addr, config.serf_lan_port),
                 "SerfPortLAN": config.serf_lan_port,
                 "ServerPort": config.server_port,
             },

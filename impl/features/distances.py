@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from math import inf
 
-from splitbrain.impl.features.server_tags import server_info
+from splitbrain.impl.features.server_tags import parse_server_tags
 from splitbrain.impl.gossip import Coordinate, Gossip
 
 
@@ -17,7 +17,7 @@ def server_coordinates(gossip: Gossip) -> dict[str, dict[str, Coordinate | None]
     found: dict[str, dict[str, Coordinate | None]] = {}
     for member in gossip.members():
         datacenter = member.tags.get("dc", "")
-        if member.status != "left" and server_info(member, datacenter) is not None:
+        if member.status != "left" and parse_server_tags(member, datacenter) is not None:
             node = member.name.removesuffix(f".{datacenter}")  # WAN names have this suffix
             found.setdefault(datacenter, {})[node] = gossip.coordinate_of(member.name)
     return found

@@ -31,7 +31,7 @@ from splitbrain.impl.http.exchange import Exchange, Route
 from splitbrain.impl.http.parameters import parse_key, parse_options
 from splitbrain.impl.http.response import HttpError, Response
 from splitbrain.impl.records import Event
-from splitbrain.impl.requests import Code, RequestFailed, ServerContext, ServerRequest, wait_ns
+from splitbrain.impl.requests import FailureCode, RequestFailed, ServerContext, ServerRequest, wait_ns
 
 PREFIX = "consul:event:"
 """The prefix of user events' names in the gossip pool, which Consul also uses for internal events."""
@@ -117,7 +117,7 @@ def event_list_index(events: list[tuple[int, Event]]) -> int:
     return (id_ >> 64) ^ (id_ & (2**64 - 1))
 
 
-class Fire(ServerRequest[bool], frozen=True, tag="Internal.EventFire"):
+class FireEvent(ServerRequest[bool], frozen=True, tag="Internal.EventFire"):
     """A request to broadcast a user event, which any server can handle. Always returns True."""
 
     name: str
@@ -154,10 +154,10 @@ async def _fire_event(exchange: Exchange) -> Response:
     payload = await exchange.body(PAYLOAD_BYTES_MAX)
     event = Event(exchange.agent.new_id(), name, payload, **patterns, version=VERSION)
     try:
-        await exchange.request(Fire(name, msgspec.msgpack.encode(event)), at_once=True)
+        await exchange.request(FireEvent(name, msgspec.msgpack.encode(event)), at_once=True)
     # Like Consul, omit the details of a denial, and return 500 for an unknown token.
     except RequestFailed as error:
-        if error.code is not Code.DENIED:
+        if error.code is not FailureCode.DENIED:
             raise
         if "Permission denied" in str(error):
             raise HttpError(403, "Permission denied") from error
@@ -199,7 +199,7 @@ def _event_to_json(time: int, event: Event) -> dict[str, Any]:
 
 
 FEATURE = Feature(
-    queries=(Fire,),
+    queries=(FireEvent,),
     routes={
         "/v1/event/fire/": Route(("PUT",), _fire_event),
         "/v1/event/list": Route(("GET",), _list_events),

@@ -79,8 +79,8 @@ async def _respond_with_instances(exchange: Exchange, reply: Reply[tuple[Instanc
 
 def _instance_to_json(exchange: Exchange, one: Instance) -> dict[str, Any]:
     return {
-        "Node": catalog.node_json(exchange, one.node),
-        "Service": catalog.service_json(one.service),
+        "Node": catalog.node_to_json(exchange, one.node),
+        "Service": catalog.service_to_json(one.service),
         "Checks": [catalog.check_json(check) for check in one.checks],
     }
 

@@ -17,12 +17,12 @@ from typing import Annotated, Any
 import msgspec
 
 from splitbrain.impl.features.feature import Feature
-from splitbrain.impl.gossip import Malformed, TooLarge, keys
+from splitbrain.impl.gossip import MalformedMessage, TooLarge, keys
 from splitbrain.impl.http.exchange import Exchange, Route
 from splitbrain.impl.http.response import HttpError, Response
 from splitbrain.impl.requests import (
     DEFAULT,
-    Code,
+    FailureCode,
     GossipPool,
     Options,
     RequestFailed,
@@ -85,7 +85,7 @@ class KeyringOperation(ServerRequest[list[PoolKeyringResult]], frozen=True, tag=
         for name, payload in sorted(answers.payloads.items()):
             try:
                 report = keys.decode_report(payload)
-            except Malformed as malformed:
+            except MalformedMessage as malformed:
                 report = keys.KeyReport(False, str(malformed))
             failed += not report.succeeded
             if report.message or not report.succeeded:
@@ -117,7 +117,7 @@ class KeyringOperation(ServerRequest[list[PoolKeyringResult]], frozen=True, tag=
         except RequestFailed as error:
             if self.has_effect:  # the error may imply no effect, but the local pools were changed
                 text = f"{datacenter}: {error}; other datacenters may have made the change"
-                raise RequestFailed(text, Code.UNKNOWN) from error
+                raise RequestFailed(text, FailureCode.UNKNOWN) from error
             if error.is_rate_limited:  # a retry would ask all the other pools again
                 raise RequestFailed(f"{datacenter}: {error}") from error
             raise

@@ -8,12 +8,12 @@ MAINTENANCE_IDS = ("_node_maintenance", "_service_maintenance:")
 """The prefixes of the ids of maintenance checks."""
 
 
-def node_check(reason: str) -> CheckSpec:
+def build_node_maintenance_check(reason: str) -> CheckSpec:
     """Return the check that marks the whole node as under maintenance."""
     return CheckSpec("_node_maintenance", "Node Maintenance Mode", reason or _format_default_reason("node"))
 
 
-def service_check(id_: str, reason: str) -> CheckSpec:
+def build_service_maintenance_check(id_: str, reason: str) -> CheckSpec:
     name = f"_service_maintenance:{id_}"
     return CheckSpec(name, "Service Maintenance Mode", reason or _format_default_reason("service"), id_)
 

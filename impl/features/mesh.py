@@ -34,7 +34,7 @@ ROOT_DAYS = 3650
 NO_PEERING = "peering must be enabled to use this endpoint"
 
 
-class ConfigEntries(Query[list[Any]], frozen=True, tag="ConfigEntry.List"):
+class ListConfigEntries(Query[list[Any]], frozen=True, tag="ConfigEntry.List"):
     """A query for config entries. The result is always empty, so a blocking query waits until it times
     out."""
 
@@ -50,7 +50,7 @@ async def _handle_config_entry_request(exchange: Exchange) -> Response:
         _validate_kind(kind, 400)
         return exchange.json(False if "cas" in exchange.parameters else {})
     _validate_kind(kind, 500)
-    reply = await exchange.request(ConfigEntries())
+    reply = await exchange.request(ListConfigEntries())
     if slash:
         raise HttpError(404, f'Config entry not found for "{kind}" / "{name}"', *make_query_headers(reply))
     return exchange.json(reply.result, *make_query_headers(reply))
@@ -61,20 +61,20 @@ def _validate_kind(kind: str, status: int) -> None:
         raise HttpError(status, f"invalid config entry kind: {kind}")
 
 
-class Root(msgspec.Struct, frozen=True):
+class RootCertificate(msgspec.Struct, frozen=True):
     """The Connect CA's root certificate: the only row of `ROOTS`."""
 
     trust_domain: str
     pem: str
 
 
-ROOTS = Schema("connect-ca-roots", Root, lambda row: "")
+ROOTS = Schema("connect-ca-roots", RootCertificate, lambda row: "")
 
 
 class PutRoot(Command[bool], frozen=True, tag="connect-ca"):
     """A command that stores the root certificate, unless one exists."""
 
-    root: Root
+    root: RootCertificate
 
     def apply(self, store: Store, index: int) -> bool:
         if store[ROOTS].get("") is None:
@@ -98,13 +98,13 @@ class CreateRoot(LeaderRequest[bool], frozen=True, tag="ConnectCA.Make"):
 
         pem, _ = make_authority("Consul CA Root Cert", ROOT_DAYS)
         done: bool = await server.driver.propose(
-            encode_command(PutRoot(Root(self.trust_domain, pem.decode())))
+            encode_command(PutRoot(RootCertificate(self.trust_domain, pem.decode())))
         )
         return done
 
 
-class GetRootCertificate(Query[Root | None], frozen=True, tag="ConnectCA.Roots"):
-    def answer(self, store: Store) -> tuple[int, Root | None]:
+class GetRootCertificate(Query[RootCertificate | None], frozen=True, tag="ConnectCA.Roots"):
+    def answer(self, store: Store) -> tuple[int, RootCertificate | None]:
         return store[ROOTS].index, store[ROOTS].get("")
 
 
@@ -126,7 +126,7 @@ async def _get_ca_roots(exchange: Exchange) -> Response:
     )
 
 
-def _root_to_json(root: Root, index: int) -> dict[str, Any]:
+def _root_to_json(root: RootCertificate, index: int) -> dict[str, Any]:
     from cryptography import x509
     from cryptography.hazmat.primitives.hashes import SHA1
 
@@ -151,7 +151,7 @@ def _root_to_json(root: Root, index: int) -> dict[str, Any]:
 
 
 async def _respond_with_no_gateways(exchange: Exchange) -> Response:
-    reply = await exchange.request(ConfigEntries())
+    reply = await exchange.request(ListConfigEntries())
     return exchange.json(reply.result, *make_query_headers(reply))
 
 
@@ -166,7 +166,7 @@ async def _refuse_peering(exchange: Exchange) -> Response:
 FEATURE = Feature(
     tables=(ROOTS,),
     commands=(PutRoot,),
-    queries=(ConfigEntries, GetRootCertificate, CreateRoot),
+    queries=(ListConfigEntries, GetRootCertificate, CreateRoot),
     routes={
         "/v1/config/": Route(("GET", "DELETE"), _handle_config_entry_request),
         "/v1/config": Route(("PUT",), _refuse_connect),

@@ -17,7 +17,7 @@ from splitbrain.impl.formats.durations import format_duration
 from splitbrain.impl.http.exchange import Exchange, Route
 from splitbrain.impl.http.response import HttpError, Response
 from splitbrain.impl.raft import ProposalRefused, RemoveServer, Role, TransferRefused
-from splitbrain.impl.requests import Code, LeaderRequest, RequestFailed, ServerContext
+from splitbrain.impl.requests import FailureCode, LeaderRequest, RequestFailed, ServerContext
 
 SECOND_NS = 1_000_000_000
 LAST_CONTACT_NS_MIN = SECOND_NS // 2
@@ -93,7 +93,7 @@ class RemovePeer(LeaderRequest[bool], frozen=True, tag="Operator.RaftRemovePeer"
         try:
             await server.driver.commit_configuration(RemoveServer(found.id))
         except ProposalRefused as error:
-            raise RequestFailed(str(error), Code.BUSY) from error
+            raise RequestFailed(str(error), FailureCode.BUSY) from error
         return True
 
 

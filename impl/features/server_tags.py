@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from splitbrain.impl.gossip import Member
-from splitbrain.impl.net.addresses import host_port
+from splitbrain.impl.net.addresses import join_host_port
 from splitbrain.impl.ports import Address
 
 
@@ -22,10 +22,10 @@ class ServerInfo:
 
     @property
     def address_text(self) -> str:
-        return host_port(*self.address)
+        return join_host_port(*self.address)
 
 
-def server_info(member: Member, datacenter: str) -> ServerInfo | None:
+def parse_server_tags(member: Member, datacenter: str) -> ServerInfo | None:
     """Parse a member's tags. Returns None if it is not a server of `datacenter`, or the tags are invalid."""
     tags = member.tags
     if tags.get("role") != "consul" or tags.get("dc") != datacenter or "id" not in tags:

@@ -301,14 +301,17 @@ async def _register_service(exchange: Exchange) -> Response:
 
 
 def _require_service_write(exchange: Exchange, authority: Authorizer, id_: str) -> None:
-    """Require write access to the local service with this id, if it exists. Raises Denied."""
+    """Require write access to the local service with this id, if it exists. Raises PermissionDenied."""
     known = exchange.agent.local.services.get(id_)
     if known is not None:
         authority.require(WRITE, "service", known.name)
 
 
 def _require_check_write(exchange: Exchange, authority: Authorizer, id_: str) -> None:
-    """Require write access to the service or node of a local check, if the check exists. Raises Denied."""
+    """Require write access to the service or node of a local check, if the check exists.
+
+    Raises PermissionDenied.
+    """
     known = exchange.agent.local.checks.get(id_)
     if known is not None and known.service_name:
         authority.require(WRITE, "service", known.service_name)
@@ -338,7 +341,7 @@ def _make_unknown_id_error(what: str, id_: str) -> HttpError:
 
 
 def _service_to_json(exchange: Exchange, one: Service) -> dict[str, Any]:
-    shown = catalog.service_json(one)
+    shown = catalog.service_to_json(one)
     for name in ("PeerName", "CreateIndex", "ModifyIndex"):
         del shown[name]
     if not one.kind:
@@ -393,14 +396,16 @@ async def _set_service_maintenance(exchange: Exchange) -> Response:
         raise _make_unknown_id_error("service", id_)
     _require_service_write(exchange, await exchange.resolve_token(), id_)
     return await _set_maintenance(
-        exchange, maintenance.service_check(id_, exchange.parameters.get("reason", "")), enable
+        exchange,
+        maintenance.build_service_maintenance_check(id_, exchange.parameters.get("reason", "")),
+        enable,
     )
 
 
 async def _set_node_maintenance(exchange: Exchange) -> Response:
     return await _set_maintenance(
         exchange,
-        maintenance.node_check(exchange.parameters.get("reason", "")),
+        maintenance.build_node_maintenance_check(exchange.parameters.get("reason", "")),
         _parse_enable_parameter(exchange),
     )
 

@@ -297,7 +297,7 @@ class SessionBody(msgspec.Struct, frozen=True, rename="pascal"):
         return delay_ns * SECOND_NS if delay_ns < 1000 else delay_ns
 
 
-def session_json(one: Session) -> dict[str, Any]:
+def session_to_json(one: Session) -> dict[str, Any]:
     return {
         "ID": one.id,
         "Name": one.name,
@@ -331,24 +331,24 @@ async def _renew_session(exchange: Exchange) -> Response:
     session = (await exchange.request(Renew(id_), at_once=True)).result
     if session is None:
         raise HttpError(404, f"Session id '{id_}' not found")
-    return exchange.json([session_json(session)])
+    return exchange.json([session_to_json(session)])
 
 
 async def _get_session(exchange: Exchange) -> Response:
     reply = await exchange.request(Get(_parse_session_id(exchange)))
     return exchange.json(
-        [] if reply.result is None else [session_json(reply.result)], *make_query_headers(reply)
+        [] if reply.result is None else [session_to_json(reply.result)], *make_query_headers(reply)
     )
 
 
 async def _list_sessions(exchange: Exchange) -> Response:
     reply = await exchange.request(List())
-    return await exchange.respond_with_list(reply.result, session_json, *make_query_headers(reply))
+    return await exchange.respond_with_list(reply.result, session_to_json, *make_query_headers(reply))
 
 
 async def _list_sessions_for_node(exchange: Exchange) -> Response:
     reply = await exchange.request(List(catalog.parse_name_from_path(exchange, "node")))
-    return await exchange.respond_with_list(reply.result, session_json, *make_query_headers(reply))
+    return await exchange.respond_with_list(reply.result, session_to_json, *make_query_headers(reply))
 
 
 def _parse_session_id(exchange: Exchange) -> str:

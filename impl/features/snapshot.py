@@ -290,7 +290,7 @@ async def restore(
 ) -> None:
     """Verify an archive, stage it in parts, and restore it.
 
-    Raises RequestFailed. The state is then unchanged, unless the error's code is `Code.UNKNOWN`.
+    Raises RequestFailed. The state is then unchanged, unless the error's code is `FailureCode.UNKNOWN`.
     """
     try:
         _, state = await unpack(archive)

@@ -8,7 +8,7 @@ from __future__ import annotations
 from splitbrain.impl.features.feature import Feature
 from splitbrain.impl.http.exchange import Exchange, Route
 from splitbrain.impl.http.response import Response
-from splitbrain.impl.net.addresses import host_port
+from splitbrain.impl.net.addresses import join_host_port
 from splitbrain.impl.requests import ServerContext, ServerRequest
 
 
@@ -18,7 +18,7 @@ class GetLeaderAddress(ServerRequest[str], frozen=True, tag="Status.Leader"):
     async def answer(self, server: ServerContext) -> str:
         leader = server.core.leader
         address = None if leader is None else server.address_of(leader)
-        return "" if address is None else host_port(*address)
+        return "" if address is None else join_host_port(*address)
 
 
 class ListPeerAddresses(ServerRequest[list[str]], frozen=True, tag="Status.Peers"):

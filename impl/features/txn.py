@@ -480,9 +480,9 @@ def _make_outcome_response(
 
 def _row_to_json(exchange: Exchange, found: CatalogResult) -> dict[str, Any]:
     if found.node is not None:
-        return {"Node": catalog.node_json(exchange, found.node)}
+        return {"Node": catalog.node_to_json(exchange, found.node)}
     if found.service is not None:
-        return {"Service": catalog.service_json(found.service)}
+        return {"Service": catalog.service_to_json(found.service)}
     assert found.check is not None
     tags = found.check.service_tags or None
     return {"Check": {**catalog.check_json(found.check), "ServiceTags": tags}}

@@ -43,7 +43,7 @@ from .effects import (
     Status,
     UserEvent,
 )
-from .errors import InvalidName, Malformed, TooLarge
+from .errors import InvalidName, MalformedMessage, TooLarge
 from .serf import NAME_BYTES_MAX, Gossip
 from .stream import StreamReader
 
@@ -62,7 +62,7 @@ __all__ = [
     "JoinFinished",
     "LeaveFinished",
     "LogWarning",
-    "Malformed",
+    "MalformedMessage",
     "Member",
     "MemberChanged",
     "OpenStream",

@@ -27,7 +27,7 @@ from math import dist, hypot, isfinite
 
 import msgspec
 
-from .errors import Malformed
+from .errors import MalformedMessage
 
 ZERO = 1e-6
 """The lower bound for round-trip times, distances and errors that are used as divisors."""
@@ -202,7 +202,8 @@ class CoordinateCache:
     def record_ack(self, node: str, round_trip_ns: int, payload: bytes) -> None:
         """Record the round-trip time and the payload of an ack from `node`.
 
-        Raises Malformed if the payload cannot be decoded, and ValueError if the measurement is invalid.
+        Raises MalformedMessage if the payload cannot be decoded, and ValueError if the measurement is
+        invalid.
         """
         if not payload:
             return  # The node has coordinates disabled.
@@ -227,12 +228,12 @@ _decoder = msgspec.msgpack.Decoder(Coordinate)
 
 
 def _decode_coordinate(payload: bytes) -> Coordinate:
-    """Decode the coordinate in an ack's payload. Raises Malformed."""
+    """Decode the coordinate in an ack's payload. Raises MalformedMessage."""
     if len(payload) > PAYLOAD_BYTES_MAX:
-        raise Malformed(f"an ack's payload of {len(payload)} bytes")
+        raise MalformedMessage(f"an ack's payload of {len(payload)} bytes")
     if payload[0] != PAYLOAD_VERSION:
-        raise Malformed(f"version {payload[0]} of an ack's payload: only {PAYLOAD_VERSION} is known")
+        raise MalformedMessage(f"version {payload[0]} of an ack's payload: only {PAYLOAD_VERSION} is known")
     try:
         return _decoder.decode(payload[1:])
     except (msgspec.MsgspecError, RecursionError) as error:
-        raise Malformed(f"the coordinate in an ack: {error}") from None
+        raise MalformedMessage(f"the coordinate in an ack: {error}") from None

@@ -89,7 +89,8 @@ class Query(msgspec.Struct, frozen=True):
 
 
 class QueryResult(msgspec.Struct, frozen=True):
-    """The responses to a `Gossip.ask` query, delivered when all members have responded or it times out."""
+    """The responses to a `Gossip.send_query` query, delivered when all members have responded or it times
+    out."""
 
     question: int
     payloads: Mapping[str, bytes]

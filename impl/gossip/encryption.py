@@ -23,7 +23,7 @@ import random
 from collections.abc import Callable, Sequence
 
 from . import wire
-from .errors import Malformed
+from .errors import MalformedMessage
 from .stream import StreamReader
 from .wire import Kind
 
@@ -85,11 +85,14 @@ class Keyring:
         return bytes((_UNPADDED,)) + nonce + self._ciphers[0].encrypt(nonce, text, header)
 
     def decrypt(self, data: bytes, header: bytes = b"") -> bytes:
-        """Decrypt `data`, with `header` as associated data. Raises Malformed if no installed key works."""
+        """Decrypt `data`, with `header` as associated data.
+
+        Raises MalformedMessage if no installed key works.
+        """
         from cryptography.exceptions import InvalidTag
 
         if len(data) < OVERHEAD_BYTES or data[0] > _UNPADDED:
-            raise Malformed("it is not encrypted, but this pool requires encryption")
+            raise MalformedMessage("it is not encrypted, but this pool requires encryption")
         nonce, sealed = data[1 : 1 + _NONCE_BYTES], data[1 + _NONCE_BYTES :]
         for cipher in self._ciphers:
             try:
@@ -97,7 +100,7 @@ class Keyring:
             except InvalidTag:
                 continue
             return text if data[0] == _UNPADDED else _remove_padding(text)
-        raise Malformed("no installed key can decrypt it")
+        raise MalformedMessage("no installed key can decrypt it")
 
     def encrypt_stream(self, message: bytes) -> bytes:
         """Encrypt a stream's message, and prefix it with its type and length."""
@@ -116,7 +119,7 @@ class EncryptedStreamReader:
         self._plain: StreamReader | None = None
 
     def feed(self, data: bytes) -> wire.StreamMessage | None:
-        """Add received bytes, and return the message once it is complete. Raises `Malformed`."""
+        """Add received bytes, and return the message once it is complete. Raises `MalformedMessage`."""
         if self._plain is not None:
             return self._plain.feed(data)
         self._data += data
@@ -124,25 +127,25 @@ class EncryptedStreamReader:
             return None
         if self._data[0] != Kind.ENCRYPT:
             if self._required:
-                raise Malformed("it is not encrypted, but this pool requires encryption")
+                raise MalformedMessage("it is not encrypted, but this pool requires encryption")
             self._plain = StreamReader()
             return self._plain.feed(bytes(self._data))
         header = bytes(self._data[:_HEADER_BYTES])
         size = int.from_bytes(header[1:], "big")
         if len(header) == _HEADER_BYTES and size > wire.STREAM_BYTES_MAX:
-            raise Malformed(f"stream of {size} bytes, over {wire.STREAM_BYTES_MAX}")
+            raise MalformedMessage(f"stream of {size} bytes, over {wire.STREAM_BYTES_MAX}")
         if len(header) < _HEADER_BYTES or len(self._data) < _HEADER_BYTES + size:
             return None
         text = self._keyring().decrypt(bytes(self._data[_HEADER_BYTES : _HEADER_BYTES + size]), header)
         message = StreamReader().feed(text)
         if message is None:
-            raise Malformed("encrypted stream ends within its message")
+            raise MalformedMessage("encrypted stream ends within its message")
         return message
 
 
 def _remove_padding(text: bytes) -> bytes:
-    """Remove PKCS #7 padding. Raises Malformed if its length is invalid."""
+    """Remove PKCS #7 padding. Raises MalformedMessage if its length is invalid."""
     padding = text[-1] if text else 0
     if not 0 < padding <= min(_BLOCK_BYTES, len(text)):
-        raise Malformed("encrypted message with wrong padding")
+        raise MalformedMessage("encrypted message with wrong padding")
     return text[:-padding]

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 
-class Malformed(Exception):
+class MalformedMessage(Exception):
     """A peer sent bytes that are not a message; the text says why. Close the stream or drop the packet."""
 
 

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 
 from . import wire
 from .encryption import Keyring
-from .errors import Malformed
+from .errors import MalformedMessage
 from .wire import FieldReader
 
 LIST, INSTALL, USE, REMOVE = ("_serf_list-keys", "_serf_install-key", "_serf_use-key", "_serf_remove-key")
@@ -42,9 +42,9 @@ def encode_request(key: bytes) -> bytes:
 
 
 def decode_request(payload: bytes) -> bytes:
-    """Return the key in a keyring query's payload. Raises Malformed."""
+    """Return the key in a keyring query's payload. Raises MalformedMessage."""
     if payload[:1] != _REQUEST:
-        raise Malformed("the payload is not a key request")
+        raise MalformedMessage("the payload is not a key request")
     return FieldReader("key request", wire.unpack(payload[1:])).octets("Key", wire.PACKET_BYTES_MAX)
 
 
@@ -59,9 +59,9 @@ def encode_report(report: KeyReport) -> bytes:
 
 
 def decode_report(payload: bytes) -> KeyReport:
-    """Decode the response to a keyring query. Raises Malformed."""
+    """Decode the response to a keyring query. Raises MalformedMessage."""
     if payload[:1] != _RESPONSE:
-        raise Malformed("the payload is not a key response")
+        raise MalformedMessage("the payload is not a key response")
     fields = FieldReader("key response", wire.unpack(payload[1:]))
     keys = fields.raw("Keys") or []
     if not isinstance(keys, list) or not all(isinstance(key, bytes) and key.isascii() for key in keys):

@@ -12,7 +12,7 @@ Source: Go's compress/lzw/reader.go, order LSB, litWidth 8 (memberlist util.go `
 
 from __future__ import annotations
 
-from .errors import Malformed
+from .errors import MalformedMessage
 
 _CLEAR = 256
 _END = 257
@@ -20,7 +20,10 @@ _WIDTH_MAX = 12
 
 
 def decompress(data: bytes, size_max: int) -> bytes:
-    """Decompress `data`. Raises `Malformed` for an invalid code, a missing end, or over `size_max` bytes."""
+    """Decompress `data`.
+
+    Raises `MalformedMessage` for an invalid code, a missing end, or over `size_max` bytes.
+    """
     output = bytearray()
     table: list[bytes] = []
     previous: bytes | None = None
@@ -37,7 +40,7 @@ def decompress(data: bytes, size_max: int) -> bytes:
         bits_count -= width
         if code == _CLEAR:
             if previous is None and output:
-                raise Malformed("compressed data: the table is cleared twice in a row")
+                raise MalformedMessage("compressed data: the table is cleared twice in a row")
             table, previous, width = [], None, 9
             continue
         if code == _END:
@@ -50,15 +53,15 @@ def decompress(data: bytes, size_max: int) -> bytes:
         elif code == next_code and previous is not None:
             entry = previous + previous[:1]
         else:
-            raise Malformed(f"compressed data: code {code} is not in the table")
+            raise MalformedMessage(f"compressed data: code {code} is not in the table")
         output += entry
         if len(output) > size_max:
-            raise Malformed(f"compressed data expands beyond {size_max} bytes")
+            raise MalformedMessage(f"compressed data expands beyond {size_max} bytes")
         if next_code < 1 << _WIDTH_MAX and previous is not None:
             table.append(previous + entry[:1])
         previous = entry
         width = _compute_code_width(len(table))
-    raise Malformed("compressed data ends without its end mark")
+    raise MalformedMessage("compressed data ends without its end mark")
 
 
 def _compute_code_width(entries: int) -> int:

@@ -29,7 +29,7 @@ from typing import assert_never
 from . import formulas, wire
 from .config import Config
 from .effects import Address, Effect, OpenStream, SendDatagram
-from .errors import Malformed
+from .errors import MalformedMessage
 from .swim import Swim
 from .table import Node
 from .timers import Timer
@@ -127,7 +127,7 @@ class Memberlist(Swim):
         self._advance_clock(now_ns)
         try:
             messages = wire.decode_packet(data)
-        except Malformed as error:
+        except MalformedMessage as error:
             self._warn(f"dropped a packet from {source[0]}:{source[1]}: {error}")
             return
         for message in messages:
@@ -199,7 +199,7 @@ class Memberlist(Swim):
         return b""
 
     def _merge_user_state(self, state: bytes, join: bool) -> None:
-        """Merge the user state of a peer's push/pull. Raises `Malformed`."""
+        """Merge the user state of a peer's push/pull. Raises `MalformedMessage`."""
 
     def _take_user_broadcasts(self, bytes_free: int, count_max: int) -> list[bytes]:
         """Return encoded user messages to fill the rest of a packet."""
@@ -364,7 +364,7 @@ class Memberlist(Swim):
         return (
             known is not None
             and update.incarnation < known.incarnation
-            and known.address == wire.address_of(update.address, update.port)
+            and known.address == wire.unpack_address(update.address, update.port)
         )
 
     def _retire_replaced_member(self, update: wire.Alive | wire.NodeState) -> None:
@@ -378,7 +378,7 @@ class Memberlist(Swim):
         known = self._table.get(name)
         if known is None or known is self._me or known.is_gone or known.meta == update.meta:
             return
-        if known.address == wire.address_of(update.address, update.port):
+        if known.address == wire.unpack_address(update.address, update.port):
             self._handle_dead(wire.Dead(known.incarnation, name, self.name))
 
     def _resend_refutation(self, accuser: str, source: Address) -> None:
@@ -417,7 +417,7 @@ class Memberlist(Swim):
                 partial(self._on_relay_timeout, sequence, request.nack),
             ),
         )
-        address = wire.address_of(request.target, request.port)
+        address = wire.unpack_address(request.target, request.port)
         self._send(
             address, wire.encode(self._make_ping(sequence, request.node)), self._table.get(request.node)
         )
@@ -539,7 +539,7 @@ class Memberlist(Swim):
         alive = [node for node in nodes if node.state is ALIVE]
         rejected = dict(self._find_rejected_members((node.name, node.meta) for node in alive))
         at_source = (
-            [node for node in alive if wire.address_of(node.address, node.port)[0] == source[0]]
+            [node for node in alive if wire.unpack_address(node.address, node.port)[0] == source[0]]
             if rejected
             else []
         )
@@ -559,7 +559,7 @@ class Memberlist(Swim):
         self._merge_node_states(nodes)
         try:
             self._merge_user_state(state.user_state, state.join)
-        except Malformed as malformed:
+        except MalformedMessage as malformed:
             return str(malformed)
         return ""
 
@@ -579,5 +579,5 @@ class Memberlist(Swim):
 def _get_reply_address(message: Ping | IndirectPing, source: Address) -> Address:
     """Return the reply address in the message, or the packet's source if the message has none."""
     if message.source_address and message.source_port:
-        return wire.address_of(message.source_address, message.source_port)
+        return wire.unpack_address(message.source_address, message.source_port)
     return source

@@ -19,7 +19,7 @@ from splitbrain.impl.formats.regexp import make_matcher
 
 from . import wire
 from .effects import Address, Query
-from .errors import Malformed
+from .errors import MalformedMessage
 from .wire import FieldReader
 
 KIND, RESPONSE, RELAY = b"\x04", b"\x05", b"\x09"
@@ -52,7 +52,10 @@ def wants_ack(query: Query) -> bool:
 
 
 def passes_filters(query: Query, name: str, tags: Mapping[str, str]) -> bool:
-    """Return whether the agent with this name and these tags passes the query's filters. Raises Malformed."""
+    """Return whether the agent with this name and these tags passes the query's filters.
+
+    Raises MalformedMessage.
+    """
     return all(_passes_filter(one, name, tags) for one in query.filters)
 
 
@@ -61,7 +64,7 @@ def encode(query: Query, timeout_ns: int) -> bytes:
     fields = {
         "LTime": query.lamport_time,
         "ID": query.id,
-        "Addr": wire.address_bytes(query.asker[0]),
+        "Addr": wire.pack_ip_address(query.asker[0]),
         "Port": query.asker[1],
         "SourceNode": query.asker_name,
         "Filters": list(query.filters),
@@ -75,7 +78,7 @@ def encode(query: Query, timeout_ns: int) -> bytes:
 
 
 def decode(payload: bytes) -> Query:
-    """Decode a query from the payload of a user message. Raises Malformed."""
+    """Decode a query from the payload of a user message. Raises MalformedMessage."""
     fields = FieldReader("query", wire.unpack(payload[1:]))
     filters = fields.raw("Filters") or []
     if not isinstance(filters, list) or not all(isinstance(one, bytes) and one for one in filters):
@@ -85,7 +88,7 @@ def decode(payload: bytes) -> Query:
         fields.integer("ID", 0xFFFF_FFFF),
         fields.text("Name"),
         fields.octets("Payload", wire.PACKET_BYTES_MAX),
-        wire.address_of(fields.address("Addr"), fields.integer("Port", 0xFFFF)),
+        wire.unpack_address(fields.address("Addr"), fields.integer("Port", 0xFFFF)),
         fields.text("SourceNode"),
         tuple(filters),
         fields.integer("Flags", 0xFFFF_FFFF),
@@ -106,7 +109,7 @@ def encode_response(response: Response) -> bytes:
 
 
 def decode_response(payload: bytes) -> Response:
-    """Decode a response from the payload of a user message. Raises Malformed."""
+    """Decode a response from the payload of a user message. Raises MalformedMessage."""
     fields = FieldReader("answer to a query", wire.unpack(payload[1:]))
     return Response(
         fields.integer("LTime", _LAMPORT_MAX),
@@ -119,20 +122,23 @@ def decode_response(payload: bytes) -> Response:
 
 def encode_relay(to: Address, name: str, message: bytes) -> bytes:
     """Encode a request to relay `message` to the member `name` at the address `to`."""
-    address = {"IP": wire.address_bytes(to[0]), "Port": to[1], "Zone": ""}
+    address = {"IP": wire.pack_ip_address(to[0]), "Port": to[1], "Zone": ""}
     return RELAY + wire.pack({"DestAddr": address, "DestName": name}) + message
 
 
 def decode_relay(payload: bytes) -> tuple[Address, str, bytes]:
-    """Return the destination address, destination name and message of a relay request. Raises Malformed."""
+    """Return the destination address, destination name and message of a relay request.
+
+    Raises MalformedMessage.
+    """
     unpacker = msgpack.Unpacker(raw=True, max_buffer_size=wire.PACKET_BYTES_MAX)
     try:
         unpacker.feed(payload[1:])
         header = FieldReader("relay", unpacker.unpack())
     except wire.MSGPACK_ERRORS as error:
-        raise Malformed(f"relay: not msgpack: {str(error) or type(error).__name__}") from None
+        raise MalformedMessage(f"relay: not msgpack: {str(error) or type(error).__name__}") from None
     to = FieldReader("relay", header.raw("DestAddr"))
-    address = wire.address_of(to.address("IP"), to.integer("Port", 0xFFFF))
+    address = wire.unpack_address(to.address("IP"), to.integer("Port", 0xFFFF))
     return address, header.text("DestName"), payload[1 + unpacker.tell() :]
 
 
@@ -146,8 +152,8 @@ def _passes_filter(encoded: bytes, name: str, tags: Mapping[str, str]) -> bool:
         try:
             return make_matcher(fields.text("Expr"))(tags.get(fields.text("Tag"), ""))
         except ValueError as error:
-            raise Malformed(f"the filter of a query: {error}") from None
-    raise Malformed(f"invalid query filter of type {encoded[0]}")
+            raise MalformedMessage(f"the filter of a query: {error}") from None
+    raise MalformedMessage(f"invalid query filter of type {encoded[0]}")
 
 
 class RecentQueries:

@@ -24,7 +24,7 @@ from .broadcasts import TransmitQueue
 from .config import Config
 from .copy_on_write import CopyOnWriteDict
 from .effects import Address, Query, QueryResult, UserEvent
-from .errors import InvalidName, Malformed, TooLarge
+from .errors import InvalidName, MalformedMessage, TooLarge
 from .serf_membership import LAMPORT_STEP_MAX, QUEUE_DEPTH_MAX, LamportClock, SerfMembership
 from .serf_messages import EventBucket, EventMessage, JoinIntent, LeaveIntent, UserState
 from .table import Node
@@ -74,7 +74,7 @@ class Gossip(SerfMembership):
 
     # --- interface for the shell
 
-    def fire(self, name: str, payload: bytes, coalesce: bool, now_ns: int) -> None:
+    def send_user_event(self, name: str, payload: bytes, coalesce: bool, now_ns: int) -> None:
         """Send a user event to all members, including this agent. Raises `TooLarge`."""
         self._advance_clock(now_ns)
         event = EventMessage(self._event_clock.time, name, payload, coalesce)
@@ -85,7 +85,7 @@ class Gossip(SerfMembership):
         self._handle_user_event(event)
         self._queue_broadcast(self._events_queue, event)
 
-    def ask(self, name: str, payload: bytes, relay_factor: int, now_ns: int) -> int:
+    def send_query(self, name: str, payload: bytes, relay_factor: int, now_ns: int) -> int:
         """Send a query to all members, including this agent, and return its id.
 
         A `QueryResult` effect with that id follows. Raises `TooLarge`.
@@ -104,7 +104,7 @@ class Gossip(SerfMembership):
         self._handle_query(encoded)
         return id_
 
-    def answer(self, query: Query, payload: bytes, now_ns: int) -> None:
+    def respond_to_query(self, query: Query, payload: bytes, now_ns: int) -> None:
         """Send `payload` to the originator of `query` as this agent's response."""
         self._advance_clock(now_ns)
         self._send_query_response(query, queries.Response(query.lamport_time, query.id, self.name, payload))
@@ -112,7 +112,10 @@ class Gossip(SerfMembership):
     # --- messages
 
     def _handle_query(self, payload: bytes) -> None:
-        """Rebroadcast a new query, and deliver it if this agent passes its filters. Raises Malformed."""
+        """Rebroadcast a new query, and deliver it if this agent passes its filters.
+
+        Raises MalformedMessage.
+        """
         query = queries.decode(payload)
         self._query_clock.witness(query.lamport_time)
         if not self._recent_queries.add_if_new(query, self._query_clock.time):
@@ -145,7 +148,7 @@ class Gossip(SerfMembership):
         return node is not self._me and node.state is ALIVE and node.versions[1] >= _PROTOCOL_RELAY
 
     def _relay_response(self, payload: bytes) -> None:
-        """Forward a relayed response to the query's originator. Raises Malformed."""
+        """Forward a relayed response to the query's originator. Raises MalformedMessage."""
         to, name, message = queries.decode_relay(payload)
         self._send(to, wire.encode(wire.User(message)), self._table.get(name))
 
@@ -176,7 +179,7 @@ class Gossip(SerfMembership):
                     self._relay_response(payload)
                     return
             message = serf_messages.decode(payload)
-        except Malformed as error:
+        except MalformedMessage as error:
             self._warn(f"dropped a Serf message: {error}")
             return
         match message:

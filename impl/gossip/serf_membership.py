@@ -40,7 +40,7 @@ from .effects import (
     MemberChanged,
     Status,
 )
-from .errors import Malformed
+from .errors import MalformedMessage
 from .memberlist import Memberlist
 from .serf_messages import JoinIntent, LeaveIntent
 from .table import Node
@@ -141,7 +141,7 @@ class SerfMembership(Memberlist):
             if known is None or known.is_gone or known.meta != meta:
                 try:
                     changed_tags[name] = serf_messages.decode_tags(meta)
-                except Malformed:
+                except MalformedMessage:
                     changed_tags[name] = {}
         return self.reject_members(changed_tags) if changed_tags else {}
 
@@ -288,7 +288,7 @@ class SerfMembership(Memberlist):
         record.address, record.versions, record.incarnation = node.address, node.versions, node.incarnation
         try:
             record.tags = serf_messages.decode_tags(node.meta)
-        except Malformed as error:
+        except MalformedMessage as error:
             self._warn(f"ignoring the malformed tags of {node.name}: {error}")
             record.tags = {}
 
@@ -470,7 +470,7 @@ class SerfMembership(Memberlist):
     def _on_ack(self, name: str, round_trip_ns: int, payload: bytes) -> None:
         try:
             self._coordinates.record_ack(name, round_trip_ns, payload)
-        except (Malformed, ValueError) as error:
+        except (MalformedMessage, ValueError) as error:
             self._warn(f"rejected the coordinate of {name}: {error}")
 
     # --- messages

@@ -2,7 +2,7 @@
 
 Rules
 -----
-1. A message is one type byte and a msgpack map, as in memberlist. Decoding raises only `Malformed`.
+1. A message is one type byte and a msgpack map, as in memberlist. Decoding raises only `MalformedMessage`.
 2. Tags are a member's metadata: the byte FF and a msgpack map. Other metadata is the `role` of an old agent.
 3. `queries` handles queries, responses and relays. `decode` returns None for these and their payload types.
 
@@ -17,7 +17,7 @@ from enum import IntEnum
 from typing import Any
 
 from . import wire
-from .errors import Malformed, TooLarge
+from .errors import MalformedMessage, TooLarge
 from .wire import FieldReader
 
 _TAGS = 0xFF
@@ -107,9 +107,9 @@ def encode(message: Message) -> bytes:
 
 
 def decode(data: bytes) -> Message | None:
-    """Decode an intent or a user event, or return None for a query type. Raises `Malformed`."""
+    """Decode an intent or a user event, or return None for a query type. Raises `MalformedMessage`."""
     if not data:
-        raise Malformed("empty Serf message")
+        raise MalformedMessage("empty Serf message")
     match data[0]:
         case _MessageType.LEAVE:
             fields = FieldReader("leave intent", wire.unpack(data[1:]))
@@ -130,7 +130,7 @@ def decode(data: bytes) -> Message | None:
         case kind if _MessageType.USER_EVENT < kind <= _RELAY:
             return None
         case kind:
-            raise Malformed(f"Serf message type {kind}")
+            raise MalformedMessage(f"Serf message type {kind}")
 
 
 def encode_state(state: UserState) -> bytes:
@@ -153,9 +153,9 @@ def encode_state(state: UserState) -> bytes:
 
 
 def decode_state(data: bytes) -> UserState:
-    """Decode the user state of a push/pull. Raises `Malformed`."""
+    """Decode the user state of a push/pull. Raises `MalformedMessage`."""
     if data[:1] != bytes((_MessageType.PUSH_PULL,)):
-        raise Malformed("user state is not Serf's push/pull")
+        raise MalformedMessage("user state is not Serf's push/pull")
     fields = FieldReader("Serf push/pull", wire.unpack(data[1:], _NODES_MAX))
     times = fields.raw("StatusLTimes") or {}
     if not isinstance(times, dict) or not all(
@@ -181,16 +181,16 @@ def encode_tags(tags: Mapping[str, str]) -> bytes:
 
 
 def decode_tags(meta: bytes) -> dict[str, str]:
-    """Decode member metadata as tags. Raises `Malformed`."""
+    """Decode member metadata as tags. Raises `MalformedMessage`."""
     if meta[:1] != bytes((_TAGS,)):
         return {"role": meta.decode(errors="replace")}
     value = wire.unpack(meta[1:])
     if not isinstance(value, dict):
-        raise Malformed("tags are not a map")
+        raise MalformedMessage("tags are not a map")
     try:
         return {key.decode(): text.decode() for key, text in value.items()}
     except (AttributeError, UnicodeDecodeError):
-        raise Malformed("tags are not all UTF-8 strings") from None
+        raise MalformedMessage("tags are not all UTF-8 strings") from None
 
 
 def _decode_event_buffer(values: list[object]) -> tuple[EventBucket | None, ...]:

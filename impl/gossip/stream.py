@@ -3,7 +3,7 @@
 Rules
 -----
 1. `feed` returns None until the message is complete, and then the message. Trailing bytes are ignored.
-2. `Malformed` is raised as soon as the bytes cannot become a message.
+2. `MalformedMessage` is raised as soon as the bytes cannot become a message.
 3. Memory is bounded by `wire.STREAM_BYTES_MAX`. It is allocated as bytes arrive, not from sizes in headers.
 
 Source: memberlist net.go `readStream`, `readRemoteState`, `readUserMsg`, `sendLocalState`.
@@ -14,7 +14,7 @@ from __future__ import annotations
 import msgpack
 
 from . import wire
-from .errors import Malformed
+from .errors import MalformedMessage
 from .wire import FieldReader, Kind
 
 
@@ -40,10 +40,10 @@ class StreamReader:
         self._compressible = True
 
     def feed(self, data: bytes) -> wire.StreamMessage | None:
-        """Add received bytes, and return the message once it is complete. Raises `Malformed`."""
+        """Add received bytes, and return the message once it is complete. Raises `MalformedMessage`."""
         self._received += len(data)
         if self._received > wire.STREAM_BYTES_MAX:
-            raise Malformed(f"stream of more than {wire.STREAM_BYTES_MAX} bytes")
+            raise MalformedMessage(f"stream of more than {wire.STREAM_BYTES_MAX} bytes")
         if self._kind is None:
             if not data:
                 return None
@@ -70,9 +70,9 @@ class StreamReader:
                 value = self._read_next_value()
                 return None if value is _MISSING else self._decode_ping_ack_or_error(value)
             case Kind.ENCRYPT:
-                raise Malformed("it is encrypted, and this agent has no key (encrypt)")
+                raise MalformedMessage("it is encrypted, and this agent has no key (encrypt)")
             case _:
-                raise Malformed(f"message type {self._kind} on a stream")
+                raise MalformedMessage(f"message type {self._kind} on a stream")
 
     def _decode_ping_ack_or_error(self, value: object) -> wire.Ping | wire.Ack | wire.ErrorReply:
         if self._kind == Kind.PING:
@@ -84,7 +84,7 @@ class StreamReader:
         inner._compressible = False
         message = inner.feed(wire.decode_compressed(value, wire.STREAM_BYTES_MAX))
         if message is None:
-            raise Malformed("compressed stream ends within its message")
+            raise MalformedMessage("compressed stream ends within its message")
         return message
 
     def _read_push_pull(self) -> wire.PushPull | None:
@@ -131,7 +131,7 @@ class StreamReader:
         except msgpack.OutOfData:
             return _MISSING
         except wire.MSGPACK_ERRORS as error:
-            raise Malformed(f"not msgpack: {str(error) or type(error).__name__}") from None
+            raise MalformedMessage(f"not msgpack: {str(error) or type(error).__name__}") from None
 
     def _read_next_raw_value(self) -> bytes | None:
         """Return the bytes of a push/pull's next msgpack value, or None if it is incomplete."""
@@ -140,7 +140,7 @@ class StreamReader:
         except msgpack.OutOfData:
             return None
         except wire.MSGPACK_ERRORS as error:
-            raise Malformed(f"not msgpack: {str(error) or type(error).__name__}") from None
+            raise MalformedMessage(f"not msgpack: {str(error) or type(error).__name__}") from None
         start, self._parsed_bytes = self._parsed_bytes, self._unpacker.tell()
         return bytes(self._body[start : self._parsed_bytes])
 

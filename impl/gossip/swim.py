@@ -77,7 +77,7 @@ class Swim:
         self._health = 0
         self._leaving = False
         host, port = address
-        self._me = Node(name, wire.address_bytes(host), port, address, meta, VERSIONS, 1, ALIVE, now_ns)
+        self._me = Node(name, wire.pack_ip_address(host), port, address, meta, VERSIONS, 1, ALIVE, now_ns)
         self._table.add(self._me)
 
     @property
@@ -131,7 +131,7 @@ class Swim:
                 name=update.node,
                 address_bytes=update.address,
                 port=update.port,
-                address=wire.address_of(update.address, update.port),
+                address=wire.unpack_address(update.address, update.port),
                 meta=update.meta,
                 versions=update.versions,
                 incarnation=-1,
@@ -139,10 +139,10 @@ class Swim:
                 changed_ns=self._now,
             )
             self._table.add(node)
-        elif node.address != wire.address_of(update.address, update.port):
+        elif node.address != wire.unpack_address(update.address, update.port):
             moves = self._can_reclaim_name(node)
             if not moves:
-                claimant = _format_address(wire.address_of(update.address, update.port))
+                claimant = _format_address(wire.unpack_address(update.address, update.port))
                 self._warn(
                     f"name conflict: {update.node} is {node.state.name.lower()} at "
                     f"{_format_address(node.address)}, and claimed by {claimant}"
@@ -175,8 +175,8 @@ class Swim:
         """Handle an alive update about this node. It may predate a restart, or come from a name conflict."""
         if self._leaving or update.incarnation < self._me.incarnation:
             return
-        if wire.address_of(update.address, update.port) != self._me.address:
-            claimant = _format_address(wire.address_of(update.address, update.port))
+        if wire.unpack_address(update.address, update.port) != self._me.address:
+            claimant = _format_address(wire.unpack_address(update.address, update.port))
             self._warn(f"name conflict: {claimant} claims our name {self.name}")
             return
         same = update.meta == self._me.meta and update.versions == self._me.versions

@@ -22,7 +22,7 @@ from dataclasses import dataclass
 
 from .copy_on_write import CopyOnWriteDict
 from .effects import Address
-from .wire import DEAD, LEFT, NodeState, State, Versions, address_of
+from .wire import DEAD, LEFT, NodeState, State, Versions, unpack_address
 
 
 @dataclass(slots=True, eq=False)
@@ -46,7 +46,7 @@ class Node:
 
     def set_address(self, address_bytes: bytes, port: int) -> None:
         self.address_bytes, self.port = address_bytes, port
-        self.address = address_of(address_bytes, port)
+        self.address = unpack_address(address_bytes, port)
 
     def has_state(self, state: NodeState) -> bool:
         """Return whether a push/pull's `state` equals this node's."""

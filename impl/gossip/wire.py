@@ -5,8 +5,8 @@ Rules
 1. A message is one type byte and a msgpack map keyed by Go's field names. Strings and byte strings are both
    written as msgpack's old `raw` type, because go-msgpack 0.5 refuses `bin`. Both types are accepted.
 2. A packet is `crc(compress(compound(message...)))`. Each wrapper is optional, and none is repeated.
-3. Decoding either returns values whose fields are all in range, or raises `Malformed`. It raises no other
-   exception, and the limits below bound its memory.
+3. Decoding either returns values whose fields are all in range, or raises `MalformedMessage`. It raises no
+   other exception, and the limits below bound its memory.
 4. Missing fields get their zero values, as in Go. Unknown fields are ignored.
 
 This implementation never compresses, because receivers must accept both forms.
@@ -27,7 +27,7 @@ import msgpack
 import msgspec
 
 from .effects import Address
-from .errors import Malformed
+from .errors import MalformedMessage
 from .lzw import decompress
 
 PACKET_BYTES_MAX = 65_536
@@ -290,15 +290,17 @@ def encode_node_state(node: NodeState) -> bytes:
 
 
 def decode_packet(data: bytes) -> list[PacketMessage]:
-    """Return the messages of a datagram, in order. Raises `Malformed`."""
+    """Return the messages of a datagram, in order. Raises `MalformedMessage`."""
     if len(data) > PACKET_BYTES_MAX:
-        raise Malformed(f"packet of {len(data)} bytes")
+        raise MalformedMessage(f"packet of {len(data)} bytes")
     if data[:1] == _CRC:
         if len(data) < 5:
-            raise Malformed("packet ends within its checksum")
+            raise MalformedMessage("packet ends within its checksum")
         expected, data = int.from_bytes(data[1:5], "big"), data[5:]
         if zlib.crc32(data) != expected:
-            raise Malformed(f"packet checksum is {zlib.crc32(data):08x}, its header says {expected:08x}")
+            raise MalformedMessage(
+                f"packet checksum is {zlib.crc32(data):08x}, its header says {expected:08x}"
+            )
     if data[:1] == _COMPRESS:
         data = decode_compressed(unpack(data[1:]), PACKET_BYTES_MAX)
     if data[:1] == _COMPOUND:
@@ -307,11 +309,11 @@ def decode_packet(data: bytes) -> list[PacketMessage]:
 
 
 def unpack(data: bytes, array_max: int = _ARRAY_MAX) -> object:
-    """Decode exactly one msgpack value, with strings as bytes. Raises `Malformed`."""
+    """Decode exactly one msgpack value, with strings as bytes. Raises `MalformedMessage`."""
     try:
         return msgpack.unpackb(data, raw=True, max_array_len=array_max)
     except MSGPACK_ERRORS as error:
-        raise Malformed(f"not msgpack: {str(error) or type(error).__name__}") from None
+        raise MalformedMessage(f"not msgpack: {str(error) or type(error).__name__}") from None
 
 
 MSGPACK_ERRORS = (ValueError, TypeError, OverflowError, RecursionError, msgpack.UnpackException)
@@ -319,26 +321,26 @@ MSGPACK_ERRORS = (ValueError, TypeError, OverflowError, RecursionError, msgpack.
 
 
 def decode_compressed(value: object, size_max: int) -> bytes:
-    """Return the decompressed content of a compress message. Raises `Malformed`."""
+    """Return the decompressed content of a compress message. Raises `MalformedMessage`."""
     fields = FieldReader("compress", value)
     algorithm = fields.integer("Algo", 0xFF)
     if algorithm != 0:
-        raise Malformed(f"compress: algorithm {algorithm} is not known, only LZW (0)")
+        raise MalformedMessage(f"compress: algorithm {algorithm} is not known, only LZW (0)")
     return decompress(fields.octets("Buf", min(size_max, COMPRESSED_BYTES_MAX)), size_max)
 
 
 def _split_compound(data: bytes) -> list[bytes]:
     if len(data) < 2:
-        raise Malformed("compound ends before its count")
+        raise MalformedMessage("compound ends before its count")
     count = data[1]
     start = 2 + 2 * count
     if len(data) < start:
-        raise Malformed(f"compound of {count} parts ends within its lengths")
+        raise MalformedMessage(f"compound of {count} parts ends within its lengths")
     parts: list[bytes] = []
     for offset in range(2, start, 2):
         end = start + int.from_bytes(data[offset : offset + 2], "big")
         if end > len(data):
-            raise Malformed(f"compound ends within part {len(parts) + 1} of {count}")
+            raise MalformedMessage(f"compound ends within part {len(parts) + 1} of {count}")
         parts.append(data[start:end])
         start = end
     return parts
@@ -346,12 +348,12 @@ def _split_compound(data: bytes) -> list[bytes]:
 
 def _decode_message(data: bytes) -> PacketMessage:
     if not data:
-        raise Malformed("empty message")
+        raise MalformedMessage("empty message")
     if data[:1] == _USER:
         return User(data[1:])
     decoder = _PACKET_DECODERS.get(data[0])
     if decoder is None:
-        raise Malformed(f"message type {data[0]} in a packet")
+        raise MalformedMessage(f"message type {data[0]} in a packet")
     return decoder(unpack(data[1:]))
 
 
@@ -412,7 +414,7 @@ def _decode_alive(value: object) -> Alive:
 
 
 def decode_node_state(data: bytes) -> NodeState:
-    """Decode one member's state from a push/pull. Raises `Malformed`."""
+    """Decode one member's state from a push/pull. Raises `MalformedMessage`."""
     # Unknown fields can make a state as large as a whole stream, so large states are not cached.
     return (_decode_node_state_cached if len(data) <= CACHED_NODE_BYTES_MAX else _decode_node_state_uncached)(
         data
@@ -451,11 +453,14 @@ _PACKET_DECODERS: Mapping[int, Callable[[object], PacketMessage]] = {
 
 
 class FieldReader:
-    """A validating reader of a decoded map. Its methods raise `Malformed` with the message and field name."""
+    """A validating reader of a decoded map.
+
+    Its methods raise `MalformedMessage` with the message and field name.
+    """
 
     def __init__(self, message: str, value: object) -> None:
         if not isinstance(value, dict):
-            raise Malformed(f"{message}: {_get_type_name(value)} instead of a map")
+            raise MalformedMessage(f"{message}: {_get_type_name(value)} instead of a map")
         self._message = message
         self._values = value
 
@@ -528,8 +533,8 @@ class FieldReader:
         first, second, third, fourth, fifth, sixth = numbers
         return (first, second, third, fourth, fifth, sixth)
 
-    def make_error(self, field: str, what: str) -> Malformed:
-        return Malformed(f"{self._message}: {field} {what}")
+    def make_error(self, field: str, what: str) -> MalformedMessage:
+        return MalformedMessage(f"{self._message}: {field} {what}")
 
 
 def _get_type_name(value: object) -> str:
@@ -541,12 +546,12 @@ def _get_type_name(value: object) -> str:
 _MAPPED = bytes(10) + b"\xff\xff"
 
 
-def address_bytes(host: str) -> bytes:
+def pack_ip_address(host: str) -> bytes:
     """Pack an IP address into 4 or 16 bytes. Raises ValueError if `host` is not an IP address."""
     return ipaddress.ip_address(host).packed
 
 
-def address_of(raw: bytes, port: int) -> Address:
+def unpack_address(raw: bytes, port: int) -> Address:
     """Return the (host, port) pair for a packed IP address of 4 or 16 bytes."""
     if len(raw) == 16 and not raw.startswith(_MAPPED):
         return str(ipaddress.IPv6Address(raw)), port

@@ -16,18 +16,18 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Mutable
 from typing import Any, Protocol
 from urllib.parse import unquote_to_bytes
 
-from splitbrain.impl.acl.authority import Denied
+from splitbrain.impl.acl.authority import PermissionDenied
 from splitbrain.impl.http import enterprise
 from splitbrain.impl.http.backend import Agent
 from splitbrain.impl.http.exchange import Exchange, Route
 from splitbrain.impl.http.response import TEXT, ClientGone, HttpError, Response
-from splitbrain.impl.requests import Code, RequestFailed
+from splitbrain.impl.requests import FailureCode, RequestFailed
 
 Send = Callable[[MutableMapping[str, Any]], Awaitable[None]]
 
 log = logging.getLogger("agent.http")
 
-_STATUS = {Code.DENIED: 403, Code.RETRY_ELSEWHERE: 429, Code.RETRY_LATER: 503}
+_STATUS = {FailureCode.DENIED: 403, FailureCode.RETRY_ELSEWHERE: 429, FailureCode.RETRY_LATER: 503}
 
 
 class RoutedAgent(Agent, Protocol):
@@ -69,7 +69,7 @@ class Application:
             return
         except HttpError as error:
             response = Response(error.status, (TEXT, *error.headers), str(error).encode())
-        except Denied as error:
+        except PermissionDenied as error:
             response = Response(403, (TEXT,), str(error).encode())
         except RequestFailed as error:
             response = Response(_STATUS.get(error.code, 500), (TEXT,), str(error).encode())

@@ -32,7 +32,7 @@ def normalize_ip(text: str) -> str:
         raise ValueError(f"{text!r} is not an IP address") from None
 
 
-def host_port(host: str, port: int) -> str:
+def join_host_port(host: str, port: int) -> str:
     """Return "host:port", with brackets around an IPv6 address."""
     return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
 

@@ -29,11 +29,11 @@ of etcd-io/raft.
 from splitbrain.impl.raft.core import Raft
 from splitbrain.impl.raft.errors import (
     ConfigurationChangeRefused,
+    EraMismatch,
     InvariantViolation,
     LeadershipTransferInProgress,
     MisdirectedMessage,
     NotLeader,
-    OtherEra,
     ProposalRefused,
     RaftError,
     TransferRefused,
@@ -83,6 +83,7 @@ __all__ = [
     "Effects",
     "Entry",
     "EntryKind",
+    "EraMismatch",
     "HardState",
     "InstallSnapshot",
     "InvariantViolation",
@@ -90,7 +91,6 @@ __all__ = [
     "Message",
     "MisdirectedMessage",
     "NotLeader",
-    "OtherEra",
     "PreVoteReply",
     "ProposalRefused",
     "Raft",

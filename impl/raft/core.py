@@ -27,7 +27,7 @@ from random import Random
 from typing import Any
 
 from splitbrain.impl.raft.elections import ElectionMixin
-from splitbrain.impl.raft.errors import MisdirectedMessage, OtherEra
+from splitbrain.impl.raft.errors import EraMismatch, MisdirectedMessage
 from splitbrain.impl.raft.heartbeats import HeartbeatMixin
 from splitbrain.impl.raft.membership import ERA
 from splitbrain.impl.raft.messages import (
@@ -109,13 +109,13 @@ class Raft(ElectionMixin, HeartbeatMixin, ReconfigurationMixin):
     def receive(self, message: Message, now_ns: int) -> None:
         """Handle a message from another server.
 
-        Raises MisdirectedMessage if it is addressed to another server, and OtherEra if it is from another era
-        (the sender has been through different manual recoveries).
+        Raises MisdirectedMessage if it is addressed to another server, and EraMismatch if it is from another
+        era (the sender has been through different manual recoveries).
         """
         if message.target != self.id:
             raise MisdirectedMessage(f"{type(message).__name__} for {message.target} came to {self.id}")
         if message.term // ERA != self.term // ERA and not self._should_accept_from_other_era(message):
-            raise OtherEra(f"{message.source} has term {message.term}, but {self.id} has {self.term}")
+            raise EraMismatch(f"{message.source} has term {message.term}, but {self.id} has {self.term}")
         self._now_ns = now_ns
         if message.term > self.term and not self._handle_higher_term(message):
             return

@@ -18,7 +18,7 @@ class MisdirectedMessage(RaftError):
     """A message addressed to another server, such as an earlier owner of this address. Drop it."""
 
 
-class OtherEra(MisdirectedMessage):
+class EraMismatch(MisdirectedMessage):
     """A message came from another era: its sender has been through different manual recoveries (`peers.json`)
     than this server. Drop the message and warn the operator."""
 

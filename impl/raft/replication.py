@@ -10,7 +10,7 @@ leader's own term.
 
 from __future__ import annotations
 
-from splitbrain.impl.raft.errors import OtherEra
+from splitbrain.impl.raft.errors import EraMismatch
 from splitbrain.impl.raft.messages import AppendEntries, AppendReply, Entry, EntryKind
 from splitbrain.impl.raft.progress import PROBE, REPLICATE, SNAPSHOT, Progress
 from splitbrain.impl.raft.read_only import ReadOnlyQueryMixin
@@ -96,7 +96,7 @@ class ReplicationMixin(SnapshotMixin, ReadOnlyQueryMixin, LeadershipTransferMixi
             if self.era and index > progress.match_index:
                 # The follower was part of a recovery, but started after the others had elected a leader
                 # without its entries.
-                raise OtherEra(f"{progress.id} has entry {index}, and {self.id} leads without it")
+                raise EraMismatch(f"{progress.id} has entry {index}, and {self.id} leads without it")
             raise self._make_violation(f"{progress.id} acknowledged entry {index}, which was never sent")
         if index > progress.match_index:
             progress.record_ack(index)

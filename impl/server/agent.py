@@ -21,9 +21,9 @@ from splitbrain.impl.features import COMMANDS, DUTIES, ROUTES, TABLES
 from splitbrain.impl.features.cluster import CLUSTER, get_cluster
 from splitbrain.impl.features.coordinate import send_coordinate_updates
 from splitbrain.impl.features.events import EventBuffer
-from splitbrain.impl.features.server_tags import server_info
+from splitbrain.impl.features.server_tags import parse_server_tags
 from splitbrain.impl.gossip import Coordinate, Gossip, Member, UserEvent
-from splitbrain.impl.net.addresses import host_port
+from splitbrain.impl.net.addresses import join_host_port
 from splitbrain.impl.ports import Address, Ports
 from splitbrain.impl.raft import Config as RaftConfig
 from splitbrain.impl.raft import Raft
@@ -47,9 +47,9 @@ from splitbrain.impl.server.rpc_tls import RpcNetwork
 from splitbrain.impl.server.server_port import BETWEEN_SERVERS, ServerPort
 from splitbrain.impl.server.servers import (
     ServerList,
+    build_lan_tags,
     describe_incompatibility,
     find_rejection_reasons,
-    lan_tags,
     make_common_tags,
 )
 from splitbrain.impl.server.wan import WanPool
@@ -109,7 +109,7 @@ class Agent:
             gossip(
                 config.node_name,
                 (config.advertise_addr, config.serf_lan_port),
-                lan_tags(config),
+                build_lan_tags(config),
                 config.gossip_lan,
                 ports.random,
                 ports.clock.monotonic_ns(),
@@ -149,7 +149,7 @@ class Agent:
     # --- Starting and stopping
 
     async def start(self) -> None:
-        """Start the agent. Raises OSError (a port is taken), Corrupt or DiskFailed; call `stop` after
+        """Start the agent. Raises OSError (a port is taken), CorruptData or DiskFailed; call `stop` after
         those."""
         if self.config.server:
             await self._start_server()
@@ -382,7 +382,7 @@ class Agent:
         errors |= zip(found, await pool.join(list(found)), strict=True)
         joined = list(errors.values()).count("")
         if not joined and errors:
-            failures = "; ".join(f"{host_port(*address)}: {error}" for address, error in errors.items())
+            failures = "; ".join(f"{join_host_port(*address)}: {error}" for address, error in errors.items())
             raise RequestFailed(f"{len(errors)} errors occurred: {failures}")
         return joined
 
@@ -450,7 +450,7 @@ class Agent:
         servers = []
         failed = set()
         for member in self.members():
-            server = server_info(member, self.config.datacenter)
+            server = parse_server_tags(member, self.config.datacenter)
             if server is not None:
                 if member.status == "alive":
                     # A server may return under a new name. Only the live member's address counts.
@@ -498,11 +498,11 @@ class Agent:
         return self._ports.clock.monotonic_ns()
 
     def stats(self) -> dict[str, dict[str, str]]:
-        return telemetry.stats(self, self._router, self._driver)
+        return telemetry.collect_stats(self, self._router, self._driver)
 
     def gauges(self) -> dict[str, float]:
-        return telemetry.gauges(self, self._router, self._driver)
+        return telemetry.collect_gauges(self, self._router, self._driver)
 
     def counters(self) -> dict[str, int]:
         own = {"consul.client.rpc": self._requests, "consul.client.rpc.failed": self._failures}
-        return own | telemetry.counters(self._router, self._driver) | self.limits.counters
+        return own | telemetry.collect_counters(self._router, self._driver) | self.limits.counters

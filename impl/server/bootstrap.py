@@ -27,7 +27,7 @@ from splitbrain.impl.ports import Address, Disk, Ports
 from splitbrain.impl.raft import Configuration, Server
 from splitbrain.impl.requests import RequestFailed, ServerContext, ServerRequest
 from splitbrain.impl.server.driver import Driver
-from splitbrain.impl.server.rpc import ConnectionLost, Unreachable
+from splitbrain.impl.server.rpc import ConnectionLost, ServerUnreachable
 
 FILE = "founding"
 """The file in the data directory that stores the `PaxosState`."""
@@ -110,7 +110,7 @@ class Accept(ServerRequest[bool], frozen=True, tag="Founding.Accept"):
         )
 
 
-class Decided(ServerRequest[bool], frozen=True, tag="Founding.Begin"):
+class AnnounceDecision(ServerRequest[bool], frozen=True, tag="Founding.Begin"):
     """The announcement of the decided initial configuration."""
 
     configuration: Configuration
@@ -247,7 +247,7 @@ class Bootstrapper:
             )
             if sum(votes.values()) < expect:
                 return False
-        begin = Decided(decided)
+        begin = AnnounceDecision(decided)
         await self._call_all_servers(servers, lambda _: begin, peer)
         return True
 
@@ -266,7 +266,7 @@ class Bootstrapper:
             try:
                 async with asyncio.timeout(RPC_TIMEOUT_SECONDS):
                     return server.id, await peer.call_server(server.address, inquiry)
-            except (Unreachable, ConnectionLost, RequestFailed, TimeoutError) as error:
+            except (ServerUnreachable, ConnectionLost, RequestFailed, TimeoutError) as error:
                 log.debug("asking %s: %s", server.name, error)
                 return None
 
@@ -274,4 +274,4 @@ class Bootstrapper:
         return dict(answer for answer in answers if answer is not None)
 
 
-REQUESTS = (Promise, Accept, Decided)
+REQUESTS = (Promise, Accept, AnnounceDecision)

@@ -35,11 +35,11 @@ from splitbrain.impl.raft import (
     Effects,
     Entry,
     EntryKind,
+    EraMismatch,
     InvariantViolation,
     Message,
     MisdirectedMessage,
     NotLeader,
-    OtherEra,
     ProposalRefused,
     Raft,
     Role,
@@ -182,7 +182,7 @@ class Driver:
         self._known_configuration = core.configuration
         self._known_generation = 0
         self._refused: set[str] = set()
-        """The servers of another era (see `OtherEra`) that have been logged already."""
+        """The servers of another era (see `EraMismatch`) that have been logged already."""
         self._writer = self._loop.create_task(self._run_writer())
         self._schedule_core_processing()
 
@@ -195,7 +195,7 @@ class Driver:
         self.counts.messages_received += 1
         try:
             self.core.receive(message, self._clock.monotonic_ns())
-        except OtherEra as error:
+        except EraMismatch as error:
             if message.source not in self._refused:
                 self._refused.add(message.source)
                 log.error(

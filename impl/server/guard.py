@@ -25,7 +25,7 @@ from uuid import UUID
 
 import msgspec
 
-from splitbrain.impl.acl.authority import ANONYMOUS_ID, Authorizer, Denied
+from splitbrain.impl.acl.authority import ANONYMOUS_ID, Authorizer, PermissionDenied
 from splitbrain.impl.acl.policy import Access, Rule, parse
 from splitbrain.impl.config import AgentConfig
 from splitbrain.impl.features import txn
@@ -54,7 +54,7 @@ from splitbrain.impl.features.feature import Leader
 from splitbrain.impl.features.query.execution import ExecuteLocal
 from splitbrain.impl.features.query.rows import resolve
 from splitbrain.impl.ports import Ports
-from splitbrain.impl.requests import Code, Options, Reply, Request, RequestFailed
+from splitbrain.impl.requests import FailureCode, Options, Reply, Request, RequestFailed
 from splitbrain.impl.server.agent_tokens import AgentTokens
 from splitbrain.impl.state import Command, Query, Store
 
@@ -176,7 +176,7 @@ class AclGuard:
         identity = resolve_identity(store, secret, self._config.datacenter)
         if identity is None or 0 < identity.expires_ns < self._ports.clock.wall_ns():
             missing = "" if is_bootstrapped(store) else f"{NOT_BOOTSTRAPPED}: "
-            raise RequestFailed(missing + NOT_FOUND, Code.DENIED)
+            raise RequestFailed(missing + NOT_FOUND, FailureCode.DENIED)
         return self._get_authorizer(identity)
 
     def _get_authorizer(self, identity: Identity | None) -> Authorizer:
@@ -214,7 +214,7 @@ class AclGuard:
             identity = known.identity
         self._cache.pop(secret, None)
         if identity is None:
-            raise RequestFailed(NOT_FOUND, Code.DENIED)
+            raise RequestFailed(NOT_FOUND, FailureCode.DENIED)
         self._cache[secret] = _CachedIdentity(identity, self._ports.clock.monotonic_ns())
         if len(self._cache) > CACHED_TOKENS_MAX:
             del self._cache[next(iter(self._cache))]
@@ -222,7 +222,7 @@ class AclGuard:
 
     def _require_unexpired(self, identity: Identity) -> Identity:
         if 0 < identity.expires_ns < self._ports.clock.wall_ns():
-            raise RequestFailed(NOT_FOUND, Code.DENIED)
+            raise RequestFailed(NOT_FOUND, FailureCode.DENIED)
         return identity
 
     # --- Authorizing requests on a server
@@ -310,9 +310,9 @@ class FilteredQuery:
             if denied:
                 return 0, txn.Outcome(failures=denied)
         try:
-            index, result, self.filtered = visibility.answer_filtered(self._query, context)
-        except Denied as error:
-            raise RequestFailed(str(error), Code.DENIED) from None
+            index, result, self.filtered = visibility.evaluate_and_filter_query(self._query, context)
+        except PermissionDenied as error:
+            raise RequestFailed(str(error), FailureCode.DENIED) from None
         return index, result
 
 
@@ -321,8 +321,8 @@ def _authorize(request: Request[Any], context: AclContext) -> None:
         return
     try:
         permissions.authorize(request, context)
-    except Denied as error:
-        raise RequestFailed(str(error), Code.DENIED) from None
+    except PermissionDenied as error:
+        raise RequestFailed(str(error), FailureCode.DENIED) from None
 
 
 def _find_prepared_query_token(query: Query[Any], store: Store) -> str:

@@ -8,7 +8,7 @@ import socket
 from collections.abc import Iterable, Sequence
 
 from splitbrain.impl.config import is_ip, parse_address
-from splitbrain.impl.net.addresses import host_port
+from splitbrain.impl.net.addresses import join_host_port
 from splitbrain.impl.ports import Address, Clock
 from splitbrain.impl.server.pool import Pool
 
@@ -46,7 +46,7 @@ async def join_configured_addresses(
             joined += len(errors) - len(failed)
             log.info("joined the pool through %d addresses", joined)
         if failed:
-            text = "; ".join(f"{host_port(*address)}: {error}" for address, error in failed.items())
+            text = "; ".join(f"{join_host_port(*address)}: {error}" for address, error in failed.items())
             if not joined and tries == tries_max:
                 raise OSError(f"could not join in {tries} tries (retry_max): {text}")
             log.log(

@@ -21,7 +21,7 @@ from base64 import b64decode, b64encode
 import msgspec
 
 from splitbrain.impl.config import AgentConfig, BrokenConfig
-from splitbrain.impl.gossip import Malformed, StreamReader, keys
+from splitbrain.impl.gossip import MalformedMessage, StreamReader, keys
 from splitbrain.impl.gossip.encryption import EncryptedStreamReader, KeyRefused, Keyring
 from splitbrain.impl.gossip.keys import KeyReport
 from splitbrain.impl.ports import Ports
@@ -102,12 +102,12 @@ class PoolKeys:
         return self._keyring.encrypt(packet)
 
     def decrypt(self, packet: bytes) -> bytes:
-        """Decrypt a packet. Raises Malformed if that fails and `encrypt_verify_incoming` is on."""
+        """Decrypt a packet. Raises MalformedMessage if that fails and `encrypt_verify_incoming` is on."""
         if self._keyring is None:
             return packet
         try:
             return self._keyring.decrypt(packet)
-        except Malformed:
+        except MalformedMessage:
             if self._config.encrypt_verify_incoming:
                 raise
             return packet
@@ -135,7 +135,7 @@ class PoolKeys:
             try:
                 changed = keys.CHANGES[question](self._keyring, keys.decode_request(payload))
                 await self._write_keyring_file(changed)
-            except (KeyRefused, Malformed, OSError) as error:
+            except (KeyRefused, MalformedMessage, OSError) as error:
                 self._log.error("the keyring was not changed: %s", error)
                 return KeyReport(False, str(error))
             self._keyring = changed

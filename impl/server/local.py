@@ -30,7 +30,7 @@ from splitbrain.impl.formats.versions import add_version
 from splitbrain.impl.gossip import Member
 from splitbrain.impl.ports import Ports
 from splitbrain.impl.records import CheckSpec, make_definition_key
-from splitbrain.impl.requests import Code, Options, Reply, Request, RequestFailed
+from splitbrain.impl.requests import FailureCode, Options, Reply, Request, RequestFailed
 from splitbrain.impl.server.agent_tokens import AgentTokens
 from splitbrain.impl.server.probes import StatusHandler, run_probe
 from splitbrain.impl.state import StateError
@@ -482,7 +482,7 @@ class LocalState:
             try:
                 failure = (await self._send_request(part, token)).result
             except RequestFailed as error:
-                if error.code is not Code.DENIED:
+                if error.code is not FailureCode.DENIED:
                     raise
                 failure = str(error)
             if failure:

@@ -18,7 +18,7 @@ from uuid import UUID
 from splitbrain.impl.config import AgentConfig
 from splitbrain.impl.features.cluster import AssignClusterId, Autopilot, ConfigureAutopilot, get_cluster
 from splitbrain.impl.features.feature import Leader
-from splitbrain.impl.features.server_tags import ServerInfo, server_info
+from splitbrain.impl.features.server_tags import ServerInfo, parse_server_tags
 from splitbrain.impl.gossip import Member
 from splitbrain.impl.ports import Ports
 from splitbrain.impl.raft import (
@@ -32,7 +32,7 @@ from splitbrain.impl.server.bootstrap import TURN_NS, Bootstrapper
 from splitbrain.impl.server.driver import Driver
 from splitbrain.impl.server.reconciling import ClusterView, NonVoterHealth, StabilityTracker, choose_change
 from splitbrain.impl.server.routing import Router
-from splitbrain.impl.server.rpc import ConnectionLost, Unreachable
+from splitbrain.impl.server.rpc import ConnectionLost, ServerUnreachable
 
 SECOND_NS = 1_000_000_000
 RECONCILE_INTERVAL_NS = 60 * SECOND_NS
@@ -111,7 +111,7 @@ class Membership:
         self._changed.set()
 
     def _parse_server_info(self, member: Member) -> ServerInfo | None:
-        return server_info(member, self._config.datacenter)
+        return parse_server_tags(member, self._config.datacenter)
 
     def _list_servers_with_status(self, status: str) -> list[ServerInfo]:
         found = [self._parse_server_info(member) for member in self._members() if member.status == status]
@@ -249,7 +249,7 @@ class Membership:
                 identity = await self._router.call_server(
                     server.address, Identify("" if is_reported else own_cluster)
                 )
-        except (Unreachable, ConnectionLost, RequestFailed, TimeoutError) as error:
+        except (ServerUnreachable, ConnectionLost, RequestFailed, TimeoutError) as error:
             why = f"it cannot be reached at {server.address_text}: {str(error) or 'no answer'}"
             return self._refuse_server(server, "unreachable", why)
         if (identity.id, identity.datacenter) != (server.id, self._config.datacenter):
@@ -333,7 +333,7 @@ class Membership:
         try:
             async with asyncio.timeout(RPC_TIMEOUT_SECONDS):
                 return (await self._router.call_server(server.address, Identify(""))).peers
-        except (Unreachable, ConnectionLost, RequestFailed, TimeoutError) as error:
+        except (ServerUnreachable, ConnectionLost, RequestFailed, TimeoutError) as error:
             log.debug("asking %s for its peers: %s", server.name, error)
             return ()
 

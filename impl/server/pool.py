@@ -19,7 +19,7 @@ from splitbrain.impl.gossip import (
     JoinFinished,
     LeaveFinished,
     LogWarning,
-    Malformed,
+    MalformedMessage,
     MemberChanged,
     OpenStream,
     Query,
@@ -131,12 +131,12 @@ class Pool:
 
     def fire_event(self, name: str, payload: bytes) -> None:
         """Send a user event to all members, this one included. Raises TooLarge."""
-        self.gossip.fire(name, payload, False, self.now_ns())
+        self.gossip.send_user_event(name, payload, False, self.now_ns())
         self.process_effects()
 
     async def query(self, name: str, payload: bytes, relay_factor: int) -> QueryResult:
         """Send a Serf query to all members, and return the responses that arrive in time. Raises TooLarge."""
-        question = self.gossip.ask(name, payload, relay_factor, self.now_ns())
+        question = self.gossip.send_query(name, payload, relay_factor, self.now_ns())
         future: asyncio.Future[QueryResult] = asyncio.get_running_loop().create_future()
         self._asking[question] = future
         self.process_effects()
@@ -228,7 +228,7 @@ class Pool:
 
     async def _answer_keyring_query(self, query: Query) -> None:
         report = await self.keys.handle_query(query.name, query.payload)
-        self.gossip.answer(query, keys.encode_report(report), self.now_ns())
+        self.gossip.respond_to_query(query, keys.encode_report(report), self.now_ns())
         self.process_effects()
 
     def _on_join_finished(self, effect: JoinFinished) -> None:
@@ -286,7 +286,7 @@ class _DatagramProtocol(asyncio.DatagramProtocol):
     def datagram_received(self, data: bytes, addr: tuple[str | Any, int]) -> None:
         try:
             data = self._pool.keys.decrypt(data)
-        except Malformed as error:
+        except MalformedMessage as error:
             self._pool.log.warning("dropped a packet from %s:%d: %s", addr[0], addr[1], error)
             return
         self._pool.gossip.on_datagram(data, (addr[0], addr[1]), self._pool.now_ns())
@@ -325,7 +325,7 @@ class _StreamExchange(asyncio.Protocol):
     def data_received(self, data: bytes) -> None:
         try:
             message = self._reader.feed(data)
-        except Malformed as error:
+        except MalformedMessage as error:
             self._pool.log.warning("malformed stream of %s:%d: %s", *self.source, error)
             if self._effect is None and not self.finished.done():
                 self.end(str(error))

@@ -14,7 +14,7 @@ from typing import Any
 from splitbrain.impl.config import RateLimitConfig
 from splitbrain.impl.ports import Clock
 from splitbrain.impl.raft import Role
-from splitbrain.impl.requests import CHANGES, Code, Request, RequestFailed
+from splitbrain.impl.requests import CHANGES, FailureCode, Request, RequestFailed
 from splitbrain.impl.server.rpc import TOO_MANY_CALLS
 
 RETRY_ELSEWHERE = "rate limit exceeded, try again later or against a different server"
@@ -77,7 +77,7 @@ class RateLimits:
         ):
             return
         self.counters["consul.client.rpc.exceeded"] += 1
-        raise RequestFailed(TOO_MANY_CALLS, Code.RETRY_ELSEWHERE)
+        raise RequestFailed(TOO_MANY_CALLS, FailureCode.RETRY_ELSEWHERE)
 
     def admit(self, request: Request[Any], role: Role) -> None:
         """Count a request that this server receives against its read or write rate limit. Raises
@@ -93,8 +93,8 @@ class RateLimits:
         if mode == "permissive":
             return
         if writes and role is Role.LEADER:
-            raise RequestFailed(RETRY_LATER, Code.RETRY_LATER)
-        raise RequestFailed(RETRY_ELSEWHERE, Code.RETRY_ELSEWHERE)
+            raise RequestFailed(RETRY_LATER, FailureCode.RETRY_LATER)
+        raise RequestFailed(RETRY_ELSEWHERE, FailureCode.RETRY_ELSEWHERE)
 
 
 def _get_request_name(request: Request[Any]) -> str:

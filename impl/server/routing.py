@@ -11,8 +11,9 @@ Rules (Consul: agent/consul/rpc.go, canRetry)
    only for requests without an effect. A retry starts as soon as the leader or the servers change, or after a
    random pause.
 2. A request with an effect (`has_effect`) is never sent again after its response was lost. It fails with
-   `Code.UNKNOWN`: a 500 whose text does not end in NO_LEADER, NO_SERVERS, NO_PATH or NO_REMOTE_SERVER. Those
-   four texts prove that the request had no effect. (Consul resends events, renewals and keyring changes.)
+   `FailureCode.UNKNOWN`: a 500 whose text does not end in NO_LEADER, NO_SERVERS, NO_PATH or NO_REMOTE_SERVER.
+   Those four texts prove that the request had no effect. (Consul resends events, renewals and keyring
+   changes.)
 3. A request that a server has forwarded is answered or refused, never forwarded again.
 4. An error is prefixed with "rpc error making call: " once for each RPC hop.
 5. A command too large for a frame is refused: it could never be replicated, and would block the log.
@@ -44,7 +45,7 @@ from splitbrain.impl.ports import Address, Disk, Ports
 from splitbrain.impl.raft import NotLeader, ProposalRefused, Raft
 from splitbrain.impl.requests import (
     DEFAULT,
-    Code,
+    FailureCode,
     Identity,
     Options,
     Reply,
@@ -58,7 +59,7 @@ from splitbrain.impl.server.driver import Driver, LeadershipLost
 from splitbrain.impl.server.guard import AclGuard
 from splitbrain.impl.server.pool import Pool
 from splitbrain.impl.server.queries import QueryExecutor, deduct_time_waited, wait_ns_max
-from splitbrain.impl.server.rpc import ConnectionLost, RpcClientPool, Unreachable
+from splitbrain.impl.server.rpc import ConnectionLost, RpcClientPool, ServerUnreachable
 from splitbrain.impl.server.servers import ServerList
 from splitbrain.impl.server.wan import WanPool
 from splitbrain.impl.state import Command, Query, encode_command
@@ -89,7 +90,7 @@ Result = TypeVar("Result")
 class _RetryableError(Exception):
     """An attempt failed and is safe to retry. `failure` is raised if no time is left for that."""
 
-    def __init__(self, text: str, code: Code = Code.NO_LEADER) -> None:
+    def __init__(self, text: str, code: FailureCode = FailureCode.NO_LEADER) -> None:
         super().__init__(text)
         self.failure = RequestFailed(text, code)
 
@@ -177,7 +178,10 @@ class Router:
             raise error.failure from None
 
     async def call_server(self, address: Address, inquiry: ServerRequest[Result]) -> Result:
-        """Send a request to one specific server. Raises Unreachable, ConnectionLost or RequestFailed."""
+        """Send a request to one specific server.
+
+        Raises ServerUnreachable, ConnectionLost or RequestFailed.
+        """
         reply: Reply[Result] = await self._clients.call(
             address, inquiry, DEFAULT, True, self._config.rpc_client_timeout_ns
         )
@@ -204,7 +208,7 @@ class Router:
                 pause_ns = self._ports.random.randrange(hold_ns // RETRY_FRACTION + 1)
                 # A server that reports "no leader" has held the request itself, and would do so again. The
                 # cap excludes the time that a blocking query waited.
-                held = error.failure.code is Code.NO_LEADER
+                held = error.failure.code is FailureCode.NO_LEADER
                 waited_ns = min(clock.monotonic_ns() - tried_ns, hold_ns) if held else 0
                 if clock.monotonic_ns() + pause_ns + waited_ns >= deadline_ns:
                     raise error.failure from error
@@ -309,7 +313,7 @@ class Router:
         except (NotLeader, ProposalRefused):
             raise _RetryableError(NO_LEADER) from None
         except LeadershipLost as error:
-            raise RequestFailed(str(error), Code.UNKNOWN) from error
+            raise RequestFailed(str(error), FailureCode.UNKNOWN) from error
         if forwarded:
             raise _RetryableError(NO_LEADER)
         return await self._forward_to_leader(request, options, core.leader, core.term)
@@ -371,7 +375,7 @@ class Router:
             except _NoResponse as error:
                 why = str(error)
             except _RetryableError as error:
-                if error.failure.code is Code.BUSY:
+                if error.failure.code is FailureCode.BUSY:
                     raise
                 raise error.failure from None  # the remote server has already waited for a leader
         raise RequestFailed(why)  # a client agent must not retry either
@@ -411,16 +415,16 @@ class Router:
         timeout_ns = self._config.rpc_client_timeout_ns + wait_ns_max(request, options)
         try:
             return await self._clients.call(address, request, options, forwarded, timeout_ns, term)
-        except Unreachable as error:
+        except ServerUnreachable as error:
             raise _NoResponse(f"rpc error getting client: failed to get conn: {error}") from error
         except ConnectionLost as error:
             text = f"rpc error making call: {error}"
             if has_effect(request):
-                raise RequestFailed(text, Code.UNKNOWN) from error
+                raise RequestFailed(text, FailureCode.UNKNOWN) from error
             raise _NoResponse(text) from error
         except RequestFailed as error:
             text = f"rpc error making call: {error}"
-            limited = Code.RETRY_LATER if forwarded else Code.RETRY_ELSEWHERE
+            limited = FailureCode.RETRY_LATER if forwarded else FailureCode.RETRY_ELSEWHERE
             if error.is_retryable or error.code is limited:
                 raise _RetryableError(text, error.code) from error
             raise RequestFailed(text, error.code) from error

@@ -2,7 +2,7 @@
 
 Rules
 -----
-1. The exception tells the caller whether a retry is safe. `Unreachable`: the request was not sent.
+1. The exception tells the caller whether a retry is safe. `ServerUnreachable`: the request was not sent.
    `ConnectionLost`: it was sent, but the connection broke or the call timed out, so it may have taken effect.
    `RequestFailed`: the server responded with an error, which has a code.
 2. When a caller stops waiting, the call is cancelled on the server too, unless it has finished.
@@ -22,7 +22,7 @@ import msgspec
 
 from splitbrain.impl.ports import Address, Ports, Timer
 from splitbrain.impl.requests import (
-    Code,
+    FailureCode,
     Options,
     Reply,
     Request,
@@ -73,7 +73,7 @@ Decoder = Callable[[msgspec.Raw], Request[Any]]
 """A function that decodes a request, or raises msgspec.MsgspecError."""
 
 
-class Unreachable(Exception):
+class ServerUnreachable(Exception):
     """There was no connection to the server, so the request was not sent."""
 
 
@@ -115,7 +115,7 @@ class Failure(msgspec.Struct, array_like=True, frozen=True, tag=1):
     """The wire message that carries an error response."""
 
     id: int
-    code: Code
+    code: FailureCode
     text: str
 
 
@@ -161,14 +161,14 @@ class RpcServer:
             return
         if len(self._tasks) >= CALLS_IN_PROGRESS_MAX:
             # Keep the connection open: it carries other calls, and some of them are writes.
-            self._frames.send(_encode(Failure(call.id, Code.BUSY, TOO_MANY_CALLS)))
+            self._frames.send(_encode(Failure(call.id, FailureCode.BUSY, TOO_MANY_CALLS)))
             return
         try:
             if len(call.request) > REQUEST_BYTES_MAX:
                 raise msgspec.ValidationError(f"{len(call.request)} bytes; at most {REQUEST_BYTES_MAX}")
             request = self._decode(call.request)
         except DECODE_ERRORS as error:
-            self._frames.send(_encode(Failure(call.id, Code.REFUSED, f"not a request: {error}")))
+            self._frames.send(_encode(Failure(call.id, FailureCode.REFUSED, f"not a request: {error}")))
             return
         task = asyncio.get_running_loop().create_task(self._handle_call(call, request))
         self._tasks[call.id] = task
@@ -189,16 +189,18 @@ class RpcServer:
             message = Failure(call.id, error.code, str(error))
         except Exception as error:  # report a bug, or the caller would only see a timeout
             log.exception("answering %s", type(request).__name__)
-            message = Failure(call.id, Code.UNKNOWN, f"internal error: {type(error).__name__}: {error}")
+            message = Failure(
+                call.id, FailureCode.UNKNOWN, f"internal error: {type(error).__name__}: {error}"
+            )
         encoded = _encode(message)
         size_max = getattr(request, "answer_bytes_max", ANSWER_BYTES_MAX)
         if len(encoded) > size_max:
             why = f"the answer has {len(encoded)} bytes, at most {size_max} can be sent: ask for less"
-            encoded = _encode(Failure(call.id, Code.UNKNOWN if done else Code.REFUSED, why))
+            encoded = _encode(Failure(call.id, FailureCode.UNKNOWN if done else FailureCode.REFUSED, why))
         if self._outbox.unread_bytes + len(encoded) > UNREAD_BYTES_MAX and len(encoded) > PART_BYTES:
             # Fail only this call, so that the other calls on the connection keep their responses.
             why = f"{self._outbox.unread_bytes} bytes are unread"
-            encoded = _encode(Failure(call.id, Code.UNKNOWN if done else Code.BUSY, why))
+            encoded = _encode(Failure(call.id, FailureCode.UNKNOWN if done else FailureCode.BUSY, why))
         self._outbox.send(call.id, encoded)
 
     def _on_connection_lost(self) -> None:
@@ -269,7 +271,7 @@ class RpcClientPool:
     ) -> Reply[Any]:
         """Send a request to the server at `address`. A nonzero `term` addresses the leader of that term.
 
-        Raises Unreachable, ConnectionLost or RequestFailed.
+        Raises ServerUnreachable, ConnectionLost or RequestFailed.
         """
         client = self._clients.get((address, term))
         if client is None:
@@ -323,11 +325,13 @@ class _RpcClient:
     ) -> Reply[Any]:
         frames = self._frames or await self._open()
         if self._end or not frames.is_open:  # it closed before this task resumed
-            raise Unreachable(f"{self._name}: {self._end or 'closed'}")
+            raise ServerUnreachable(f"{self._name}: {self._end or 'closed'}")
         try:
             body = msgspec.Raw(_encode(request))
         except RecursionError:  # the decoder of the HTTP body allowed deeper nesting
-            raise RequestFailed("the request is nested too deeply to be forwarded", Code.REFUSED) from None
+            raise RequestFailed(
+                "the request is nested too deeply to be forwarded", FailureCode.REFUSED
+            ) from None
         self._next_id += 1
         call_id = self._next_id
         future: asyncio.Future[Reply[Any]] = asyncio.get_running_loop().create_future()
@@ -373,7 +377,7 @@ class _RpcClient:
             self._frames = frames
             opening.set_result(frames)
         else:
-            opening.set_exception(Unreachable(f"{self._name}: {error}"))
+            opening.set_exception(ServerUnreachable(f"{self._name}: {error}"))
 
     def _on_frame(self, frame: bytes) -> None:
         try:
@@ -439,7 +443,7 @@ class _RpcClient:
         opening, self._opening = self._opening, None
         if opening is not None and self._connecting is not None:
             self._connecting.cancel()
-            opening.set_exception(Unreachable(f"{self._name}: {self._end or 'closed'}"))
+            opening.set_exception(ServerUnreachable(f"{self._name}: {self._end or 'closed'}"))
 
     def close(self) -> None:
         self._cancel_connect_attempt()

@@ -19,14 +19,14 @@ from splitbrain.impl.tls.stream import Session, TlsProtocol
 TLS: Final = 3
 
 
-def server_name(datacenter: str, domain: str) -> str:
+def build_certificate_name(datacenter: str, domain: str) -> str:
     """Return the host name that a server's certificate must have."""
     return f"server.{datacenter}.{domain.rstrip('.')}"
 
 
 def is_server(session: Session, datacenter: str, domain: str) -> bool:
     """Return whether the peer's certificate is that of a server of this datacenter."""
-    name = server_name(datacenter, domain).lower()
+    name = build_certificate_name(datacenter, domain).lower()
     accepted = (name, f"*.{name.partition('.')[2]}")
     return any(one.lower() in accepted for one in session.get_peer_dns_names())
 
@@ -59,7 +59,7 @@ class RpcNetwork:
         contexts = self._contexts()
         if contexts.rpc_out is None:
             return await self._network.connect(factory, address)
-        name = server_name(self._datacenter_of(address), self._domain)
+        name = build_certificate_name(self._datacenter_of(address), self._domain)
         session = Session(
             contexts.rpc_out,
             server_side=False,

@@ -48,7 +48,7 @@ def make_common_tags(config: AgentConfig) -> dict[str, str]:
     return tags
 
 
-def lan_tags(config: AgentConfig) -> dict[str, str]:
+def build_lan_tags(config: AgentConfig) -> dict[str, str]:
     """Return this agent's tags for the LAN pool. A server adds its WAN port."""
     tags = make_common_tags(config)
     if config.server and config.serf_wan_port is not None:

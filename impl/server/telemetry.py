@@ -22,7 +22,7 @@ GAUGE_ALIASES = {
 """The names that release ba1630d gave these gauges. Dashboards and alerts depend on them."""
 
 
-def stats(agent: Agent, router: Router, driver: Driver | None) -> dict[str, dict[str, str]]:
+def collect_stats(agent: Agent, router: Router, driver: Driver | None) -> dict[str, dict[str, str]]:
     """Return the agent's statistics in groups, as in Consul's `/v1/agent/self`."""
     groups = {
         "agent": {
@@ -56,7 +56,7 @@ def stats(agent: Agent, router: Router, driver: Driver | None) -> dict[str, dict
     return groups
 
 
-def gauges(agent: Agent, router: Router, driver: Driver | None) -> dict[str, float]:
+def collect_gauges(agent: Agent, router: Router, driver: Driver | None) -> dict[str, float]:
     """Return the current value of each gauge, under Consul's name where there is one."""
     roles = [member.tags.get("role") for member in agent.members() if member.status == "alive"]
     gauges = {
@@ -93,7 +93,7 @@ def gauges(agent: Agent, router: Router, driver: Driver | None) -> dict[str, flo
     return gauges | {alias: gauges[name] for alias, name in GAUGE_ALIASES.items() if name in gauges}
 
 
-def counters(router: Router, driver: Driver | None) -> dict[str, int]:
+def collect_counters(router: Router, driver: Driver | None) -> dict[str, int]:
     """Return the value of each counter since the agent started."""
     counters = {"consul.rpc.request": router.requests}
     if driver is not None:

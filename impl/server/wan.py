@@ -18,7 +18,7 @@ import logging
 from collections.abc import Callable, Mapping, Sequence
 
 from splitbrain.impl.config import AgentConfig
-from splitbrain.impl.features.server_tags import ServerInfo, server_info
+from splitbrain.impl.features.server_tags import ServerInfo, parse_server_tags
 from splitbrain.impl.gossip import Gossip, Member
 from splitbrain.impl.ports import Address, Ports
 from splitbrain.impl.server.joining import join_configured_addresses
@@ -112,7 +112,7 @@ class WanPool:
         self.failed_addresses = set()
         for member in self.members():
             datacenter = member.tags.get("dc", "")
-            server = server_info(member, datacenter)
+            server = parse_server_tags(member, datacenter)
             if server is None or datacenter == self._config.datacenter or member.status == "left":
                 continue
             there = alive.setdefault(datacenter, [])

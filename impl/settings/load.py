@@ -184,7 +184,7 @@ def unsupported_key_warnings(settings: Settings) -> list[str]:
     return warnings
 
 
-def agent_config(settings: Settings, *, dev: bool = False) -> AgentConfig:
+def build_agent_config(settings: Settings, *, dev: bool = False) -> AgentConfig:
     """Build an `AgentConfig` from merged settings. Raises BrokenConfig if a value is invalid."""
     config, _ = _build_config(settings, dev=dev)
     return config

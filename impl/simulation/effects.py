@@ -18,7 +18,7 @@ from typing import Any, Protocol
 
 from splitbrain.impl import gossip
 from splitbrain.impl.features import catalog, kv, sessions
-from splitbrain.impl.features.events import Fire
+from splitbrain.impl.features.events import FireEvent
 from splitbrain.impl.requests import DEFAULT, Options, Reply, Request
 from splitbrain.impl.server.agent import Agent
 from splitbrain.impl.server.driver import Driver
@@ -94,7 +94,7 @@ class EffectReporter:
         request = agent.request
 
         async def record_and_request(asked: Request[Any], options: Options = DEFAULT) -> Reply[Any]:
-            if isinstance(asked, Fire):
+            if isinstance(asked, FireEvent):
                 self._ledger.note_request(asked.event)
             elif isinstance(asked, sessions.Renew):
                 self._ledger.note_request(asked)

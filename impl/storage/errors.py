@@ -7,7 +7,7 @@ class StorageError(Exception):
     """The server's storage cannot be used."""
 
 
-class Corrupt(StorageError):
+class CorruptData(StorageError):
     """The data on disk differs from what was written.
 
     Do not repair it by hand, because the server may have acknowledged the damaged data. Remove the server
@@ -22,7 +22,7 @@ class Corrupt(StorageError):
         self.why = why
 
 
-class UnknownVersion(Corrupt):
+class UnknownVersion(CorruptData):
     """The file has a newer format. Keep the data directory as it is, and start the newer release."""
 
 

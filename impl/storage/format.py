@@ -49,7 +49,7 @@ import msgspec
 
 from splitbrain.impl.formats.versions import describe_newer_version
 from splitbrain.impl.raft import Configuration, Entry, HardState, Snapshot
-from splitbrain.impl.storage.errors import Corrupt, UnknownVersion
+from splitbrain.impl.storage.errors import CorruptData, UnknownVersion
 
 VERSION = 1
 SECTOR_BYTES = 512
@@ -124,11 +124,11 @@ def encode_segment_header(header: SegmentHeader) -> bytes:
 
 
 def decode_segment_header(file: str, data: bytes, number: int) -> SegmentHeader:
-    """Decode a segment's header. Raises Corrupt: segments are created atomically, so it is never torn."""
+    """Decode a segment's header. Raises CorruptData: segments are created atomically, so it is never torn."""
     _check_header(file, data, SEGMENT_MAGIC, SEGMENT_HEADER_BYTES)
     header = SegmentHeader(*_SEGMENT_HEADER.unpack_from(data)[2:])
     if header.number != number:
-        raise Corrupt(file, 0, f"holds segment {header.number} instead of {number}")
+        raise CorruptData(file, 0, f"holds segment {header.number} instead of {number}")
     return header
 
 
@@ -139,7 +139,7 @@ def encode_batch(batch: Batch, segment: int, number: int) -> bytes:
 
 
 def decode_segment(file: str, data: bytes, header: SegmentHeader, newest: bool) -> Segment:
-    """Read the batches. Only the newest segment may have a torn tail. Raises Corrupt."""
+    """Read the batches. Only the newest segment may have a torn tail. Raises CorruptData."""
     batches: list[tuple[int, Batch]] = []
     offset = SEGMENT_HEADER_BYTES
     due = header.first_batch
@@ -154,11 +154,11 @@ def decode_segment(file: str, data: bytes, header: SegmentHeader, newest: bool) 
         ):
             if newest and _is_torn(data, offset, None if length is None else end, header.number, due):
                 return Segment(batches, due, offset, TornTail(file, offset, len(data) - offset))
-            raise Corrupt(file, offset, f"batch {due} is damaged" + ("" if newest else " or cut short"))
+            raise CorruptData(file, offset, f"batch {due} is damaged" + ("" if newest else " or cut short"))
         try:
             batches.append((offset, msgspec.msgpack.decode(payload, type=Batch)))
         except msgspec.MsgspecError as error:
-            raise Corrupt(file, offset, f"batch {due} cannot be decoded: {error}") from None
+            raise CorruptData(file, offset, f"batch {due} cannot be decoded: {error}") from None
         offset = end
         due += 1
     return Segment(batches, due, offset, None)
@@ -174,21 +174,23 @@ def encode_snapshot(snapshot: Snapshot) -> bytes:
 
 
 def decode_snapshot(file: str, content: bytes) -> Snapshot:
-    """Decode a snapshot file. Raises Corrupt: the file is replaced atomically, so it is never torn."""
+    """Decode a snapshot file. Raises CorruptData: the file is replaced atomically, so it is never torn."""
     _check_header(file, content, SNAPSHOT_MAGIC, SNAPSHOT_HEADER_BYTES)
     _, _, description_length, data_length, checksum = _SNAPSHOT_HEADER.unpack_from(content)
     size = SNAPSHOT_HEADER_BYTES + description_length + data_length
     if len(content) != size:
-        raise Corrupt(file, min(size, len(content)), f"is {len(content)} bytes long instead of {size}")
+        raise CorruptData(file, min(size, len(content)), f"is {len(content)} bytes long instead of {size}")
     if zlib.crc32(memoryview(content)[SNAPSHOT_HEADER_BYTES:]) != checksum:
-        raise Corrupt(file, SNAPSHOT_HEADER_BYTES, "the content does not match its checksum")
+        raise CorruptData(file, SNAPSHOT_HEADER_BYTES, "the content does not match its checksum")
     data_offset = SNAPSHOT_HEADER_BYTES + description_length
     try:
         description = msgspec.msgpack.decode(
             content[SNAPSHOT_HEADER_BYTES:data_offset], type=SnapshotDescription
         )
     except msgspec.MsgspecError as error:
-        raise Corrupt(file, SNAPSHOT_HEADER_BYTES, f"the description cannot be decoded: {error}") from None
+        raise CorruptData(
+            file, SNAPSHOT_HEADER_BYTES, f"the description cannot be decoded: {error}"
+        ) from None
     return Snapshot(description.index, description.term, description.configuration, content[data_offset:])
 
 
@@ -227,18 +229,18 @@ def _matches_checksum(data: bytes, offset: int, size: int) -> bool:
 
 
 def _check_header(file: str, data: bytes, magic: bytes, size: int) -> None:
-    """Raise Corrupt if the file has the wrong magic, a newer version or a damaged header."""
+    """Raise CorruptData if the file has the wrong magic, a newer version or a damaged header."""
     # The version comes first: a newer header may have another size and another checksum.
     if len(data) >= _VERSION.size and data.startswith(magic):
         _, version = _VERSION.unpack_from(data)
         if version > VERSION:
             raise UnknownVersion(file, len(magic), describe_newer_version(version, VERSION))
     if len(data) < size:
-        raise Corrupt(file, 0, f"is {len(data)} bytes long, shorter than its header of {size}")
+        raise CorruptData(file, 0, f"is {len(data)} bytes long, shorter than its header of {size}")
     if not data.startswith(magic):
-        raise Corrupt(file, 0, f"begins with {data[: len(magic)]!r} instead of {magic!r}")
+        raise CorruptData(file, 0, f"begins with {data[: len(magic)]!r} instead of {magic!r}")
     if not _matches_checksum(data, 0, size):
-        raise Corrupt(file, 0, "the header does not match its checksum")
+        raise CorruptData(file, 0, "the header does not match its checksum")
 
 
 def _decode_batch_header(file: str, data: bytes, offset: int, segment: int, due: int) -> int | None:
@@ -247,7 +249,7 @@ def _decode_batch_header(file: str, data: bytes, offset: int, segment: int, due:
         return None
     magic, length, found_segment, found, _ = _BATCH_HEADER.unpack_from(data, offset)
     if (magic, found_segment, found) != (BATCH_MAGIC, segment, due):
-        raise Corrupt(
+        raise CorruptData(
             file, offset, f"batch {found} of segment {found_segment} where {due} of {segment} is due"
         )
     return int(length)

@@ -14,7 +14,7 @@ from dataclasses import dataclass, field
 
 from splitbrain.impl.ports import Disk
 from splitbrain.impl.raft import Entry, HardState, Restored, Snapshot
-from splitbrain.impl.storage.errors import Corrupt, DiskFailed
+from splitbrain.impl.storage.errors import CorruptData, DiskFailed
 from splitbrain.impl.storage.format import (
     Batch,
     TornTail,
@@ -27,7 +27,7 @@ SNAPSHOT_FILE = "snapshot"
 _SEGMENT_FILE = re.compile(r"log-([0-9a-f]{16})")
 
 
-def segment_file(number: int) -> str:
+def segment_file_name(number: int) -> str:
     return f"log-{number:016x}"
 
 
@@ -111,7 +111,7 @@ class _Log:
             if self.entries:
                 last_index = self.entries[-1].index
                 if entry.index > last_index + 1:
-                    raise Corrupt(file, offset, f"entry {entry.index} comes after entry {last_index}")
+                    raise CorruptData(file, offset, f"entry {entry.index} comes after entry {last_index}")
                 del self.entries[max(0, entry.index - self.entries[0].index) :]
             self.entries.append(entry)
 
@@ -124,7 +124,7 @@ class _Log:
 
 
 def replay(disk: Disk, trailing_entries: int) -> ReplayResult:
-    """Read and validate the snapshot and all log segments. Raises Corrupt or DiskFailed."""
+    """Read and validate the snapshot and all log segments. Raises CorruptData or DiskFailed."""
     names = _list_files(disk)
     snapshot = (
         decode_snapshot(SNAPSHOT_FILE, _read_file(disk, SNAPSHOT_FILE)) if SNAPSHOT_FILE in names else None
@@ -132,24 +132,24 @@ def replay(disk: Disk, trailing_entries: int) -> ReplayResult:
     numbers = [int(match[1], 16) for name in names if (match := _SEGMENT_FILE.fullmatch(name))]
     if not numbers:
         if snapshot is not None:
-            raise Corrupt(SNAPSHOT_FILE, 0, "there is a snapshot, but the log with term and vote is gone")
+            raise CorruptData(SNAPSHOT_FILE, 0, "there is a snapshot, but the log with term and vote is gone")
         return ReplayResult(Restored(), LogTerms(), [], 1, b"", None, [], None)
 
-    newest_data = _read_file(disk, segment_file(numbers[-1]))
-    oldest = decode_segment_header(segment_file(numbers[-1]), newest_data, numbers[-1]).oldest
+    newest_data = _read_file(disk, segment_file_name(numbers[-1]))
+    oldest = decode_segment_header(segment_file_name(numbers[-1]), newest_data, numbers[-1]).oldest
     log = _Log()
     segments: list[SegmentInUse] = []
     next_batch: int | None = None
     cut: TornTail | None = None
     for number in range(oldest, numbers[-1] + 1):
-        file = segment_file(number)
+        file = segment_file_name(number)
         if number not in numbers:
-            raise Corrupt(file, 0, "the file is missing")
+            raise CorruptData(file, 0, "the file is missing")
         data = newest_data if number == numbers[-1] else _read_file(disk, file)
         header = decode_segment_header(file, data, number)
         if next_batch is not None and header.first_batch != next_batch:
             why = f"the next batch here is {next_batch}, but {file} begins with batch {header.first_batch}"
-            raise Corrupt(segment_file(number - 1), segments[-1].size, why)
+            raise CorruptData(segment_file_name(number - 1), segments[-1].size, why)
         batches, next_batch, size, cut = decode_segment(file, data, header, newest=number == numbers[-1])
         segment = SegmentInUse(number, size)
         for offset, batch in batches:
@@ -183,7 +183,7 @@ def _reconcile_log_with_snapshot(
     terms = LogTerms()
     index = snapshot.index if snapshot else 0
     if log.base is not None and log.base > index:
-        raise Corrupt(
+        raise CorruptData(
             SNAPSHOT_FILE, 0, f"the log begins after index {log.base}, but the snapshot ends at {index}"
         )
     if snapshot is not None and (not log.entries or log.base == index):

@@ -42,7 +42,13 @@ from splitbrain.impl.storage.format import (
     encode_segment_header,
     encode_snapshot,
 )
-from splitbrain.impl.storage.replay import SNAPSHOT_FILE, ReplayResult, SegmentInUse, replay, segment_file
+from splitbrain.impl.storage.replay import (
+    SNAPSHOT_FILE,
+    ReplayResult,
+    SegmentInUse,
+    replay,
+    segment_file_name,
+)
 
 TRAILING_ENTRIES = 10240
 """Entries kept before a snapshot. (hashicorp/raft, config.go, TrailingLogs.)"""
@@ -90,7 +96,8 @@ class Storage:
         segment_bytes: int = SEGMENT_BYTES,
         load_state: Callable[[bytes], None] | None = None,
     ) -> tuple[Storage, Restored]:
-        """Restore the state on `disk`, which may be empty, and make it durable. Raises Corrupt or DiskFailed.
+        """Restore the state on `disk`, which may be empty, and make it durable. Raises CorruptData or
+        DiskFailed.
 
         `Restored.entries` includes at most `trailing_entries` entries that the snapshot covers. `load_state`
         receives the snapshot's data before anything is written. If it raises, the files stay as they are.
@@ -102,7 +109,7 @@ class Storage:
         if found.restart is not None or not found.segments:
             await storage._begin_segment([], found.restart)
         else:
-            await storage._replace_file(segment_file(found.segments[-1].number), found.newest)
+            await storage._replace_file(segment_file_name(found.segments[-1].number), found.newest)
         storage._remove_segments(found.leftovers)
         return storage, found.restored
 
@@ -169,7 +176,7 @@ class Storage:
             self._hard_state if self._pending_hard_state else None, None, self._take_pending_entries()
         )
         data = encode_batch(batch, newest.number, self._next_batch)
-        file = segment_file(newest.number)
+        file = segment_file_name(newest.number)
         with self._fail_on_error(file):
             self._disk.append(file, data)
             await self._disk.sync(file)
@@ -182,7 +189,7 @@ class Storage:
         header = SegmentHeader(number, kept[0].number if kept else number, self._next_batch)
         batch = Batch(self._hard_state, restart, self._take_pending_entries())
         data = encode_segment_header(header) + encode_batch(batch, number, self._next_batch)
-        await self._replace_file(segment_file(number), data)
+        await self._replace_file(segment_file_name(number), data)
         self._next_batch += 1
         segment = SegmentInUse(number)
         segment.add(len(data), batch.entries)
@@ -199,8 +206,8 @@ class Storage:
 
     def _remove_segments(self, segments: Sequence[int]) -> None:
         for number in segments:
-            with self._fail_on_error(segment_file(number)):
-                self._disk.remove(segment_file(number))
+            with self._fail_on_error(segment_file_name(number)):
+                self._disk.remove(segment_file_name(number))
 
     def _check_not_failed(self) -> None:
         if self._failure is not None:

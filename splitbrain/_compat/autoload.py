@@ -35,9 +35,9 @@ def pytest_load_initial_conftests(
         return result
     unknown = {word.partition("=")[0] for word in parser.parse_known_and_unknown_args(args)[1]}
     if unknown:
-        from splitbrain.harness.options import names
+        from splitbrain.harness.options import list_option_names
 
-        if ours := sorted(unknown & {f"--{name}" for name in names()}):
+        if ours := sorted(unknown & {f"--{name}" for name in list_option_names()}):
             with _explain_option_conflicts(f"{ours[0]} is an option"):
                 load(early_config.pluginmanager)
                 parser.parse_known_args([])  # some versions of pytest notice a conflict only here

@@ -7,7 +7,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from splitbrain.checkers._common.describe import slug
+from splitbrain.checkers._common.describe import slugify
 from splitbrain.harness.verdict import Evidence
 
 ROOT = Path(__file__).parents[2]
@@ -21,7 +21,7 @@ def test_every_built_in_checker_sets_a_kind():
         for node in ast.walk(ast.parse(path.read_text()))
         if isinstance(node, ast.Call) and ast.unparse(node.func) == "Evidence"
     }
-    well_formed = re.compile(r"'[a-z0-9]+(-[a-z0-9]+)*'|describe\.slug\(.+\)")
+    well_formed = re.compile(r"'[a-z0-9]+(-[a-z0-9]+)*'|describe\.slugify\(.+\)")
     assert calls
     assert [place for place, given in calls.items() if not well_formed.fullmatch(given.get("kind", ""))] == []
 
@@ -31,7 +31,7 @@ def test_every_built_in_checker_sets_a_kind():
     [("Stale read", "stale-read"), ("Seen, but not there", "seen-but-not-there"), ("G1c", "g1c")],
 )
 def test_a_kind_is_the_name_in_lower_case_with_hyphens(name, kind):
-    assert slug(name) == kind
+    assert slugify(name) == kind
 
 
 @pytest.mark.parametrize(

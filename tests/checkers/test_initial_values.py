@@ -7,7 +7,7 @@ import msgspec
 import pytest
 from hypothesis import given
 
-from splitbrain.checkers._common.values import INFER_INITIAL, hashable
+from splitbrain.checkers._common.values import INFER_INITIAL, make_hashable
 from splitbrain.checkers.catalogue import checker_named, validate_initial_option
 from splitbrain.checkers.linearizability.linearizable import Linearizable
 from splitbrain.harness.history import History, Op
@@ -98,7 +98,7 @@ def test_a_register_is_invalid_only_if_it_is_whatever_it_began_with(choices: Cho
         over = len(history) if ended is None else ended.index
         value = begun.value[0] if begun.f == "cas" else begun.value if ended is None else ended.value
         if not any(_tried(op, end, value) and op.index < over for op, end in history.pairs()):
-            seen.add(hashable(value))
+            seen.add(make_hashable(value))
     found = Linearizable(initial=INFER_INITIAL, evidence_max=0).check(history).valid
     ways = {Linearizable(initial=value, evidence_max=0).check(history).valid for value in {None, *seen}}
     if "valid" in ways:
@@ -111,7 +111,7 @@ def _tried(begun: Op, ended: Op | None, value: Any) -> bool:
     """Whether a write failed that would have written the value."""
     if ended is None or ended.type != "fail" or begun.f == "read":
         return False
-    return bool(hashable(begun.value[1] if begun.f == "cas" else begun.value) == hashable(value))
+    return bool(make_hashable(begun.value[1] if begun.f == "cas" else begun.value) == make_hashable(value))
 
 
 # --- Checkers of reads that may be stale, and of sets, lists and counters -------------------------------

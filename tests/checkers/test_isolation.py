@@ -11,7 +11,7 @@ from splitbrain.checkers.elle.transactions import Workload
 from splitbrain.checkers.isolation import Isolation
 from splitbrain.checkers.transactions import Transactions
 from splitbrain.harness.history import History, formats
-from splitbrain.harness.report.formatting import describe_consistency_models, headline
+from splitbrain.harness.report.formatting import build_headline, describe_consistency_models
 from splitbrain.harness.run.checking import judge
 from splitbrain.harness.verdict import Models
 
@@ -56,7 +56,7 @@ def test_snapshot_isolation_that_was_promised_is_kept_whatever_else_is_not(
 ) -> None:
     results = judge(recorded(*WRITE_SKEW), [held_to("snapshot-isolation")], [])
     assert results.outcome == "allowed"
-    assert headline(results)[:2] == ("Snapshot isolation held", "kept")
+    assert build_headline(results)[:2] == ("Snapshot isolation held", "kept")
     assert list(describe_consistency_models(results)) == [
         "Promised, and kept: snapshot isolation. Held as well: strong snapshot isolation. "
         "Not promised, and did not hold: serializable."
@@ -68,7 +68,7 @@ def test_postgresql_keeps_what_its_repeatable_read_promises_and_no_more() -> Non
     """Recorded from PostgreSQL 15.18: it calls snapshot isolation by that name."""
     history = formats.read(HISTORIES / "postgresql-repeatable-read.json")
     results = judge(history, [held_to("snapshot-isolation")], [])
-    word, tone, why = headline(results)
+    word, tone, why = build_headline(results)
     assert (word, tone) == ("Snapshot isolation held", "kept")
     assert why.endswith("among 120 transactions (G2-item found, which is allowed).")
     assert held_to("repeatable-read").check(history).valid == "invalid", "Adya's is another"

@@ -11,7 +11,7 @@ from splitbrain.checkers.set_full import SetFull
 from splitbrain.checkers.unpromised import Hoped, limit_to_promise
 from splitbrain.checkers.versions.stale_reads import StaleReads
 from splitbrain.harness.history import History, Op
-from splitbrain.harness.report.formatting import headline
+from splitbrain.harness.report.formatting import build_headline
 from splitbrain.harness.run.checking import judge
 from splitbrain.harness.run.problems import Problem
 from splitbrain.harness.systems import Exemption, Promise
@@ -34,7 +34,10 @@ def test_a_hope_that_is_broken_is_allowed_to_be() -> None:
     results = judge(counter(0), [Hoped(Counter())], [])
     assert results.outcome == "allowed"
     assert results.verdicts[0].evidence == Counter().check(counter(0)).evidence != []
-    assert headline(results)[:2] == ("The counter is wrong: the system does not promise otherwise", "kept")
+    assert build_headline(results)[:2] == (
+        "The counter is wrong: the system does not promise otherwise",
+        "kept",
+    )
 
 
 def test_a_hope_that_is_kept_is_valid() -> None:

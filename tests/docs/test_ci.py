@@ -11,7 +11,7 @@ import pytest
 import yaml
 
 from splitbrain.harness.night import plan
-from splitbrain.harness.store import runs
+from splitbrain.harness.store import list_runs
 from splitbrain.workloads import registry
 
 EXAMPLES = Path(__file__).parents[2] / "docs" / "examples" / "nightly"
@@ -71,7 +71,7 @@ def test_the_job_for_gitlab_leaves_its_artifacts_where_it_says(
     assert shell(job["script"][-1], tmp_path, environment)[0] == 1
     assert (tmp_path / job["artifacts"]["reports"]["junit"]).exists()
     assert [(tmp_path / path / "index.html").exists() for path in job["artifacts"]["paths"]] == [True]
-    assert len(runs(tmp_path / "store")) == 2
+    assert len(list_runs(tmp_path / "store")) == 2
 
 
 @pytest.mark.nightly

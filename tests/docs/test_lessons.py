@@ -9,7 +9,7 @@ import pytest
 
 from splitbrain.harness import store
 from splitbrain.harness.cli import main
-from splitbrain.harness.report.formatting import headline
+from splitbrain.harness.report.formatting import build_headline
 from splitbrain.harness.store import protocol_trace
 from tests.support.lessons import COMMANDS, ROOT
 
@@ -44,7 +44,7 @@ def test_the_headline_of_a_gossip_failure_has_no_remains_of_the_summary(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     lesson(COMMANDS[5], tmp_path, monkeypatch)
-    assert headline(store.read_results(tmp_path / "latest"))[2] == "The evidence is below."
+    assert build_headline(store.read_results(tmp_path / "latest"))[2] == "The evidence is below."
 
 
 def test_two_servers_stand_against_each_other(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

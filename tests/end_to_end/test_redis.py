@@ -60,7 +60,7 @@ def test_the_adapter_says_who_leads_while_the_leader_is_paused(
         pytest.skip("redis-server and redis-sentinel are not installed")
     pytest.importorskip("redis")
     monkeypatch.syspath_prepend(str(ROOT / "docs" / "examples" / "redis"))
-    system, nodes = registry.system("sentinel:Redis"), ("n1", "n2", "n3")
+    system, nodes = registry.create_system("sentinel:Redis"), ("n1", "n2", "n3")
     options = Options(nodes, servers=3)
 
     async def main() -> None:

@@ -157,7 +157,7 @@ class Bench:
 
     def damage(self, names: str, **changes: Source) -> None:
         """Have faults, on schedule or by another `generator`."""
-        package = nemesis.package(
+        package = nemesis.build_package(
             names,
             capabilities=MemoryWorld().capabilities,
             nodes=5,

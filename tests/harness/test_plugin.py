@@ -17,7 +17,7 @@ from splitbrain import workloads
 from splitbrain.harness import cli, store
 from splitbrain.harness.history import History
 from splitbrain.harness.options import NIGHTLY
-from splitbrain.harness.report.formatting import fault_line, get_fault_statistics
+from splitbrain.harness.report.formatting import get_fault_statistics, summarize_fault
 from tests.support import sessions
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -75,7 +75,7 @@ def test_a_run_ends_with_a_verdict_a_report_and_everything_in_the_store(
     assert (judged.outcome, judged.problems) == ("valid", [])
     assert judged.operations == sum(sum(count.values()) for count in judged.counts.values()) > 0
     for fault in get_fault_statistics(judged):  # in the summary, and for `splitbrain check` to say again
-        assert re.search(rf"^ +{re.escape(fault_line(fault))}$", done.stdout, re.M)
+        assert re.search(rf"^ +{re.escape(summarize_fault(fault))}$", done.stdout, re.M)
     assert {fault["fault"] for fault in get_fault_statistics(judged)} == {"partition", "kill"}
     assert {verdict.checker for verdict in judged.verdicts} >= {"replicas", "faults"}
 
@@ -326,7 +326,7 @@ def test_workers_of_xdist_share_one_seed_and_a_wrong_command_line_is_told_once(t
     options = "--world=memory --system=memory --time-limit=1"
     done = shell(f"{PYTEST} -n 2 {SUITE} {options} --workload=set,register", tmp_path)
     assert done.returncode == 0, done.stdout + done.stderr
-    runs = [store.read_test(directory) for directory in store.runs(tmp_path / "store")]
+    runs = [store.read_test(directory) for directory in store.list_runs(tmp_path / "store")]
     assert sorted(run.name for run in runs) == ["register-none", "set-none"]
     assert len({run.seed for run in runs}) == 1
     assert done.stdout.count(f"splitbrain: memory in world memory, seed {runs[0].seed}, results in") == 1

@@ -16,20 +16,20 @@ from splitbrain.harness.systems.memory import Memory
 
 def test_an_unknown_name_lists_the_known_ones() -> None:
     with pytest.raises(UnknownName, match="no world 'moon'; there are netns, docker, ssh, sim, memory, or"):
-        registry.world("moon")
+        registry.create_world("moon")
     with pytest.raises(UnknownName, match=r"no system 'moon'; there are proconsul, .*, or your own"):
-        registry.system("moon")
+        registry.create_system("moon")
 
 
 def test_anybodys_class_is_found_by_module_and_name() -> None:
-    assert isinstance(registry.system("splitbrain.harness.systems.memory:Memory"), Memory)
+    assert isinstance(registry.create_system("splitbrain.harness.systems.memory:Memory"), Memory)
 
 
 def test_a_class_that_is_not_there_says_why() -> None:
     with pytest.raises(UnknownName, match=r"there is no module nowhere, neither here \(/.*\) nor where"):
-        registry.system("nowhere:System")
+        registry.create_system("nowhere:System")
     with pytest.raises(UnknownName, match=r"memory has no Missing; it has Memory, MemoryKV$"):
-        registry.system("splitbrain.harness.systems.memory:Missing")
+        registry.create_system("splitbrain.harness.systems.memory:Missing")
 
 
 OWN = """
@@ -72,7 +72,7 @@ def own(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> str:
 
 
 def test_ones_own_class_is_found_in_the_current_directory(own: str) -> None:
-    complete = registry.system(f"{own}:Complete")
+    complete = registry.create_system(f"{own}:Complete")
     assert complete.name == "complete"
     assert complete.knobs(Random(0)) == {}, "what is optional is inherited"
 
@@ -93,7 +93,7 @@ def test_a_system_that_has_forgotten_a_method_is_none(own: str, name: str, lacki
         UnknownName,
         match=f"system '{own}:{name}' lacks {lacking}: splitbrain.System documents each method",
     ):
-        registry.system(f"{own}:{name}")
+        registry.create_system(f"{own}:{name}")
 
 
 def test_a_workload_that_has_forgotten_a_method_is_none(own: str) -> None:
@@ -105,18 +105,18 @@ def test_an_error_in_ones_own_code_is_told_with_its_line(own: str, tmp_path: Pat
     for name, text in (("raises_at_import", "\n1 / 0\n"), ("needs_another", "\nimport no_such_module\n")):
         (tmp_path / f"{name}.py").write_text(text)
     with pytest.raises(UnknownName, match=r"ZeroDivisionError: division by zero \(.*raises_at_import.py:2\)"):
-        registry.system("raises_at_import:System")
+        registry.create_system("raises_at_import:System")
     with pytest.raises(UnknownName, match=r"No module named 'no_such_module' \(.*needs_another.py:2\)"):
-        registry.system("needs_another:System")
+        registry.create_system("needs_another:System")
     with pytest.raises(UnknownName, match=r"made without arguments: ValueError: no name \(.*own.py:\d+\)"):
-        registry.system(f"{own}:Nameless")
+        registry.create_system(f"{own}:Nameless")
 
 
 @pytest.mark.parametrize("name", registry.SYSTEMS)
 def test_every_built_in_system_is_there(name: str) -> None:
-    assert registry.system(name).name == name
+    assert registry.create_system(name).name == name
 
 
 @pytest.mark.parametrize("name", registry.WORLDS)
 def test_every_built_in_world_is_there(name: str) -> None:
-    assert registry.world(name).name == name
+    assert registry.create_world(name).name == name

@@ -17,7 +17,7 @@ from splitbrain.harness import registry, store, trust
 from splitbrain.harness.cli import main
 from splitbrain.harness.index.view import suggest_command
 from splitbrain.harness.report import embedded_run
-from splitbrain.harness.simulation.scenario import Fault, Scenario, check_trust, encode, trust_flag
+from splitbrain.harness.simulation.scenario import Fault, Scenario, check_trust, encode, suggest_trust_flag
 from splitbrain.harness.store import night, software_versions
 from splitbrain.harness.suite.run import explain_failure
 
@@ -209,7 +209,7 @@ def test_trust_allows_an_adapter_beside_the_scenario(ran, capsys):
         "os:getpid",
         "pytest:ExitCode",
         "splitbrain.impl.__main__:main",
-        "splitbrain.harness.store:now",
+        "splitbrain.harness.store:format_current_time",
         "splitbrain.harness.store:StoreError",
         "mine:main",
         "m" * 300 + ":Store",
@@ -279,7 +279,7 @@ def test_a_scenario_names_no_command(command, fields, capsys, here):
 
 def test_only_the_user_chooses_the_ssh_world():
     remote = Scenario(workload="set", time_limit=1, world="ssh")
-    with pytest.raises(trust.Untrusted, match="other machines"):
+    with pytest.raises(trust.TrustRequired, match="other machines"):
         check_trust(remote, Path("s.json"))
     check_trust(remote, Path("s.json"), "sim")
 
@@ -293,11 +293,14 @@ def test_only_the_user_chooses_the_ssh_world():
         ("patroni", {"synchronous_mode": "strict", "isolation": "read-committed"}),
         ("mongodb", {"read_concern": "majority", "shards": "2"}),
         ("maelstrom", {"convergence": "1.5"}),
-        *(("proconsul", registry.system("proconsul").knobs(Random(seed))) for seed in range(1000, 1006)),
+        *(
+            ("proconsul", registry.create_system("proconsul").knobs(Random(seed)))
+            for seed in range(1000, 1006)
+        ),
     ],
 )
 def test_ordinary_settings_need_no_trust(system, settings):
-    assert all(trust.settings.is_harmless(registry.system(system), *one) for one in settings.items())
+    assert all(trust.settings.is_harmless(registry.create_system(system), *one) for one in settings.items())
 
 
 def test_trust_runs_the_agent_of_a_scenario(ran):
@@ -320,7 +323,7 @@ def test_check_does_not_start_the_agent_of_a_run(system, ran):
 def interrupted_night(**fields):
     entry = {"system": "memory", "world": "memory", "workload": "set", "nemesis": "none", "seed": 1}
     record = night.NightRecord(
-        started=store.now(),
+        started=store.format_current_time(),
         plan=night.PlanRecord(path=None, text=""),
         budget_seconds=0,
         versions={},
@@ -409,8 +412,8 @@ def test_an_own_workload_judges_a_run_whose_adapter_is_absent(ran):
 
 @pytest.mark.parametrize("name", ["absent:Store", "absent.module:Store", "../absent:Store"])
 def test_a_module_that_is_not_found_is_never_imported(name, monkeypatch):
-    monkeypatch.setattr(registry, "load", lambda *_, **__: pytest.fail("imported"))
-    with pytest.raises((registry.UnknownName, trust.Untrusted), match="module"):
+    monkeypatch.setattr(registry, "import_class", lambda *_, **__: pytest.fail("imported"))
+    with pytest.raises((registry.UnknownName, trust.TrustRequired), match="module"):
         trust.check_code(Path("s.json"), "system", name)
 
 
@@ -430,8 +433,8 @@ def test_the_hint_after_a_run_has_trust_only_if_it_needs_it(fields, flag):
 @pytest.mark.parametrize(("file", "flag"), [("failures/s.json", []), ("s.json", ["--trust"])])
 def test_a_hint_predicts_what_a_process_without_the_adapter_needs(file, flag, ran):
     adapter("mine.py", ran)
-    registry.system("mine:Store")
-    assert trust_flag(Path(scenario(file, system="mine:Store"))) == flag
+    registry.create_system("mine:Store")
+    assert suggest_trust_flag(Path(scenario(file, system="mine:Store"))) == flag
 
 
 def test_the_hint_after_a_sweep_has_trust_for_an_agent(capsys, monkeypatch):

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from splitbrain.impl.features import kv
 from splitbrain.impl.formats import snapshot_archive
-from splitbrain.impl.program import BROKEN_INPUT, Failed, program
+from splitbrain.impl.program import BROKEN_INPUT, FatalError, program
 from splitbrain.impl.real_ports import SystemDisk, system_ports
 from splitbrain.impl.server.data_directory import FORMATS
 from splitbrain.impl.state import GarbledCommand, GarbledSnapshot
@@ -163,7 +163,7 @@ def test_a_file_of_a_newer_format_is_refused_and_no_file_changes(tmp_path, file,
     path = max(data.glob(file))
     path.write_bytes(rewrite(path.read_bytes()))
     before = files_of(data)
-    with pytest.raises(Failed, match="use the newer version") as refusal:
+    with pytest.raises(FatalError, match="use the newer version") as refusal:
         asyncio.run(run_agent(data))
     assert refusal.value.code == BROKEN_INPUT
     assert not {"empty", "remove"} & set(str(refusal.value).lower().split())

@@ -15,7 +15,7 @@ from splitbrain import nemesis
 from splitbrain.harness import generator as gen
 from splitbrain.harness.faults.timeline import hits
 from splitbrain.harness.generator import Operation
-from splitbrain.harness.generator.simulate import invocations, perfect
+from splitbrain.harness.generator.simulate import filter_invocations, perfect
 from splitbrain.harness.systems import Options
 from splitbrain.harness.systems.memory import Memory
 from splitbrain.harness.test import Environment, Package
@@ -120,7 +120,7 @@ def test_a_limit_that_nobody_ran_into_hit_nobody(said: str | None, lacked: list[
 
 def few(names: str, nodes: int) -> Package:
     timing = nemesis.Timing(30.0, fault_seconds=4.0)
-    return nemesis.package(names, capabilities=ALL, nodes=nodes, timing=timing, seed=1)
+    return nemesis.build_package(names, capabilities=ALL, nodes=nodes, timing=timing, seed=1)
 
 
 def test_power_goes_while_disks_are_slow_though_two_kinds_that_stop_nodes_take_turns() -> None:
@@ -128,7 +128,7 @@ def test_power_goes_while_disks_are_slow_though_two_kinds_that_stop_nodes_take_t
         """The share of all faults' time in which there are two."""
         spans: dict[str, list[tuple[int, int]]] = {}
         begun: dict[str, int] = {}
-        for event in invocations(perfect(gen.nemesis(few(names, 3).generator))):
+        for event in filter_invocations(perfect(gen.nemesis(few(names, 3).generator))):
             verb, _, kind = event.f.partition("-")
             if verb == "start":
                 begun[kind] = event.time

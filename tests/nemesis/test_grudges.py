@@ -53,7 +53,7 @@ def test_a_complete_grudge_cuts_components_apart_and_nothing_else(
 @given(nodes=clusters)
 def test_one_way_lets_the_answers_through(nodes: tuple[str, ...]) -> None:
     senders, receivers = grudges.bisect(nodes)
-    grudge = grudges.one_way(senders, receivers)
+    grudge = grudges.one_way_grudge(senders, receivers)
     assert all(hears(grudge, nodes, node) == set(nodes) for node in senders)
     assert all(hears(grudge, nodes, node) == set(receivers) for node in receivers)
 

@@ -34,7 +34,7 @@ from splitbrain.harness.worlds.sim import Sim
 from splitbrain.nemesis import NemesisError
 from splitbrain.nemesis.kill import Kill
 from splitbrain.nemesis.maintenance import OPERATION, Maintenance
-from splitbrain.nemesis.moments import AtMoment
+from splitbrain.nemesis.moments import MomentTriggeredNemesis
 from splitbrain.nemesis.schedule import PostponedSchedule
 from splitbrain.nemesis.upgrade import Upgrade
 from tests.support.nemeses import ALL, NODES, Watched, on_cluster, package, starts
@@ -119,10 +119,10 @@ def test_what_a_system_cannot_become_is_told_before_anything_runs(
 ) -> None:
     """Settings that no adapter read did nothing, and a run with them was valid."""
     typed = [f"--system={system}", "--nemesis=upgrade", change]
-    options = run_options.parser().parse_args(typed)
+    options = run_options.build_parser().parse_args(typed)
     resolve.choose_world(options)
     with pytest.raises(run_options.WrongOption, match=re.escape(complaint)):
-        validate.check(options)
+        validate.validate_options(options)
 
 
 @pytest.mark.skipif(shutil.which("etcd") is None, reason="etcd is not installed")
@@ -284,7 +284,7 @@ def test_proconsul_goes_over_to_what_its_files_define_and_keeps_what_was_registe
 def test_a_fault_comes_when_a_line_appears_and_hits_who_said_it(tmp_path: Path) -> None:
     async def work(cluster: Watched, environment: Environment) -> None:
         cluster.log("n4").write_text("snapshot 1 taken\n")  # before anybody waits for it
-        kill = AtMoment(Kill(), "log:snapshot")
+        kill = MomentTriggeredNemesis(Kill(), "log:snapshot")
         killing = asyncio.create_task(kill.invoke(environment, Operation("start-kill", "one")))
         await asyncio.sleep(0.05)
         assert not killing.done()
@@ -308,7 +308,9 @@ def test_a_fault_comes_right_after_an_election_which_is_seen_to(tmp_path: Path) 
                 return next(leaders)
 
         environment = replace(environment, system=Electing())
-        told = await AtMoment(Kill(), "election").invoke(environment, Operation("start-kill", "leader"))
+        told = await MomentTriggeredNemesis(Kill(), "election").invoke(
+            environment, Operation("start-kill", "leader")
+        )
         assert (told["nodes"], told["moment"]) == (["n2"], "election")
         assert [one.node for one in cluster.exits] == [before, "n2"]
         assert not list(leaders)
@@ -335,9 +337,11 @@ def test_a_moment_that_does_not_come_is_told(tmp_path: Path, monkeypatch: pytest
     monkeypatch.setattr("splitbrain.nemesis.moments.MOMENT_TIMEOUT_SECONDS", 0.02)
 
     async def work(cluster: Watched, environment: Environment) -> None:
-        told = await AtMoment(Kill(), "log:rain").invoke(environment, Operation("start-kill", "one"))
+        told = await MomentTriggeredNemesis(Kill(), "log:rain").invoke(
+            environment, Operation("start-kill", "one")
+        )
         assert (told["note"], told["missed"]) == ("log:rain did not come within 0.02 s", True)
 
     on_cluster(tmp_path, work)
     with pytest.raises(NemesisError, match="no moment 'lunch'; there are election, action, and log:TEXT"):
-        AtMoment(Kill(), "lunch")
+        MomentTriggeredNemesis(Kill(), "lunch")

@@ -8,7 +8,7 @@ import pytest
 
 from splitbrain import nemesis
 from splitbrain.harness import generator as gen
-from splitbrain.harness.generator.simulate import invocations, perfect
+from splitbrain.harness.generator.simulate import filter_invocations, perfect
 from splitbrain.harness.history import NEMESIS, History, Op
 from splitbrain.harness.test import Package
 from splitbrain.harness.worlds import CAPABILITIES
@@ -35,11 +35,11 @@ class FillDisk(Nemesis):
 
 
 def package(names: str, timing: Timing) -> Package:
-    return nemesis.package(names, capabilities=frozenset(CAPABILITIES), nodes=5, timing=timing, seed=1)
+    return nemesis.build_package(names, capabilities=frozenset(CAPABILITIES), nodes=5, timing=timing, seed=1)
 
 
 def started(made: Package) -> list[tuple[float, str, object]]:
-    events = invocations(perfect(gen.nemesis(made.generator)))
+    events = filter_invocations(perfect(gen.nemesis(made.generator)))
     return [(event.time / 1e9, event.f, event.value) for event in events if event.f.startswith("start-")]
 
 
@@ -87,14 +87,14 @@ def test_anybodys_fault_is_injected_healed_and_told(tmp_path: Path) -> None:
 
 
 def test_while_anybodys_fault_lasts_nobody_knows_what_works() -> None:
-    from splitbrain.harness.faults.timeline import conditions, last_heal_ns
+    from splitbrain.harness.faults.timeline import find_last_heal_time_ns, list_cluster_conditions
 
     events = [("start-fill-disk", 1), ("start-fill-disk", 2), ("stop-fill-disk", 3), ("stop-fill-disk", 4)]
     history = History(
         [Op(n, at, "info", NEMESIS, f, value={"nodes": ["n1"]}) for n, (f, at) in enumerate(events)]
     )
-    assert [bool(condition.vague) for condition in conditions(history)] == [False, True, False]
-    assert last_heal_ns(history) == 4
+    assert [bool(condition.vague) for condition in list_cluster_conditions(history)] == [False, True, False]
+    assert find_last_heal_time_ns(history) == 4
 
 
 def test_a_nemesis_that_lacks_something_says_what(tmp_path: Path) -> None:

@@ -7,11 +7,11 @@ import pytest
 
 from splitbrain import generator as gen
 from splitbrain.harness import assembly
-from splitbrain.harness.faults.timeline import conditions, effective_faults
+from splitbrain.harness.faults.timeline import list_cluster_conditions, list_effective_faults
 from splitbrain.harness.generator import SECOND, Operation
 from splitbrain.harness.generator.simulate import simulate
 from splitbrain.harness.history import History
-from splitbrain.harness.options import parsed, resolve
+from splitbrain.harness.options import parse_options, resolve
 from splitbrain.harness.run.loop import run_in
 from splitbrain.harness.run.progress import PhaseRecorder
 from splitbrain.nemesis import NemesisError
@@ -22,8 +22,10 @@ SMALL = ["--world=sim", "--nodes=3", "--rate=5", "--concurrency=3", "--seed=1"]
 
 
 def build(nemesis, *words):
-    options = parsed([*SMALL, *words])
-    return assembly.test_of(resolve.record(options, "set", nemesis)), resolve.world(options)
+    options = parse_options([*SMALL, *words])
+    return assembly.build_test(resolve.build_test_record(options, "set", nemesis)), resolve.build_world(
+        options
+    )
 
 
 def run(directory, nemesis, *words):
@@ -34,7 +36,7 @@ def run(directory, nemesis, *words):
 
 @pytest.mark.parametrize("kind", ["kill", "partition"])
 def test_rolling_faults_hit_the_nodes_in_rotation(tmp_path, kind):
-    faults = effective_faults(
+    faults = list_effective_faults(
         run(tmp_path, f"{kind}:rolling", "--interval=2", "--fault-duration=1", "--time-limit=9")
     )
     hit = [str(fault.value.get("nodes") or fault.value["cut"]) for fault in faults]
@@ -46,7 +48,7 @@ def test_rolling_faults_hit_the_nodes_in_rotation(tmp_path, kind):
 
 def test_a_relapse_is_brief_and_follows_the_recovery_closely(tmp_path):
     history = run(tmp_path, "pause:relapse", "--interval=2", "--fault-duration=1", "--time-limit=12")
-    faults = effective_faults(history)
+    faults = list_effective_faults(history)
     assert len(faults) >= 6
     for first, second in zip(faults[::2], faults[1:-1:2], strict=False):
         assert second.end_ns - second.begin_ns < 0.4 * SECOND < first.end_ns - first.begin_ns
@@ -55,7 +57,7 @@ def test_a_relapse_is_brief_and_follows_the_recovery_closely(tmp_path):
 
 def test_a_paused_leader_wakes_before_its_paused_successor(tmp_path):
     history = run(tmp_path, "pause:successive", "--interval=7", "--fault-duration=6", "--time-limit=25")
-    first, both, second = [one.paused for one in conditions(history) if one.paused][:3]
+    first, both, second = [one.paused for one in list_cluster_conditions(history) if one.paused][:3]
     assert len(first) == len(second) == 1
     assert first != second
     assert both == first | second
@@ -63,7 +65,7 @@ def test_a_paused_leader_wakes_before_its_paused_successor(tmp_path):
 
 def test_a_fault_follows_an_action_on_its_node_within_the_delay(tmp_path):
     words = ["--moment=action+0.2", "--interval=2", "--fault-duration=0.5", "--time-limit=12"]
-    faults = effective_faults(run(tmp_path, "maintenance,pause:one", *words))
+    faults = list_effective_faults(run(tmp_path, "maintenance,pause:one", *words))
     pairs = [(action, fault) for action, fault in pairwise(faults) if fault.kind == "pause"]
     assert len(pairs) >= 2
     for action, fault in pairs:

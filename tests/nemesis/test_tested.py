@@ -7,9 +7,9 @@ import pytest
 
 from splitbrain import Nemesis
 from splitbrain.harness import store
-from splitbrain.harness.assembly import test_of as assemble
+from splitbrain.harness.assembly import build_test
 from splitbrain.harness.cli import main
-from splitbrain.harness.faults.timeline import conditions, effective_faults, faults
+from splitbrain.harness.faults.timeline import faults, list_cluster_conditions, list_effective_faults
 from splitbrain.harness.history import History
 from splitbrain.harness.simulation.scenario import simulate, simulate_seed
 from splitbrain.harness.simulation.sweep import Plan
@@ -73,7 +73,7 @@ def test_real_probes_find_a_cut_that_misses_one_direction(monkeypatch, tmp_path)
     cut = NetnsCluster.cut
     monkeypatch.setattr(NetnsCluster, "cut", lambda self, links: cut(self, sorted(links)[:-1]))
     problems = run_in(
-        assemble(record("partition:one", nodes=2, time_limit=1.0)), Netns(), tmp_path, PhaseRecorder()
+        build_test(record("partition:one", nodes=2, time_limit=1.0)), Netns(), tmp_path, PhaseRecorder()
     )
     assert problems[0].kind == "injection" and "from n2 to n1, recorded as cut" in problems[0].message
 
@@ -88,7 +88,9 @@ def test_the_timeline_knows_that_an_upgrade_started_a_killed_node():
     played = run("kill:all,upgrade:all", upgrade_to=["log_level=debug"], time_limit=12.0)
     restarts = [end for _, end in played.history.nemesis if "restarted" in end.value]
     assert restarts
-    by_time = {condition.begin_ns: condition for condition in reversed(conditions(played.history))}
+    by_time = {
+        condition.begin_ns: condition for condition in reversed(list_cluster_conditions(played.history))
+    }
     assert all(by_time[end.time].dead.isdisjoint(end.value["restarted"]) for end in restarts)
 
 
@@ -113,7 +115,7 @@ def test_a_users_fault_is_not_taken_for_the_built_in_one_of_the_same_name():
 def test_the_disk_of_a_single_node_is_slow_while_the_node_runs(seed):
     played = run("power,disk", seed=seed, nodes=1, workload="set", time_limit=20.0)
     assert played.results.outcome == "valid", played.results.summary
-    slow = [fault for fault in effective_faults(played.history) if fault.kind == "disk"]
+    slow = [fault for fault in list_effective_faults(played.history) if fault.kind == "disk"]
     served = [op.time for op in played.history.ops if op.type == "ok" and op.f == "add"]
     assert any(fault.begin_ns < time < fault.end_ns for fault in slow for time in served)
 
@@ -122,11 +124,11 @@ def test_a_kind_that_missed_is_drawn_again_after_the_time_limit():
     """A crash point for snapshots is never reached in so short a run, and the others are."""
     for seed in range(30):
         played = run("crash-point:snapshot,crash-point:term", seed=seed, time_limit=2.0)
-        if all(fault.begin_ns > 2e9 for fault in effective_faults(played.history)):
+        if all(fault.begin_ns > 2e9 for fault in list_effective_faults(played.history)):
             break
     else:
         pytest.fail("no seed missed")
-    assert len(faults(played.history)) > len(effective_faults(played.history)) > 0
+    assert len(faults(played.history)) > len(list_effective_faults(played.history)) > 0
     assert played.results.outcome == "valid", played.results.summary
 
 
@@ -142,7 +144,7 @@ def test_a_fault_that_was_stopped_at_once_does_not_count():
 
 
 def test_the_only_server_is_not_left_out_of_the_core():
-    run_ = next(one for seed in range(50) if assemble(one := record("swarm", seed, servers=1)).nemesis.core)
+    run_ = next(one for seed in range(50) if build_test(one := record("swarm", seed, servers=1)).nemesis.core)
     assert simulate_seed(run_).results.outcome == "valid"
 
 

@@ -15,7 +15,7 @@ from splitbrain.impl.features.acl.leader_requests import (
     SetToken,
 )
 from splitbrain.impl.features.acl.rows import Policy, Token
-from splitbrain.impl.requests import Code, Options, RequestFailed
+from splitbrain.impl.requests import FailureCode, Options, RequestFailed
 from tests.support.agents import Cluster, Node
 
 ROOT = "11111111-1111-4111-8111-111111111111"
@@ -35,7 +35,7 @@ async def refused(node: Node, request: Any, token: str) -> str:
     """Why."""
     with pytest.raises(RequestFailed) as caught:
         await ask(node, request, token)
-    assert caught.value.code is Code.DENIED
+    assert caught.value.code is FailureCode.DENIED
     return str(caught.value)
 
 

@@ -20,7 +20,7 @@ from splitbrain.impl.ports import Address, Listener, Ports
 from splitbrain.impl.raft import Config as RaftConfig
 from splitbrain.impl.raft import Raft, Role
 from splitbrain.impl.real_ports import SystemDisk, SystemNetwork, system_ports
-from splitbrain.impl.requests import Code, Options, Reply, RequestFailed
+from splitbrain.impl.requests import FailureCode, Options, Reply, RequestFailed
 from splitbrain.impl.server.agent import Agent
 from tests.support.addresses import subnet
 
@@ -244,7 +244,7 @@ class Node:
                 assert await self.put(key, value)
                 return
             except RequestFailed as error:
-                if error.code is not Code.UNKNOWN:
+                if error.code is not FailureCode.UNKNOWN:
                     raise
 
     async def query(self, key: str, **options: Any) -> Reply[Pair | None]:

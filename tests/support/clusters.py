@@ -2,7 +2,7 @@
 
 import asyncio
 
-from splitbrain.harness.run.replicas import compare
+from splitbrain.harness.run.replicas import compare_replicas
 from splitbrain.harness.systems import Options
 from splitbrain.harness.worlds.netns.cluster import Netns
 
@@ -40,6 +40,6 @@ async def wait_until(condition):
 async def agreed_copy(system, cluster, options):
     """Wait until all replicas are equal, and return their values."""
     bugs = []
-    found = await compare(system, cluster, options, TIMEOUT / 2, bugs.append)
+    found = await compare_replicas(system, cluster, options, TIMEOUT / 2, bugs.append)
     assert (bugs, found["differences"], found["nodes"]) == ([], {}, list(system.replicas(options)))
     return {key: one.value for key, one in (await system.copy(cluster, options, options.nodes[0])).items()}

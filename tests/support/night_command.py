@@ -25,7 +25,7 @@ def begin(cwd: Path, *arguments: str) -> subprocess.Popen[str]:
 
 
 def last(cwd: Path) -> NightRecord:
-    return record.read(record.nights(cwd / "store")[0])
+    return record.read(record.list_nights(cwd / "store")[0])
 
 
 def plan(cwd: Path, text: str) -> str:

@@ -11,7 +11,7 @@ from typing import Any
 import msgspec
 
 from splitbrain.harness import store
-from splitbrain.harness.assembly import checkers_of, test_of
+from splitbrain.harness.assembly import build_checkers, build_test
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.run import checking
 from splitbrain.harness.run.loop import run_in
@@ -56,12 +56,12 @@ def drive(real: Real, directory: Path) -> tuple[TestRecord, Results]:
         reads="stale" if wrong == "reads stale" else "consistent",
     )  # fmt: skip
     directory.mkdir()
-    problems = run_in(test_of(record), Memory(), directory, Unseen())
+    problems = run_in(build_test(record), Memory(), directory, Unseen())
     # What went wrong is the system's, and nothing that anybody asked for.
     record = msgspec.structs.replace(record, extra={}, reads="consistent")
     store.write_test(directory, record)
     history = History.read(directory / "history.jsonl")
-    results = checking.judge(history, checkers_of(test_of(record)), problems)
+    results = checking.judge(history, build_checkers(build_test(record)), problems)
     store.write_results(directory, results)
     return record, results
 

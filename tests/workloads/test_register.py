@@ -18,7 +18,7 @@ from splitbrain.workloads.register import (
     OPERATIONS_PER_MORTAL_KEY,
     RegisterClient,
     RegisterGenerator,
-    first_keys,
+    create_initial_keys,
 )
 
 
@@ -33,7 +33,7 @@ def served(operation: Callable[[Op, dict[str, Any]], Any], count: int = 3000) ->
         return Op(0, invoked.time + 10, ended, invoked.process, invoked.f, invoked.key, value, refusal)
 
     return simulate(
-        gen.clients(gen.limit(count, RegisterGenerator(first_keys(), KEYS_AT_A_TIME))),
+        gen.clients(gen.limit(count, RegisterGenerator(create_initial_keys(), KEYS_AT_A_TIME))),
         complete,
         concurrency=6,
     )

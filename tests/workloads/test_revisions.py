@@ -15,7 +15,7 @@ from splitbrain.harness.generator import Context
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.store import read_results
 from splitbrain.harness.systems.memory import MemoryKV, _Table
-from splitbrain.harness.worlds import Adopted
+from splitbrain.harness.worlds import ClusterOfExistingNodes
 from splitbrain.workloads.revisions import (
     Burst,
     RevisionGenerator,
@@ -98,7 +98,7 @@ def test_a_watch_is_not_polled_after_an_error_or_its_end(first, polls):
 
 def test_an_adopted_store_is_not_compacted():
     with pytest.raises(SetupError, match="compacts the whole store"):
-        asyncio.run(Revisions().open(Mock(), Mock(spec=Adopted), "n1"))
+        asyncio.run(Revisions().open(Mock(), Mock(spec=ClusterOfExistingNodes), "n1"))
 
 
 @pytest.mark.nightly

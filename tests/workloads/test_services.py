@@ -9,7 +9,7 @@ import msgspec
 
 from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import Source
-from splitbrain.harness.generator.simulate import invocations, simulate
+from splitbrain.harness.generator.simulate import filter_invocations, simulate
 from splitbrain.harness.history import Op
 from splitbrain.workloads.services import SERVICES, WAIT, BlockingQueryGenerator, ServiceGenerator
 
@@ -28,7 +28,7 @@ def against(source: Source, indexes: Any = None, count: int = 2000) -> list[Op]:
 
 
 def test_who_waits_goes_on_from_the_index_that_he_was_shown_and_starts_over_if_that_fell() -> None:
-    begun = invocations(
+    begun = filter_invocations(
         against(
             gen.on_threads(lambda thread: thread == 1, BlockingQueryGenerator((0,) * 6)),
             iter([5, 9, 4, 7]),
@@ -63,7 +63,7 @@ def test_if_faults_defeat_every_deregistration_one_follows_the_last_heal() -> No
 
     paced = gen.clients(gen.limit(600, gen.stagger(0.02, ServiceGenerator(healed_ns // 2, healed_ns))))
     events = simulate(paced, complete, concurrency=CONCURRENCY)
-    changes = [op for op in invocations(events) if op.f != "discover"]
+    changes = [op for op in filter_invocations(events) if op.f != "discover"]
     assert "deregister" in {op.f for op in changes if op.time < healed_ns}
     late = [op for op in changes if op.time >= healed_ns]
     assert [op.f for op in late] == ["register", "deregister", "register"]
@@ -73,7 +73,7 @@ def test_if_faults_defeat_every_deregistration_one_follows_the_last_heal() -> No
 def test_one_service_comes_and_goes_as_a_whole_and_the_others_have_several_instances() -> None:
     running: Counter[str] = Counter()
     seen: dict[str, set[int]] = {service: set() for service in SERVICES}
-    for op in invocations(against(ServiceGenerator(10**12, 10**12))):
+    for op in filter_invocations(against(ServiceGenerator(10**12, 10**12))):
         if op.f != "discover":
             running[str(op.key)] += 1 if op.f == "register" else -1
             seen[str(op.key)].add(running[str(op.key)])

@@ -8,7 +8,7 @@ from typing import Any
 
 from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import Operation
-from splitbrain.harness.generator.simulate import imperfect, invocations, perfect
+from splitbrain.harness.generator.simulate import filter_invocations, imperfect, perfect
 from splitbrain.harness.history import Op, Versioned
 from splitbrain.workloads.session import KEYS, Session, SessionClient, SessionGenerator
 
@@ -32,19 +32,19 @@ def test_a_client_reads_what_it_has_just_written_before_anything_else() -> None:
 
 
 def test_values_are_unique_and_the_keys_are_few() -> None:
-    begun = invocations(events(500))
+    begun = filter_invocations(events(500))
     values = [op.value for op in begun if op.f == "write"]
     assert len(values) == len(set(values)) > 50
     assert {op.key for op in begun} == {f"s{number}" for number in range(KEYS)}
 
 
 def test_it_goes_on_when_operations_fail_and_clients_crash() -> None:
-    assert len(invocations(events(500, imperfect))) == 500
+    assert len(filter_invocations(events(500, imperfect))) == 500
 
 
 def test_at_the_end_every_session_does_what_each_guarantee_is_about() -> None:
     test: Any = SimpleNamespace(final_threads=4)
-    begun = invocations(perfect(gen.clients(Session().final_generator(test)), concurrency=4))
+    begun = filter_invocations(perfect(gen.clients(Session().final_generator(test)), concurrency=4))
     values = [op.value for op in begun if op.f == "write"]
     assert len(values) == len(set(values)) == 8 and max(values) < 0
     by_process: dict[Any, list[Op]] = {}

@@ -11,7 +11,7 @@ import pytest
 
 from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import Operation
-from splitbrain.harness.generator.simulate import imperfect, invocations, perfect, simulate
+from splitbrain.harness.generator.simulate import filter_invocations, imperfect, perfect, simulate
 from splitbrain.harness.history import Op, OpType, Versioned
 from splitbrain.harness.systems import Options
 from splitbrain.harness.systems.clients import Indeterminate, Refused
@@ -37,7 +37,7 @@ def events(count: int, simulated: Any = perfect, write: Any = "append") -> list[
 
 
 def test_transactions_are_short_and_half_of_the_clients_only_read() -> None:
-    begun = invocations(events(1000))
+    begun = filter_invocations(events(1000))
     assert {len(op.value) for op in begun} == set(range(1, LENGTH_MAX + 1))
     writers = {op.process for op in begun if any(f == "append" for f, _, _ in op.value)}
     assert writers == set(range(CONCURRENCY // 2, CONCURRENCY))
@@ -48,7 +48,7 @@ def test_transactions_are_short_and_half_of_the_clients_only_read() -> None:
 @pytest.mark.parametrize("write", ["append", "w"])
 def test_what_is_written_to_a_key_is_unique_and_ends_after_so_many(write: str) -> None:
     written: dict[str, list[int]] = {}
-    for op in invocations(events(3000, write=write)):
+    for op in filter_invocations(events(3000, write=write)):
         for f, key, value in op.value:
             if f == write:
                 written.setdefault(key, []).append(value)
@@ -60,7 +60,7 @@ def test_what_is_written_to_a_key_is_unique_and_ends_after_so_many(write: str) -
 
 def test_a_list_is_still_read_after_it_was_given_up() -> None:
     given_up: dict[str, bool] = {}
-    for op in invocations(events(3000)):
+    for op in filter_invocations(events(3000)):
         for f, key, value in op.value:
             if f == "append" and value == WRITES_PER_KEY:
                 given_up[key] = False
@@ -84,7 +84,7 @@ def test_keys_with_data_are_read_after_an_outage_so_that_their_loss_can_be_seen(
 
 
 def test_it_goes_on_when_transactions_fail_and_clients_crash() -> None:
-    assert len(invocations(events(500, imperfect))) == 500
+    assert len(filter_invocations(events(500, imperfect))) == 500
 
 
 class Store:

@@ -10,7 +10,7 @@ import msgspec
 
 from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import Operation
-from splitbrain.harness.generator.simulate import invocations, simulate
+from splitbrain.harness.generator.simulate import filter_invocations, simulate
 from splitbrain.harness.history import Op, Versioned
 from splitbrain.workloads.watch import PACES, WAIT, WatchClient, WatchGenerator
 
@@ -34,14 +34,14 @@ def rising(asked: dict[str, Any]) -> dict[str, Any]:
 
 
 def test_half_of_the_clients_wait_and_the_others_write() -> None:
-    begun = invocations(against(rising))
+    begun = filter_invocations(against(rising))
     assert {op.process for op in begun if op.f == "watch"} == set(WATCHERS)
     assert {op.process for op in begun if op.f == "write"} == set(range(CONCURRENCY)) - set(WATCHERS)
 
 
 def test_who_waits_goes_on_from_the_index_that_it_was_shown() -> None:
     asked: dict[Any, list[int]] = {}
-    for op in invocations(against(rising)):
+    for op in filter_invocations(against(rising)):
         if op.f == "watch":
             assert op.value["wait"] == WAIT
             asked.setdefault(op.process, []).append(op.value["index"])
@@ -57,7 +57,7 @@ def test_who_is_shown_an_index_that_fell_starts_over() -> None:
 
 
 def test_the_seldom_key_is_written_twice_in_a_row_and_values_are_unique() -> None:
-    writes = [op for op in invocations(against(rising, 3000)) if op.f == "write"]
+    writes = [op for op in filter_invocations(against(rising, 3000)) if op.f == "write"]
     assert len({op.value for op in writes}) == len(writes)
     seldom = f"w{len(PACES) - 1}"
     counts = Counter(op.key for op in writes)

@@ -19,7 +19,7 @@ def build_evidence(history: History, model: Model, violation: Violation, key: in
     shown = violation.rows[-SHOWN_MAX:]
     drawn = build_diagram(history, model, violation.rows, violation.summary)
     return Evidence(
-        kind=describe.slug(violation.kind),
+        kind=describe.slugify(violation.kind),
         summary=f"{violation.kind}{where}: {violation.summary}",
         operations=describe.list_event_indices(history, shown),
         key=key,

@@ -7,7 +7,7 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
-from splitbrain.checkers._common.values import hashable
+from splitbrain.checkers._common.values import make_hashable
 from splitbrain.harness.kernels.cache import njit
 
 
@@ -19,7 +19,7 @@ def assign_value_ids(values: list[Any]) -> NDArray[np.int64]:
         except OverflowError:
             pass  # a value exceeds 64 bits: use the general path
     known: dict[Any, int] = {}
-    ids = [known.setdefault(hashable(value), len(known)) for value in values]
+    ids = [known.setdefault(make_hashable(value), len(known)) for value in values]
     return np.array(ids, np.int64)
 
 

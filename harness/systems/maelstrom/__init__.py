@@ -21,7 +21,7 @@ from splitbrain.harness.systems import Options, Promise, System, await_nodes
 from splitbrain.harness.systems.maelstrom import relay
 from splitbrain.harness.systems.maelstrom.client import Client
 from splitbrain.harness.systems.maelstrom.hub import Hub
-from splitbrain.harness.systems.maelstrom.services import Code
+from splitbrain.harness.systems.maelstrom.services import DefiniteErrorCode
 from splitbrain.harness.systems.maelstrom.settings import Settings
 from splitbrain.harness.worlds import Cluster, SetupError
 
@@ -32,7 +32,7 @@ ELECTION_SECONDS = 5.0
 
 
 class Maelstrom(System):
-    """A cluster that runs one program on each node. It implements `protocol.Transparent` and
+    """A cluster that runs one program on each node. It implements `ReportsProtocolSteps` and
     `RejectsProbes`."""
 
     name = "maelstrom"
@@ -115,7 +115,9 @@ class Maelstrom(System):
         found = re.match(r"error (\w+):", error)
         if found is None:
             return False
-        lasting = {str(code.value) for code in Code} - {str(Code.TEMPORARILY_UNAVAILABLE.value)}
+        lasting = {str(code.value) for code in DefiniteErrorCode} - {
+            str(DefiniteErrorCode.TEMPORARILY_UNAVAILABLE.value)
+        }
         return found[1] in lasting or starting_for > ELECTION_SECONDS
 
     async def kv(self, cluster: Cluster, options: Options, node: str) -> Any:

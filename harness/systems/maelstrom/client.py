@@ -11,8 +11,8 @@ import msgspec
 from splitbrain.harness.history import UNSUPPORTED
 from splitbrain.harness.systems.clients import NOT_SENT, Indeterminate, Refused
 from splitbrain.harness.systems.maelstrom.hub import Hub
-from splitbrain.harness.systems.maelstrom.relay import excerpt
-from splitbrain.harness.systems.maelstrom.services import Code
+from splitbrain.harness.systems.maelstrom.relay import summarize_body
+from splitbrain.harness.systems.maelstrom.services import DefiniteErrorCode
 
 _UNNUMBERED = 1_000_000
 
@@ -34,7 +34,11 @@ class Client:
         if reply.get("type") == "error":
             code = reply.get("code")
             text = f"error {code}: {reply.get('text', '')}"
-            raise _DefiniteError(text, Code(code)) if code in list(Code) else Indeterminate(text)
+            raise (
+                _DefiniteError(text, DefiniteErrorCode(code))
+                if code in list(DefiniteErrorCode)
+                else Indeterminate(text)
+            )
         if reply.get("type") != f"{type_}_ok":
             mistake = f"its type must be {type_}_ok or error"
         elif returns is None:
@@ -48,7 +52,7 @@ class Client:
             except msgspec.ValidationError as error:
                 mistake = f"the field `{name}` is wrong: {error}"
         raise self._hub.fail_all_requests(
-            f"{self._node} answered `{type_}` with `{excerpt(reply)}`: {mistake}"
+            f"{self._node} answered `{type_}` with `{summarize_body(reply)}`: {mistake}"
         )
 
     async def echo(self, text: str) -> Any:
@@ -82,7 +86,7 @@ class Client:
         try:
             return await self._request("read", ("value", Any), key=_parse_key_number(key))
         except _DefiniteError as error:
-            if error.code == Code.KEY_DOES_NOT_EXIST:
+            if error.code == DefiniteErrorCode.KEY_DOES_NOT_EXIST:
                 return None
             raise
 
@@ -92,9 +96,9 @@ class Client:
         try:
             await self._request("cas", key=_parse_key_number(key), **{"from": old, "to": new})
         except _DefiniteError as error:
-            if error.code == Code.NOT_SUPPORTED:
+            if error.code == DefiniteErrorCode.NOT_SUPPORTED:
                 raise Refused(UNSUPPORTED) from error
-            if error.code in (Code.KEY_DOES_NOT_EXIST, Code.PRECONDITION_FAILED):
+            if error.code in (DefiniteErrorCode.KEY_DOES_NOT_EXIST, DefiniteErrorCode.PRECONDITION_FAILED):
                 return False
             raise
         return True
@@ -139,7 +143,7 @@ class Client:
 
 
 class _DefiniteError(Refused):
-    def __init__(self, text: str, code: Code) -> None:
+    def __init__(self, text: str, code: DefiniteErrorCode) -> None:
         super().__init__(text)
         self.code = code
 

@@ -187,7 +187,7 @@ class Hub:
 
     def _send_message(self, sender: str, node: str, body: Body) -> None:
         id_ = next(self._ids)
-        self.journal.record_send(str(id_), self._now(), sender, node, relay.excerpt(body))
+        self.journal.record_send(str(id_), self._now(), sender, node, relay.summarize_body(body))
         message = {"id": id_, "src": sender, "dest": self.names[node], "body": body}
         if (writer := self._processes[node].writer) is not None:
             writer.write(f"{id_} {json.dumps(message)}\n".encode())

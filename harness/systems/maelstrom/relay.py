@@ -45,7 +45,7 @@ _BUFFER_BYTES = 1 << 24
 _SO_RXQ_OVFL = 40
 
 
-def excerpt(body: dict[str, Any]) -> str:
+def summarize_body(body: dict[str, Any]) -> str:
     """Return a short, readable form of a message's body: `write key=1 value=7 #12`, `write_ok re #12`."""
     fields = " ".join(
         f"{name}={json.dumps(value, separators=(',', ':'))}"
@@ -132,7 +132,7 @@ class Relay:
         try:
             message = json.loads(line)
             to, body = str(message["dest"]), {**message["body"]}
-            says = excerpt(body)
+            says = summarize_body(body)
             if to not in self._addresses:
                 _check_nesting(body)
         except RecursionError:

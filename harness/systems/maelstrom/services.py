@@ -22,7 +22,7 @@ _STALE_STATES_MAX = 31
 _Fields = dict[str, Any]
 
 
-class Code(IntEnum):
+class DefiniteErrorCode(IntEnum):
     """The Maelstrom error codes that mean that a request certainly had no effect. With any other code, the
     outcome is unknown."""
 
@@ -58,7 +58,7 @@ class Services:
             return {"type": "ts_ok", "ts": next(self._times)}
         store = self._stores.get(service)
         if store is None or kind not in ("read", "write", "cas"):
-            return _build_error(Code.NOT_SUPPORTED, f"{service} knows no {kind!r}")
+            return _build_error(DefiniteErrorCode.NOT_SUPPORTED, f"{service} knows no {kind!r}")
         return store.serve(node, _to_canonical_json(body.get("key")), body)
 
 
@@ -72,11 +72,13 @@ def _evaluate_request(body: _Fields, value: Any) -> tuple[_Fields, Any]:
         return {"type": "write_ok"}, body.get("value")
     if value is _MISSING:
         if kind == "read" or not body.get("create_if_not_exists"):
-            return _build_error(Code.KEY_DOES_NOT_EXIST, "key does not exist"), _MISSING
+            return _build_error(DefiniteErrorCode.KEY_DOES_NOT_EXIST, "key does not exist"), _MISSING
     elif kind == "read":
         return {"type": "read_ok", "value": value}, _MISSING
     elif (current := _to_canonical_json(value)) != (expected := _to_canonical_json(body.get("from"))):
-        return _build_error(Code.PRECONDITION_FAILED, f"current value {current} is not {expected}"), _MISSING
+        return _build_error(
+            DefiniteErrorCode.PRECONDITION_FAILED, f"current value {current} is not {expected}"
+        ), _MISSING
     return {"type": "cas_ok"}, body.get("to")
 
 
@@ -86,7 +88,7 @@ def _to_canonical_json(value: Any) -> str:
     return json.dumps(value, sort_keys=True)
 
 
-def _build_error(code: Code, text: str) -> _Fields:
+def _build_error(code: DefiniteErrorCode, text: str) -> _Fields:
     return {"type": "error", "code": code, "text": text}
 
 

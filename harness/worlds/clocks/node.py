@@ -86,7 +86,7 @@ class Clock:
             with suppress(OSError):  # it has exited, or `read_time` will report the error
                 for thread in waits.find_overdue_threads(process, now_ns):
                     with self._suspend_tracing(process):
-                        waits.time_out(thread, now_ns)
+                        waits.expire_futex_wait(thread, now_ns)
 
     def read_time(self, process: int) -> tuple[int, int] | None:
         """Return the process's wall clock and the true time, in nanoseconds, or None if it has exited or is

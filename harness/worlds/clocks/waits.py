@@ -29,7 +29,7 @@ def find_overdue_threads(process: int, now_ns: int) -> list[int]:
     return [thread for thread in ptrace.list_threads(process) if _is_wait_overdue(thread, now_ns)]
 
 
-def time_out(thread: int, now_ns: int) -> None:
+def expire_futex_wait(thread: int, now_ns: int) -> None:
     """End the thread's futex wait with ETIMEDOUT, if its deadline is earlier than `now_ns`.
 
     The thread must not be traced already.

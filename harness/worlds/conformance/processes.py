@@ -23,8 +23,8 @@ from splitbrain.harness.worlds.conformance.suite import (
     Probes,
     assert_closed,
     assert_raises,
+    await_and_discard,
     check,
-    discard,
     exchange,
 )
 
@@ -193,9 +193,9 @@ async def a_cluster_rejects_unsupported_faults(probes: Probes) -> None:
     cluster = probes.cluster
     assert cluster.capabilities <= CAPABILITIES.keys()
     attempts: dict[str, Callable[[], Awaitable[None]]] = {
-        "commands": lambda: discard(cluster.run("n1", ["true"])),
-        "clients": lambda: discard(cluster.client(dict)),
-        "users": lambda: discard(cluster.run("n1", ["true"], user="nobody")),
+        "commands": lambda: await_and_discard(cluster.run("n1", ["true"])),
+        "clients": lambda: await_and_discard(cluster.client(dict)),
+        "users": lambda: await_and_discard(cluster.run("n1", ["true"], user="nobody")),
         "kill": lambda: cluster.kill("n1"),
         "pause": lambda: cluster.pause("n1"),
         "cut": lambda: cluster.cut([("n1", "n2")]),
@@ -209,21 +209,21 @@ async def a_cluster_rejects_unsupported_faults(probes: Probes) -> None:
         "corruption": lambda: cluster.shape({("n1", "n2"): Shape(corrupted=0.5)}),
         "bandwidth": lambda: cluster.shape({("n1", "n2"): Shape(rate_kbit=1000.0)}),
         "protocols": lambda: cluster.shape({("n1", "n2"): Shape(lost=0.5, protocol="udp")}),
-        "resets": lambda: discard(cluster.reset([("n1", "n2")])),
+        "resets": lambda: await_and_discard(cluster.reset([("n1", "n2")])),
         "little processor": lambda: cluster.starve("n1", ResourceLimits(processor=0.5)),
         "little memory": lambda: cluster.starve("n1", ResourceLimits(memory_mb=1.0)),
         "few descriptors": lambda: cluster.starve("n1", ResourceLimits(descriptors=1)),
         "clock offset": lambda: cluster.set_clock("n1", Skew(1.0)),
         "clock drift": lambda: cluster.set_clock("n1", Skew(drift=0.1)),
         "clock strobe": lambda: cluster.set_clock("n1", Skew(strobe=1.0, period=1.0)),
-        "clock reading": lambda: discard(cluster.read_clock("n1")),
+        "clock reading": lambda: await_and_discard(cluster.read_clock("n1")),
         "clock rate": lambda: cluster.set_clock("n1", Skew(rate=1.1)),
         "slow disk": lambda: cluster.set_disk("n1", "slow"),
         "full disk": lambda: cluster.set_disk("n1", "full"),
         "failing disk": lambda: cluster.set_disk("n1", "failing"),
         "read-only disk": lambda: cluster.set_disk("n1", "read-only"),
-        "rotten disk": lambda: discard(cluster.rot("n1", "any")),
-        "misdirected disk": lambda: discard(cluster.misdirect("n1", "any")),
+        "rotten disk": lambda: await_and_discard(cluster.rot("n1", "any")),
+        "misdirected disk": lambda: await_and_discard(cluster.misdirect("n1", "any")),
     }
     assert attempts.keys() == CAPABILITIES.keys()
     for capability in CAPABILITIES.keys() - cluster.capabilities:

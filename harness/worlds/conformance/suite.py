@@ -229,9 +229,9 @@ CHECKS: list[Check] = []
 def checks_of(world: World, besides: Set[str] = frozenset()) -> list[Check]:
     """Return the conformance checks that apply to the world, according to its capabilities.
 
-    `besides` lists capabilities to assume in addition to `world.capabilities`. For a `worlds.HostDependent`,
-    pass `world.besides()`. One of the checks verifies that the world refuses the faults that it does not
-    support.
+    `besides` lists capabilities to assume in addition to `world.capabilities`. For a
+    `worlds.HostDependentWorld`, pass `world.besides()`. One of the checks verifies that the world refuses the
+    faults that it does not support.
     """
     return [one for one in CHECKS if one.needs <= world.capabilities | besides]
 
@@ -359,7 +359,7 @@ async def exchange(reader: asyncio.StreamReader, writer: asyncio.StreamWriter, *
     return json.loads(line)
 
 
-async def discard(attempt: Awaitable[Any]) -> None:
+async def await_and_discard(attempt: Awaitable[Any]) -> None:
     await attempt
 
 

@@ -48,7 +48,10 @@ class ContainerInfo:
 
 
 class AdoptedCluster(ContainerCluster):
-    """A `Cluster` of existing containers, which `Docker.open` creates. Implements `Adopted`."""
+    """A `Cluster` of existing containers, which `Docker.open` creates.
+
+    Implements `ClusterOfExistingNodes`.
+    """
 
     capabilities = CAPABILITIES | RESET_CAPABILITIES
 
@@ -161,7 +164,7 @@ class AdoptedCluster(ContainerCluster):
         Then verify that the nodes' containers are running, and remove the hub.
         """
         for address in self._addresses.values():
-            dial_guard.release(f"{address}.")
+            dial_guard.allow_connections(f"{address}.")
         for attached in self._attached.values():
             attached.close()
         with self._engine.translate_errors("remove the run's containers (splitbrain clean --machines will)"):
@@ -208,7 +211,7 @@ class AdoptedCluster(ContainerCluster):
         """Return the container's last known address. It may change with each restart."""
         return self._addresses[node]
 
-    def container(self, node: str) -> str:
+    def get_container_name(self, node: str) -> str:
         return self._found[node].name
 
     def home(self, node: str) -> str:
@@ -255,10 +258,10 @@ class AdoptedCluster(ContainerCluster):
             "IPAddress"
         ]:
             if node in self._addresses:
-                dial_guard.release(f"{self._addresses[node]}.")
+                dial_guard.allow_connections(f"{self._addresses[node]}.")
             self._addresses[node] = address
             self._located.add(node)
-            dial_guard.guard(f"{address}.")
+            dial_guard.forbid_connections(f"{address}.")
         pid = container["State"]["Pid"]
         await self._request_hub({"op": "found", "node": self._index[node], "pid": pid})
 

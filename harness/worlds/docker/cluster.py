@@ -64,8 +64,8 @@ _WITH_DISKS: Mapping[str, Sequence[str]] = {
 class Docker:
     """The `docker` world.
 
-    Implements `World`, `Configurable`, `OnDemand`, `PackageInstaller`, `HostDependent`, `Adopting`, `Shaping`
-    and `Cleanable`.
+    Implements `World`, `ConfigurableWorld`, `OnDemandFeatureWorld`, `PackageInstaller`, `HostDependentWorld`,
+    `AdoptingWorld`, `TrafficShapingWorld` and `CleanableWorld`.
     """
 
     name = "docker"
@@ -293,7 +293,7 @@ class DockerCluster(ContainerCluster):
                     raise
             else:
                 self._addresses = addresses
-                dial_guard.guard(addresses)
+                dial_guard.forbid_connections(addresses)
                 return
 
     def _start_nodes(self) -> list[Future[tuple[HarnessEnd, Any]]]:
@@ -344,7 +344,7 @@ class DockerCluster(ContainerCluster):
         Closing a container's streams makes it exit, and the engine then removes it.
         """
         if self._addresses:
-            dial_guard.release(self._addresses)
+            dial_guard.allow_connections(self._addresses)
         for attached in self._attached.values():
             attached.close()
         with self._engine.translate_errors("remove the run's containers (splitbrain clean --machines will)"):
@@ -358,7 +358,7 @@ class DockerCluster(ContainerCluster):
     def address(self, node: str) -> str:
         return f"{self._addresses}{self._index[node] + 1}"
 
-    def container(self, node: str) -> str:
+    def get_container_name(self, node: str) -> str:
         self._index[node]
         return self._make_resource_name(node)
 
@@ -380,7 +380,7 @@ class DockerCluster(ContainerCluster):
 
     def _upload_archive_to_home(self, node: str, archive: bytes) -> None:
         with self._engine.translate_errors(f"write to {node}"):
-            self._engine.api.put_archive(self.container(node), self.home(node), archive)
+            self._engine.api.put_archive(self.get_container_name(node), self.home(node), archive)
 
     async def read(self, node: str, name: str) -> bytes:
         return await run_on_thread(self._read_file, node, f"{self.home(node)}/{name}")

@@ -52,7 +52,7 @@ class FaultRecordFile:
         os.close(self._file)
 
 
-def undo(engine: Any, container: str, started: str) -> bool:
+def undo_container_fault(engine: Any, container: str, started: str) -> bool:
     """Unpause or start a container that a fault has paused or killed. Return whether anything was done.
 
     `started` is the container's start time before the fault. If that has changed, the container was restarted

@@ -56,7 +56,7 @@ _PAUSE_SECONDS = 1.0
 def main() -> None:
     match sys.argv[1:]:
         case ["sweep"]:
-            sweep()
+            remove_leftover_rules()
         case ["disks"]:
             sys.stdout.write(f"{json.dumps(fuse.why_unavailable())}\n")
         case ["probe"]:
@@ -167,7 +167,7 @@ def _undo_container_fault(engine: LocalEngine, container: str) -> bool:
     note = faults.FaultRecordFile(container)
     try:
         if started := note.read():
-            faults.undo(engine, container, started)
+            faults.undo_container_fault(engine, container, started)
             note.clear()
     except (EngineError, OSError) as error:
         return isinstance(error, EngineError) and error.status_code == _NOT_FOUND
@@ -176,7 +176,7 @@ def _undo_container_fault(engine: LocalEngine, container: str) -> bool:
     return True
 
 
-def sweep() -> None:
+def remove_leftover_rules() -> None:
     """Remove the firewall rules and netem queues that dead runs have left on this host.
 
     First prints a JSON list of all runs that have rules. Then reads from stdin a JSON list of the runs to

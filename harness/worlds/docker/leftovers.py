@@ -88,7 +88,7 @@ def _undo_faults(engine: Engine, hub: str) -> Iterator[str]:
             started = faults.decode_start_time(archive.extractfile(file).read())  # type: ignore[union-attr]
             container = os.path.basename(file.name)
             try:
-                if started and faults.undo(engine.api, container, started):
+                if started and faults.undo_container_fault(engine.api, container, started):
                     name = engine.api.inspect_container(container)["Name"].removeprefix("/")
                     yield f"faults of {name}: it runs again"
             except Exception as error:

@@ -54,7 +54,7 @@ class ContainerCluster(DiskFaultCluster):
     def address(self, node: str) -> str:
         raise NotImplementedError
 
-    def container(self, node: str) -> str:
+    def get_container_name(self, node: str) -> str:
         """Return the name of the node's container."""
         raise NotImplementedError
 
@@ -125,7 +125,7 @@ class ContainerCluster(DiskFaultCluster):
         """Return the contents of a file in the node's container. Raises FileNotFoundError."""
         try:
             with self._engine.translate_errors(f"read {path} of {node}"):
-                archive = self._engine.get_archive(self.container(node), path)
+                archive = self._engine.get_archive(self.get_container_name(node), path)
         except SetupError as error:
             if self._engine.is_not_found(error.__cause__):
                 raise FileNotFoundError(path) from None
@@ -137,7 +137,7 @@ class ContainerCluster(DiskFaultCluster):
             return file.read()
 
     def enter(self, node: str) -> str:
-        return f"docker exec -it {self.container(node)} sh"
+        return f"docker exec -it {self.get_container_name(node)} sh"
 
     # --- Links and clients
 
@@ -160,7 +160,7 @@ class ContainerCluster(DiskFaultCluster):
         The node's own container cannot do it, because it lacks the NET_ADMIN capability.
         """
         command = self._own.build_module_command("reset", order, package="splitbrain.harness.worlds.links")
-        host = {"network_mode": f"container:{self.container(node)}", "cap_add": ["NET_ADMIN"]}
+        host = {"network_mode": f"container:{self.get_container_name(node)}", "cap_add": ["NET_ADMIN"]}
         role = f"reset-{node}"
         attached = self._start_and_attach(role, self._own.name, command, host=host)
         try:
@@ -233,7 +233,7 @@ class ContainerCluster(DiskFaultCluster):
                 "extra_hosts": self._get_extra_hosts_entries(),
             }
         else:
-            host = {"network_mode": f"container:{self.container(at)}"}
+            host = {"network_mode": f"container:{self.get_container_name(at)}"}
         # Mounting the run's directory fails on a remote engine, whose /usr would be the wrong one.
         host["mounts"] = [
             {"Type": "bind", "Source": path, "Target": path, "ReadOnly": True}

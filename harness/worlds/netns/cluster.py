@@ -63,7 +63,10 @@ _LOG = "netns.log"
 
 
 class Netns:
-    """The `netns` world. Implements `World`, `OnDemand`, `Shaping` and `HostDependent`."""
+    """The `netns` world.
+
+    Implements `World`, `OnDemandFeatureWorld`, `TrafficShapingWorld` and `HostDependentWorld`.
+    """
 
     name = "netns"
     capabilities = CAPABILITIES
@@ -214,7 +217,7 @@ class NetnsCluster(DiskFaultCluster):
             known = "".join(f"{self.address(node)} {node}\n" for node in self.nodes)
             names.write_text(f"127.0.0.1 localhost\n{known}")
             self._helper = self._start_hub_process(fds)
-            dial_guard.guard(NETWORK)
+            dial_guard.forbid_connections(NETWORK)
         except OSError as error:
             raise SetupError(f"the netns world cannot be made in {self._directory}: {error}") from error
         finally:
@@ -339,7 +342,7 @@ class NetnsCluster(DiskFaultCluster):
             self._hub.close()
             self._hub = None
         if self._helper is not None:
-            dial_guard.release(NETWORK)
+            dial_guard.allow_connections(NETWORK)
             # Once the helper has exited, the kernel has killed everything in the world's pid namespace.
             await _await_exit(self._helper)
             self._helper = None

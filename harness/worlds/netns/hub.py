@@ -230,7 +230,7 @@ def _fork_node(node: NodeSpec) -> tuple[int, int]:
     if pid == 0:
         _close_fds_except(node["fd"], ready_write)
         try:
-            init.enter(node["name"], node["directory"])
+            init.enter_node_namespaces(node["name"], node["directory"])
         except OSError as error:
             os.write(ready_write, json.dumps([error.errno, str(error)]).encode())
             os._exit(1)

@@ -104,7 +104,7 @@ class Refused(Exception):
     """An error for a request that cannot be fulfilled. Its message is sent as the response."""
 
 
-def enter(name: str, directory: str) -> None:
+def enter_node_namespaces(name: str, directory: str) -> None:
     """Give the calling process the node's own namespaces, host name and working directory.
 
     The process must already be pid 1 of a new pid namespace. Raises OSError.

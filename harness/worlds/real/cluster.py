@@ -75,7 +75,7 @@ class RealCluster(ABC):
         """
         running = [node for node, host in self._hosts.items() if host.running]
         for node in running:
-            node_logs.cut(self.log(node))
+            node_logs.shorten_log(self.log(node))
         loop = asyncio.get_running_loop()
         self._log_timer = (
             loop.call_later(_LOG_CHECK_SECONDS, self._shorten_oversized_logs) if running else None
@@ -129,7 +129,7 @@ class RealCluster(ABC):
         self._subscribers.append(callback)
 
     def _handle_exit(self, record: Exit) -> None:
-        node_logs.cut(self.log(record.node))
+        node_logs.shorten_log(self.log(record.node))
         self.exits.append(record)
         for callback in self._subscribers:
             callback(record)

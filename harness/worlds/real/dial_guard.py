@@ -17,8 +17,8 @@ from splitbrain.harness.worlds import SetupError
 
 
 class ClusterNetworkSocket(socket.socket):
-    """A socket that was created in the cluster's network, and so may connect to addresses that `guard`
-    forbids."""
+    """A socket that was created in the cluster's network, and so may connect to addresses that
+    `forbid_connections` forbids."""
 
 
 _DIALLING = ("socket.connect", "socket.sendto", "socket.sendmsg")
@@ -27,14 +27,17 @@ _guarded: Counter[str] = Counter()
 """The number of open clusters by guarded address prefix: "198.18.0.", or "172.18.0.2." for one address."""
 
 
-def guard(prefix: str) -> None:
+def forbid_connections(prefix: str) -> None:
     """Forbid this process's Python sockets to connect or send to addresses that start with `prefix`."""
     _install_hook()
     _guarded[prefix] += 1
 
 
-def release(prefix: str) -> None:
-    """Allow connections to addresses that start with `prefix` again. This undoes one call of `guard`."""
+def allow_connections(prefix: str) -> None:
+    """Allow connections to addresses that start with `prefix` again.
+
+    This undoes one call of `forbid_connections`.
+    """
     _guarded[prefix] -= 1
 
 

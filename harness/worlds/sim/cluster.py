@@ -120,7 +120,7 @@ class SimCluster:
             host = Host(name, f"10.0.{number >> 8}.{number & 255}", number)
             self._network.add(host)
             # Each machine has a different uptime.
-            clock = Clock(loop, clocks.below(10**15, number))
+            clock = Clock(loop, clocks.draw_integer_below(10**15, number))
             self._nodes[name] = _Node(host, Disk(name, loop, seed, departures), clock, directory / name)
         loop.on_error = self._log_unhandled
 
@@ -161,7 +161,7 @@ class SimCluster:
     def on_violation(self, callback: Callable[[str], None]) -> None:
         self._violation_callbacks.append(callback)
 
-    def traffic(self) -> tuple[int, int]:
+    def count_packets_sent(self) -> tuple[int, int]:
         """Return the total numbers of datagrams and of TCP segments sent so far, including the clients'."""
         wires = self._network.list_wires()
         return sum(wire.datagrams for wire in wires), sum(wire.segments for wire in wires)

@@ -75,8 +75,8 @@ class Departures:
             return Departure("lost")
         chance -= shape.lost
         if chance < shape.twice:
-            return Departure("twice", stream.below(delay_ns_max, number, 1))
+            return Departure("twice", stream.draw_integer_below(delay_ns_max, number, 1))
         chance -= shape.twice
         if chance < shape.late:
-            return Departure("late", stream.below(delay_ns_max, number, 1))
+            return Departure("late", stream.draw_integer_below(delay_ns_max, number, 1))
         return None

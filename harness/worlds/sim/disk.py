@@ -314,7 +314,7 @@ class Disk:
         moment, draws = self._moment
         draws = draws + 1 if moment == self._loop.now_ns else 0
         self._moment = (self._loop.now_ns, draws)
-        return self._random.below(limit, self._loop.now_ns << 16 | draws & 0xFFFF)
+        return self._random.draw_integer_below(limit, self._loop.now_ns << 16 | draws & 0xFFFF)
 
 
 def _apply_change(content: bytearray | None, change: _Change) -> bytearray | None:

@@ -52,8 +52,8 @@ from splitbrain.harness.worlds.sim.process import (
     current_process,
     harness_context,
 )
-from splitbrain.harness.worlds.sim.process import Exited as Exited
 from splitbrain.harness.worlds.sim.process import NotSimulated as NotSimulated
+from splitbrain.harness.worlds.sim.process import ProcessExited as ProcessExited
 
 _Result = TypeVar("_Result")
 
@@ -539,7 +539,7 @@ class SimulatedLoop(Endpoints):
             self._dead += [task for task in left if not task.done()]
         self._over = True
         tasks = [dead for dead in self._dead if isinstance(dead, Task)]
-        reaper.drop(task.get_coro() for task in tasks)
+        reaper.discard_coroutines(task.get_coro() for task in tasks)
         for task in tasks:
             task._log_destroy_pending = False  # type: ignore[attr-defined]
         self._dead.clear()

@@ -100,7 +100,7 @@ class Network:
         if self.outside in (source, target):
             return CLIENT_LATENCY_NS
         low, high = LATENCY_NS
-        return low + self._latencies.below(high - low, source.number << 16 | target.number)
+        return low + self._latencies.draw_integer_below(high - low, source.number << 16 | target.number)
 
     # --- Faults
 

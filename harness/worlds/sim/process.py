@@ -24,7 +24,7 @@ class NotSimulated(WorldError):
     alternative."""
 
 
-class Exited(BaseException):
+class ProcessExited(BaseException):
     """An exception that unwinds the stack of a process that has exited in the middle of a callback."""
 
 

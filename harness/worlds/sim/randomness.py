@@ -23,7 +23,7 @@ class RandomStream:
         digest = blake2b(f"{seed}/{purpose}".encode(), digest_size=8).digest()
         self._key = int.from_bytes(digest)
 
-    def bits(self, position: int, draw: int = 0) -> int:
+    def draw_bits(self, position: int, draw: int = 0) -> int:
         """Return the 64 random bits at `position`.
 
         Each position has eight independent values, and `draw` (0 to 7) selects one. The algorithm is
@@ -36,8 +36,8 @@ class RandomStream:
 
     def uniform(self, position: int, draw: int = 0) -> float:
         """Return a random float in [0, 1)."""
-        return self.bits(position, draw) / 18446744073709551616.0
+        return self.draw_bits(position, draw) / 18446744073709551616.0
 
-    def below(self, limit: int, position: int, draw: int = 0) -> int:
+    def draw_integer_below(self, limit: int, position: int, draw: int = 0) -> int:
         """Return a random integer from 0 to `limit` - 1."""
-        return self.bits(position, draw) * limit >> 64
+        return self.draw_bits(position, draw) * limit >> 64

@@ -20,7 +20,7 @@ _ROOM = 60
 """The stack frames left below the lowered recursion limit. Few frames make it quick to exhaust."""
 
 
-def drop(coroutines: Iterable[Any]) -> None:
+def discard_coroutines(coroutines: Iterable[Any]) -> None:
     """Close the coroutines without running any of their code."""
     suspended = []
     for coroutine in coroutines:

@@ -43,7 +43,7 @@ from types import FrameType
 from typing import Any
 
 from splitbrain.harness.worlds.sim.loop import SimulatedLoop, Task
-from splitbrain.harness.worlds.sim.process import Exited, Process
+from splitbrain.harness.worlds.sim.process import Process, ProcessExited
 
 _WAITING = "asyncio.sleep: this would stop every node"
 _FILES = "the disk port (docs/reference/simulator.md)"
@@ -339,12 +339,12 @@ def _list_process_tasks(real: Callable[..., set[Any]], process: Process, loop: A
 
 def _simulate_exit(process: Process, code: int) -> None:
     process.exit(code)
-    raise Exited
+    raise ProcessExited
 
 
 def _simulate_abort(process: Process) -> None:
     process.ended("killed by SIGABRT")
-    raise Exited
+    raise ProcessExited
 
 
 def _intercept_asyncio_run(process: Process, main: Coroutine[Any, Any, Any], **options: Any) -> None:

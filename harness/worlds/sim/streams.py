@@ -30,7 +30,7 @@ from itertools import islice
 from typing import TYPE_CHECKING, Any, cast
 
 from splitbrain.harness.worlds import ORDINARY
-from splitbrain.harness.worlds.attempts import ATTEMPT, open_attempt
+from splitbrain.harness.worlds.attempts import ATTEMPT, get_unfinished_attempt
 from splitbrain.harness.worlds.sim.hosts import Wire
 from splitbrain.harness.worlds.sim.loop import Callback
 from splitbrain.harness.worlds.sim.process import Process, harness_context
@@ -153,7 +153,7 @@ class ConnectionEnd(asyncio.Transport):
         if data and not self._closing and not self._ended and (process is None or process.alive):
             if process is None and self.peer.process is not None:
                 # Attribute the server's handling of this request to the client's operation (`ledger`).
-                self.peer.context.run(ATTEMPT.set, open_attempt())
+                self.peer.context.run(ATTEMPT.set, get_unfinished_attempt())
             self._send_segment(DATA, bytes(data))
 
     def writelines(self, list_of_data: Iterable[Any]) -> None:

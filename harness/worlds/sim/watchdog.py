@@ -20,7 +20,7 @@ from types import FrameType
 
 from splitbrain.harness.worlds import WorldError
 from splitbrain.harness.worlds.sim.loop import SimulatedLoop, find_caller
-from splitbrain.harness.worlds.sim.process import Exited
+from splitbrain.harness.worlds.sim.process import ProcessExited
 
 ENDLESS_SECONDS = 30.0
 """The CPU time after which a callback counts as endless."""
@@ -53,7 +53,7 @@ def detect_endless_callbacks(loop: SimulatedLoop) -> Iterator[None]:
                 )
             )
             loop.kill(process)  # so that the loop ignores the exception below
-            raise Exited
+            raise ProcessExited
         seen = loop.callbacks
 
     signal.signal(signal.SIGVTALRM, check_progress)

@@ -31,7 +31,7 @@ class Firewall(Protocol):
         """Drop packets from `senders`, and from no other address. If this raises OSError, nothing changed."""
         ...
 
-    def silence(self, silent: bool) -> None:
+    def set_disconnected(self, silent: bool) -> None:
         """Disconnect the host from the network if `silent` is true, and reconnect it otherwise.
 
         SSH and loopback traffic always pass. Raises OSError if the rules cannot be changed.
@@ -94,7 +94,7 @@ class _NftablesFirewall:
                 commands += f"add element {self._table} {name} {{ {', '.join(addresses)} }}\n"
         self._run(commands)
 
-    def silence(self, silent: bool) -> None:
+    def set_disconnected(self, silent: bool) -> None:
         commands = ""
         for chain, hook, interface in (("deaf", "prerouting", "iifname"), ("dumb", "output", "oifname")):
             place = f"{self._table} {chain}"
@@ -138,7 +138,7 @@ class _IptablesFirewall:
     def drop(self, senders: Sequence[str]) -> None:
         self._chain.write([(address, f"-s {address} -j DROP") for address in senders])
 
-    def silence(self, silent: bool) -> None:
+    def set_disconnected(self, silent: bool) -> None:
         if not self._silencing:
             self._silencing = [
                 iptables.Chain(f"{_NAME}{self._run}{end}", *place, self._ports)

@@ -66,7 +66,7 @@ class _HostFaults:
         self._firewall = firewall.install(run, ports)
         self._shaper: shaping.Shaper | None = None
         self.has_disk = disk
-        self._machine = PowerAndDisk("data", self._firewall.silence) if disk else None
+        self._machine = PowerAndDisk("data", self._firewall.set_disconnected) if disk else None
 
     @property
     def has_no_power(self) -> bool:

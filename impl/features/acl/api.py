@@ -17,10 +17,10 @@ from splitbrain.impl.features.acl import leader_requests, queries
 from splitbrain.impl.features.acl.request_bodies import BootstrapBody, PolicyBody, RoleBody, TokenBody
 from splitbrain.impl.features.acl.responses import (
     make_synthetic_policy,
-    policy_json,
-    policy_stub_json,
-    role_json,
-    token_json,
+    policy_stub_to_json,
+    policy_to_json,
+    role_to_json,
+    token_to_json,
 )
 from splitbrain.impl.features.acl.rows import (
     HIDDEN,
@@ -37,7 +37,7 @@ from splitbrain.impl.http import body
 from splitbrain.impl.http.exchange import Exchange, Route, make_query_headers
 from splitbrain.impl.http.parameters import parse_key
 from splitbrain.impl.http.response import HttpError, Response
-from splitbrain.impl.requests import Code, RequestFailed
+from splitbrain.impl.requests import FailureCode, RequestFailed
 
 NOT_FOUND = "ACL not found"
 
@@ -65,9 +65,9 @@ async def _bootstrap_acls(exchange: Exchange) -> Response:
         made = (await exchange.request(order, at_once=True)).result
     except RequestFailed as error:
         if "ACL bootstrap no longer allowed" in str(error):
-            raise RequestFailed(f"Permission denied: {error}", Code.DENIED) from error
+            raise RequestFailed(f"Permission denied: {error}", FailureCode.DENIED) from error
         raise
-    return exchange.json({"ID": made.token.secret, **token_json(made)})
+    return exchange.json({"ID": made.token.secret, **token_to_json(made)})
 
 
 async def _list_tokens(exchange: Exchange) -> Response:
@@ -77,7 +77,7 @@ async def _list_tokens(exchange: Exchange) -> Response:
         raise RequestFailed("can only filter by one of policy, role, or methodName at a time")
     reply = await exchange.request(queries.ListTokens(*filters[:2]))
     found = [] if filters[2] else reply.result
-    return await exchange.respond_with_list(found, token_json, *make_query_headers(reply))
+    return await exchange.respond_with_list(found, token_to_json, *make_query_headers(reply))
 
 
 async def _create_token(exchange: Exchange) -> Response:
@@ -93,7 +93,7 @@ async def _set_token(exchange: Exchange, given: TokenBody, accessor: str, *, is_
     secret = given.secret_id or (exchange.agent.new_id() if is_new else "")
     token = given.to_row(accessor, secret)
     order = leader_requests.SetToken(token, given.policies, given.roles, given.ttl_ns, is_new)
-    return exchange.json(token_json((await exchange.request(order, at_once=True)).result))
+    return exchange.json(token_to_json((await exchange.request(order, at_once=True)).result))
 
 
 async def _handle_token_request(exchange: Exchange) -> Response:
@@ -112,14 +112,14 @@ async def _handle_token_request(exchange: Exchange) -> Response:
     reply = await exchange.request(queries.ReadToken(accessor))
     if reply.result is None:
         _raise_token_not_found()
-    shown = token_json(reply.result)
+    shown = token_to_json(reply.result)
     if "expanded" in exchange.parameters:
         shown |= await _expand_token(exchange, reply.result)
     return exchange.json(shown, *make_query_headers(reply))
 
 
 def _raise_token_not_found() -> NoReturn:
-    raise RequestFailed(f"token does not exist: {NOT_FOUND}", Code.DENIED)
+    raise RequestFailed(f"token does not exist: {NOT_FOUND}", FailureCode.DENIED)
 
 
 async def _clone_token(exchange: Exchange, accessor: str) -> Response:
@@ -129,14 +129,14 @@ async def _clone_token(exchange: Exchange, accessor: str) -> Response:
     made = (await exchange.request(order, at_once=True)).result
     if made is None:
         _raise_token_not_found()
-    return exchange.json(token_json(made))
+    return exchange.json(token_to_json(made))
 
 
 async def _read_own_token(exchange: Exchange) -> Response:
     reply = await exchange.request(queries.ReadOwnToken(exchange.token))
     if reply.result is None:
         _raise_token_not_found()
-    return exchange.json(token_json(reply.result), *make_query_headers(reply))
+    return exchange.json(token_to_json(reply.result), *make_query_headers(reply))
 
 
 async def _expand_token(exchange: Exchange, view: TokenView) -> dict[str, Any]:
@@ -158,8 +158,8 @@ async def _expand_token(exchange: Exchange, view: TokenView) -> dict[str, Any]:
     policies += [make_synthetic_policy(one) for one in identities]
     config = exchange.agent.config
     return {
-        "ExpandedPolicies": list(map(policy_json, policies)) or None,
-        "ExpandedRoles": list(map(role_json, roles)) or None,
+        "ExpandedPolicies": list(map(policy_to_json, policies)) or None,
+        "ExpandedRoles": list(map(role_to_json, roles)) or None,
         "NamespaceDefaultPolicyIDs": None,
         "NamespaceDefaultRoleIDs": None,
         "AgentACLDefaultPolicy": config.acl.default_policy,
@@ -186,7 +186,7 @@ def _make_not_found_error(what: str, id_: str = "") -> HttpError:
 
 async def _list_policies(exchange: Exchange) -> Response:
     reply = await exchange.request(queries.ListPolicies())
-    return await exchange.respond_with_list(reply.result, policy_stub_json, *make_query_headers(reply))
+    return await exchange.respond_with_list(reply.result, policy_stub_to_json, *make_query_headers(reply))
 
 
 async def _create_policy(exchange: Exchange) -> Response:
@@ -199,7 +199,7 @@ async def _create_policy(exchange: Exchange) -> Response:
 async def _set_policy(exchange: Exchange, given: PolicyBody, id_: str) -> Response:
     policy = given.to_row(id_ or exchange.agent.new_id())
     made = (await exchange.request(leader_requests.SetPolicy(policy, is_new=not id_), at_once=True)).result
-    return exchange.json(policy_json(made))
+    return exchange.json(policy_to_json(made))
 
 
 async def _handle_policy_request(exchange: Exchange) -> Response:
@@ -227,7 +227,7 @@ async def _respond_with_policy(exchange: Exchange, query: queries.ReadPolicy) ->
     reply = await exchange.request(query)
     if reply.result is None:
         raise _make_not_found_error("policy", query.id)
-    return exchange.json(policy_json(reply.result), *make_query_headers(reply))
+    return exchange.json(policy_to_json(reply.result), *make_query_headers(reply))
 
 
 # --- Roles
@@ -235,7 +235,7 @@ async def _respond_with_policy(exchange: Exchange, query: queries.ReadPolicy) ->
 
 async def _list_roles(exchange: Exchange) -> Response:
     reply = await exchange.request(queries.ListRoles(exchange.parameters.get("policy", "")))
-    return await exchange.respond_with_list(reply.result, role_json, *make_query_headers(reply))
+    return await exchange.respond_with_list(reply.result, role_to_json, *make_query_headers(reply))
 
 
 async def _create_role(exchange: Exchange) -> Response:
@@ -250,7 +250,7 @@ async def _set_role(exchange: Exchange, id_: str) -> Response:
     made = (
         await exchange.request(leader_requests.SetRole(role, given.policies, is_new=not id_), at_once=True)
     ).result
-    return exchange.json(role_json(made))
+    return exchange.json(role_to_json(made))
 
 
 async def _handle_role_request(exchange: Exchange) -> Response:
@@ -275,7 +275,7 @@ async def _respond_with_role(exchange: Exchange, query: queries.ReadRole) -> Res
     reply = await exchange.request(query)
     if reply.result is None:
         raise _make_not_found_error("role", query.id)
-    return exchange.json(role_json(reply.result), *make_query_headers(reply))
+    return exchange.json(role_to_json(reply.result), *make_query_headers(reply))
 
 
 # --- Agent tokens
@@ -338,13 +338,13 @@ def _make_unsupported_handler(what: str) -> Callable[[Exchange], Awaitable[Respo
 
 
 async def _login(exchange: Exchange) -> Response:
-    raise RequestFailed(f"{NOT_FOUND}: there are no auth methods", Code.DENIED)
+    raise RequestFailed(f"{NOT_FOUND}: there are no auth methods", FailureCode.DENIED)
 
 
 async def _logout(exchange: Exchange) -> Response:
     if not exchange.token:
         raise HttpError(401, "Supplied token does not exist")
-    raise RequestFailed("Permission denied: token wasn't created via login", Code.DENIED)
+    raise RequestFailed("Permission denied: token wasn't created via login", FailureCode.DENIED)
 
 
 def _make_acl_route(*methods: str, to: Callable[[Exchange], Awaitable[Response]]) -> Route:

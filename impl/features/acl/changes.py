@@ -25,11 +25,11 @@ from splitbrain.impl.features.acl.rows import (
     RoleView,
     Token,
     TokenView,
+    build_role_view,
+    build_token_view,
     find_policy_by_name,
     find_role_by_name,
-    name_key,
-    view_role,
-    view_token,
+    make_name_key,
 )
 from splitbrain.impl.features.catalog import IndexRow, InvalidChange
 from splitbrain.impl.state import Command, Schema, Store, Unsigned
@@ -66,7 +66,7 @@ class PutToken(Command[TokenView | str], frozen=True, tag="acl-token"):
 
     def apply(self, store: Store, index: int) -> TokenView | str:
         try:
-            return view_token(store, self._store_token(store, index))
+            return build_token_view(store, self._store_token(store, index))
         except InvalidChange as error:
             return str(error)
 
@@ -152,12 +152,12 @@ def _update_name_index(
 
     Raises InvalidChange, with `taken` as the message, if another policy or role has the name.
     """
-    named = store[NAMES].get(name_key(kind, name))
+    named = store[NAMES].get(make_name_key(kind, name))
     if named is not None and named.name != id_:
         raise InvalidChange(taken)
-    if old_name is not None and name_key(kind, old_name) != name_key(kind, name):
-        store[NAMES].remove(index, name_key(kind, old_name))
-    store[NAMES].put(index, IndexRow(name_key(kind, name), id_))
+    if old_name is not None and make_name_key(kind, old_name) != make_name_key(kind, name):
+        store[NAMES].remove(index, make_name_key(kind, old_name))
+    store[NAMES].put(index, IndexRow(make_name_key(kind, name), id_))
 
 
 class PutPolicy(Command[Policy | str], frozen=True, tag="acl-policy"):
@@ -203,7 +203,7 @@ class PutRole(Command[RoleView | str], frozen=True, tag="acl-role"):
         created = index if old is None else old.create_index
         role = msgspec.structs.replace(role, policies=linked, create_index=created, modify_index=index)
         store[ROLES].put(index, role)
-        return view_role(store, role)
+        return build_role_view(store, role)
 
 
 class RemovePolicy(Command[bool], frozen=True, tag="acl-policy-removed"):
@@ -216,7 +216,7 @@ class RemovePolicy(Command[bool], frozen=True, tag="acl-policy-removed"):
         if policy is None:
             return False
         store[POLICIES].remove(index, policy.id)
-        store[NAMES].remove(index, name_key("policy", policy.name))
+        store[NAMES].remove(index, make_name_key("policy", policy.name))
         return True
 
 
@@ -230,7 +230,7 @@ class RemoveRole(Command[bool], frozen=True, tag="acl-role-removed"):
         if role is None:
             return False
         store[ROLES].remove(index, role.id)
-        store[NAMES].remove(index, name_key("role", role.name))
+        store[NAMES].remove(index, make_name_key("role", role.name))
         return True
 
 

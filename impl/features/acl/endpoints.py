@@ -11,7 +11,7 @@ import contextlib
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Mapping
 from typing import Literal, NamedTuple, cast
 
-from splitbrain.impl.acl.authority import Denied
+from splitbrain.impl.acl.authority import PermissionDenied
 from splitbrain.impl.acl.policy import Access
 from splitbrain.impl.http.exchange import Exchange, Route
 from splitbrain.impl.http.response import Response
@@ -78,7 +78,7 @@ def guard_route(path: str, route: Route) -> Route:
         return route
 
     async def require(exchange: Exchange) -> None:
-        """Raise Denied or RequestFailed unless the request's token has the permission."""
+        """Raise PermissionDenied or RequestFailed unless the request's token has the permission."""
         name = "" if need.resource == "operator" else exchange.agent.config.node_name
         (await exchange.resolve_token()).require(need.access, need.resource, name)
 
@@ -106,7 +106,7 @@ async def _stream_while_authorized(
             if exchange.agent.now_ns() - looked_ns >= RECHECK_NS:
                 try:
                     await require()
-                except (Denied, RequestFailed) as error:
+                except (PermissionDenied, RequestFailed) as error:
                     yield f"{error}\n".encode()
                     return
                 looked_ns = exchange.agent.now_ns()

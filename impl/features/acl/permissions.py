@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any
 
-from splitbrain.impl.acl.authority import Denied
+from splitbrain.impl.acl.authority import PermissionDenied
 from splitbrain.impl.acl.policy import Resource
 from splitbrain.impl.features import (
     catalog,
@@ -47,14 +47,18 @@ from splitbrain.impl.gossip import keys
 from splitbrain.impl.requests import RequestFailed
 
 Permission = Callable[[Any, AclContext], None]
-"""A function that authorizes a request. It raises Denied, or RequestFailed if Consul reports another error
-first."""
+"""A function that authorizes a request.
+
+It raises PermissionDenied, or RequestFailed if Consul reports another error first.
+"""
 
 
 def _deny_leader_only_command(request: Any, context: AclContext) -> None:
-    """Raise Denied, because only the leader may propose this command. The leader's own proposals skip the
-    permission checks."""
-    raise Denied("Permission denied: only the leader does that, by itself")
+    """Raise PermissionDenied, because only the leader may propose this command.
+
+    The leader's own proposals skip the permission checks.
+    """
+    raise PermissionDenied("Permission denied: only the leader does that, by itself")
 
 
 def _make_permission_check(
@@ -96,14 +100,14 @@ def find_denied_operations(operations: txn.Operations, context: AclContext) -> I
     for number, operation in enumerate(operations):
         try:
             _authorize_operation(operation, context, registered)
-        except (Denied, RequestFailed) as error:
+        except (PermissionDenied, RequestFailed) as error:
             yield txn.OperationError(number, str(error))
 
 
 def _authorize_operation(
     operation: txn.Operation, context: AclContext, registered: Mapping[tuple[str, str], str]
 ) -> None:
-    """Raise Denied or RequestFailed unless the caller may perform this operation of a transaction.
+    """Raise PermissionDenied or RequestFailed unless the caller may perform this operation of a transaction.
 
     `registered` has the names of the services in the same transaction, by (node, service id).
     """
@@ -258,7 +262,7 @@ OPEN = frozenset(
         datacenters.ListDatacenters,
         coordinate.ListWanCoordinates,
         # The root certificate is public. The first request creates it, and it signs nothing.
-        mesh.ConfigEntries,
+        mesh.ListConfigEntries,
         mesh.GetRootCertificate,
         mesh.CreateRoot,
         Execute,  # it looks up the instances with the caller's token
@@ -297,7 +301,7 @@ PERMISSIONS: Mapping[type[Any], Permission] = {
     sessions.EndLockDelays: _deny_leader_only_command,
     prepared.Put: _authorize_query_put,
     prepared.Remove: lambda request, context: _authorize_query_change(request.id, context),
-    events.Fire: _make_permission_check(WRITE, "event", lambda request: str(request.name)),
+    events.FireEvent: _make_permission_check(WRITE, "event", lambda request: str(request.name)),
     mesh.PutRoot: _deny_leader_only_command,
     cluster.AssignClusterId: _deny_leader_only_command,
     cluster.GetCluster: _READS_OPERATOR,
@@ -328,7 +332,7 @@ PERMISSIONS: Mapping[type[Any], Permission] = {
 
 
 def authorize(request: Any, context: AclContext) -> None:
-    """Raise Denied or RequestFailed unless the caller may make this request."""
+    """Raise PermissionDenied or RequestFailed unless the caller may make this request."""
     permission = PERMISSIONS.get(type(request))
     if permission is not None:
         permission(request, context)

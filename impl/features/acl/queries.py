@@ -16,13 +16,13 @@ from splitbrain.impl.features.acl.rows import (
     RoleView,
     Token,
     TokenView,
+    build_role_view,
+    build_token_view,
     find_policies_by_ids,
     find_policy_by_name,
     find_role_by_name,
     find_roles_by_ids,
     find_token_by_secret,
-    view_role,
-    view_token,
 )
 from splitbrain.impl.state import Query, Store
 
@@ -81,7 +81,7 @@ class ReadToken(Query[TokenView | None], frozen=True, tag="ACL.TokenRead"):
 
     def answer(self, store: Store) -> tuple[int, TokenView | None]:
         token = store[TOKENS].get(self.accessor)
-        return store[TOKENS].index, None if token is None else view_token(store, token)
+        return store[TOKENS].index, None if token is None else build_token_view(store, token)
 
 
 class ReadOwnToken(Query[TokenView | None], frozen=True, tag="ACL.TokenReadSelf"):
@@ -94,7 +94,7 @@ class ReadOwnToken(Query[TokenView | None], frozen=True, tag="ACL.TokenReadSelf"
 
     def answer(self, store: Store) -> tuple[int, TokenView | None]:
         token = find_token_by_secret(store, self.secret)
-        return store[TOKENS].index, None if token is None else view_token(store, token)
+        return store[TOKENS].index, None if token is None else build_token_view(store, token)
 
 
 class ListTokens(Query[list[TokenView]], frozen=True, tag="ACL.TokenList"):
@@ -105,7 +105,9 @@ class ListTokens(Query[list[TokenView]], frozen=True, tag="ACL.TokenList"):
 
     def answer(self, store: Store) -> tuple[int, list[TokenView]]:
         return store[TOKENS].index, [
-            view_token(store, token) for token in store[TOKENS].rows_under("") if self._matches_filters(token)
+            build_token_view(store, token)
+            for token in store[TOKENS].rows_under("")
+            if self._matches_filters(token)
         ]
 
     def _matches_filters(self, token: Token) -> bool:
@@ -138,7 +140,7 @@ class ReadRole(Query[RoleView | None], frozen=True, tag="ACL.RoleRead"):
 
     def answer(self, store: Store) -> tuple[int, RoleView | None]:
         found = store[ROLES].get(self.id) if self.id else find_role_by_name(store, self.name)
-        return _get_roles_query_index(store), None if found is None else view_role(store, found)
+        return _get_roles_query_index(store), None if found is None else build_role_view(store, found)
 
 
 class ListRoles(Query[list[RoleView]], frozen=True, tag="ACL.RoleList"):
@@ -149,7 +151,7 @@ class ListRoles(Query[list[RoleView]], frozen=True, tag="ACL.RoleList"):
     def answer(self, store: Store) -> tuple[int, list[RoleView]]:
         found: list[Role] = store[ROLES].rows_under("")
         wanted = [role for role in found if self.policy in ("", *role.policies)]
-        return _get_roles_query_index(store), [view_role(store, role) for role in wanted]
+        return _get_roles_query_index(store), [build_role_view(store, role) for role in wanted]
 
 
 def _get_roles_query_index(store: Store) -> int:

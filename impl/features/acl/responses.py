@@ -48,7 +48,7 @@ def _join_identities_for_hash(holder: Token | Role) -> str:
     return services + "".join(one.node + one.datacenter for one in holder.nodes)
 
 
-def token_json(view: TokenView) -> dict[str, Any]:
+def token_to_json(view: TokenView) -> dict[str, Any]:
     token = view.token
     where = "local" if token.local else "global"
     hashed = _compute_hash_field(
@@ -75,14 +75,14 @@ def token_json(view: TokenView) -> dict[str, Any]:
     }
 
 
-def policy_json(policy: Policy) -> dict[str, Any]:
-    shown = policy_stub_json(policy)
+def policy_to_json(policy: Policy) -> dict[str, Any]:
+    shown = policy_stub_to_json(policy)
     if not policy.datacenters:
         del shown["Datacenters"]
     return {**shown, "Rules": policy.rules}
 
 
-def policy_stub_json(policy: Policy) -> dict[str, Any]:
+def policy_stub_to_json(policy: Policy) -> dict[str, Any]:
     """Return a policy's JSON without its rules, as shown in lists."""
     return {
         "ID": policy.id,
@@ -95,7 +95,7 @@ def policy_stub_json(policy: Policy) -> dict[str, Any]:
     }
 
 
-def role_json(view: RoleView) -> dict[str, Any]:
+def role_to_json(view: RoleView) -> dict[str, Any]:
     role = view.role
     return {
         "ID": role.id,

@@ -137,13 +137,13 @@ SECRETS = Schema("acl-secrets", IndexRow, attrgetter("key"), watched=False)
 POLICIES = Schema("acl-policies", Policy, attrgetter("id"))
 ROLES = Schema("acl-roles", Role, attrgetter("id"))
 NAMES = Schema("acl-names", IndexRow, attrgetter("key"))
-"""The id of a policy or a role, by its name (`name_key`)."""
+"""The id of a policy or a role, by its name (`make_name_key`)."""
 BOOTSTRAP = Schema("acl-bootstrap", Bootstrap, lambda row: "", watched=False)
 
 TABLES = (TOKENS, SECRETS, POLICIES, ROLES, NAMES, BOOTSTRAP)
 
 
-def name_key(kind: str, name: str) -> str:
+def make_name_key(kind: str, name: str) -> str:
     """Return the case-insensitive key of a policy's or role's name in `NAMES`."""
     return f"{kind}/{name.lower()}"
 
@@ -154,12 +154,12 @@ def find_token_by_secret(store: Store, secret: str) -> Token | None:
 
 
 def find_policy_by_name(store: Store, name: str) -> Policy | None:
-    named = store[NAMES].get(name_key("policy", name))
+    named = store[NAMES].get(make_name_key("policy", name))
     return None if named is None else store[POLICIES].get(named.name)
 
 
 def find_role_by_name(store: Store, name: str) -> Role | None:
-    named = store[NAMES].get(name_key("role", name))
+    named = store[NAMES].get(make_name_key("role", name))
     return None if named is None else store[ROLES].get(named.name)
 
 
@@ -186,19 +186,22 @@ class RoleView(msgspec.Struct, frozen=True):
     policies: dict[str, str]
 
 
-def view_token(store: Store, token: Token) -> TokenView:
+def build_token_view(store: Store, token: Token) -> TokenView:
     policies = {policy.id: policy.name for policy in find_policies_by_ids(store, token.policies)}
     return TokenView(token, policies, {role.id: role.name for role in find_roles_by_ids(store, token.roles)})
 
 
-def view_role(store: Store, role: Role) -> RoleView:
+def build_role_view(store: Store, role: Role) -> RoleView:
     return RoleView(role, {policy.id: policy.name for policy in find_policies_by_ids(store, role.policies)})
 
 
 def _compute_expected_indexes(rows_of: integrity.RowsOf) -> integrity.ExpectedIndexes:
     yield SECRETS, [IndexRow(one.secret, one.accessor) for one in rows_of(TOKENS).values()]
-    policies = [IndexRow(name_key("policy", one.name), one.id) for one in rows_of(POLICIES).values()]
-    yield NAMES, policies + [IndexRow(name_key("role", one.name), one.id) for one in rows_of(ROLES).values()]
+    policies = [IndexRow(make_name_key("policy", one.name), one.id) for one in rows_of(POLICIES).values()]
+    yield (
+        NAMES,
+        policies + [IndexRow(make_name_key("role", one.name), one.id) for one in rows_of(ROLES).values()],
+    )
 
 
 integrity.MORE_INDEXES.append(_compute_expected_indexes)

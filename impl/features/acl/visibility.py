@@ -14,7 +14,7 @@ from typing import Any, NamedTuple, TypeVar
 import msgspec
 
 from splitbrain.impl import records
-from splitbrain.impl.acl.authority import Authorizer, Denied
+from splitbrain.impl.acl.authority import Authorizer, PermissionDenied
 from splitbrain.impl.acl.policy import Access
 from splitbrain.impl.features import catalog, coordinate, health, kv, mesh, near, sessions, txn, usage
 from splitbrain.impl.features.acl import queries as acl
@@ -183,7 +183,7 @@ def _filter_prepared_query(result: PreparedQuery | None, context: AclContext) ->
         return None, False
     manages = context.authority.may(WRITE, "acl")
     if is_named_or_template(result) and not (manages or context.authority.may(READ, "query", result.name)):
-        raise Denied("Permission denied")
+        raise PermissionDenied("Permission denied")
     return _redact_token(result, context), False
 
 
@@ -248,7 +248,7 @@ FILTERS: Mapping[type[Query[Any]], Callable[[Any, AclContext], Filtered]] = {
     acl.ListPolicies: _pass_unfiltered,
     acl.ReadRole: _pass_unfiltered,
     acl.ListRoles: _pass_unfiltered,
-    mesh.ConfigEntries: _pass_unfiltered,
+    mesh.ListConfigEntries: _pass_unfiltered,
     mesh.GetRootCertificate: _pass_unfiltered,
     usage.CountLocalUsage: _pass_unfiltered,
 }
@@ -295,10 +295,10 @@ EVALUATORS: Mapping[type[Query[Any]], Callable[[Any, AclContext], tuple[int, Any
 }
 
 
-def answer_filtered(asked: Query[Any], context: AclContext) -> tuple[int, Any, bool]:
+def evaluate_and_filter_query(asked: Query[Any], context: AclContext) -> tuple[int, Any, bool]:
     """Evaluate a query. Returns its index, its filtered result, and whether anything was removed.
 
-    Raises Denied if the result may not be seen at all.
+    Raises PermissionDenied if the result may not be seen at all.
     """
     instead = EVALUATORS.get(type(asked))
     if instead is not None:

@@ -53,10 +53,10 @@ from splitbrain.impl.features.catalog.request_bodies import (
 from splitbrain.impl.features.catalog.responses import (
     check_json,
     make_cached_encoder,
-    node_json,
+    node_to_json,
     parse_name_from_path,
     select_instances,
-    service_json,
+    service_to_json,
 )
 from splitbrain.impl.features.catalog.rows import (
     ALL_CHECKS,
@@ -121,7 +121,7 @@ __all__ = [
     "is_same_row",
     "make_agent_node",
     "make_cached_encoder",
-    "node_json",
+    "node_to_json",
     "parse_name_from_path",
     "put_check",
     "put_node",
@@ -130,7 +130,7 @@ __all__ = [
     "remove_node",
     "remove_service",
     "select_instances",
-    "service_json",
+    "service_to_json",
 ]
 
 FEATURE = Feature(

@@ -17,7 +17,7 @@ from splitbrain.impl.features.catalog.rows import (
     is_same_row,
 )
 from splitbrain.impl.features.feature import BATCH_SIZE, Leader, apply_all
-from splitbrain.impl.features.server_tags import server_info
+from splitbrain.impl.features.server_tags import parse_server_tags
 from splitbrain.impl.gossip import Member
 from splitbrain.impl.records import CRITICAL, PASSING, Check, Service
 from splitbrain.impl.state import Command, Store
@@ -134,7 +134,7 @@ def _make_member_registration(node: Node | None, member: Member) -> Register:
     new = make_agent_node(member.address[0], member.name, member.tags.get("id", ""), meta)
     alive = Check(member.name, MEMBER_CHECK, MEMBER_CHECK_NAME, PASSING, "", ALIVE_OUTPUT)
     services: tuple[Service, ...] = ()
-    server = server_info(member, member.tags.get("dc", ""))
+    server = parse_server_tags(member, member.tags.get("dc", ""))
     if server is not None:
         meta = {"raft_version": member.tags.get("raft_vsn", ""), "version": member.tags.get("build", "")}
         services = (Service(member.name, SERVERS, SERVERS, port=server.address[1], meta=meta),)

@@ -25,7 +25,7 @@ from splitbrain.impl.records import Check, Service
 from splitbrain.impl.requests import Reply
 
 
-def node_json(exchange: Exchange, node: Node) -> dict[str, Any]:
+def node_to_json(exchange: Exchange, node: Node) -> dict[str, Any]:
     return {
         "ID": node.id,
         "Node": node.name,
@@ -38,7 +38,7 @@ def node_json(exchange: Exchange, node: Node) -> dict[str, Any]:
     }
 
 
-def service_json(one: Service) -> dict[str, Any]:
+def service_to_json(one: Service) -> dict[str, Any]:
     return {
         **({"Kind": one.kind} if one.kind else {}),
         "ID": one.id,
@@ -155,7 +155,7 @@ async def _list_nodes(exchange: Exchange) -> Response:
     wanted = [node for node in reply.result if node.meta.items() >= meta.items()]
     chosen = await sort_by_distance(exchange, wanted, attrgetter("name"))
     return await exchange.respond_with_filtered_list(
-        chosen, lambda node: node_json(exchange, node), *make_query_headers(reply)
+        chosen, lambda node: node_to_json(exchange, node), *make_query_headers(reply)
     )
 
 
@@ -189,10 +189,10 @@ async def _get_node(exchange: Exchange) -> Response:
     if found is None:
         return exchange.json(None, *make_query_headers(reply))
     services = {
-        one["ID"]: one for one in filter(exchange.compile_filter(), map(service_json, found.services))
+        one["ID"]: one for one in filter(exchange.compile_filter(), map(service_to_json, found.services))
     }
     return exchange.json(
-        {"Node": node_json(exchange, found.node), "Services": services}, *make_query_headers(reply)
+        {"Node": node_to_json(exchange, found.node), "Services": services}, *make_query_headers(reply)
     )
 
 
@@ -201,8 +201,8 @@ async def _list_node_services(exchange: Exchange) -> Response:
     found = reply.result
     if found is None:
         return exchange.json({"Node": None, "Services": None}, *make_query_headers(reply))
-    services = list(filter(exchange.compile_filter(), map(service_json, found.services)))
-    shown = {"Node": node_json(exchange, found.node), "Services": services or None}
+    services = list(filter(exchange.compile_filter(), map(service_to_json, found.services)))
+    shown = {"Node": node_to_json(exchange, found.node), "Services": services or None}
     return exchange.json(shown, *make_query_headers(reply))
 
 

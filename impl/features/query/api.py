@@ -102,8 +102,8 @@ def _get_client_address(exchange: Exchange) -> str:
 def _result_to_json(exchange: Exchange, found: ExecuteResult) -> dict[str, Any]:
     def instance_to_json(one: Instance) -> dict[str, Any]:
         return {
-            "Node": {**catalog.node_json(exchange, one.node), "Datacenter": found.datacenter},
-            "Service": catalog.service_json(one.service),
+            "Node": {**catalog.node_to_json(exchange, one.node), "Datacenter": found.datacenter},
+            "Service": catalog.service_to_json(one.service),
             "Checks": [catalog.check_json(check) for check in one.checks],
         }
 

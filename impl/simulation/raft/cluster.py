@@ -148,7 +148,7 @@ class Cluster:
         for server in self.servers.values():
             server.clock_rate += clocks.randint(-setting.faults.clock_ppm_max, setting.faults.clock_ppm_max)
         members = [
-            Server(name, address_of(name), voter=place < setting.servers)
+            Server(name, make_placeholder_address(name), voter=place < setting.servers)
             for place, name in enumerate(names[:member_count])
         ]
         self._bootstrap(Configuration(tuple(members)))
@@ -501,7 +501,7 @@ class Cluster:
             self.run_effects(server, core)
 
 
-def address_of(name: ServerId) -> str:
+def make_placeholder_address(name: ServerId) -> str:
     """Return a placeholder address for the server `name`."""
     return f"10.0.0.{name}:8300"
 

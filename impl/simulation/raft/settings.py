@@ -68,7 +68,7 @@ class Faults:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Load:
+class ClientLoad:
     """The client load: mean intervals between requests, in nanoseconds."""
 
     proposal_interval_ns: int = 3 * MILLISECOND_NS
@@ -107,7 +107,7 @@ class Setting:
     """The number of empty servers that membership changes may add."""
     config: Config = FAST_CONFIG
     faults: Faults = Faults()
-    load: Load = Load()
+    load: ClientLoad = ClientLoad()
 
 
 Focus = Literal["elections", "commits", "snapshots", "members", "leases"]
@@ -175,7 +175,7 @@ def draw_swarm_setting(random: Random, focus: Focus | None = None) -> Setting:
         spares=random.choice((1, 2) if members else (0, 0, 0, 1)),
         config=config,
         faults=faults,
-        load=Load(
+        load=ClientLoad(
             proposal_interval_ns=random.choice((5, 20, 60)) * MILLISECOND_NS,
             read_interval_ns=random.choice((7, 30)) * MILLISECOND_NS,
         ),

@@ -35,7 +35,7 @@ from splitbrain.impl.simulation.raft.cluster import (
     Cluster,
     Machine,
     SimulatedServer,
-    address_of,
+    make_placeholder_address,
 )
 from splitbrain.impl.simulation.raft.settings import Setting
 
@@ -224,7 +224,7 @@ class Simulation(Cluster):
     def _propose_membership_change(self, server: SimulatedServer, core: Raft, random: Random) -> None:
         """Propose a random membership change to a leader."""
         name = random.choice(list(self.servers))
-        address = address_of(name)
+        address = make_placeholder_address(name)
         choices: list[ConfigurationChange] = [AddVoter(name, address), AddNonvoter(name, address)]
         if len(core.configuration.voters) > 2:
             choices += [RemoveServer(name), DemoteVoter(name)]

@@ -10,7 +10,7 @@ import pytest
 from splitbrain.harness import assembly, cli, store
 from splitbrain.harness import generator as gen
 from splitbrain.harness.cli import BROKEN_INPUT, OWN_BUG, USAGE_ERROR
-from splitbrain.harness.generator.simulate import invocations, perfect
+from splitbrain.harness.generator.simulate import filter_invocations, perfect
 from splitbrain.harness.history import Op, encode
 from splitbrain.harness.history.formats import read
 from splitbrain.harness.simulation.sweep import Plan
@@ -102,7 +102,7 @@ def test_a_bug_of_splitbrains_own_does_not_read_as_a_broken_promise(
     def broken(*arguments: object) -> None:
         raise RuntimeError("what was not foreseen")
 
-    monkeypatch.setattr("splitbrain.harness.run.checking.most_severe", broken)
+    monkeypatch.setattr("splitbrain.harness.run.checking.pick_most_severe", broken)
     assert (
         cli.main(["check", str(history(tmp_path / "good.jsonl", GOOD))]) == OWN_BUG not in EXIT_CODES.values()
     )
@@ -119,9 +119,9 @@ def test_clean_keeps_the_newest_of_each_test(tmp_path: Path, capsys: pytest.Capt
     (tmp_path / "notes.txt").write_text("mine")
     assert cli.main(["clean", "--hosts=web1", str(tmp_path)]) == cli.USAGE_ERROR, "--machines was forgotten"
     assert cli.main(["clean", "--keep=1", str(tmp_path)]) == 0
-    assert [path.name for path in store.runs(tmp_path)] == ["20260103T000000"] * 2
+    assert [path.name for path in store.list_runs(tmp_path)] == ["20260103T000000"] * 2
     assert cli.main(["clean", str(tmp_path)]) == 0
-    assert store.runs(tmp_path) == []
+    assert store.list_runs(tmp_path) == []
     assert not (tmp_path / "set-kill" / "latest").is_symlink()
     assert (tmp_path / "notes.txt").exists()
     assert capsys.readouterr().out.count("deleted") == 6
@@ -158,8 +158,8 @@ def test_faults_last_until_the_system_goes_on_without_those_hit(seed: int) -> No
     """A run of etcd showed no stale read: its partitions ended before its clients wrote again."""
     plan = Plan(workloads=("register",), nemesis="partition", system="etcd", time_limit=30.0)
     record = msgspec.structs.replace(plan.record("register", seed), world="netns")
-    test = assembly.test_of(record)
-    schedule = invocations(perfect(gen.nemesis(test.nemesis.generator)))
+    test = assembly.build_test(record)
+    schedule = filter_invocations(perfect(gen.nemesis(test.nemesis.generator)))
     # A succession begins twice, and is one fault.
     schedule = [step for step in schedule if step.value != "successor"]
     assert [step.f for step in schedule] == ["start-partition", "stop-partition"] * 2

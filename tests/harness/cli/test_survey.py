@@ -12,7 +12,7 @@ from splitbrain.harness.cli.survey import SurveyRow, SurveyRun, save_row
 
 
 def row(system: str, expected: str, *outcomes: str) -> SurveyRow:
-    known = next(one for _, one in registry.known([system]) if one.expected == expected)
+    known = next(one for _, one in registry.iter_known_results([system]) if one.expected == expected)
     runs = [
         SurveyRun(
             folder="set/1", version="1.0", outcome=one, matches=one == expected, findings=["7 was lost"]

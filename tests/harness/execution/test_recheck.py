@@ -60,9 +60,11 @@ SCENARIOS = {
 
 
 def run(root, *words):
-    parsed = options.parsed([*words, "--seed=1"])
-    record = resolve.record(parsed, options.value(parsed, "workload"), options.value(parsed, "nemesis"))
-    return execute(record, assembly.test_of(record), resolve.world(parsed), root, io.StringIO())
+    parsed = options.parse_options([*words, "--seed=1"])
+    record = resolve.build_test_record(
+        parsed, options.get_option_value(parsed, "workload"), options.get_option_value(parsed, "nemesis")
+    )
+    return execute(record, assembly.build_test(record), resolve.build_world(parsed), root, io.StringIO())
 
 
 def assert_same_verdict(directory, capsys):
@@ -73,7 +75,7 @@ def assert_same_verdict(directory, capsys):
         assert capsys.readouterr().out.startswith(f"{path}: {stored.outcome}: {stored.summary}")
     test = load_stored_test(directory)
     history = History.read(directory / "history.jsonl")
-    again = judge(history, assembly.checkers_of(test), stored.problems, test.nemesis.safety_only)
+    again = judge(history, assembly.build_checkers(test), stored.problems, test.nemesis.safety_only)
     assert [(one.checker, one.valid, one.summary) for one in again.verdicts] == [
         (one.checker, one.valid, one.summary) for one in stored.verdicts
     ]
@@ -147,16 +149,20 @@ def test_the_record_holds_all_that_the_checkers_of_any_system_and_workload_are_g
                 workloads=(workload,), system=system, nemesis="kill,pause", moment="election", **fields
             )
             record = plan.record(workload, 1)
-            if record.datacenters > registry.system(system).datacenters_max:
+            if record.datacenters > registry.create_system(system).datacenters_max:
                 continue
-            live = assembly.test_of(record)
+            live = assembly.build_test(record)
             if live.promise is None:
                 continue
-            written = msgspec.json.encode(assembly.complete_record(record, live, registry.world("sim")))
+            written = msgspec.json.encode(
+                assembly.complete_record(record, live, registry.create_world("sim"))
+            )
             stored = assembly.build_test_for_recheck(
                 msgspec.json.decode(written, type=store.TestRecord), untrusted=True
             )
-            assert configuration(assembly.checkers_of(stored)) == configuration(assembly.checkers_of(live))
+            assert configuration(assembly.build_checkers(stored)) == configuration(
+                assembly.build_checkers(live)
+            )
             compared += 1
     assert compared >= 5
 

@@ -111,11 +111,11 @@ VALUES = st.recursive(
 def test_the_timeline_reads_values_of_any_form(operations):
     foreign = history([event for f, value in operations for event in fault(f, value)])
     starts = sum(f.startswith("start-") for f, _ in operations)
-    found = timeline.injected_faults(foreign)
+    found = timeline.list_injected_faults(foreign)
     assert len(found) == starts
     assert sum(timeline.has_effect(one.value) for one in found) <= starts
-    assert timeline.conditions(foreign)[0].whole
-    assert timeline.Restarts(foreign).life("n1", -1) == 0
+    assert timeline.list_cluster_conditions(foreign)[0].whole
+    assert timeline.Restarts(foreign).get_process_generation("n1", -1) == 0
 
 
 def test_a_history_with_jepsens_partitions_is_checked(tmp_path, capsys):

@@ -7,11 +7,11 @@ import pytest
 from splitbrain.harness.faults.timeline import (
     Condition,
     Fault,
-    conditions,
     describe_target,
+    find_last_heal_time_ns,
     has_effect,
-    injected_faults,
-    last_heal_ns,
+    list_cluster_conditions,
+    list_injected_faults,
 )
 from splitbrain.harness.history import NEMESIS, History, Op
 
@@ -25,7 +25,7 @@ def history(*events: tuple[int, str, Any]) -> History:
 
 
 def test_conditions_last_from_a_completion_to_the_next_invocation() -> None:
-    assert conditions(
+    assert list_cluster_conditions(
         history(
             (10, "start-partition", "halves"),
             (12, "start-partition", {"cut": [["n1", "n2"]]}),
@@ -46,7 +46,7 @@ def test_conditions_last_from_a_completion_to_the_next_invocation() -> None:
 
 
 def test_killing_a_paused_node_ends_its_pause() -> None:
-    last = conditions(
+    last = list_cluster_conditions(
         history(
             (1, "start-pause", "one"),
             (2, "start-pause", {"nodes": ["n1"]}),
@@ -59,8 +59,8 @@ def test_killing_a_paused_node_ends_its_pause() -> None:
 
 def test_nothing_is_known_after_an_operation_that_did_not_complete() -> None:
     torn = history((1, "start-kill", "one"))
-    assert conditions(torn) == [Condition(0, 1)]
-    assert last_heal_ns(torn) is None
+    assert list_cluster_conditions(torn) == [Condition(0, 1)]
+    assert find_last_heal_time_ns(torn) is None
 
 
 def test_the_last_heal_is_when_everything_is_whole_for_good() -> None:
@@ -72,8 +72,8 @@ def test_the_last_heal_is_when_everything_is_whole_for_good() -> None:
         (5, "stop-partition", None),
         (6, "stop-partition", {"cut": []}),
     )
-    assert last_heal_ns(healed) == 4
-    assert last_heal_ns(history()) == 0
+    assert find_last_heal_time_ns(healed) == 4
+    assert find_last_heal_time_ns(history()) == 0
 
 
 def test_a_one_way_cut_keeps_two_nodes_in_one_component() -> None:
@@ -94,8 +94,8 @@ def test_traps_kill_who_leads_which_ends_its_pause() -> None:
         (7, "stop-crash-point", None),
         (8, "stop-crash-point", {"nodes": ["n2"]}),
     )
-    assert conditions(trapped)[-1].whole
-    assert last_heal_ns(trapped) == 8
+    assert list_cluster_conditions(trapped)[-1].whole
+    assert find_last_heal_time_ns(trapped) == 8
 
 
 def test_who_died_in_a_trap_while_it_was_paused_is_not_paused_when_it_is_started_again() -> None:
@@ -110,22 +110,26 @@ def test_who_died_in_a_trap_while_it_was_paused_is_not_paused_when_it_is_started
         (7, "stop-crash-point", None),
         (8, "stop-crash-point", {"nodes": ["n1"]}),
     )
-    assert conditions(trapped)[-1].whole
-    assert last_heal_ns(trapped) == 8
+    assert list_cluster_conditions(trapped)[-1].whole
+    assert find_last_heal_time_ns(trapped) == 8
 
 
 def test_while_packets_are_lost_nobody_knows_who_hears_whom() -> None:
     lossy = history((1, "start-network", {"links": "all", "lost": 0.5}), (2, "start-network", {"links": []}))
-    assert not conditions(lossy)[-1].whole
-    assert list(conditions(lossy)[0].components(NODES)) == [frozenset(NODES)]
-    assert list(conditions(lossy)[-1].components(NODES)) == []
+    assert not list_cluster_conditions(lossy)[-1].whole
+    assert list(list_cluster_conditions(lossy)[0].components(NODES)) == [frozenset(NODES)]
+    assert list(list_cluster_conditions(lossy)[-1].components(NODES)) == []
 
 
 def test_after_a_disk_was_broken_nothing_is_known_but_a_slow_one_changes_nothing() -> None:
     slow = {"nodes": ["n1"], "condition": "slow"}
     full = {"nodes": ["n1"], "condition": "full"}
-    assert conditions(history((1, "start-disk", ["one", "slow"]), (2, "start-disk", slow)))[-1].whole
-    assert last_heal_ns(history((1, "start-disk", ["one", "full"]), (2, "start-disk", full))) is None
+    assert list_cluster_conditions(history((1, "start-disk", ["one", "slow"]), (2, "start-disk", slow)))[
+        -1
+    ].whole
+    assert (
+        find_last_heal_time_ns(history((1, "start-disk", ["one", "full"]), (2, "start-disk", full))) is None
+    )
 
 
 @pytest.mark.parametrize(
@@ -159,7 +163,7 @@ def test_a_fault_lasts_until_the_stop_of_its_kind_or_the_next_one_in_its_place_o
         "cut": [],
         "leaders": [[0.000000015, "n1"], [0.000000025, None], [0.000000033, "n2"], [0.000000035, "n2"]],
     }
-    assert injected_faults(
+    assert list_injected_faults(
         history(
             (10, "start-partition", "one"),
             (12, "start-partition", cut),
@@ -182,7 +186,7 @@ def test_a_fault_lasts_until_the_stop_of_its_kind_or_the_next_one_in_its_place_o
 def test_a_fault_that_takes_a_while_begins_when_it_has_found_whom_it_hits() -> None:
     restart = {"change": "restart", "nodes": ["n1", "n2"], "waited": 0.5}
     second = 10**9
-    (fault,) = injected_faults(
+    (fault,) = list_injected_faults(
         history(
             (1 * second, "start-membership", ["all", "restart"]),
             (6 * second, "start-membership", restart),
@@ -205,16 +209,19 @@ def test_a_fault_ends_with_whatever_undoes_it() -> None:
         (40, "stop-kill", None),
         (41, "stop-kill", {"nodes": []}),
     )
-    assert [(one.kind, one.begin_ns, one.end_ns) for one in injected_faults(both)] == [
+    assert [(one.kind, one.begin_ns, one.end_ns) for one in list_injected_faults(both)] == [
         ("pause", 11, 20),
         ("kill", 21, 30),
     ]
-    assert [(one.begin_ns, one.end_ns) for one in conditions(both) if not one.whole] == [(11, 20), (21, 30)]
+    assert [(one.begin_ns, one.end_ns) for one in list_cluster_conditions(both) if not one.whole] == [
+        (11, 20),
+        (21, 30),
+    ]
 
 
 def test_who_fell_into_traps_is_told_when_they_are_taken_away() -> None:
     traps = {"nodes": ["n1", "n2"], "step": "written", "record": "snapshot"}
-    (fault,) = injected_faults(
+    (fault,) = list_injected_faults(
         history(
             (10, "start-crash-point", ["all", "written", "snapshot"]),
             (11, "start-crash-point", traps),

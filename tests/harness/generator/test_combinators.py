@@ -23,7 +23,7 @@ from splitbrain.harness.generator import (
     Step,
     Streams,
 )
-from splitbrain.harness.generator.simulate import imperfect, invocations, perfect, quick, simulate
+from splitbrain.harness.generator.simulate import filter_invocations, imperfect, perfect, quick, simulate
 from splitbrain.harness.history import NEMESIS, Op
 
 READ = Operation("read")
@@ -33,15 +33,15 @@ NANOSECOND = 1e-9
 
 
 def fs(events: list[Op]) -> list[str]:
-    return [event.f for event in invocations(events)]
+    return [event.f for event in filter_invocations(events)]
 
 
 def times(events: list[Op]) -> list[int]:
-    return [event.time for event in invocations(events)]
+    return [event.time for event in filter_invocations(events)]
 
 
 def values(events: list[Op]) -> list[object]:
-    return [event.value for event in invocations(events)]
+    return [event.value for event in filter_invocations(events)]
 
 
 def numbered(f: str, count: int) -> list[Operation]:
@@ -57,7 +57,9 @@ def test_concat_takes_one_source_after_another() -> None:
 
 def test_then_waits_until_the_first_source_has_completed() -> None:
     events = perfect(gen.clients(gen.then(gen.each_thread(READ), WRITE)), latency=10, concurrency=3)
-    assert [(event.f, event.time) for event in invocations(events)] == [("read", 0)] * 3 + [("write", 10)]
+    assert [(event.f, event.time) for event in filter_invocations(events)] == [("read", 0)] * 3 + [
+        ("write", 10)
+    ]
 
 
 def test_phases_do_not_overlap() -> None:
@@ -161,7 +163,7 @@ def test_cycle_times_gives_each_its_window_and_lets_it_go_on_where_it_was() -> N
         10 * NANOSECOND,
         gen.delay(10 * NANOSECOND, numbered("b", 9)),
     )
-    events = invocations(quick(gen.limit(7, source)))
+    events = filter_invocations(quick(gen.limit(7, source)))
     assert [(event.f, event.value, event.time) for event in events] == [
         ("a", 0, 0),
         ("a", 1, 10),
@@ -224,7 +226,7 @@ def test_clients_and_nemesis_keep_to_their_threads() -> None:
 
 
 def test_each_thread_does_the_whole_source() -> None:
-    events = invocations(perfect(gen.each_thread([READ, WRITE]), concurrency=2))
+    events = filter_invocations(perfect(gen.each_thread([READ, WRITE]), concurrency=2))
     for process in (0, 1, NEMESIS):
         assert [event.f for event in events if event.process == process] == ["read", "write"]
 
@@ -232,7 +234,7 @@ def test_each_thread_does_the_whole_source() -> None:
 def test_each_process_begins_again_after_a_crash() -> None:
     """Of one imperfect thread, every second operation crashes its process."""
     source = gen.clients(gen.each_process(numbered("a", 3)))
-    events = invocations(imperfect(gen.limit(5, source), concurrency=1))
+    events = filter_invocations(imperfect(gen.limit(5, source), concurrency=1))
     assert [(event.process, event.value) for event in events] == [
         (0, 0),
         (0, 1),
@@ -247,7 +249,7 @@ def test_reserve_gives_ranges_of_threads() -> None:
         gen.limit(300, gen.reserve((2, gen.repeat(READ)), (1, gen.repeat(WRITE)), default=gen.repeat(CAS)))
     )
     who: dict[str, set[int | str]] = {}
-    for event in invocations(perfect(source, concurrency=6)):
+    for event in filter_invocations(perfect(source, concurrency=6)):
         who.setdefault(event.f, set()).add(event.process)
     assert who == {"read": {0, 1}, "write": {2}, "cas": {3, 4, 5}}
 
@@ -321,7 +323,7 @@ def test_keyed_streams_do_not_disturb_each_other() -> None:
             gen.on_threads(lambda thread: thread == 0, gen.keyed("mine", gen.limit(20, draws))),
             gen.on_threads(lambda thread: thread == 1, gen.keyed("other", other)),
         )
-        return [event.value for event in invocations(perfect(source)) if event.f == "draw"]
+        return [event.value for event in filter_invocations(perfect(source)) if event.f == "draw"]
 
     quiet = drawn(None)
     noisy = drawn(gen.limit(50, gen.mix(gen.repeat(READ), gen.repeat(WRITE))))

@@ -8,7 +8,7 @@ import pytest
 
 from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import PENDING, Context, GeneratorError, Operation
-from splitbrain.harness.generator.simulate import invocations, perfect, quick
+from splitbrain.harness.generator.simulate import filter_invocations, perfect, quick
 from splitbrain.harness.history import Op
 
 READ = Operation("read")
@@ -16,7 +16,7 @@ WRITE = Operation("write", 1)
 
 
 def fs(events: list[Op]) -> list[str]:
-    return [event.f for event in invocations(events)]
+    return [event.f for event in filter_invocations(events)]
 
 
 def test_none_does_nothing() -> None:
@@ -51,7 +51,7 @@ def test_an_iterable_is_its_elements_one_after_another() -> None:
 def test_an_endless_iterator_is_read_no_further_than_needed() -> None:
     numbers = itertools.count()
     source = gen.limit(3, (Operation("write", number) for number in numbers))
-    assert [event.value for event in invocations(quick(source))] == [0, 1, 2]
+    assert [event.value for event in filter_invocations(quick(source))] == [0, 1, 2]
     assert next(numbers) <= 4
 
 
@@ -75,7 +75,7 @@ def test_a_function_may_take_the_context() -> None:
     def now(context: Context) -> Operation:
         return Operation("now", context.time)
 
-    events = invocations(perfect(gen.clients(gen.limit(4, now)), latency=10, concurrency=1))
+    events = filter_invocations(perfect(gen.clients(gen.limit(4, now)), latency=10, concurrency=1))
     assert [event.value for event in events] == [0, 10, 20, 30]
 
 

@@ -16,7 +16,7 @@ from splitbrain.harness.history import stored
 from splitbrain.harness.history.formats import read
 from splitbrain.harness.kernels.cache import COMPILING_MESSAGE
 from splitbrain.harness.report import embedded_run
-from splitbrain.harness.terminal import printable
+from splitbrain.harness.terminal import make_printable
 
 FORMS = {
     "lines": '{"index":0,"time":0,"type":"invoke","process":0,"f":"write","value":%s}\n',
@@ -147,5 +147,5 @@ def test_a_failure_of_elle_py_does_not_read_as_false(monkeypatch, capsys):
 
 
 def test_only_unsafe_characters_are_escaped():
-    assert printable("größe 日本 [a] \\") == "größe 日本 [a] \\"
-    assert printable("\x1b[2K\r\n\x9b\u202e\udcff") == r"\x1b[2K\r\n\x9b\u202e\udcff"
+    assert make_printable("größe 日本 [a] \\") == "größe 日本 [a] \\"
+    assert make_printable("\x1b[2K\r\n\x9b\u202e\udcff") == r"\x1b[2K\r\n\x9b\u202e\udcff"

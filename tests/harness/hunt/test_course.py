@@ -127,7 +127,7 @@ def test_a_budget_that_is_too_short_for_a_trial_does_not_pass(capsys):
 
 def test_a_resumed_hunt_keeps_its_trials_and_draws_the_same_ones(script, tmp_path, capsys):
     assert main([*HUNT, "--trials=4", "--store=whole"]) == 0
-    whole = record.read(record.nights(Path("whole"))[0])
+    whole = record.read(record.list_nights(Path("whole"))[0])
     script += [VALID, VALID, "Ctrl-C"]
     assert main([*HUNT, "--trials=4"]) == 130
     assert capsys.readouterr().err.endswith("continue it with splitbrain hunt --resume\n")
@@ -176,7 +176,7 @@ def mark_killed(directory):
 def test_a_trial_with_a_verdict_is_not_repeated_after_a_kill(script, tmp_path):
     """The result counts a trial's first run, so it would leave out a failure of the repetition."""
     assert main([*HUNT, "--trials=1"]) == 0
-    mark_killed(record.nights(Path("store"))[0])
+    mark_killed(record.list_nights(Path("store"))[0])
     script += [LOST]
     assert main(["hunt", "--resume"]) == 0
     assert [(one.state, one.outcomes) for one in last(tmp_path).entries] == [("done", ["valid"])]
@@ -237,7 +237,7 @@ def test_a_night_runs_the_hunts_of_its_plan_and_resumes_them(script, tmp_path, c
     assert main(["night", "night.toml"]) == 130
     assert "FAILED: Lost" in capsys.readouterr().out
     assert main(["night", "--resume"]) == 1
-    [directory] = record.nights(Path("store"))
+    [directory] = record.list_nights(Path("store"))
     outcomes = [summarize(hunt).outcomes for hunt in record.read_hunts(directory)]
     assert outcomes == [{"invalid": 1, "valid": 1}, {"valid": 2}]
     assert "--workload=set is over. 2 trials in" in Path("store/summary.md").read_text()
@@ -247,7 +247,7 @@ def test_a_failure_before_a_kill_fails_a_night_that_is_resumed_without_time(scri
     (tmp_path / "night.toml").write_text(PLAN.replace("trials = 2", "trials = 1"))
     script += [LOST, VALID, VALID, VALID, "Ctrl-C"]
     assert main(["night", "night.toml"]) == 130
-    mark_killed(record.list_hunts(record.nights(Path("store"))[0])[0])
+    mark_killed(record.list_hunts(record.list_nights(Path("store"))[0])[0])
     assert main(["night", "--resume", "--budget=1s"]) == 1
 
 
@@ -267,7 +267,7 @@ def test_a_resumed_night_does_not_forget_that_a_hunt_stopped_early(script, tmp_p
     assert main(["night", "night.toml"]) == 130
     script += [DEAD] * 4
     assert main(["night", "--resume"]) == 5
-    assert [len(one.entries) for one in record.read_hunts(record.nights(Path("store"))[0])] == [17, 20]
+    assert [len(one.entries) for one in record.read_hunts(record.list_nights(Path("store"))[0])] == [17, 20]
 
 
 def test_a_night_does_not_resume_a_hunt_of_a_stored_command_without_trust(script, tmp_path, capsys):

@@ -10,7 +10,7 @@ from splitbrain.harness.cli import main
 from splitbrain.harness.index.hunt import summarize
 from splitbrain.harness.index.nights import read_store
 from splitbrain.harness.index.view import build_night_view
-from splitbrain.harness.options import parsed, resolve
+from splitbrain.harness.options import parse_options, resolve
 from splitbrain.harness.store import read_test
 from tests.support.night_command import last
 
@@ -41,7 +41,7 @@ def test_a_hunt_finds_a_planted_bug(tmp_path, capsys):
     run = Path("store", cause.example_run_directory)
     assert {"report.html", "history.jsonl", "scenario.json"} <= {path.name for path in run.iterdir()}
     stored = read_test(run)
-    again = resolve.spec(parsed(shlex.split(cause.command)[2:]), stored.workload, stored.nemesis)
+    again = resolve.build_spec(parse_options(shlex.split(cause.command)[2:]), stored.workload, stored.nemesis)
     assert all(getattr(again, name) == getattr(stored, name) for name in again.__struct_fields__)
     for page in ("index.html", "summary.md"):
         assert cause.description in Path("store", page).read_text()
@@ -82,7 +82,7 @@ def test_a_system_that_does_not_start_ends_the_hunt_with_its_own_message(tmp_pat
 @pytest.mark.skipif(shutil.which("etcd") is None, reason="etcd is not installed")
 def test_a_hunt_on_etcd(tmp_path):
     """Debian's etcd has published bugs, so trials may fail. They must test something."""
-    if (missing := resolve.choose_world(parsed([]))) is not None:
+    if (missing := resolve.choose_world(parse_options([]))) is not None:
         pytest.skip(missing)
     assert main(["hunt", "--system=etcd", "--budget=1h", "--trials=8", "--seed=1"]) in (0, 1, 3, 4)
     summary = summarize(last(tmp_path))

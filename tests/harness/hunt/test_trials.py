@@ -11,7 +11,7 @@ from splitbrain.harness.hunt.experience import TrialStatistics
 from splitbrain.harness.hunt.space import build_space
 from splitbrain.harness.hunt.trials import draw_trial
 from splitbrain.harness.night.plan import PlanError, build_entry, parse_entry_options
-from splitbrain.harness.options import parsed, resolve, validate, value
+from splitbrain.harness.options import get_option_value, parse_options, resolve, validate
 from splitbrain.harness.store.night import RunRecord, TrialRecord
 from splitbrain.harness.systems import Exemption, Promise
 from splitbrain.harness.systems.memory import Memory
@@ -47,11 +47,14 @@ def test_a_seed_describes_its_trial(trials):
 
 def test_the_command_of_a_trial_is_an_ordinary_run(trials, tmp_path):
     for trial in trials:
-        typed = parsed(shlex.split(shlex.join(trial.command))[2:])
-        validate.check(typed)
+        typed = parse_options(shlex.split(shlex.join(trial.command))[2:])
+        validate.validate_options(typed)
         assert validate.explain_unused_interval(typed) is None
         planned = parse_entry_options(trial, tmp_path)
-        assert len({repr(resolve.spec(one, trial.workload, trial.nemesis)) for one in (typed, planned)}) == 1
+        assert (
+            len({repr(resolve.build_spec(one, trial.workload, trial.nemesis)) for one in (typed, planned)})
+            == 1
+        )
 
 
 def test_seeds_vary_every_feature_and_stay_within_the_promises(trials, tmp_path):
@@ -66,8 +69,8 @@ def test_seeds_vary_every_feature_and_stay_within_the_promises(trials, tmp_path)
         "fault-duration",
         "moment",
     ):
-        assert len({value(one, name) for one in options}) > 1, name
-    assert len({tuple(value(one, "setting")) for one in options}) > 20
+        assert len({get_option_value(one, name) for one in options}) > 1, name
+    assert len({tuple(get_option_value(one, "setting")) for one in options}) > 20
     kinds = [{name.partition(":")[0] for name in trial.nemesis.split(",")} for trial in trials]
     assert {"kill", "partition", "pause", "membership", "maintenance"} <= set().union(*kinds)
     assert not set().union(*kinds) & unsurvivable_faults().keys()
@@ -80,8 +83,10 @@ def test_given_options_are_fixed_even_at_their_usual_defaults(tmp_path):
     space = build_space([*SIMULATED, *words, "--setting=raft_trailing_logs=7"])
     for seed in range(5):
         options = parse_entry_options(draw_trial(space, seed, "all"), tmp_path)
-        assert {name: value(options, name) for name in fixed} == fixed
-        assert [one for one in value(options, "setting") if "trailing" in one] == ["raft_trailing_logs=7"]
+        assert {name: get_option_value(options, name) for name in fixed} == fixed
+        assert [one for one in get_option_value(options, "setting") if "trailing" in one] == [
+            "raft_trailing_logs=7"
+        ]
 
 
 def test_an_adapter_without_a_search_space_gets_workloads_and_faults(declare):
@@ -110,7 +115,7 @@ def test_faults_aim_at_the_line_that_an_operation_logs(declare):
 
 
 def moment_of(trial):
-    return value(parsed(trial.options), "moment")
+    return get_option_value(parse_options(trial.options), "moment")
 
 
 def judged(trial, *symptoms, events=()):
@@ -123,15 +128,15 @@ def test_a_hundred_trials_have_every_shape_of_fault():
     drawn = [draw_trial(space, seed) for seed in range(100)]
     targets = {name.partition(":")[2] for trial in drawn for name in trial.nemesis.split(",")}
     assert {"rolling", "relapse", "successive", "leader", "all", "replace", "hand-over"} <= targets
-    options = [parsed(trial.options) for trial in drawn if trial.nemesis != "none"]
-    durations = [value(one, "fault-duration") / space.fault_seconds for one in options]
+    options = [parse_options(trial.options) for trial in drawn if trial.nemesis != "none"]
+    durations = [get_option_value(one, "fault-duration") / space.fault_seconds for one in options]
     assert min(durations) < 0.05 and max(durations) > 1
-    assert max(value(one, "rate") for one in options) >= 400
+    assert max(get_option_value(one, "rate") for one in options) >= 400
 
 
 def test_a_draw_that_a_single_node_cannot_have_is_drawn_again():
     words = [*SIMULATED, "--nodes=1", "--nemesis=maintenance:reload,membership:replace"]
-    assert build_entry(parsed(words), "set", 1).state == "skipped"
+    assert build_entry(parse_options(words), "set", 1).state == "skipped"
 
 
 def test_a_workload_that_keeps_failing_in_a_known_way_is_drawn_less():

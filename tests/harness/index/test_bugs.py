@@ -23,7 +23,7 @@ def test_two_bugs_come_in_the_third_night_and_one_is_fixed_in_the_fifth(six_nigh
     told = []
     for night in seen.nights:
         shown = build_night_view(seen, night.name)
-        word, _, why = words.headline(shown)
+        word, _, why = words.build_headline(shown)
         told.append((word, why, [(bug.symptom, bug.status) for bug in shown.bugs]))
     assert told == [
         ("All promises were kept", "All 4 runs were valid.", []),
@@ -170,7 +170,7 @@ def test_a_planned_night_has_the_runs_that_its_record_names(nights: Nights) -> N
 
 def test_a_night_whose_runs_were_all_skipped_tested_nothing(nights: Nights) -> None:
     plan(nights, entry("gossip", state="skipped", reason="no Docker engine"))
-    assert words.headline(build_night_view(look(nights)))[:2] == ("Nothing was tested", "doubt")
+    assert words.build_headline(build_night_view(look(nights)))[:2] == ("Nothing was tested", "doubt")
 
 
 @pytest.mark.parametrize(
@@ -194,12 +194,12 @@ def test_nothing_is_promised_of_what_has_not_run(
         entry("gossip", state=state, reason="no time was left"),
     )
     shown = build_night_view(look(nights))
-    assert words.headline(shown)[0] == word
+    assert words.build_headline(shown)[0] == word
     assert next(words.describe_plan_progress(shown)) == said
     assert shown.planned is not None
     keeper = record.RecordWriter(nights.root / record.FOLDER / "20260302T220000", shown.planned)
     try:
-        assert words.headline(build_night_view(look(nights)))[0] == "No failure so far"
+        assert words.build_headline(build_night_view(look(nights)))[0] == "No failure so far"
     finally:
         keeper.close()
 

@@ -15,8 +15,8 @@ from pathlib import Path
 import pytest
 
 from splitbrain.harness.simulation.sweep import Plan, SeedResult, SweepTotals, sweep
+from splitbrain.harness.store import list_runs
 from splitbrain.harness.store import night as record
-from splitbrain.harness.store import runs
 from tests.support.night_command import begin, last, plan
 
 NIGHT = """
@@ -73,14 +73,14 @@ def test_a_worker_that_is_killed_costs_nothing_but_time(
 ) -> None:
     address, workers = cluster
     with begin(tmp_path, plan(tmp_path, NIGHT), f"--on={address}") as night:
-        wait_for(lambda: record.nights(tmp_path / "store"))
+        wait_for(lambda: record.list_nights(tmp_path / "store"))
         wait_for(lambda: any(entry.state == "done" for entry in last(tmp_path).entries))
         workers[0].send_signal(signal.SIGKILL)
         out, err = night.communicate(timeout=6000)
     assert night.returncode == 0, out + err
     entries = last(tmp_path).entries
     assert [(entry.state, entry.outcome, len(entry.runs)) for entry in entries] == [("done", "valid", 1)] * 4
-    there = {path.relative_to(tmp_path / "store").as_posix() for path in runs(tmp_path / "store")}
+    there = {path.relative_to(tmp_path / "store").as_posix() for path in list_runs(tmp_path / "store")}
     assert there == {entry.runs[0].folder for entry in entries}, "each run is there, and once"
     assert all((tmp_path / "store" / folder / "report.html").exists() for folder in there)
 

@@ -168,7 +168,7 @@ def test_a_failure_in_the_simulator_is_made_small_beside_its_report(
 def test_a_night_that_was_interrupted_is_true_and_goes_on_when_asked(number: int, tmp_path: Path) -> None:
     slow = QUICK.replace("time-limit = 1", "time-limit = [1, 60]").replace("set", "set,register")
     with begin(tmp_path, plan(tmp_path, slow), "--jobs=2") as night:
-        wait_for(lambda: bool(record.nights(tmp_path / "store")))
+        wait_for(lambda: bool(record.list_nights(tmp_path / "store")))
 
         def under_way() -> list[EntryRecord]:
             return [one for one in last(tmp_path).entries if one.state == "running" and one.runs]

@@ -55,7 +55,7 @@ def test_the_built_in_plan_is_everything_and_options_hold_for_all_of_it() -> Non
 
 def test_the_built_in_plan_has_every_row_of_the_survey() -> None:
     rows = [(entry.system, entry.known) for entry in plan.read(None, [], seed=7).entries if entry.known]
-    assert rows == list(registry.known(()))
+    assert rows == list(registry.iter_known_results(()))
 
 
 def test_options_select_rows_and_only_the_known_weakness_is_excused(tmp_path: Path) -> None:

@@ -42,7 +42,7 @@ sys.stdin.read()
 def test_what_ran_when_a_night_was_killed_has_been_interrupted(tmp_path: Path) -> None:
     keeper = record.create(tmp_path, NIGHT)
     keeper.close()
-    (folder,) = record.nights(tmp_path)
+    (folder,) = record.list_nights(tmp_path)
     assert folder == keeper.folder
     argv = [sys.executable, "-c", GOES_ON, str(folder)]
     with subprocess.Popen(argv, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as night:

@@ -78,7 +78,7 @@ def night(
     root: Path, machines: Machines, *entries: EntryRecord, seconds: float = 3600.0
 ) -> list[EntryRecord]:
     planned = NightRecord(
-        started=store.now(),
+        started=store.format_current_time(),
         plan=PlanRecord(path=None, text=""),
         budget_seconds=seconds,
         versions={},
@@ -138,5 +138,5 @@ def test_nothing_begins_on_a_disk_that_is_nearly_full(
     with pytest.raises(store.StoreError, match="too few for another run"):
         night(tmp_path, machines, entry("set"))
     assert not machines.begun
-    (folder,) = record.nights(tmp_path)
+    (folder,) = record.list_nights(tmp_path)
     assert [one.state for one in record.read(folder).entries] == ["planned"]

@@ -9,7 +9,7 @@ import pytest
 from splitbrain.harness import report
 from splitbrain.harness.night import plan, process, trial
 from splitbrain.harness.night.work import EntryRunner, Job, TrialContext
-from splitbrain.harness.options import parsed
+from splitbrain.harness.options import parse_options
 
 pytestmark = pytest.mark.skipif(sys.platform == "win32", reason="needs signals and priorities")
 
@@ -24,7 +24,7 @@ def test_ctrl_c_after_the_verdict_does_not_lose_a_failure(tmp_path, monkeypatch,
 
     monkeypatch.setattr(module, step, interrupt)
     words = ["--world=memory", "--system=memory", "--setting=fault=lose-writes", "--time-limit=0.5"]
-    entry = plan.build_entry(parsed([*words, "--rate=400", "--nemesis=none"]), "set", 1)
+    entry = plan.build_entry(parse_options([*words, "--rate=400", "--nemesis=none"]), "set", 1)
     entry.state = "running"
     context = TrialContext(known_causes=[], events={})
     EntryRunner(Job(entry=entry, store=str(tmp_path), seconds=60, trial=context), lambda entry: None).run()
@@ -34,7 +34,7 @@ def test_ctrl_c_after_the_verdict_does_not_lose_a_failure(tmp_path, monkeypatch,
 
 def test_a_worker_of_a_background_job_can_be_interrupted(tmp_path):
     """A script's `splitbrain hunt &` ignores SIGINT, and its children inherit that."""
-    entry = plan.build_entry(parsed(["--world=memory", "--system=memory", "--time-limit=1"]), "set", 1)
+    entry = plan.build_entry(parse_options(["--world=memory", "--system=memory", "--time-limit=1"]), "set", 1)
     entry.state = "running"
     job = Job(entry=entry, store=str(tmp_path), seconds=60, trial=TrialContext(known_causes=[], events={}))
     handler = signal.signal(signal.SIGINT, signal.SIG_IGN)
@@ -61,7 +61,9 @@ def test_a_simulated_worker_starts_under_nice(tmp_path, monkeypatch):
 
     monkeypatch.setattr(os, "getpriority", lambda which, pid: 19)
     monkeypatch.setattr(os, "setpriority", set_priority)
-    job = Job(entry=plan.build_entry(parsed(["--world=sim"]), "set", 1), store=str(tmp_path), seconds=60)
+    job = Job(
+        entry=plan.build_entry(parse_options(["--world=sim"]), "set", 1), store=str(tmp_path), seconds=60
+    )
     worker = process.Process(job, tmp_path / "output")
     worker._process.kill()
     assert worker.wait_for_exit().startswith("its process was killed by SIGKILL")

@@ -22,7 +22,7 @@ from splitbrain.harness import cli
 from splitbrain.harness.cli import night as command_line
 from splitbrain.harness.index import nights as index_nights
 from splitbrain.harness.night import order
-from splitbrain.harness.night.dask import Remote, Result
+from splitbrain.harness.night.dask import RemoteWorker, Result
 from splitbrain.harness.night.scheduler import Scheduler
 from splitbrain.harness.night.work import Job
 from splitbrain.harness.store import StoreError
@@ -73,7 +73,7 @@ def test_what_is_told_while_a_night_ends_is_in_the_record_before_the_process_goe
     on_disk: list[str] = []
 
     def seen() -> None:
-        (folder,) = record.nights(tmp_path)
+        (folder,) = record.list_nights(tmp_path)
         on_disk.extend(one.state for one in record.read(folder).entries)
 
     machines: Any = SimpleNamespace(count_slots=lambda: 1, start_worker=lambda job, output: Slow(job, seen))
@@ -130,7 +130,7 @@ def test_a_night_of_another_version_is_refused_in_a_sentence(
 # --- 5. A cluster's results on a full disk
 
 
-def remote(root: Path, *folders: str) -> Remote:
+def remote(root: Path, *folders: str) -> RemoteWorker:
     packed = io.BytesIO()
     with tarfile.open(fileobj=packed, mode="w:gz") as archive:
         for folder in folders:
@@ -139,7 +139,7 @@ def remote(root: Path, *folders: str) -> Remote:
     future: Future[bytes] = Future()
     future.set_result(msgspec.msgpack.encode(Result(entry(state="done", runs=runs), packed.getvalue())))
     client: Any = SimpleNamespace(submit=lambda *_, **__: future)
-    return Remote(client, Job(entry=entry(), store=str(root), seconds=1))
+    return RemoteWorker(client, Job(entry=entry(), store=str(root), seconds=1))
 
 
 def test_results_that_have_no_room_are_told_as_that(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -192,7 +192,7 @@ def test_a_night_that_ended_on_a_full_disk_was_not_killed(
     night = Scheduler(record.create(tmp_path, planned(entry())), tmp_path, machines)
     with pytest.raises(StoreError):
         list(night.run_entries())
-    (folder,) = record.nights(tmp_path)
+    (folder,) = record.list_nights(tmp_path)
     assert record.read(folder).entries[0].reason != "the night was killed"
 
 

@@ -11,7 +11,7 @@ import pytest
 
 from splitbrain.harness import limits
 from splitbrain.harness.cli import main
-from splitbrain.harness.options import parsed, rerun, resolve
+from splitbrain.harness.options import parse_options, rerun, resolve
 from splitbrain.harness.simulation import formatting, scenario
 
 RUN = '[[runs]]\nworld = "sim"\nworkload = "register"\n'
@@ -85,9 +85,9 @@ def test_pytest_takes_the_option(tmp_path):
 
 
 def test_the_command_that_repeats_a_run_keeps_its_limits():
-    spec = resolve.spec(parsed(["--world=sim"]), "register", "none")
+    spec = resolve.build_spec(parse_options(["--world=sim"]), "register", "none")
     with limits.override_limits(["clients=20000"]):
-        assert rerun.command(spec)[-1] == "--limit=clients=20000"
+        assert rerun.build_rerun_command(spec)[-1] == "--limit=clients=20000"
 
 
 @pytest.mark.parametrize(

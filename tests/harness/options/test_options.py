@@ -63,9 +63,11 @@ def spec_of(record):
 
 
 def spec_from(words):
-    parsed = options.parsed(words)
+    parsed = options.parse_options(words)
     resolve.choose_world(parsed)
-    return resolve.spec(parsed, options.value(parsed, "workload"), options.value(parsed, "nemesis"))
+    return resolve.build_spec(
+        parsed, options.get_option_value(parsed, "workload"), options.get_option_value(parsed, "nemesis")
+    )
 
 
 def exit_code(arguments):
@@ -83,7 +85,11 @@ def test_each_option_of_a_simulated_night_has_a_sample_and_is_an_option_of_sweep
     assert {option.name for option in options.list_command_options("plan") if not option.world} == set(
         SAMPLES
     )
-    assert set(options.names("sweep")) == set(options.names("shrink")) == set(SAMPLES) - {"world"}
+    assert (
+        set(options.list_option_names("sweep"))
+        == set(options.list_option_names("shrink"))
+        == set(SAMPLES) - {"world"}
+    )
 
 
 @pytest.mark.parametrize("name", SAMPLES)
@@ -107,7 +113,7 @@ def test_a_night_reruns_the_record_that_it_swept(name, tmp_path, monkeypatch) ->
 
     assert swept == [msgspec.structs.replace(again, started="", command=[])]
     assert again.drawn
-    assert spec_from(again.command[len(rerun.program()) :]) == spec_of(again)
+    assert spec_from(again.command[len(rerun.build_command_prefix()) :]) == spec_of(again)
     field = ROWS[name].field
     typed = getattr(spec_from([f"--{key}={value}" for key, value in keys.items()]), field)
     if name == "setting":
@@ -116,7 +122,7 @@ def test_a_night_reruns_the_record_that_it_swept(name, tmp_path, monkeypatch) ->
         assert getattr(again, field) == typed
 
 
-@pytest.mark.parametrize("name", options.names("sweep"))
+@pytest.mark.parametrize("name", options.list_option_names("sweep"))
 def test_sweep_and_shrink_run_what_test_runs(name, tmp_path, monkeypatch) -> None:
     words = [f"--{key}={value}" for key, value in (BASE | {"rate": 20} | SAMPLES[name]).items()]
     monkeypatch.chdir(tmp_path)
@@ -141,7 +147,10 @@ def test_the_rerun_command_has_the_options_of_other_worlds() -> None:
 
 def test_each_command_keeps_its_defaults() -> None:
     defaults = {
-        command: [options.value(options.parsed([], command), name) for name in ("workload", "nemesis")]
+        command: [
+            options.get_option_value(options.parse_options([], command), name)
+            for name in ("workload", "nemesis")
+        ]
         for command in ("test", "night", "sweep", "shrink")
     }
     assert defaults == {
@@ -182,7 +191,7 @@ def test_shrinking_a_file_refuses_the_options_of_a_seed(word, capsys) -> None:
 )
 def test_options_of_a_night_and_of_a_single_run_do_not_mix(words) -> None:
     with pytest.raises(WrongOption, match=words[0].partition("=")[0]):
-        validate.check_night(options.parsed(words))
+        validate.check_night(options.parse_options(words))
 
 
 def test_a_plan_refuses_seeds_outside_the_simulator(tmp_path) -> None:
@@ -193,6 +202,6 @@ def test_a_plan_refuses_seeds_outside_the_simulator(tmp_path) -> None:
 
 
 def test_the_record_keeps_the_options_of_the_world(tmp_path) -> None:
-    parsed = options.parsed(["--world=docker", "--image=debian", "--seed=1"])
-    store.write_test(tmp_path, resolve.record(parsed, "set", "none"))
+    parsed = options.parse_options(["--world=docker", "--image=debian", "--seed=1"])
+    store.write_test(tmp_path, resolve.build_test_record(parsed, "set", "none"))
     assert store.read_test(tmp_path).image == "debian"

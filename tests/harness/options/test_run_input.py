@@ -5,7 +5,7 @@ import pytest
 from splitbrain.harness import limits
 from splitbrain.harness.cli import main
 from splitbrain.harness.night import plan
-from splitbrain.harness.options import parsed, validate
+from splitbrain.harness.options import parse_options, validate
 from splitbrain.harness.simulation import scenario
 
 RUN = '[[runs]]\nworld = "sim"\nworkload = "register"\n'
@@ -113,5 +113,7 @@ def test_too_many_nodes_or_clients_are_refused(capsys, option):
 
 
 def test_the_limits_themselves_are_accepted():
-    validate.check(parsed(["--world=netns", "--nodes=1000", "--concurrency=10000"]))
-    validate.check(parsed(["--world=sim", "--nodes=100", "--nemesis=kill", "--time-limit=1e6"]))
+    validate.validate_options(parse_options(["--world=netns", "--nodes=1000", "--concurrency=10000"]))
+    validate.validate_options(
+        parse_options(["--world=sim", "--nodes=100", "--nemesis=kill", "--time-limit=1e6"])
+    )

@@ -12,7 +12,7 @@ import msgspec
 import pytest
 
 from splitbrain.harness import cli, registry, store
-from splitbrain.harness.assembly import test_of as assembled
+from splitbrain.harness.assembly import build_test
 from splitbrain.harness.execution import execute
 from splitbrain.harness.report import embedded_run
 from splitbrain.harness.simulation.sweep import Plan
@@ -43,8 +43,8 @@ def ran(folder: Path, workload: str = "set") -> tuple[Path, TestRecord]:
     plan = Plan(workloads=(workload,), nemesis="none", system="somebodys_own:Store", rate=200.0,
                 time_limit=0.5, extra={"fault": "lose-writes"})  # fmt: skip
     record = msgspec.structs.replace(plan.record(workload, seed=1), world="memory")
-    world = registry.world("memory")
-    directory, _ = execute(record, assembled(record), world, folder / "store", io.StringIO())
+    world = registry.create_world("memory")
+    directory, _ = execute(record, build_test(record), world, folder / "store", io.StringIO())
     return directory, store.read_test(directory)
 
 

@@ -54,13 +54,13 @@ def test_the_operation_that_the_sentence_is_about_is_marked() -> None:
 
 
 def test_either_event_names_the_operation() -> None:
-    assert evidence.operation_indices(STALE, Evidence(summary="", operations=[0])) == [0]
-    assert evidence.operation_indices(STALE, Evidence(summary="", operations=[1])) == [0]
-    assert evidence.operation_indices(STALE, Evidence(summary="", operations=[0, 1, 5])) == [0, 2]
+    assert evidence.list_operation_indices(STALE, Evidence(summary="", operations=[0])) == [0]
+    assert evidence.list_operation_indices(STALE, Evidence(summary="", operations=[1])) == [0]
+    assert evidence.list_operation_indices(STALE, Evidence(summary="", operations=[0, 1, 5])) == [0, 2]
 
 
 def test_events_that_the_history_has_not_are_no_error() -> None:
-    assert evidence.operation_indices(STALE, Evidence(summary="", operations=[-1, 99])) == []
+    assert evidence.list_operation_indices(STALE, Evidence(summary="", operations=[-1, 99])) == []
     assert evidence.lay_out(STALE, Evidence(summary="")) is None
 
 

@@ -66,15 +66,15 @@ def test_a_large_cluster_is_abbreviated_and_counted() -> None:
 
 
 def test_a_fault_says_whom_it_hit_and_how() -> None:
-    assert formatting.fault_text(NODES, {"target": "leader", "nodes": ["n3"]}) == "n3"
+    assert formatting.describe_fault_effect(NODES, {"target": "leader", "nodes": ["n3"]}) == "n3"
 
 
 def test_the_value_of_a_fault_nobody_foresaw_is_shown_as_it_is() -> None:
-    assert formatting.fault_text(NODES, {"nodes": ["n3"], "condition": "slow"}) == "n3: slow"
+    assert formatting.describe_fault_effect(NODES, {"nodes": ["n3"], "condition": "slow"}) == "n3: slow"
     traps = {"nodes": ["n1", "n2"], "record": "vote", "step": "written"}
-    assert formatting.fault_text(NODES, traps) == "n1 n2: vote written"
+    assert formatting.describe_fault_effect(NODES, traps) == "n1 n2: vote written"
     clocks = {"clocks": {"n1": {"offset": 3.0, "rate": 0.9}}}
-    assert formatting.fault_text(NODES, clocks) == "n1 +3 s, 0.9 times as fast"
+    assert formatting.describe_fault_effect(NODES, clocks) == "n1 +3 s, 0.9 times as fast"
     clocks = {
         "clocks": {
             "n1": {"offset": 0.0, "rate": 1.0, "drift": -0.05},
@@ -82,27 +82,30 @@ def test_the_value_of_a_fault_nobody_foresaw_is_shown_as_it_is() -> None:
         }
     }
     told = "n1 drifts by -0.05 s a second, n2 +3 s every other 30.0 ms"
-    assert formatting.fault_text(NODES, clocks) == told
+    assert formatting.describe_fault_effect(NODES, clocks) == told
     slow = {"links": [["n1", "n2"], ["n2", "n1"]], "latency_ms": 100.0}
-    assert formatting.fault_text(NODES, slow) == "100 ms slower on n1 → n2, n2 → n1"
+    assert formatting.describe_fault_effect(NODES, slow) == "100 ms slower on n1 → n2, n2 → n1"
     every = [[a, b] for a in NODES for b in NODES if a != b]
     lossy = {"links": every, "lost": 0.3, "late": 0.2, "delay_ms_max": 300.0}
-    assert formatting.fault_text(NODES, lossy) == "30% lost, 20% late by up to 300 ms on all links"
+    assert formatting.describe_fault_effect(NODES, lossy) == "30% lost, 20% late by up to 300 ms on all links"
     deaf = {"target": "udp", "links": every, "lost": 1.0, "protocol": "udp", "flap_seconds": 0.5}
-    assert formatting.fault_text(NODES, deaf) == "UDP only: 100% lost, on and off every 0.5 s on all links"
+    assert (
+        formatting.describe_fault_effect(NODES, deaf)
+        == "UDP only: 100% lost, on and off every 0.5 s on all links"
+    )
     narrow = {"links": every, "jitter_ms": 5.0, "rate_kbit": 1000.0, "reset_seconds": 3.0, "reset": 20}
     assert (
-        formatting.fault_text(NODES, narrow)
+        formatting.describe_fault_effect(NODES, narrow)
         == "5 ms of jitter, 1000 kbit/s, streams reset every 3 s on all links"
     )
-    assert formatting.fault_text(NODES, {"skew": [1, 2]}) == '{"skew": [1, 2]}'
+    assert formatting.describe_fault_effect(NODES, {"skew": [1, 2]}) == '{"skew": [1, 2]}'
 
 
 def test_operations_read_as_people_say_them() -> None:
     def said(f: str, argument: object, result: object, outcome: int = OK) -> str:
         kind = "ok" if outcome == OK else "info"
         complete = None if outcome == OPEN else Op(1, 1, kind, 0, f, None, result)  # type: ignore[arg-type]
-        return formatting.operation_text(Op(0, 0, "invoke", 0, f, None, argument), complete, outcome)
+        return formatting.format_operation(Op(0, 0, "invoke", 0, f, None, argument), complete, outcome)
 
     assert said("read", None, 4) == "read 4"
     assert said("read", None, None) == "read nothing"
@@ -121,7 +124,7 @@ def test_transactions_read_as_what_they_did_part_by_part() -> None:
     def said(asked: list[Any], done: list[Any] | None) -> str:
         complete = None if done is None else Op(1, 1, "ok", 0, "txn", None, done)
         outcome = OPEN if done is None else OK
-        return formatting.operation_text(Op(0, 0, "invoke", 0, "txn", None, asked), complete, outcome)
+        return formatting.format_operation(Op(0, 0, "invoke", 0, "txn", None, asked), complete, outcome)
 
     asked = [["r", "x", None], ["append", "y", 3], ["r", "z", None]]
     done = [["r", "x", [*range(1, 41)]], ["append", "y", 3], ["r", "z", None]]
@@ -131,19 +134,19 @@ def test_transactions_read_as_what_they_did_part_by_part() -> None:
 
 
 def test_a_long_value_is_cut_and_counted() -> None:
-    assert formatting.value_text("x" * 1_000) == "x" * 36 + "… (1,000 characters)"
+    assert formatting.format_value("x" * 1_000) == "x" * 36 + "… (1,000 characters)"
     many = {f"n{number}": "alive" for number in range(60)}
-    assert formatting.value_text(many) == "60 alive"
+    assert formatting.format_value(many) == "60 alive"
 
 
 def test_every_outcome_has_its_headline() -> None:
-    said = {outcome: formatting.headline(results(outcome))[:2] for outcome in formatting._HEADLINES}
+    said = {outcome: formatting.build_headline(results(outcome))[:2] for outcome in formatting._HEADLINES}
     assert said["valid"] == ("Valid", "good")
     assert said["no liveness"] == ("Did not recover", "bad")
     assert said["crashed"] == ("An agent crashed", "bad")
     assert said["injection failed"] == ("A fault could not be injected", "doubt")
     assert [tone for _, tone in said.values()].count("good") == 1
-    assert formatting.headline(None)[:2] == ("Unfinished", "doubt")
+    assert formatting.build_headline(None)[:2] == ("Unfinished", "doubt")
 
 
 def test_a_broken_promise_is_named_by_the_checker_that_found_it() -> None:
@@ -156,9 +159,9 @@ def test_a_broken_promise_is_named_by_the_checker_that_found_it() -> None:
         evidence=[Evidence(summary="", details={"kind": "lost"})],
     )
     other = Verdict(checker="mine", valid="invalid", summary="")
-    assert formatting.headline(results("invalid", fine, linearizable))[0] == "Not linearizable"
-    assert formatting.headline(results("invalid", lost))[0] == "Acknowledged writes were lost"
-    assert formatting.headline(results("invalid", other))[0] == "A promise was broken"
+    assert formatting.build_headline(results("invalid", fine, linearizable))[0] == "Not linearizable"
+    assert formatting.build_headline(results("invalid", lost))[0] == "Acknowledged writes were lost"
+    assert formatting.build_headline(results("invalid", other))[0] == "A promise was broken"
 
 
 def test_a_verdict_that_says_only_its_evidence_is_no_empty_sentence() -> None:
@@ -166,13 +169,13 @@ def test_a_verdict_that_says_only_its_evidence_is_no_empty_sentence() -> None:
     evidence = Evidence(summary="Lost: 3 was acknowledged.")
     lost = Verdict(checker="set-full", valid="invalid", summary=evidence.summary, evidence=[evidence])
     judged = msgspec.structs.replace(results("invalid", lost), summary=f"set-full: {evidence.summary}")
-    assert formatting.headline(judged)[2] == "The evidence is below."
+    assert formatting.build_headline(judged)[2] == "The evidence is below."
 
 
 def test_durations_have_three_digits_and_a_unit() -> None:
     given = (0, 2.5e-7, 0.00012345, 0.0012, 0.0456, 0.99996, 12.345, 150)
     said = ["0 s", "250 ns", "123 µs", "1.20 ms", "45.6 ms", "1.00 s", "12.3 s", "2 min 30 s"]
-    assert [formatting.duration_text(seconds) for seconds in given] == said
+    assert [formatting.format_duration(seconds) for seconds in given] == said
 
 
 def test_a_fault_is_told_in_a_line_with_its_sides_and_who_led() -> None:
@@ -188,7 +191,7 @@ def test_a_fault_is_told_in_a_line_with_its_sides_and_who_led() -> None:
         "leaders": [[0.01, "n3"], [1.3, None], [1.8, "n1"]],
     }
     told = results("valid", Verdict(checker="faults", valid="valid", summary="", details={"faults": [fault]}))
-    assert [formatting.fault_line(one) for one in formatting.get_fault_statistics(told)] == [
+    assert [formatting.summarize_fault(one) for one in formatting.get_fault_statistics(told)] == [
         "partition leader, 4.00 s: majority (n1 n2) 165 of 1,192 ok, minority (n3) 0 of 21 ok; "
         "n3 led, no leader after 1.30 s, n1 after 1.80 s"
     ]
@@ -197,5 +200,5 @@ def test_a_fault_is_told_in_a_line_with_its_sides_and_who_led() -> None:
 
 def test_of_many_changes_of_the_leader_the_first_are_told_and_the_others_counted() -> None:
     changes = [(at, f"n{at}") for at in range(1, 7)]
-    assert formatting.leaders_text(changes).endswith("n4 after 4.00 s, and 2 more changes")
-    assert formatting.leaders_text([]) == ""
+    assert formatting.format_leaders(changes).endswith("n4 after 4.00 s, and 2 more changes")
+    assert formatting.format_leaders([]) == ""

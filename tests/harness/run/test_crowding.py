@@ -7,7 +7,7 @@ import pytest
 
 from splitbrain.harness.night import plan
 from splitbrain.harness.night.work import EntryRunner, Job, TrialContext
-from splitbrain.harness.options import parsed
+from splitbrain.harness.options import parse_options
 from splitbrain.harness.run.crowding import CROWDED
 from splitbrain.harness.systems.memory import Memory
 from splitbrain.harness.workers.load import CpuSample
@@ -43,7 +43,9 @@ def test_a_missed_recovery_bound(tmp_path, monkeypatch, load, settles_late, is_o
     monkeypatch.setitem(sys.modules, "late_store", module)
     monkeypatch.setattr("splitbrain.harness.workers.load.take_sample", take_sample)
     words = ["--world=memory", "--system=late_store:Store", "--time-limit=0.2", "--nodes=1"]
-    entry = plan.build_entry(parsed([*words, f"--op-timeout={1.5 if settles_late else 0.1}"]), "set", 1)
+    entry = plan.build_entry(
+        parse_options([*words, f"--op-timeout={1.5 if settles_late else 0.1}"]), "set", 1
+    )
     trial = TrialContext(known_causes=[LATE], events={}, is_overbooked=is_overbooked)
     EntryRunner(Job(entry=entry, store=str(tmp_path), seconds=60, trial=trial), lambda entry: None).run()
     [run] = entry.runs

@@ -12,7 +12,7 @@ NODES = ("n1", "n2", "n3", "n4", "n5", "n6")
 
 
 def parsed(*words: str) -> run_options.Options:
-    return run_options.parser().parse_args(["--world=sim", *words])
+    return run_options.build_parser().parse_args(["--world=sim", *words])
 
 
 def test_each_datacenter_has_as_many_nodes_and_servers() -> None:
@@ -32,9 +32,9 @@ def test_only_what_goes_from_one_to_another_takes_longer() -> None:
 
 def test_nodes_and_servers_are_counted_in_each() -> None:
     names = ["n11", "n12", "n13", "n21", "n22", "n23", "n31", "n32", "n33"]
-    assert resolve.nodes(parsed("--datacenters=3")) == names
-    assert len(resolve.nodes(parsed("--datacenters=3", "--nodes=5"))) == 15
-    validate.check(parsed("--datacenters=3", "--nodes=5", "--servers=5"))
+    assert resolve.list_node_names(parsed("--datacenters=3")) == names
+    assert len(resolve.list_node_names(parsed("--datacenters=3", "--nodes=5"))) == 15
+    validate.validate_options(parsed("--datacenters=3", "--nodes=5", "--servers=5"))
 
 
 @pytest.mark.parametrize(
@@ -51,5 +51,5 @@ def test_nodes_and_servers_are_counted_in_each() -> None:
 )
 def test_what_cannot_be_is_told(words: list[str], complaint: str) -> None:
     with pytest.raises(WrongOption) as told:
-        validate.check(parsed(*words))
+        validate.validate_options(parsed(*words))
     assert str(told.value) == complaint

@@ -18,10 +18,10 @@ from splitbrain.harness import execution
 from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import Context, Operation
 from splitbrain.harness.history import NEMESIS, History, Op, Versioned
-from splitbrain.harness.options import parsed, resolve
+from splitbrain.harness.options import parse_options, resolve
 from splitbrain.harness.run.loop import Result
 from splitbrain.harness.run.problems import Problem
-from splitbrain.harness.run.recorder import Unwritable
+from splitbrain.harness.run.recorder import UnwritableHistory
 from splitbrain.harness.systems import Options
 from splitbrain.harness.systems.clients import KV, Indeterminate, Refused
 from splitbrain.harness.systems.memory import Memory as MemorySystem
@@ -580,7 +580,9 @@ def test_a_run_that_a_second_ctrl_c_ended_says_how_to_judge_it(
 
     monkeypatch.setattr(execution, "run_in", cancelled)
     told = io.StringIO()
-    record = resolve.record(parsed(["--system=memory", "--world=memory"]), "register", "none")
+    record = resolve.build_test_record(
+        parse_options(["--system=memory", "--world=memory"]), "register", "none"
+    )
     (bench.directory / "history.jsonl").write_text("{}\n")
     with pytest.raises(KeyboardInterrupt):
         execution._run_with_progress(record, bench.test, bench.world, bench.directory, told, False)
@@ -664,7 +666,7 @@ def test_a_history_that_cannot_be_written_stops_the_run_after_healing(
     monkeypatch.setattr("splitbrain.harness.run.recorder.os.write", full)
     bench.damage("partition")
     bench.change(time_limit=60.0)
-    with pytest.raises(Unwritable, match=r"history.jsonl: No space left on device"):
+    with pytest.raises(UnwritableHistory, match=r"history.jsonl: No space left on device"):
         asyncio.run(bench.start())
     assert bench.world.closed
 

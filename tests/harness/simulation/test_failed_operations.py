@@ -11,10 +11,10 @@ from splitbrain.harness.history import Op
 from splitbrain.harness.simulation.scenario import read, simulate
 from splitbrain.harness.systems.clients import Refused
 from splitbrain.harness.systems.consul_client import ConsulKV
-from splitbrain.harness.worlds.attempts import ATTEMPT, Attempt, auxiliary, open_attempt
+from splitbrain.harness.worlds.attempts import ATTEMPT, Attempt, auxiliary, get_unfinished_attempt
 from splitbrain.harness.worlds.sim.ledger import INVARIANT, Ledger
 from splitbrain.impl.features import sessions
-from splitbrain.impl.features.events import Fire
+from splitbrain.impl.features.events import FireEvent
 from splitbrain.impl.simulation.watch import Watch
 
 FOUND = f"invalid: {INVARIANT}"
@@ -70,10 +70,10 @@ def test_auxiliary_and_late_requests_belong_to_no_operation():
     attempt = Attempt()
     token = ATTEMPT.set(attempt)
     with auxiliary():
-        assert open_attempt() is None
-    assert open_attempt() is attempt
+        assert get_unfinished_attempt() is None
+    assert get_unfinished_attempt() is attempt
     complete(attempt, "fail")
-    assert open_attempt() is None
+    assert get_unfinished_attempt() is None
     ATTEMPT.reset(token)
 
 
@@ -85,7 +85,7 @@ def test_an_event_whose_response_is_lost_has_an_unknown_outcome(monkeypatch):
         "info"
     }
 
-    monkeypatch.setattr(Fire, "has_effect", False)  # so a client agent resends it
+    monkeypatch.setattr(FireEvent, "has_effect", False)  # so a client agent resends it
     resent = simulate(scenario)
     assert resent.failure == FOUND
     assert re.search(r'`fire "e6"` .* on n2 .*No known Consul servers.*n1 delivered', resent.results.summary)

@@ -14,7 +14,7 @@ from splitbrain.harness.history import History
 from splitbrain.harness.simulation import formatting
 from splitbrain.harness.simulation.scenario import RunResult, Scenario, encode, read, simulate
 from splitbrain.harness.simulation.script import Invocation
-from splitbrain.harness.simulation.shrink import NotFailing, shrink
+from splitbrain.harness.simulation.shrink import ScenarioDoesNotFail, shrink
 from splitbrain.harness.verdict import Evidence, Verdict
 
 if TYPE_CHECKING:
@@ -76,7 +76,7 @@ def test_a_shrunk_scenario_reads_as_a_script_and_runs_as_a_test(shrunk: tuple[Sc
 def test_what_does_not_fail_cannot_be_shrunk(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     sound = Scenario(workload="register", nodes=3, servers=3, time_limit=1.0)
     sound = msgspec.structs.replace(sound, safety_only=True)
-    with pytest.raises(NotFailing):
+    with pytest.raises(ScenarioDoesNotFail):
         shrink(sound)
     path = tmp_path / "sound.json"
     path.write_bytes(encode(sound))

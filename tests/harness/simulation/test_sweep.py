@@ -298,7 +298,7 @@ def test_a_majority_recovers_without_the_rest() -> None:
     plan = Plan(workloads=("register",), time_limit=3.0, rate=20.0)
     records = (plan.record("register", seed) for seed in range(100))
     played = simulate_seed(
-        next(record for record in records if assembly.test_of(record).nemesis.core is not None)
+        next(record for record in records if assembly.build_test(record).nemesis.core is not None)
     )
     assert played.failure is None
     assert 0 < len(played.scenario.left_out) <= 2

@@ -35,7 +35,9 @@ def whole_store(tmp_path, monkeypatch):
     store.write_results(run, store.read_results(run))
     Path(NIGHT).mkdir(parents=True)
     plan = night.PlanRecord(path=None, text="")
-    record = night.NightRecord(started=store.now(), plan=plan, budget_seconds=0, versions={}, entries=[])
+    record = night.NightRecord(
+        started=store.format_current_time(), plan=plan, budget_seconds=0, versions={}, entries=[]
+    )
     store.write(Path(NIGHT, "night.json"), record)
     assert main(["index"]) == 0
 

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from splitbrain.harness.store import Outcome, ProblemRecord, Results
-from splitbrain.harness.store.signatures import strip_run_specifics, symptoms
+from splitbrain.harness.store.signatures import list_failure_signatures, strip_run_specifics
 from splitbrain.harness.verdict import Evidence, Verdict
 
 
@@ -30,25 +30,31 @@ def invalid(checker: str, *kinds: str, **more: Any) -> Verdict:
 
 
 def test_the_same_bug_has_one_name_whichever_checker_saw_it() -> None:
-    by_set = symptoms(results("invalid", invalid("set-full", "lost")))
-    by_register = symptoms(results("invalid", invalid("linearizable", "Lost write")))
+    by_set = list_failure_signatures(results("invalid", invalid("set-full", "lost")))
+    by_register = list_failure_signatures(results("invalid", invalid("linearizable", "Lost write")))
     assert by_set == by_register == ["Acknowledged writes were lost"]
 
 
 def test_what_explains_the_others_comes_first() -> None:
     both = results("invalid", invalid("linearizable", "Stale read", "Lost update"), invalid("replicas"))
-    assert symptoms(both) == ["Acknowledged writes were lost", "Replicas have diverged", "Stale reads"]
+    assert list_failure_signatures(both) == [
+        "Acknowledged writes were lost",
+        "Replicas have diverged",
+        "Stale reads",
+    ]
 
 
 def test_a_promise_that_was_seen_broken_on_the_way_is_the_one_that_a_checker_finds_later() -> None:
     seen = results("invalid", problem=("violation", "event 12: Stale read on key r3, as the last one says"))
-    assert symptoms(seen) == symptoms(results("invalid", invalid("linearizable", "Stale read")))
+    assert list_failure_signatures(seen) == list_failure_signatures(
+        results("invalid", invalid("linearizable", "Stale read"))
+    )
 
 
 def test_a_crash_is_known_by_its_last_words_without_node_path_and_number() -> None:
     def crashed(node: str, number: int) -> list[str]:
         log = f"(log: /tmp/{number}/{node}/log)   {node}| panic: index {number} out of range"
-        return symptoms(
+        return list_failure_signatures(
             results("crashed", problem=("crash", f"{node} ended on its own: exit status 2 {log}"))
         )
 
@@ -58,15 +64,21 @@ def test_a_crash_is_known_by_its_last_words_without_node_path_and_number() -> No
 
 def test_the_general_name_of_a_broken_promise_is_for_what_has_no_other() -> None:
     """A register that is searched has "no order": beside stale reads that is the same bug."""
-    assert symptoms(results("invalid", invalid("linearizable", "Stale read", "no order"))) == ["Stale reads"]
-    assert symptoms(results("invalid", invalid("linearizable", "no order"))) == ["Not linearizable"]
+    assert list_failure_signatures(results("invalid", invalid("linearizable", "Stale read", "no order"))) == [
+        "Stale reads"
+    ]
+    assert list_failure_signatures(results("invalid", invalid("linearizable", "no order"))) == [
+        "Not linearizable"
+    ]
 
 
 def test_a_doubt_is_told_only_where_nothing_is_known_to_have_failed() -> None:
     doubt = Verdict(checker="faults", valid="unknown", summary="no partition hit anything")
-    assert symptoms(results("unknown", doubt)) == ["faults: no partition hit anything"]
-    assert symptoms(results("invalid", doubt, invalid("replicas"))) == ["Replicas have diverged"]
-    assert symptoms(results("valid")) == []
+    assert list_failure_signatures(results("unknown", doubt)) == ["faults: no partition hit anything"]
+    assert list_failure_signatures(results("invalid", doubt, invalid("replicas"))) == [
+        "Replicas have diverged"
+    ]
+    assert list_failure_signatures(results("valid")) == []
 
 
 @pytest.mark.parametrize(

@@ -34,8 +34,8 @@ def record() -> TestRecord:
 
 
 def test_latest_leads_to_the_newest_run_even_within_one_second(tmp_path: Path) -> None:
-    runs = [store.create(tmp_path, "register-partition") for _ in range(3)]
-    other = store.create(tmp_path, "set-kill")
+    runs = [store.create_run_directory(tmp_path, "register-partition") for _ in range(3)]
+    other = store.create_run_directory(tmp_path, "set-kill")
     assert len(set(runs)) == 3
     assert (tmp_path / "register-partition" / "latest").resolve() == runs[-1].resolve()
     assert (tmp_path / "latest").resolve() == other.resolve()
@@ -61,7 +61,7 @@ def test_damage_names_the_file(tmp_path: Path) -> None:
 def test_a_store_that_cannot_be_written_says_what_to_do(tmp_path: Path) -> None:
     (tmp_path / "file").write_text("")
     with pytest.raises(StoreError, match=r"cannot write the store at .*file.*--store=DIR"):
-        store.create(tmp_path / "file", "register-partition")
+        store.create_run_directory(tmp_path / "file", "register-partition")
     with pytest.raises(StoreError, match="cannot write the store"):
         store.write_test(tmp_path / "gone", record())
 
@@ -72,4 +72,4 @@ def test_runs_are_listed_the_newest_first_and_links_are_not(tmp_path: Path) -> N
         directory.mkdir(parents=True)
         store.write_test(directory, record())
     (tmp_path / "register-partition" / "latest").symlink_to("20260102T000000")
-    assert [path.name for path in store.runs(tmp_path)] == ["20260102T000000", "20260101T000000"]
+    assert [path.name for path in store.list_runs(tmp_path)] == ["20260102T000000", "20260101T000000"]

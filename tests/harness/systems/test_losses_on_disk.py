@@ -12,7 +12,7 @@ import pytest
 from splitbrain.harness import registry, store
 from splitbrain.harness.cli import main
 from splitbrain.harness.history import History
-from splitbrain.harness.systems.known import Known
+from splitbrain.harness.systems.known import KnownResult
 from tests.support.privileges import require_fuse
 
 
@@ -50,7 +50,7 @@ READERS = {
 }
 LOSSES = [
     pytest.param(system, known, id=f"{system} {known.run}")
-    for system, known in registry.known(())
+    for system, known in registry.iter_known_results(())
     if known.expected != "valid" and re.search(r"--workload=(set|queue) ", known.run)
 ]
 
@@ -90,7 +90,7 @@ def compare(system: str, run: Path) -> None:
 
 @pytest.mark.nightly
 @pytest.mark.parametrize(("system", "known"), LOSSES)
-def test_the_disks_agree_with_the_checker(system: str, known: Known, tmp_path: Path) -> None:
+def test_the_disks_agree_with_the_checker(system: str, known: KnownResult, tmp_path: Path) -> None:
     if re.search(r"--nemesis=\S*(power|disk|crash-point)", known.run):
         require_fuse()
     code = main(["survey", system, "-k", known.sentence, "--runs=6", f"--store={tmp_path}"])

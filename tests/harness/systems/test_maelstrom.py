@@ -15,7 +15,7 @@ import pytest
 from splitbrain.checkers.counter import Counter
 from splitbrain.checkers.set_full import SetFull
 from splitbrain.harness.history import History, Op
-from splitbrain.harness.simulation.scenario import Fault, play, read
+from splitbrain.harness.simulation.scenario import Fault, read, run_scenario
 from splitbrain.harness.simulation.script import Invocation
 from splitbrain.harness.simulation.shrink import shrink
 from splitbrain.harness.store import Results, protocol_trace, read_results
@@ -93,7 +93,7 @@ def test_a_failure_of_real_processes_shrinks_to_its_evidence(monkeypatch: pytest
     )
     small = shrink(large, runs_max=2)
     assert [(one.f, one.key) for one in small.operations] == [("write", "r0"), ("read", "r0"), ("read", "r0")]
-    assert play(small).reason == ("invalid: linearizable", "Stale read")
+    assert run_scenario(small).reason == ("invalid: linearizable", "Stale read")
 
 
 @real
@@ -106,7 +106,7 @@ def test_logs_need_a_linearizable_service(service: str, outcome: str, tmp_path: 
 
 @real
 def test_early_and_large_messages_arrive_also_at_n0() -> None:
-    results = play(scenario("echo", STRICT, "n0", extra={"first": "n0"})).results
+    results = run_scenario(scenario("echo", STRICT, "n0", extra={"first": "n0"})).results
     assert results.outcome == "valid", results
 
 
@@ -124,19 +124,19 @@ def test_early_and_large_messages_arrive_also_at_n0() -> None:
     ],
 )
 def test_a_mistake_in_the_protocol_is_told_with_its_remedy(mistake: str, told: str) -> None:
-    results = play(scenario("echo", STRICT, mistake)).results
+    results = run_scenario(scenario("echo", STRICT, mistake)).results
     assert results.outcome == "setup failed" and results.summary.endswith(told), results
 
 
 @real
 def test_a_program_that_crashes_because_it_counts_from_n0_gets_the_option() -> None:
-    results = play(scenario("echo", STRICT, "counts")).results
+    results = run_scenario(scenario("echo", STRICT, "counts")).results
     assert results.outcome == "setup failed" and "--setting=first=n0" in results.summary, results
 
 
 @real
 def test_a_message_to_a_client_without_in_reply_to_is_ignored() -> None:
-    results = play(scenario("echo", STRICT, "stray")).results
+    results = run_scenario(scenario("echo", STRICT, "stray")).results
     assert results.outcome == "valid", results
 
 

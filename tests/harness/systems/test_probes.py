@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from splitbrain.harness.simulation.scenario import play
+from splitbrain.harness.simulation.scenario import run_scenario
 from splitbrain.harness.simulation.script import Invocation
 from splitbrain.harness.systems.maelstrom import Maelstrom
 from tests.support.maelstrom import STRICT, real, scenario
@@ -13,7 +13,7 @@ from tests.support.maelstrom import STRICT, real, scenario
 @real
 def test_a_definite_error_for_the_probe_does_not_stop_the_run() -> None:
     operations = [Invocation(0.0, thread, "echo", None, "text") for thread in range(3)]
-    results = play(scenario("echo", STRICT, "probe", operations=operations)).results
+    results = run_scenario(scenario("echo", STRICT, "probe", operations=operations)).results
     assert results.counts["echo"]["ok"] == 3 and not results.problems, results
 
 

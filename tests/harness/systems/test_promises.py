@@ -13,9 +13,9 @@ from splitbrain.harness import assembly, registry
 from splitbrain.harness import options as run_options
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.options import resolve
-from splitbrain.harness.store import SaidRecord
+from splitbrain.harness.store import DeclaredPropertiesRecord
 from splitbrain.harness.systems import Exemption, Options, Promise, is_setting
-from splitbrain.harness.test import online_checkers
+from splitbrain.harness.test import get_online_checkers
 
 
 def options(words: str, nodes: int = 3) -> Options:
@@ -69,7 +69,7 @@ def options(words: str, nodes: int = 3) -> Options:
 def test_a_setting_that_weakens_durability_weakens_every_promise(
     system: str, nodes: int, words: str, after: str | None
 ) -> None:
-    for promise in registry.system(system).promises(options(words, nodes)).values():
+    for promise in registry.create_system(system).promises(options(words, nodes)).values():
         assert [one.after for one in promise.unless] == ([after] if after else [])
 
 
@@ -83,7 +83,7 @@ def test_a_setting_that_weakens_durability_weakens_every_promise(
     ],
 )
 def test_asynchronous_commits_weaken_all_but_the_total_of_a_bank(words: str) -> None:
-    promised = registry.system("postgres").promises(options(words))
+    promised = registry.create_system("postgres").promises(options(words))
     assert [name for name, promise in promised.items() if not promise.unless] == ["bank"]
     assert [(one.after, one.nodes) for one in promised["ids"].unless] == [("crash", ("n1",))]
 
@@ -107,7 +107,7 @@ def test_asynchronous_commits_weaken_all_but_the_total_of_a_bank(words: str) -> 
 def test_the_strongest_documented_model_is_promised(
     system: str, words: str, workload: str, model: str | None
 ) -> None:
-    promise = registry.system(system).promises(options(words))[workload]
+    promise = registry.create_system(system).promises(options(words))[workload]
     assert (promise.given, promise.model) == (True, model)
 
 
@@ -126,12 +126,14 @@ def test_the_strongest_documented_model_is_promised(
     ],
 )
 def test_a_setting_that_would_be_ignored_is_refused(system: str, words: str, message: str) -> None:
-    assert message in str(registry.system(system).missing(options(words)))
+    assert message in str(registry.create_system(system).missing(options(words)))
 
 
 def record_of(words: str, workload: str) -> Any:
-    parsed = run_options.parsed([*words.split(), f"--workload={workload}", "--world=netns", "--seed=1"])
-    return resolve.record(parsed, workload, "none")
+    parsed = run_options.parse_options(
+        [*words.split(), f"--workload={workload}", "--world=netns", "--seed=1"]
+    )
+    return resolve.build_test_record(parsed, workload, "none")
 
 
 def duplicate_after(kind: str) -> History:
@@ -153,11 +155,11 @@ def duplicate_after(kind: str) -> History:
 def test_a_stored_run_is_judged_by_its_exemptions(told: bool, kind: str, valid: str) -> None:
     record = record_of("--system=postgres --nodes=1 --setting=synchronous_commit=off", "ids")
     record = assembly.complete_record(
-        record, assembly.test_of(record), SimpleNamespace(capabilities=frozenset())
+        record, assembly.build_test(record), SimpleNamespace(capabilities=frozenset())
     )
     stored = msgspec.json.decode(msgspec.json.encode(record), type=type(record))
     assert "Not promised after a crash of n1" in stored.promise
-    checker = assembly.checkers_of(assembly.test_of(stored, from_record=told))[0]
+    checker = assembly.build_checkers(assembly.build_test(stored, from_record=told))[0]
     assert checker.check(duplicate_after(kind)).valid == valid
 
 
@@ -165,7 +167,7 @@ def test_a_record_without_exemptions_opens() -> None:
     stored = """{"promise": {"sentence": "Linearizable", "source": "", "model": null, "staleness": null,
         "given": true, "totally_available": false}, "recovery_bound": 30.0, "fault_seconds": 12.0,
         "membership": null, "replicated": false, "capabilities": []}"""
-    assert msgspec.json.decode(stored, type=SaidRecord).promise == Promise("Linearizable")
+    assert msgspec.json.decode(stored, type=DeclaredPropertiesRecord).promise == Promise("Linearizable")
 
 
 @pytest.mark.parametrize("workload", ["register", "set"])
@@ -178,7 +180,7 @@ def test_a_record_without_exemptions_opens() -> None:
     ],
 )
 def test_no_run_stops_at_a_loss_that_is_allowed(workload: str, words: str, is_followed: bool) -> None:
-    assert bool(online_checkers(assembly.test_of(record_of(words, workload)))) is is_followed
+    assert bool(get_online_checkers(assembly.build_test(record_of(words, workload)))) is is_followed
 
 
 def test_an_exemption_of_an_unknown_fault_is_refused() -> None:

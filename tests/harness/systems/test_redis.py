@@ -119,7 +119,7 @@ def test_nobody_knows_what_became_of_a_write_whose_connection_breaks(port: int) 
 )
 def test_a_wrong_setting_is_told_in_a_sentence(setting: tuple[str, str], told: str | None) -> None:
     options = Options(NODES, servers=3, extra=dict([setting]))
-    assert registry.system("redis").missing(options) == told
+    assert registry.create_system("redis").missing(options) == told
 
 
 @pytest.mark.parametrize(

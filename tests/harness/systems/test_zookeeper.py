@@ -12,7 +12,7 @@ from unittest.mock import Mock, call
 import pytest
 
 from splitbrain.harness import registry, store
-from splitbrain.harness.assembly import in_process_checkers
+from splitbrain.harness.assembly import build_in_process_checkers
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.simulation.scenario import Scenario
 from splitbrain.harness.systems import Options
@@ -125,14 +125,14 @@ def test_a_sync_excuses_a_stale_read_but_no_lost_write(f: str, value: Any, valid
         ops.append(Op(len(ops), len(ops), "invoke", 0, function, "k", None if function == "read" else result))
         ops.append(Op(len(ops), len(ops), "ok", 0, function, "k", result))
     test = Scenario(system="zookeeper", workload="register", nodes=3, servers=3, time_limit=1.0).test()
-    assert in_process_checkers(test)[0].check(History(ops)).valid == valid
+    assert build_in_process_checkers(test)[0].check(History(ops)).valid == valid
 
 
 def test_a_wrong_setting_is_told_in_a_sentence() -> None:
     if shutil.which(SCRIPT) is None or shutil.which("java") is None:
         pytest.skip("zookeeper is not installed")
     options = Options(NODES, servers=3, extra={"forceSync": "maybe"})
-    assert registry.system("zookeeper").missing(options) == "forceSync is yes or no, not 'maybe'"
+    assert registry.create_system("zookeeper").missing(options) == "forceSync is yes or no, not 'maybe'"
 
 
 def test_settings_are_looked_up_in_the_jar_of_the_release(tmp_path: Path) -> None:

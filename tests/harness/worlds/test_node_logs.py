@@ -33,11 +33,11 @@ def test_a_log_keeps_its_start_and_its_end(tmp_path):
     log = tmp_path / "nodes" / "n1" / "log"
     log.parent.mkdir(parents=True)
     log.write_text("first words\n".ljust(LIMIT, "\n"))
-    node_logs.cut(log)
-    assert (log.stat().st_size, node_logs.describe_cuts(tmp_path)) == (LIMIT, [])
+    node_logs.shorten_log(log)
+    assert (log.stat().st_size, node_logs.describe_shortened_logs(tmp_path)) == (LIMIT, [])
     with log.open("a", buffering=1) as writer:
         writer.write("last words\n")
-        node_logs.cut(log)
+        node_logs.shorten_log(log)
         writer.write("later\n")
     assert log.stat().st_size < LIMIT
     first, notice, *last = filter(None, log.read_text().splitlines())
@@ -48,7 +48,7 @@ def test_a_log_keeps_its_start_and_its_end(tmp_path):
 
 @pytest.mark.parametrize("name", ["sim", "netns"])
 def test_a_flood_is_cut_while_the_node_runs(name, tmp_path):
-    world = registry.world(name)
+    world = registry.create_world(name)
     if missing := world.missing():
         pytest.skip(missing)
     (tmp_path / "flood.py").write_text(FLOOD)
@@ -59,7 +59,7 @@ def test_a_flood_is_cut_while_the_node_runs(name, tmp_path):
         try:
             await cluster.start("n1", [sys.executable, str(tmp_path / "flood.py")], {})
             async with asyncio.timeout(120):
-                while not node_logs.describe_cuts(tmp_path):  # noqa: ASYNC110 (a file has no event)
+                while not node_logs.describe_shortened_logs(tmp_path):  # noqa: ASYNC110 (a file has no event)
                     await asyncio.sleep(0.05)
             assert cluster.running("n1")
         finally:
@@ -75,8 +75,8 @@ def test_a_reader_goes_on_at_the_kept_end_after_a_cut(tmp_path):
     log = tmp_path / "log"
     log.write_text("x\n" * (LIMIT // 2))
     offset = log.stat().st_size
-    assert node_logs.resume_at(log, offset) == offset
+    assert node_logs.find_resume_offset(log, offset) == offset
     with log.open("a") as writer:
         writer.write("too many open files\n")
-    node_logs.cut(log)
-    assert b"too many open files" in log.read_bytes()[node_logs.resume_at(log, offset) :]
+    node_logs.shorten_log(log)
+    assert b"too many open files" in log.read_bytes()[node_logs.find_resume_offset(log, offset) :]

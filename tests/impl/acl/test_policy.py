@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from splitbrain.impl.acl.authority import Authorizer, Denied
+from splitbrain.impl.acl.authority import Authorizer, PermissionDenied
 from splitbrain.impl.acl.policy import Access, PolicyError, Rule, parse
 
 NAMES = st.text("ab/", max_size=3)
@@ -104,7 +104,7 @@ def test_mesh_and_peering_follow_the_operators_rule_without_one_of_their_own() -
 
 
 def test_a_denial_names_the_accessor_and_what_is_lacking() -> None:
-    with pytest.raises(Denied) as raised:
+    with pytest.raises(PermissionDenied) as raised:
         authority().require(Access.WRITE, "key", "a")
     assert str(raised.value) == (
         "Permission denied: token with AccessorID '6a1253d2-1785-24fd-91c2-f8e78c745511' "

@@ -14,7 +14,7 @@ from splitbrain.impl.gossip import (
     Address,
     Effect,
     Gossip,
-    Malformed,
+    MalformedMessage,
     OpenStream,
     SendDatagram,
     StreamReader,
@@ -88,7 +88,7 @@ class SocketAgent(asyncio.DatagramProtocol):
                         self.call(self.core.on_stream_reply, effect.token, message)
                         return
             self.call(self.core.on_stream_failed, effect.token, "closed without an answer")
-        except (OSError, TimeoutError, Malformed) as error:
+        except (OSError, TimeoutError, MalformedMessage) as error:
             self.call(self.core.on_stream_failed, effect.token, str(error) or type(error).__name__)
         finally:
             if writer is not None:

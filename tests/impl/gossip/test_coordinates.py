@@ -15,7 +15,7 @@ import pytest
 from splitbrain.impl.gossip import LAN
 from splitbrain.impl.gossip.config import MILLISECOND, SECOND
 from splitbrain.impl.gossip.coordinates import Coordinate, CoordinateCache, Vivaldi, VivaldiConfig
-from splitbrain.impl.gossip.errors import Malformed
+from splitbrain.impl.gossip.errors import MalformedMessage
 from splitbrain.impl.simulation.gossip.pool import Pool
 
 Truth = Callable[[int, int], float]
@@ -243,7 +243,7 @@ def test_an_ack_tells_a_coordinate_as_serf_writes_it() -> None:
     ],
 )
 def test_what_is_no_coordinate_in_an_ack_is_malformed(payload: bytes, why: str) -> None:
-    with pytest.raises(Malformed, match=why):
+    with pytest.raises(MalformedMessage, match=why):
         CoordinateCache("a", random.Random(1)).record_ack("b", MILLISECOND, payload)
 
 

@@ -12,7 +12,7 @@ from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 from hypothesis import given
 from hypothesis import strategies as st
 
-from splitbrain.impl.gossip import Malformed, wire
+from splitbrain.impl.gossip import MalformedMessage, wire
 from splitbrain.impl.gossip.encryption import OVERHEAD_BYTES, EncryptedStreamReader, KeyRefused, Keyring
 from splitbrain.impl.gossip.wire import Ack
 
@@ -43,7 +43,7 @@ def test_version_0_with_its_padding_is_read() -> None:
         sealed = AESGCM(OLD).encrypt(nonce, text + bytes((padding,)) * padding, b"")
         assert ring(OLD).decrypt(b"\0" + nonce + sealed) == text
     for broken in (b"", b"\0", b"\x11" * 16, b"\x03"):
-        with pytest.raises(Malformed, match="padding"):
+        with pytest.raises(MalformedMessage, match="padding"):
             ring(OLD).decrypt(b"\0" + nonce + AESGCM(OLD).encrypt(nonce, broken, b""))
 
 
@@ -56,18 +56,18 @@ def test_no_two_messages_have_one_nonce() -> None:
 def test_a_message_with_any_byte_changed_is_none(place: int, change: int) -> None:
     sealed = bytearray(ring(OLD).encrypt(TEXT))
     sealed[place % len(sealed)] ^= change
-    with pytest.raises(Malformed):
+    with pytest.raises(MalformedMessage):
         ring(OLD).decrypt(bytes(sealed))
 
 
 @given(st.binary(max_size=200))
 def test_what_nobody_with_a_key_has_written_is_malformed_and_nothing_else(data: bytes) -> None:
-    with pytest.raises(Malformed):
+    with pytest.raises(MalformedMessage):
         ring(OLD, NEW).decrypt(data)
     for message in (data, b"\x0a" + data):
         try:
             assert reader(ring(OLD)).feed(message) is None
-        except Malformed:
+        except MalformedMessage:
             pass
 
 
@@ -80,7 +80,7 @@ def test_keys_are_exchanged_while_agents_talk() -> None:
     assert [step.keys for step in steps] == [(OLD,), (OLD, NEW), (NEW, OLD), (NEW,)]
     for one, next_one in itertools.pairwise(steps):
         assert next_one.decrypt(one.encrypt(TEXT)) == one.decrypt(next_one.encrypt(TEXT)) == TEXT
-    with pytest.raises(Malformed, match="no installed key"):
+    with pytest.raises(MalformedMessage, match="no installed key"):
         steps[-1].decrypt(steps[0].encrypt(TEXT))
 
 
@@ -107,15 +107,15 @@ def test_a_stream_is_read_however_it_comes(cuts: list[int]) -> None:
 
 def test_a_stream_of_who_has_no_key_is_refused_unless_that_is_allowed() -> None:
     message = wire.encode(Ack(7))
-    with pytest.raises(Malformed, match="not encrypted"):
+    with pytest.raises(MalformedMessage, match="not encrypted"):
         reader(ring(OLD)).feed(message)
     assert reader(ring(OLD), required=False).feed(message) == Ack(7)
-    with pytest.raises(Malformed, match="no installed key"):
+    with pytest.raises(MalformedMessage, match="no installed key"):
         reader(ring(OLD), required=False).feed(ring(FOREIGN).encrypt_stream(message))
 
 
 def test_a_stream_that_promises_too_much_is_refused_before_it_comes() -> None:
-    with pytest.raises(Malformed, match="stream of 4294967295 bytes"):
+    with pytest.raises(MalformedMessage, match="stream of 4294967295 bytes"):
         reader(ring(OLD)).feed(b"\x0a\xff\xff\xff\xff")
 
 

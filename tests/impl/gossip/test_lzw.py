@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from splitbrain.impl.gossip import Malformed
+from splitbrain.impl.gossip import MalformedMessage
 from splitbrain.impl.gossip.lzw import decompress
 from splitbrain.impl.gossip.wire import STREAM_BYTES_MAX, decode_compressed
 
@@ -33,12 +33,12 @@ def test_widths_grow_and_a_full_table_is_cleared_as_in_go() -> None:
 
 
 def test_expansion_is_bounded() -> None:
-    with pytest.raises(Malformed, match="beyond 21 bytes"):
+    with pytest.raises(MalformedMessage, match="beyond 21 bytes"):
         decompress(bytes.fromhex(GOLDEN[b"a" * 22]), 21)
 
 
 def test_what_would_take_long_to_expand_is_refused_at_once() -> None:
-    with pytest.raises(Malformed, match="Buf is 20000000 bytes long"):
+    with pytest.raises(MalformedMessage, match="Buf is 20000000 bytes long"):
         decode_compressed({b"Algo": 0, b"Buf": bytes(20_000_000)}, STREAM_BYTES_MAX)
 
 
@@ -46,5 +46,5 @@ def test_what_would_take_long_to_expand_is_refused_at_once() -> None:
 def test_garbage_is_malformed_and_nothing_else(garbage: bytes) -> None:
     try:
         assert len(decompress(garbage, 1000)) <= 1000
-    except Malformed:
+    except MalformedMessage:
         pass

@@ -47,7 +47,7 @@ class Play:
         self.streams: list[OpenStream] = []
         self.others: list[Effect] = []
         for name in others:
-            host = wire.address_bytes(address(name)[0])
+            host = wire.pack_ip_address(address(name)[0])
             self.receive(Alive(1, name, host, 7946, b"\xff\x80", versions))
         self.run(3 * SECOND, until=lambda: False, answer=NAMES)
         self.forget()
@@ -136,7 +136,7 @@ def test_an_unanswered_ping_is_followed_by_indirect_ones_and_a_stream_after_the_
     for helper, request in requests:
         assert helper not in (to, address("a"))
         assert (request.sequence, request.node, request.nack) == (ping.sequence, ping.node, True)
-        assert (wire.address_of(request.target, request.port)) == to
+        assert (wire.unpack_address(request.target, request.port)) == to
     (stream,) = play.streams
     assert stream.to == to
     assert stream.timeout_ns == 500 * MILLISECOND
@@ -204,7 +204,7 @@ def test_a_refutation_during_the_probe_voids_its_accusation() -> None:
     """The accusation is at the incarnation known when the probe began."""
     play = Play("bcde")
     to, ping = play.until_ping()
-    host = wire.address_bytes(to[0])
+    host = wire.pack_ip_address(to[0])
     play.receive(Alive(2, ping.node, host, 7946, b"\xff\x80", VERSIONS), source="c")
     play.run(1 * SECOND)
     assert play.suspects() == []
@@ -309,7 +309,7 @@ def test_a_ping_on_a_stream_is_answered_on_it() -> None:
 
 
 def _relayed(play: Play, nack: bool) -> Ping:
-    target = wire.address_bytes(address("c")[0])
+    target = wire.pack_ip_address(address("c")[0])
     play.receive(IndirectPing(77, target, 7946, "c", nack), source="b")
     (ping,) = [message for to, message in play.sent if isinstance(message, Ping) and to == address("c")]
     return ping

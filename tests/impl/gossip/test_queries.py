@@ -9,7 +9,7 @@ import pytest
 from splitbrain.impl.gossip import (
     LOCAL,
     Gossip,
-    Malformed,
+    MalformedMessage,
     Query,
     QueryResult,
     SendDatagram,
@@ -68,7 +68,7 @@ def test_who_is_not_meant_passes_it_on_all_the_same() -> None:
 
 @pytest.mark.parametrize("which", [b"\x07", b"\x00\xc3", tag("role", "(")])
 def test_a_filter_that_makes_no_sense_is_malformed(which: bytes) -> None:
-    with pytest.raises(Malformed):
+    with pytest.raises(MalformedMessage):
         queries.passes_filters(queries.decode(asked(1, 1, which)), "n1", {})
     assert acks(agent(), asked(1, 1, which)) == 0
 
@@ -100,7 +100,7 @@ class Pool:
                         if (core.name, there.name) not in self.lost:
                             there.on_datagram(effect.data, address, self.now_ns)
                     elif isinstance(effect, Query):
-                        core.answer(effect, core.name.encode(), self.now_ns)
+                        core.respond_to_query(effect, core.name.encode(), self.now_ns)
                     elif isinstance(effect, QueryResult):
                         self.answers.append(effect)
 
@@ -108,7 +108,7 @@ class Pool:
 def test_a_question_is_answered_by_everyone_and_then_over() -> None:
     pool = Pool(4)
     first = next(iter(pool.cores.values()))
-    question = first.ask("who", b"", 0, pool.now_ns)
+    question = first.send_query("who", b"", 0, pool.now_ns)
     pool.run(1)
     everyone = {name: name.encode() for name in ("n1", "n2", "n3", "n4")}
     assert pool.answers == [QueryResult(question, everyone, asked=4)]
@@ -118,7 +118,7 @@ def test_what_is_lost_on_the_way_comes_by_way_of_others_if_that_is_wanted() -> N
     for relay_factor, heard in ((0, {"n1", "n3"}), (1, {"n1", "n2", "n3"})):
         pool = Pool(3)
         pool.lost = {("n2", "n1")}
-        next(iter(pool.cores.values())).ask("who", b"", relay_factor, pool.now_ns)
+        next(iter(pool.cores.values())).send_query("who", b"", relay_factor, pool.now_ns)
         pool.run(3)
         (answers,) = pool.answers
         assert (set(answers.payloads), answers.asked) == (heard, 3)
@@ -126,4 +126,4 @@ def test_what_is_lost_on_the_way_comes_by_way_of_others_if_that_is_wanted() -> N
 
 def test_a_question_that_is_too_long_is_refused() -> None:
     with pytest.raises(TooLarge, match="1024 are allowed"):
-        agent().ask("who", bytes(1000), 0, 1)
+        agent().send_query("who", bytes(1000), 0, 1)

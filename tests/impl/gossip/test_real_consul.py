@@ -21,7 +21,7 @@ from splitbrain.impl.gossip import LOCAL, Address, Gossip, JoinFinished, OpenStr
 from splitbrain.impl.real_ports import SystemDisk, system_ports
 from splitbrain.impl.server.keyring import PoolKeys
 from splitbrain.impl.server.pool import Pool
-from splitbrain.impl.server.servers import lan_tags
+from splitbrain.impl.server.servers import build_lan_tags
 from tests.support import recordings
 from tests.support.agents import eventually
 from tests.support.recordings import CONSUL, needs_consul
@@ -80,7 +80,7 @@ async def one_pool(tmp_path: Path, heard: Heard) -> AsyncIterator[tuple[ConsulAg
     ports = system_ports(disk)
     ports = replace(ports, network=Tap(ports, heard))
     address = (f"{subnet}.2", 8301)
-    core = Gossip("ours", address, lan_tags(CONFIG), LOCAL, source, ports.clock.monotonic_ns())
+    core = Gossip("ours", address, build_lan_tags(CONFIG), LOCAL, source, ports.clock.monotonic_ns())
     ours = Pool(core, ports, address, _ignore, _ignore, "lan", PoolKeys(CONFIG, ports, "lan"))
     try:
         await consul.start()
@@ -121,7 +121,7 @@ async def replay(tmp_path: Path, heard: Heard) -> None:
     """Feed the packets to a core without sockets. The first packet answers a join, and so names Consul."""
     consul = heard[0][0]
     ours = next(address for address, _ in heard if address != consul)
-    core = Gossip("ours", ours, lan_tags(CONFIG), LOCAL, random.Random(1), 0)
+    core = Gossip("ours", ours, build_lan_tags(CONFIG), LOCAL, random.Random(1), 0)
     with contextlib.closing(SystemDisk(tmp_path)) as disk:
         pool_keys = PoolKeys(CONFIG, system_ports(disk), "lan")
         await pool_keys.load()

@@ -211,7 +211,7 @@ def test_user_events_pass_both_ways(socket_agent: Any) -> None:
                 return [(event.name, event.payload) for event in events]
 
             await ours.until(lambda: received() == [("deploy", b"v2")])
-            ours.call(ours.core.fire, "answer", b"done", True)
+            ours.call(ours.core.send_user_event, "answer", b"done", True)
             for agent in (first, second):
                 await agent.until_logged("messageUserEventType: answer")
             assert received() == [("deploy", b"v2"), ("answer", b"done")]

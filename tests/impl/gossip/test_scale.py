@@ -55,7 +55,7 @@ def test_without_loss_nobody_is_suspected() -> None:
 
 def test_a_user_event_reaches_all_within_the_spread_of_a_broadcast() -> None:
     pool = _pool(5)
-    pool.input("n1", lambda core, now_ns: core.fire("deploy", b"7", False, now_ns))
+    pool.input("n1", lambda core, now_ns: core.send_user_event("deploy", b"7", False, now_ns))
     pool.run(formulas.gossip_spread_ns(LAN, AGENTS))
     reached = [each.node for each in pool.happened if isinstance(each.effect, UserEvent)]
     assert len(reached) == len(set(reached)) == AGENTS

@@ -283,8 +283,8 @@ def test_tags_that_do_not_fit_and_names_that_cannot_be_are_refused() -> None:
 def test_a_user_event_reaches_everyone_once() -> None:
     pool = Pool(1)
     names = pool.start_joined(6)
-    pool.input("n2", lambda core, now_ns: core.fire("deploy", b"v1", False, now_ns))
-    pool.input("n3", lambda core, now_ns: core.fire("deploy", b"v2", False, now_ns))
+    pool.input("n2", lambda core, now_ns: core.send_user_event("deploy", b"v1", False, now_ns))
+    pool.input("n3", lambda core, now_ns: core.send_user_event("deploy", b"v2", False, now_ns))
     pool.run(60 * SECOND)
     for name in names:
         assert sorted(events(pool, name)) == [("deploy", b"v1"), ("deploy", b"v2")]
@@ -294,7 +294,7 @@ def test_a_user_event_that_was_missed_comes_with_a_push_pull() -> None:
     pool = Pool(1)
     names = pool.start_joined(4)
     pool.partition(["n4"], names[:3])
-    pool.input("n1", lambda core, now_ns: core.fire("deploy", b"v1", False, now_ns))
+    pool.input("n1", lambda core, now_ns: core.send_user_event("deploy", b"v1", False, now_ns))
     pool.run(3 * SECOND)
     assert events(pool, "n4") == []
     pool.heal()
@@ -306,12 +306,12 @@ def test_user_events_from_before_a_join_are_not_delivered() -> None:
     """Serf's `Join` with ignoreOld, as Consul calls it."""
     pool = Pool(1)
     pool.start_joined(3)
-    pool.input("n1", lambda core, now_ns: core.fire("deploy", b"v1", False, now_ns))
+    pool.input("n1", lambda core, now_ns: core.send_user_event("deploy", b"v1", False, now_ns))
     pool.run(60 * SECOND)
     pool.start("n4")
     pool.join("n4", "n2")
     pool.run(60 * SECOND)
-    pool.input("n1", lambda core, now_ns: core.fire("deploy", b"v2", False, now_ns))
+    pool.input("n1", lambda core, now_ns: core.send_user_event("deploy", b"v2", False, now_ns))
     pool.run(60 * SECOND)
     assert events(pool, "n4") == [("deploy", b"v2")]
 
@@ -319,8 +319,8 @@ def test_user_events_from_before_a_join_are_not_delivered() -> None:
 def test_a_user_event_that_does_not_fit_is_refused() -> None:
     core = Pool(1).start("n1")
     with pytest.raises(TooLarge, match="512 are allowed"):
-        core.fire("name", b"x" * 500, False, 0)
-    core.fire("name", b"x" * 400, False, 0)
+        core.send_user_event("name", b"x" * 500, False, 0)
+    core.send_user_event("name", b"x" * 400, False, 0)
 
 
 # --- what the layer above hears, and wants
@@ -354,7 +354,7 @@ def test_somebody_elses_name_that_is_not_wanted_says_nothing_of_ours() -> None:
         return member.status
 
     assert claimed(bytes((10, 9, 9, 9))) == "alive"
-    assert claimed(wire.address_bytes(known.address[0])) == "failed"
+    assert claimed(wire.pack_ip_address(known.address[0])) == "failed"
 
 
 def test_whoever_has_new_tags_is_not_judged_by_the_old() -> None:

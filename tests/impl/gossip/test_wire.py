@@ -10,7 +10,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from splitbrain.impl.gossip import Malformed, StreamReader, serf_messages, stream, wire
+from splitbrain.impl.gossip import MalformedMessage, StreamReader, serf_messages, stream, wire
 from splitbrain.impl.gossip.serf_messages import EventBucket, EventMessage, JoinIntent, LeaveIntent, UserState
 
 u32 = st.integers(0, 0xFFFF_FFFF)
@@ -144,7 +144,7 @@ def _packed(kind: int, **fields: object) -> bytes:
     ],
 )
 def test_a_malformed_packet_is_refused_with_what_is_wrong(packet: bytes, text: str) -> None:
-    with pytest.raises(Malformed, match=text):
+    with pytest.raises(MalformedMessage, match=text):
         wire.decode_packet(packet)
 
 
@@ -197,28 +197,28 @@ def _read_stream(data: bytes) -> object:
 def _only_malformed(decode: Callable[[bytes], object], data: bytes) -> None:
     try:
         decode(data)
-    except Malformed as error:
+    except MalformedMessage as error:
         assert str(error)
 
 
 def test_a_header_that_promises_much_claims_no_memory() -> None:
     reader = StreamReader()
     assert reader.feed(_packed(6, Nodes=1024 * 1024, UserStateLen=20 * 1024 * 1024)) is None
-    with pytest.raises(Malformed, match="Nodes is 1048577"):
+    with pytest.raises(MalformedMessage, match="Nodes is 1048577"):
         StreamReader().feed(_packed(6, Nodes=1024 * 1024 + 1))
 
 
 def test_an_endless_stream_is_cut() -> None:
     reader = StreamReader()
     assert reader.feed(_packed(8, UserMsgLen=20 * 1024 * 1024)) is None
-    with pytest.raises(Malformed, match="stream of more than"):
+    with pytest.raises(MalformedMessage, match="stream of more than"):
         for _ in range(22):
             reader.feed(bytes(1024 * 1024))
 
 
 def test_a_stream_compressed_twice_is_refused() -> None:
     """Or a few bytes could expand without bound."""
-    with pytest.raises(Malformed, match="message type 9 on a stream"):
+    with pytest.raises(MalformedMessage, match="message type 9 on a stream"):
         # Go's compressor on the one byte 09.
         StreamReader().feed(_packed(9, Algo=0, Buf=bytes.fromhex("00130404")))
 

@@ -20,7 +20,7 @@ from splitbrain.impl.http.application import Application
 from splitbrain.impl.ports import Address
 from splitbrain.impl.raft import Configuration, Server
 from splitbrain.impl.records import NodeCoordinate
-from splitbrain.impl.requests import DEFAULT, Code, Identity, Options, Reply, Request, RequestFailed
+from splitbrain.impl.requests import DEFAULT, FailureCode, Identity, Options, Reply, Request, RequestFailed
 from splitbrain.impl.server.agent_tokens import AgentTokens
 from splitbrain.impl.server.driver import Observers
 from splitbrain.impl.state import Command, Query, encode_command
@@ -77,7 +77,7 @@ class FakeAgent:
         self.options = options
         self.asked.set()
         if self.failure is not None:
-            raise RequestFailed(self.failure, Code.UNKNOWN)
+            raise RequestFailed(self.failure, FailureCode.UNKNOWN)
         if self.hangs:
             await asyncio.Event().wait()
         if isinstance(request, Command):

@@ -16,7 +16,7 @@ from splitbrain.impl.features import TABLES, snapshot
 from splitbrain.impl.features.catalog import NODES
 from splitbrain.impl.features.kv import PAIRS
 from splitbrain.impl.formats.snapshot_archive import BrokenArchive, Meta, pack, unpack
-from splitbrain.impl.requests import Code, RequestFailed
+from splitbrain.impl.requests import FailureCode, RequestFailed
 from splitbrain.impl.state import encode_command
 from tests.support import states
 
@@ -105,7 +105,7 @@ def test_parts_of_somebody_who_is_gone_are_forgotten_and_not_those_that_come_slo
 def test_a_restore_whose_last_step_may_have_happened_is_not_said_to_have_failed() -> None:
     async def apply(command: Any) -> Any:
         if isinstance(command, snapshot.Restore):
-            raise RequestFailed("leadership lost while committing log", Code.UNKNOWN)
+            raise RequestFailed("leadership lost while committing log", FailureCode.UNKNOWN)
 
     async def restore() -> None:
         await snapshot.restore(
@@ -114,7 +114,10 @@ def test_a_restore_whose_last_step_may_have_happened_is_not_said_to_have_failed(
 
     with pytest.raises(RequestFailed) as caught:
         asyncio.run(restore())
-    assert (caught.value.code, str(caught.value)) == (Code.UNKNOWN, "leadership lost while committing log")
+    assert (caught.value.code, str(caught.value)) == (
+        FailureCode.UNKNOWN,
+        "leadership lost while committing log",
+    )
 
 
 def test_a_cluster_takes_the_state_of_another_one_whose_log_was_longer(new_api: Callable[[], Any]) -> None:

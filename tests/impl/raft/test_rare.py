@@ -13,8 +13,8 @@ from splitbrain.impl.raft import (
     Config,
     Entry,
     EntryKind,
+    EraMismatch,
     HardState,
-    OtherEra,
     Raft,
     Restored,
     Role,
@@ -155,7 +155,7 @@ def heartbeat(source: str, raft: Raft, term: int) -> AppendEntries:
 def test_who_was_given_up_in_a_recovery_learns_no_term_of_the_new_era() -> None:
     """It could be elected in it by its like, and followed by those who went on without it."""
     given_up = make_follower("1", term=5, log=(1, 5))
-    with pytest.raises(OtherEra):
+    with pytest.raises(EraMismatch):
         given_up.receive(heartbeat("2", given_up, ERA + 1), 0)
     assert given_up.term == 5
 
@@ -168,7 +168,7 @@ def test_who_was_told_twice_of_a_recovery_brings_the_others_along() -> None:
     assert raft.term == ERA
     raft.receive(heartbeat("2", raft, 2 * ERA + 1), 0)
     assert raft.term == 2 * ERA + 1
-    with pytest.raises(OtherEra):
+    with pytest.raises(EraMismatch):
         raft.receive(heartbeat("3", raft, 3 * ERA), 0)
 
 

@@ -154,7 +154,7 @@ async def test_nobody_sends_the_commands_of_the_log_from_outside(
         forged = PutToken(
             Token(ACCESSOR, SECRET), (Link("00000000-0000-0000-0000-000000000001"),), is_new=True
         )
-        root = mesh.PutRoot(mesh.Root("dc1", "a certificate whose key somebody has kept"))
+        root = mesh.PutRoot(mesh.RootCertificate("dc1", "a certificate whose key somebody has kept"))
         for command in (forged, root):
             assert "only the leader does that" in await refused(running["c1"], command, ROOT)
 

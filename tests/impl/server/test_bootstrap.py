@@ -18,7 +18,7 @@ from splitbrain.impl.raft import Configuration
 from splitbrain.impl.raft import Server as RaftServer
 from splitbrain.impl.real_ports import SystemClock
 from splitbrain.impl.server.bootstrap import FILE, AcceptedProposal, Ballot, Bootstrapper, PaxosState
-from splitbrain.impl.server.rpc import Unreachable
+from splitbrain.impl.server.rpc import ServerUnreachable
 
 EXPECT = 3
 
@@ -88,12 +88,12 @@ class Lossy:
         for _ in range(self._chance.randrange(4)):
             await asyncio.sleep(0)
         if self._chance.random() < self._loss:
-            raise Unreachable("lost")
+            raise ServerUnreachable("lost")
         answer = await inquiry.answer(target)
         if self._chance.random() < self._loss / 2:
             target.restart()
         if self._chance.random() < self._loss:
-            raise Unreachable("the answer is lost")
+            raise ServerUnreachable("the answer is lost")
         return answer
 
 

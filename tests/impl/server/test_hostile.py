@@ -18,9 +18,9 @@ from splitbrain.impl.features.txn import Operation, Transaction
 from splitbrain.impl.gossip import wire
 from splitbrain.impl.raft import AppendEntries, Configuration, Server, encode_message
 from splitbrain.impl.raft.messages import VoteReply
-from splitbrain.impl.requests import DEFAULT, Code, RequestFailed
+from splitbrain.impl.requests import DEFAULT, FailureCode, RequestFailed
 from splitbrain.impl.server import rpc, server_port
-from splitbrain.impl.server.bootstrap import Ballot, Decided, Promise
+from splitbrain.impl.server.bootstrap import AnnounceDecision, Ballot, Promise
 from splitbrain.impl.server.frames import RAFT, RPC, FramedConnection
 from splitbrain.impl.server.server_port import TERM_STEP_MAX
 
@@ -166,7 +166,7 @@ async def test_what_is_no_command_is_refused_and_never_replicated(
                 garbage: Any
                 for garbage in (None, [], {}, {"type": "set", "key": 1}, {"type": "explode"}, too_long):
                     refusal = await call(node.host, msgspec.msgpack.encode(garbage), forwarded)
-                    assert refusal.code is Code.REFUSED
+                    assert refusal.code is FailureCode.REFUSED
                     assert "not a request" in refusal.text
                     assert ("at most 1000" in refusal.text) is (garbage is too_long)
         assert await leader.put("key", b"value")
@@ -332,7 +332,7 @@ async def test_a_first_configuration_without_sense_ends_no_server(cluster: Any) 
         nonsense = Configuration((Server(node.config.node_id, "here"), Server("x", "there")))
         for configuration in (Configuration(()), nonsense):
             with contextlib.suppress(RequestFailed):
-                await say(node, Decided(configuration))
+                await say(node, AnnounceDecision(configuration))
         await node.stop()
         await node.start()
         await asyncio.sleep(0.5)
@@ -375,5 +375,5 @@ async def test_a_write_whose_answer_is_too_long_to_be_sent_now_happens_once(
         both = Transaction((Operation("cas", "lock", b"mine", index=0), Operation("get", "long")))
         with pytest.raises(RequestFailed) as unknown:
             await c.followers[0].agent.request(both)
-        assert unknown.value.code is Code.UNKNOWN
+        assert unknown.value.code is FailureCode.UNKNOWN
         assert await leader.get("lock") == b"mine"

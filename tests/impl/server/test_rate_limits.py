@@ -13,7 +13,7 @@ from hostile.targets import request
 from splitbrain.impl.acl.config import AclConfig
 from splitbrain.impl.config import RateLimitConfig
 from splitbrain.impl.features import COMMANDS, QUERIES, keyring
-from splitbrain.impl.requests import Code, RequestFailed
+from splitbrain.impl.requests import FailureCode, RequestFailed
 from splitbrain.impl.server.rate_limits import EXEMPT
 from splitbrain.impl.server.server_port import BETWEEN_SERVERS
 from splitbrain.impl.settings.load import load
@@ -79,7 +79,7 @@ async def test_limits_hold_for_client_agents_and_do_not_trigger_the_down_policy(
         leader.agent.limits.configure(closed)
         with pytest.raises(RequestFailed) as refusal:
             await client.put("a", b"1")
-        assert refusal.value.code is Code.RETRY_LATER
+        assert refusal.value.code is FailureCode.RETRY_LATER
         client.agent.limits.configure(RateLimitConfig(rpc_rate=0, rpc_max_burst=0))
         with pytest.raises(RequestFailed, match="ACL not found"):
             await client.agent.resolve_token("forged")
@@ -99,7 +99,7 @@ def test_a_refused_event_says_that_it_was_not_fired(server: Sandbox) -> None:
 
 @pytest.mark.anyio
 async def test_a_keyring_change_that_another_datacenter_limits_does_not_claim_to_have_no_effect() -> None:
-    limited = AsyncMock(side_effect=RequestFailed("rate limit exceeded", Code.RETRY_ELSEWHERE))
+    limited = AsyncMock(side_effect=RequestFailed("rate limit exceeded", FailureCode.RETRY_ELSEWHERE))
     with pytest.raises(RequestFailed, match="dc2") as refusal:
         await keyring.KeyringOperation("install-key").answer(
             Mock(pools=[], datacenters=lambda: ["dc2"], request=limited)

@@ -12,7 +12,7 @@ from splitbrain.harness.systems.consul_client import checked
 from splitbrain.harness.systems.http import Answer
 from splitbrain.impl.features.kv import PAIRS, Get, Set
 from splitbrain.impl.features.status import GetLeaderAddress, ListPeerAddresses
-from splitbrain.impl.requests import DEFAULT, Code, Options, Reply, RequestFailed
+from splitbrain.impl.requests import DEFAULT, FailureCode, Options, Reply, RequestFailed
 from splitbrain.impl.server import rpc
 from splitbrain.impl.server.queries import QueryExecutor
 from splitbrain.impl.state import Query
@@ -276,7 +276,7 @@ async def test_what_was_passed_on_is_not_passed_on_again(cluster: Any) -> None:
         for request in (WRITE, Get("key")):
             with pytest.raises(RequestFailed, match=r"^No cluster leader$") as refused:
                 await follower.agent._router.handle_rpc(request, DEFAULT, forwarded=True)
-            assert refused.value.code is Code.NO_LEADER
+            assert refused.value.code is FailureCode.NO_LEADER
 
 
 async def test_a_client_agent_turns_to_another_server_when_its_own_fails(

@@ -15,10 +15,18 @@ import pytest
 
 from splitbrain.impl.ports import Address, Ports
 from splitbrain.impl.real_ports import SystemDisk, SystemNetwork, system_ports
-from splitbrain.impl.requests import DEFAULT, Code, Options, Reply, Request, RequestFailed, ServerRequest
+from splitbrain.impl.requests import (
+    DEFAULT,
+    FailureCode,
+    Options,
+    Reply,
+    Request,
+    RequestFailed,
+    ServerRequest,
+)
 from splitbrain.impl.server import rpc
 from splitbrain.impl.server.frames import RPC, FramedConnection
-from splitbrain.impl.server.rpc import ConnectionLost, RpcClientPool, RpcServer, Unreachable
+from splitbrain.impl.server.rpc import ConnectionLost, RpcClientPool, RpcServer, ServerUnreachable
 from splitbrain.impl.state import Command
 from splitbrain.impl.state.requests import make_union_decoder
 
@@ -121,12 +129,12 @@ async def test_an_answer_that_comes_again_unchanged_is_the_same_object(ports: Po
 
 async def test_a_failure_is_an_answer(ports: Ports) -> None:
     async def answer(request: Request[Any], options: Options, forwarded: bool) -> Reply[Any]:
-        raise RequestFailed("No cluster leader", Code.NO_LEADER)
+        raise RequestFailed("No cluster leader", FailureCode.NO_LEADER)
 
     async with serving(ports, answer) as (clients, address, _):
         with pytest.raises(RequestFailed, match=r"^No cluster leader$") as refused:
             await ask(clients, address, "a")
-        assert refused.value.code is Code.NO_LEADER
+        assert refused.value.code is FailureCode.NO_LEADER
 
 
 async def test_whether_a_call_was_forwarded_already_is_passed_on(ports: Ports) -> None:
@@ -146,7 +154,7 @@ async def test_a_bug_in_the_answer_is_told_to_the_caller(ports: Ports) -> None:
     async with serving(ports, answer) as (clients, address, _):
         with pytest.raises(RequestFailed, match=r"^internal error: RuntimeError: a bug$") as told:
             await ask(clients, address, "a")
-        assert told.value.code is Code.UNKNOWN, "nobody knows how far it came"
+        assert told.value.code is FailureCode.UNKNOWN, "nobody knows how far it came"
 
 
 async def test_nobody_listening_is_told_apart_from_an_answer_that_was_lost(ports: Ports) -> None:
@@ -162,7 +170,7 @@ async def test_nobody_listening_is_told_apart_from_an_answer_that_was_lost(ports
         connections[0].abort()
         with pytest.raises(ConnectionLost):
             await call
-    with pytest.raises(Unreachable):
+    with pytest.raises(ServerUnreachable):
         await ask(clients, address, "a")
 
 
@@ -200,7 +208,7 @@ async def test_a_connection_that_closes_before_anything_was_sent_on_it_is_unreac
 
     clients = RpcClientPool(replace(ports, network=ClosingNetwork()))
     async with asyncio.timeout(5):
-        with pytest.raises(Unreachable):
+        with pytest.raises(ServerUnreachable):
             await ask(clients, ("127.0.0.1", 1), "a")
 
 
@@ -326,7 +334,7 @@ async def test_what_was_not_sent_when_a_leaders_term_ends_can_be_sent_to_another
             if term == 1:
                 clients.abandon(address, term, "it is over")
             may_connect.set()
-            with pytest.raises(Unreachable, match="it is over"):
+            with pytest.raises(ServerUnreachable, match="it is over"):
                 await write
         clients.close()
         assert len(connections) <= 1
@@ -356,7 +364,7 @@ async def test_one_call_too_many_is_refused_and_the_others_go_on(
         calls = [ask(clients, address, name) for name in ("a", "b", "c")]
         with pytest.raises(RequestFailed, match=r"^RPC rate limit exceeded$") as refused:
             await calls[2]
-        assert refused.value.code is Code.BUSY
+        assert refused.value.code is FailureCode.BUSY
         may_answer.set()
         assert await asyncio.gather(*calls[:2]) == [Reply("done")] * 2
         assert await ask(clients, address, "d") == Reply("done")
@@ -414,7 +422,7 @@ async def test_a_request_that_makes_no_sense_is_refused_and_the_others_go_on(por
     async with serving(ports, answer) as (clients, address, connections):
         with pytest.raises(RequestFailed, match=r"not a request: Invalid value 'of a later version'") as told:
             await clients.call(address, Newer(), DEFAULT, False, SECOND_NS)
-        assert told.value.code is Code.REFUSED
+        assert told.value.code is FailureCode.REFUSED
         assert await ask(clients, address, "a") == Reply("here")
         assert len(connections) == 1
 
@@ -462,7 +470,7 @@ async def test_long_answers_cost_nobody_else_his(ports: Ports, monkeypatch: pyte
         assert [len((await call).result) for call in short] == [10] * 10
         answers = await asyncio.gather(*long, return_exceptions=True)
         assert {type(one) for one in answers} == {Reply, RequestFailed}
-        assert {one.code for one in answers if isinstance(one, RequestFailed)} == {Code.BUSY}
+        assert {one.code for one in answers if isinstance(one, RequestFailed)} == {FailureCode.BUSY}
         assert len(connections) == 1
 
 

@@ -39,6 +39,6 @@ def test_a_connection_that_is_made_as_its_timeout_expires_is_not_used(tmp_path, 
     monkeypatch.setattr(rpc, "FramedConnection", Late)
     with (
         socket.create_server(("127.0.0.1", 0)) as listener,
-        pytest.raises(rpc.Unreachable, match="no answer"),
+        pytest.raises(rpc.ServerUnreachable, match="no answer"),
     ):
         uvloop.run(call(listener.getsockname()))

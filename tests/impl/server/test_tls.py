@@ -18,7 +18,7 @@ from splitbrain.impl.ports import Address, Ports
 from splitbrain.impl.raft import Configuration, Server
 from splitbrain.impl.real_ports import system_ports
 from splitbrain.impl.requests import RequestFailed
-from splitbrain.impl.server.bootstrap import Decided
+from splitbrain.impl.server.bootstrap import AnnounceDecision
 from splitbrain.impl.settings.files import validate
 from splitbrain.impl.tls.settings import BrokenTls, ProtocolConfig, TlsConfig, TlsContexts, read
 from tests.support.agents import Node
@@ -158,7 +158,7 @@ async def test_a_client_agent_has_no_say_in_how_the_cluster_begins(cluster: Any,
         server = c["s1"]
         client = c.add_node("c1", server=False, tls=ours.mutual("client.dc1.consul"))
         await client.start()
-        taken_over = Decided(Configuration((Server(server.config.node_id, f"{server.host}:8300"),)))
+        taken_over = AnnounceDecision(Configuration((Server(server.config.node_id, f"{server.host}:8300"),)))
         with pytest.raises(RequestFailed, match="not a request"):
             await client.agent._router.call_server((server.host, 8300), taken_over)
         assert not server.agent.raft.configuration.servers

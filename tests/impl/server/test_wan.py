@@ -28,13 +28,13 @@ from splitbrain.impl.features.catalog import Node as CatalogNode
 from splitbrain.impl.features.catalog import Register, Service
 from splitbrain.impl.features.cluster import AssignClusterId
 from splitbrain.impl.features.datacenters import ListDatacenters
-from splitbrain.impl.features.events import Fire
+from splitbrain.impl.features.events import FireEvent
 from splitbrain.impl.features.keyring import KeyringOperation
 from splitbrain.impl.features.kv import PAIRS, Get, Set
 from splitbrain.impl.features.query.rows import Failover, PreparedQuery, Put, ServiceQuery
 from splitbrain.impl.gossip import keys
 from splitbrain.impl.records import Event
-from splitbrain.impl.requests import Code, Options, Reply, RequestFailed
+from splitbrain.impl.requests import FailureCode, Options, Reply, RequestFailed
 from splitbrain.impl.server import rpc
 from splitbrain.impl.server.routing import _NoResponse
 from tests.impl.http.conftest import Api
@@ -119,7 +119,7 @@ async def test_a_write_whose_answer_is_lost_between_datacenters_is_not_sent_agai
         dc1.switch.reset(there.host, here.host)
         with pytest.raises(RequestFailed, match=r"^rpc error making call: EOF$") as told:
             await write
-        assert told.value.code is Code.UNKNOWN
+        assert told.value.code is FailureCode.UNKNOWN
         await dc1.switch.heal()
         await here.agent.request(Get("key"), THERE)
         assert there.times_logged(b"after") == 1
@@ -136,12 +136,12 @@ async def test_an_event_whose_answer_is_lost_between_datacenters_is_not_sent_aga
         )
         await dc1.switch.cut(there.host, here.host)
         event = msgspec.msgpack.encode(Event("00000000-0000-4000-8000-000000000001", "a"))
-        firing = asyncio.ensure_future(here.agent.request(Fire("a", event), THERE))
+        firing = asyncio.ensure_future(here.agent.request(FireEvent("a", event), THERE))
         await eventually(lambda: there.agent.events.list_by_name("a"), "it arrives")
         dc1.switch.reset(there.host, here.host)
         with pytest.raises(RequestFailed, match=r"^rpc error making call: EOF$") as told:
             await firing
-        assert told.value.code is Code.UNKNOWN
+        assert told.value.code is FailureCode.UNKNOWN
 
 
 async def test_a_key_that_misses_a_datacenter_is_not_reported_as_refused(datacenters: Any) -> None:
@@ -153,7 +153,7 @@ async def test_a_key_that_misses_a_datacenter_is_not_reported_as_refused(datacen
         await eventually(lambda: seen(here)["s1.dc2"] == "failed", "it has failed")
         with pytest.raises(RequestFailed) as told:
             await here.agent.request(KeyringOperation(keys.INSTALL, new))
-        assert told.value.code is Code.UNKNOWN
+        assert told.value.code is FailureCode.UNKNOWN
         with pytest.raises(Indeterminate):
             checked(Answer(500, {}, str(told.value).encode()))
         (ring,) = (await here.agent.request(KeyringOperation(keys.LIST, here_only=True))).result

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from splitbrain.impl.raft import Configuration, Entry, HardState, Restored, Server, Snapshot
-from splitbrain.impl.storage import Corrupt, Storage, UnknownVersion
+from splitbrain.impl.storage import CorruptData, Storage, UnknownVersion
 
 NewDisk = Callable[..., Any]
 
@@ -87,8 +87,8 @@ def flipped(content: bytes) -> Iterator[tuple[int, bytes]]:
             yield offset, bytes(damaged)
 
 
-async def damage_found(disk: Any) -> Corrupt:
-    with pytest.raises(Corrupt) as damage:
+async def damage_found(disk: Any) -> CorruptData:
+    with pytest.raises(CorruptData) as damage:
         await Storage.open(disk)
     return damage.value
 
@@ -159,7 +159,7 @@ def test_a_batch_of_another_place_is_not_taken_for_the_one_that_is_due(new_disk:
     newest = max(name for name in disk.names() if name.startswith("log"))
     content = disk.read(newest)
     last_batch = content.rindex(b"BTCH")
-    with pytest.raises(Corrupt, match="is due") as damage:
+    with pytest.raises(CorruptData, match="is due") as damage:
         opened(new_disk({**disk.durable, newest: content + content[last_batch:]}))
     assert damage.value.offset == len(content)
 

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from splitbrain.impl.raft import Configuration, Entry, HardState, Restored, Server, Snapshot
-from splitbrain.impl.storage import Corrupt, DiskFailed, Storage, TornTail
+from splitbrain.impl.storage import CorruptData, DiskFailed, Storage, TornTail
 
 NewDisk = Callable[..., Any]
 
@@ -352,7 +352,7 @@ def test_a_missing_segment_is_missed(new_disk: NewDisk, position: int) -> None:
             await storage.sync()
         file = disk.names()[position]
         del disk.durable[file]
-        with pytest.raises(Corrupt, match="missing") as damage:
+        with pytest.raises(CorruptData, match="missing") as damage:
             await after_losing_all_that_is_not_durable(disk)
         assert damage.value.file == file
 
@@ -372,7 +372,7 @@ def test_a_snapshot_without_its_log_and_a_log_without_its_snapshot_are_refused(
         await storage.sync()
         for name in [name for name in disk.durable if name.startswith(lost)]:
             del disk.durable[name]
-        with pytest.raises(Corrupt) as damage:
+        with pytest.raises(CorruptData) as damage:
             await after_losing_all_that_is_not_durable(disk)
         assert damage.value.file == "snapshot"
 

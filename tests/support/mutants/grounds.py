@@ -34,12 +34,17 @@ from splitbrain.impl.raft.types import MILLISECOND_NS
 from splitbrain.impl.simulation.gossip.invariants import GossipInvariants
 from splitbrain.impl.simulation.gossip.invariants import PropertyViolated as GossipViolated
 from splitbrain.impl.simulation.gossip.pool import Pool
-from splitbrain.impl.simulation.raft.cluster import ChecksumMachine, Cluster, Machine, address_of
+from splitbrain.impl.simulation.raft.cluster import (
+    ChecksumMachine,
+    Cluster,
+    Machine,
+    make_placeholder_address,
+)
 from splitbrain.impl.simulation.raft.settings import (
     CLOCK_PPM_MAX,
     FAST_CONFIG,
+    ClientLoad,
     Faults,
-    Load,
     Moment,
     PowerCut,
     Setting,
@@ -89,8 +94,8 @@ def mixed_faults(system: System, seed: int) -> None:
     simulate(system, seed, draw_swarm_setting(Random(f"{seed} swarm")))
 
 
-IDLE = Load(proposal_interval_ns=40 * MILLISECOND_NS, read_interval_ns=50 * MILLISECOND_NS)
-WRITES = Load(proposal_interval_ns=20 * MILLISECOND_NS, read_interval_ns=0)
+IDLE = ClientLoad(proposal_interval_ns=40 * MILLISECOND_NS, read_interval_ns=50 * MILLISECOND_NS)
+WRITES = ClientLoad(proposal_interval_ns=20 * MILLISECOND_NS, read_interval_ns=0)
 
 
 def contested_elections(system: System, seed: int) -> None:
@@ -155,7 +160,7 @@ SNAPSHOTS = Setting(
         membership_interval_ns=100 * MILLISECOND_NS,
         snapshot_interval_ns=5 * MILLISECOND_NS,
     ),
-    load=Load(proposal_interval_ns=5 * MILLISECOND_NS, read_interval_ns=0),
+    load=ClientLoad(proposal_interval_ns=5 * MILLISECOND_NS, read_interval_ns=0),
 )
 
 
@@ -187,7 +192,7 @@ class _KVMachine:
 
 def idle_observers(system: System, seed: int) -> None:
     """Simulate partitions with non-voters on both sides, while clients read."""
-    load = Load(proposal_interval_ns=50 * MILLISECOND_NS, read_interval_ns=7 * MILLISECOND_NS)
+    load = ClientLoad(proposal_interval_ns=50 * MILLISECOND_NS, read_interval_ns=7 * MILLISECOND_NS)
     simulate(system, seed, Setting(servers=3, nonvoters=2, faults=Faults(partitions=8), load=load))
 
 
@@ -198,7 +203,7 @@ def skewed_clocks(system: System, seed: int) -> None:
         pause_interval_ns=100 * MILLISECOND_NS,
         clock_ppm_max=CLOCK_PPM_MAX,
     )
-    load = Load(proposal_interval_ns=50 * MILLISECOND_NS, read_interval_ns=7 * MILLISECOND_NS)
+    load = ClientLoad(proposal_interval_ns=50 * MILLISECOND_NS, read_interval_ns=7 * MILLISECOND_NS)
     simulate(system, seed, Setting(servers=3, faults=faults, load=load))
 
 
@@ -247,7 +252,7 @@ def a_leader_fails(system: System, seed: int) -> None:
 
 def leaders_that_leave(system: System, seed: int) -> None:
     """Each leader removes itself under 25% message loss, so its last entries may reach only one server."""
-    load = Load(proposal_interval_ns=2 * MILLISECOND_NS, read_interval_ns=0)
+    load = ClientLoad(proposal_interval_ns=2 * MILLISECOND_NS, read_interval_ns=0)
     cluster = Simulation(seed, Setting(servers=4, faults=Faults(loss=0.25), load=load), core=system.raft)
     for _ in range(10):
         cluster.run(150 * MILLISECOND_NS)
@@ -255,7 +260,7 @@ def leaders_that_leave(system: System, seed: int) -> None:
             continue
         core = cluster.leader()
         absent = [name for name in cluster.servers if name not in core.configuration.voters]
-        change = AddVoter(absent[0], address_of(absent[0])) if absent else RemoveServer(core.id)
+        change = AddVoter(absent[0], make_placeholder_address(absent[0])) if absent else RemoveServer(core.id)
         with suppress(ProposalRefused):  # the last change may be under way
             _change_members(cluster, core.id, change)
     cluster.converge(5000 * MILLISECOND_NS)
@@ -293,7 +298,7 @@ def a_deaf_server_hears_again(system: System, seed: int) -> None:
 def a_transfer_under_load(system: System, seed: int) -> None:
     """Transfer leadership while clients write more often than once per round trip. The transfer must finish
     within an election timeout."""
-    load = Load(proposal_interval_ns=MILLISECOND_NS, read_interval_ns=0)
+    load = ClientLoad(proposal_interval_ns=MILLISECOND_NS, read_interval_ns=0)
     cluster = Simulation(seed, Setting(servers=3, faults=STEADY, load=load), core=system.raft)
     cluster.run(1000 * MILLISECOND_NS)
     leader = cluster.leader()
@@ -317,7 +322,7 @@ def two_leaders_change_members(system: System, seed: int) -> None:
     one, five = cluster.leader().id, "5"
     rest = cluster.list_other_servers(one, five)
     cluster.partition([one, five], rest)
-    _change_members(cluster, one, AddVoter(five, address_of(five)))
+    _change_members(cluster, one, AddVoter(five, make_placeholder_address(five)))
     while not any(server.id in rest for server, _ in cluster.leaders()):
         cluster.advance(MILLISECOND_NS // 10)
     two = cluster.leader().id
@@ -356,7 +361,7 @@ def news_in_any_order(system: System, seed: int) -> None:
     dead wins a tie (SWIM section 4.2)."""
     random = Random(f"{seed} news")
     core = GossipInvariants().instrument(system.gossip)("n1", ("10.0.0.1", 7946), {}, LAN, Random(seed), 0)
-    address = wire.address_bytes("10.0.0.2")
+    address = wire.pack_ip_address("10.0.0.2")
     news: list[Alive | Dead] = [Alive(1, "n2", address, 7946, b"", VERSIONS)]
     for _ in range(12):
         incarnation = random.randint(1, 8)
@@ -414,7 +419,7 @@ def late_acks(system: System, seed: int) -> None:
     """One of nine peers is dead, and the rest answer each ping during the next probe."""
     core = GossipInvariants().instrument(system.gossip)("n1", ("10.0.0.1", 7946), {}, LAN, Random(seed), 0)
     for number in range(2, 11):
-        alive = Alive(1, f"n{number}", wire.address_bytes(f"10.0.0.{number}"), 7946, b"", VERSIONS)
+        alive = Alive(1, f"n{number}", wire.pack_ip_address(f"10.0.0.{number}"), 7946, b"", VERSIONS)
         core.on_datagram(
             wire.encode_packet([wire.encode(alive)], checksum=False), (f"10.0.0.{number}", 7946), 0
         )
@@ -476,7 +481,7 @@ def an_event_under_loss(system: System, seed: int) -> None:
     pool, names, _ = start_pool(system, seed, 30)
     pool.run(2 * SECOND)
     pool.loss = 0.2
-    pool.input("n1", lambda agent, now_ns: agent.fire("deploy", b"", False, now_ns))
+    pool.input("n1", lambda agent, now_ns: agent.send_user_event("deploy", b"", False, now_ns))
     pool.run(2 * formulas.gossip_spread_ns(LAN, 30))
     reached = [each.node for each in pool.happened if isinstance(each.effect, UserEvent)]
     _require(len(reached) >= 0.9 * len(names), "Spread", f"an event reached {len(reached)} of {len(names)}")
@@ -487,7 +492,9 @@ def a_storm_of_events(system: System, seed: int) -> None:
     enough to hold them all. The packets must stay well-formed."""
     pool, names, _ = start_pool(system, seed, 3, config=replace(LAN, packet_bytes_max=60_000))
     for number in range(400):
-        pool.input("n1", lambda agent, now_ns, number=number: agent.fire(str(number), b"", False, now_ns))  # type: ignore[misc]
+        pool.input(
+            "n1", lambda agent, now_ns, number=number: agent.send_user_event(str(number), b"", False, now_ns)
+        )  # type: ignore[misc]
     pool.run(5 * SECOND)
     warnings = [each.effect.text for each in pool.happened if isinstance(each.effect, LogWarning)]
     _require(not warnings, "Well-Formed Packets", "; ".join(warnings[:1]))
@@ -498,7 +505,7 @@ def a_storm_of_events(system: System, seed: int) -> None:
 def a_name_is_claimed(system: System, seed: int) -> None:
     """Another node claims a live member's name. No member may accept the claim."""
     pool, _, _ = start_pool(system, seed, 4)
-    claim = Alive(9, "n2", wire.address_bytes("10.9.9.9"), 7946, b"", VERSIONS)
+    claim = Alive(9, "n2", wire.pack_ip_address("10.9.9.9"), 7946, b"", VERSIONS)
     packet = wire.encode_packet([wire.encode(claim)], checksum=False)
     before = pool.core("n1").member("n2")
     pool.input("n1", lambda agent, now_ns: agent.on_datagram(packet, ("10.9.9.9", 7946), now_ns))

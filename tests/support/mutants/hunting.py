@@ -56,7 +56,7 @@ class Mutant:
 
 
 @dataclass(slots=True)
-class Catch:
+class HuntResult:
     """The result of `hunt`: how many seeds were tried, and which of them first broke which property."""
 
     seeds: int = 0
@@ -69,12 +69,14 @@ class Catch:
     kinds: Counter[str] = field(default_factory=Counter)
 
 
-def hunt(system: System, ground: Ground, seeds: Iterable[int], until: tuple[str, ...] | None = None) -> Catch:
+def hunt(
+    system: System, ground: Ground, seeds: Iterable[int], until: tuple[str, ...] | None = None
+) -> HuntResult:
     """Run the scenario `ground` with each seed until a property named in `until` is violated.
 
     With `until=None`, any violation ends the search. With an empty tuple, every seed is tried.
     """
-    catch = Catch()
+    catch = HuntResult()
     start = process_time()
     for seed in seeds:
         kind = run_trial(system, ground, seed)

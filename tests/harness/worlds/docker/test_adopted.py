@@ -475,13 +475,13 @@ def test_containers_that_cannot_be_nodes_are_refused_with_the_remedy(
 
 
 def test_containers_need_no_world_beside_them_and_run_no_agent_but_their_own() -> None:
-    options = run_options.parser().parse_args(["--containers=a,b,c"])
+    options = run_options.build_parser().parse_args(["--containers=a,b,c"])
     resolve.choose_world(options)
-    assert run_options.value(options, "world") == "docker"
-    assert resolve.nodes(options) == ["n1", "n2", "n3"]
-    validate.check(options)
+    assert run_options.get_option_value(options, "world") == "docker"
+    assert resolve.list_node_names(options) == ["n1", "n2", "n3"]
+    validate.validate_options(options)
     for other in ("--agent=mine", "--image=mine", "--world=netns", "--nodes=4", "--containers=a,b,a"):
-        wrong = run_options.parser().parse_args(["--containers=a,b,c", other])
+        wrong = run_options.build_parser().parse_args(["--containers=a,b,c", other])
         resolve.choose_world(wrong)
         with pytest.raises(run_options.WrongOption):
-            validate.check(wrong)
+            validate.validate_options(wrong)

@@ -11,7 +11,7 @@ import sys
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from splitbrain.harness.assembly import test_of
+from splitbrain.harness.assembly import build_test
 from splitbrain.harness.history import Op
 from splitbrain.harness.run.loop import run
 from splitbrain.harness.store import TestRecord
@@ -56,7 +56,7 @@ def fingerprint(workload: str, nemesis: str, seed: int) -> list[str | int]:
     world = Sim()
     with TemporaryDirectory() as folder:
         directory = Path(folder)
-        world.run(run(test_of(record(workload, nemesis, seed)), world, directory, Nobody()))
+        world.run(run(build_test(record(workload, nemesis, seed)), world, directory, Nobody()))
         history = (directory / "history.jsonl").read_bytes()
         logs = b"".join(log.read_bytes() for log in sorted(directory.glob("nodes/*/log")))
     loop = world.loop

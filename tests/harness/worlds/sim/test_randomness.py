@@ -22,25 +22,28 @@ def test_a_draw_is_a_function_of_seed_purpose_and_position(
     seed: int, position: int, draw: int, limit: int
 ) -> None:
     stream, again = RandomStream(seed, "purpose"), RandomStream(seed, "purpose")
-    again.bits(position + 1)
-    assert stream.bits(position, draw) == again.bits(position, draw)
-    assert 0 <= stream.bits(position, draw) < 2**64
+    again.draw_bits(position + 1)
+    assert stream.draw_bits(position, draw) == again.draw_bits(position, draw)
+    assert 0 <= stream.draw_bits(position, draw) < 2**64
     assert 0.0 <= stream.uniform(position, draw) < 1.0
-    assert 0 <= stream.below(limit, position, draw) < limit
+    assert 0 <= stream.draw_integer_below(limit, position, draw) < limit
 
 
 @given(seed=SEEDS, position=POSITIONS)
 def test_draws_of_other_seeds_purposes_positions_and_numbers_are_others(seed: int, position: int) -> None:
     stream = RandomStream(seed, "purpose")
-    drawn = {stream.bits(position, draw) for draw in range(8)}
-    drawn |= {stream.bits(position + 1, draw) for draw in range(8)}
-    drawn |= {RandomStream(seed + 1, "purpose").bits(position), RandomStream(seed, "another").bits(position)}
+    drawn = {stream.draw_bits(position, draw) for draw in range(8)}
+    drawn |= {stream.draw_bits(position + 1, draw) for draw in range(8)}
+    drawn |= {
+        RandomStream(seed + 1, "purpose").draw_bits(position),
+        RandomStream(seed, "another").draw_bits(position),
+    }
     assert len(drawn) == 18
 
 
 def test_draws_are_spread_evenly() -> None:
     stream = RandomStream(7, "dice")
-    throws = [stream.below(6, position) for position in range(60_000)]
+    throws = [stream.draw_integer_below(6, position) for position in range(60_000)]
     expected = 10_000
     chi_squared = sum((throws.count(face) - expected) ** 2 / expected for face in range(6))
     assert chi_squared < 20.5  # 5 degrees of freedom: exceeded by chance once in a thousand seeds
