@@ -171,14 +171,14 @@ class ServerRequest(msgspec.Struct, Generic[Result_co], frozen=True, tag_field="
         """Whether handling the request changes anything. If so, it is never sent twice."""
         return False
 
-    async def answer(self, server: ServerContext) -> Result_co:
+    async def execute(self, server: ServerContext) -> Result_co:
         raise NotImplementedError
 
 
 class LeaderRequest(msgspec.Struct, Generic[Result_co], frozen=True, tag_field="type"):
     """A request that the leader carries out directly, without a log entry. It is never resent."""
 
-    async def answer(self, server: ServerContext) -> Result_co:
+    async def execute(self, server: ServerContext) -> Result_co:
         """Carry out the request on the leader, and return its result. Raises RequestFailed."""
         raise NotImplementedError
 

@@ -86,7 +86,7 @@ class ConfigureAutopilot(Command[bool], frozen=True, tag="autopilot"):
 
 
 class GetCluster(Query[Cluster], frozen=True, tag="Operator.AutopilotGetConfiguration"):
-    def answer(self, store: Store) -> tuple[int, Cluster]:
+    def execute(self, store: Store) -> tuple[int, Cluster]:
         return store[CLUSTER].index, get_cluster(store)
 
 

@@ -73,7 +73,7 @@ class UpdateCoordinate(LeaderRequest[bool], frozen=True, tag="Coordinate.Update"
 
     place: NodeCoordinate
 
-    async def answer(self, server: ServerContext) -> bool:
+    async def execute(self, server: ServerContext) -> bool:
         if not self.place.coordinate.is_finite:
             raise RequestFailed("invalid coordinate")
         if not server.gossip.coordinate.is_compatible_with(self.place.coordinate):
@@ -88,12 +88,12 @@ class UpdateCoordinate(LeaderRequest[bool], frozen=True, tag="Coordinate.Update"
 class GetCoordinate(Query[NodeCoordinate | None], frozen=True, tag="Coordinate.Node"):
     node: str
 
-    def answer(self, store: Store) -> tuple[int, NodeCoordinate | None]:
+    def execute(self, store: Store) -> tuple[int, NodeCoordinate | None]:
         return store[PLACES].index, store[PLACES].get(self.node.lower())
 
 
 class ListCoordinates(Query[list[NodeCoordinate]], frozen=True, tag="Coordinate.ListNodes"):
-    def answer(self, store: Store) -> tuple[int, list[NodeCoordinate]]:
+    def execute(self, store: Store) -> tuple[int, list[NodeCoordinate]]:
         return store[PLACES].index, store[PLACES].rows_under("")
 
 
@@ -102,7 +102,7 @@ class ListWanCoordinates(
 ):
     """A request for the WAN coordinates of all servers, by datacenter."""
 
-    async def answer(self, server: ServerContext) -> dict[str, list[NodeCoordinate]]:
+    async def execute(self, server: ServerContext) -> dict[str, list[NodeCoordinate]]:
         return {
             datacenter: [
                 NodeCoordinate(node, where) for node, where in sorted(places.items()) if where is not None

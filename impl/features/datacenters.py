@@ -11,7 +11,7 @@ from splitbrain.impl.requests import ServerContext, ServerRequest
 class ListDatacenters(ServerRequest[list[str]], frozen=True, tag="Catalog.ListDatacenters"):
     """A request for all known datacenters: the responding server's own first, then the rest by distance."""
 
-    async def answer(self, server: ServerContext) -> list[str]:
+    async def execute(self, server: ServerContext) -> list[str]:
         return [server.identity().datacenter, *server.datacenters()]
 
 

@@ -127,7 +127,7 @@ class FireEvent(ServerRequest[bool], frozen=True, tag="Internal.EventFire"):
     def has_effect(self) -> bool:
         return True
 
-    async def answer(self, server: ServerContext) -> bool:
+    async def execute(self, server: ServerContext) -> bool:
         try:
             server.fire_event(PREFIX + self.name, self.event)
         except gossip.TooLarge as error:

@@ -25,7 +25,7 @@ class ListChecksInState(Query[list[Check]], frozen=True, tag="Health.ChecksInSta
 
     state: str
 
-    def answer(self, store: Store) -> tuple[int, list[Check]]:
+    def execute(self, store: Store) -> tuple[int, list[Check]]:
         checks = [one for one in store[catalog.CHECKS] if self.state in ("any", one.status)]
         return catalog.get_version(store, catalog.ALL_CHECKS), checks
 

@@ -66,7 +66,7 @@ class KeyringOperation(ServerRequest[list[PoolKeyringResult]], frozen=True, tag=
     def has_effect(self) -> bool:
         return self.question != keys.LIST
 
-    async def answer(self, server: ServerContext) -> list[PoolKeyringResult]:
+    async def execute(self, server: ServerContext) -> list[PoolKeyringResult]:
         datacenter = server.identity().datacenter
         pools = server.pools[:1] if self.here_only else server.pools
         asked = [self._query_pool(pool, datacenter) for pool in reversed(pools)]

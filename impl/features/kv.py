@@ -129,7 +129,7 @@ class Get(Query[Pair | None], frozen=True, tag="KVS.Get"):
 
     key: str
 
-    def answer(self, store: Store) -> tuple[int, Pair | None]:
+    def execute(self, store: Store) -> tuple[int, Pair | None]:
         return get(store, self.key)
 
 
@@ -138,7 +138,7 @@ class List(Query[list[Pair]], frozen=True, tag="KVS.List"):
 
     prefix: str
 
-    def answer(self, store: Store) -> tuple[int, list[Pair]]:
+    def execute(self, store: Store) -> tuple[int, list[Pair]]:
         return get_tree(store, self.prefix)
 
 
@@ -148,7 +148,7 @@ class ListKeys(Query[list[str]], frozen=True, tag="KVS.ListKeys"):
     prefix: str
     separator: str = ""
 
-    def answer(self, store: Store) -> tuple[int, list[str]]:
+    def execute(self, store: Store) -> tuple[int, list[str]]:
         return list_keys(store, self.prefix, self.separator)
 
 

@@ -38,7 +38,7 @@ class ListConfigEntries(Query[list[Any]], frozen=True, tag="ConfigEntry.List"):
     """A query for config entries. The result is always empty, so a blocking query waits until it times
     out."""
 
-    def answer(self, store: Store) -> tuple[int, list[Any]]:
+    def execute(self, store: Store) -> tuple[int, list[Any]]:
         return 1, []
 
 
@@ -90,7 +90,7 @@ class CreateRoot(LeaderRequest[bool], frozen=True, tag="ConnectCA.Make"):
 
     trust_domain: Annotated[str, msgspec.Meta(max_length=255)]
 
-    async def answer(self, server: ServerContext) -> bool:
+    async def execute(self, server: ServerContext) -> bool:
         if server.driver.machine.store[ROOTS].get("") is not None:
             return True
         # Imported here, because few agents need it.
@@ -104,7 +104,7 @@ class CreateRoot(LeaderRequest[bool], frozen=True, tag="ConnectCA.Make"):
 
 
 class GetRootCertificate(Query[RootCertificate | None], frozen=True, tag="ConnectCA.Roots"):
-    def answer(self, store: Store) -> tuple[int, RootCertificate | None]:
+    def execute(self, store: Store) -> tuple[int, RootCertificate | None]:
         return store[ROOTS].index, store[ROOTS].get("")
 
 

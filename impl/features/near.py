@@ -46,7 +46,7 @@ class GetDistances(Query[list[float]], frozen=True, tag="Coordinate.Distances"):
     near: str
     nodes: tuple[str, ...]
 
-    def answer(self, store: Store) -> tuple[int, list[float]]:
+    def execute(self, store: Store) -> tuple[int, list[float]]:
         return store[PLACES].index, compute_distances_from(store, self.near, self.nodes)
 
 

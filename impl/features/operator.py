@@ -63,7 +63,7 @@ def list_peers(server: ServerContext) -> list[Peer]:
 
 
 class ListPeers(LeaderRequest[list[Peer]], frozen=True, tag="Operator.RaftGetConfiguration"):
-    async def answer(self, server: ServerContext) -> list[Peer]:
+    async def execute(self, server: ServerContext) -> list[Peer]:
         return list_peers(server)
 
 
@@ -74,7 +74,7 @@ class RemovePeer(LeaderRequest[bool], frozen=True, tag="Operator.RaftRemovePeer"
     by: str = "id"
     """The parameter that `peer` came from, "id" or "address", for error messages."""
 
-    async def answer(self, server: ServerContext) -> bool:
+    async def execute(self, server: ServerContext) -> bool:
         peers = list_peers(server)
         found = next((peer for peer in peers if self.peer in (peer.id, peer.address)), None)
         if found is None:
@@ -103,7 +103,7 @@ class TransferLeader(LeaderRequest[bool], frozen=True, tag="Operator.TransferLea
 
     peer: str | None = None
 
-    async def answer(self, server: ServerContext) -> bool:
+    async def execute(self, server: ServerContext) -> bool:
         try:
             server.driver.transfer_leadership(self.peer)
         except TransferRefused as error:
@@ -142,7 +142,7 @@ def assess_server_health(server: ServerContext) -> list[Health]:
 class ServerHealth(LeaderRequest[list[Health]], frozen=True, tag="Operator.ServerHealth"):
     """A request for the health of every Raft peer, as the leader sees it."""
 
-    async def answer(self, server: ServerContext) -> list[Health]:
+    async def execute(self, server: ServerContext) -> list[Health]:
         return assess_server_health(server)
 
 

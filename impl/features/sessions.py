@@ -163,7 +163,7 @@ class Renew(LeaderRequest[Session | None], frozen=True, tag="Session.Renew"):
 
     id: str
 
-    async def answer(self, server: ServerContext) -> Session | None:
+    async def execute(self, server: ServerContext) -> Session | None:
         driver = server.driver
         if not driver.has_lease():  # this leader may be deposed, or may not have caught up yet
             await driver.read_barrier()
@@ -179,7 +179,7 @@ class Renew(LeaderRequest[Session | None], frozen=True, tag="Session.Renew"):
 class Get(Query[Session | None], frozen=True, tag="Session.Get"):
     id: str
 
-    def answer(self, store: Store) -> tuple[int, Session | None]:
+    def execute(self, store: Store) -> tuple[int, Session | None]:
         return store[SESSIONS].index, store[SESSIONS].get(self.id)
 
 
@@ -188,7 +188,7 @@ class List(Query[list[Session]], frozen=True, tag="Session.List"):
 
     node: str = ""
 
-    def answer(self, store: Store) -> tuple[int, list[Session]]:
+    def execute(self, store: Store) -> tuple[int, list[Session]]:
         wanted = self.node.lower()
         found = [one for one in store[SESSIONS].rows_under("") if wanted in ("", one.node.lower())]
         return store[SESSIONS].index, found

@@ -99,7 +99,7 @@ class TakeSnapshot(LeaderRequest[SavedSnapshot], frozen=True, tag="Snapshot.Save
 
     answer_bytes_max: ClassVar[int] = TAKEN_BYTES_MAX
 
-    async def answer(self, server: ServerContext) -> SavedSnapshot:
+    async def execute(self, server: ServerContext) -> SavedSnapshot:
         await server.driver.read_barrier()
         return await _take_snapshot(server)
 
@@ -109,7 +109,7 @@ class TakeStaleSnapshot(ServerRequest[SavedSnapshot], frozen=True, tag="Snapshot
 
     answer_bytes_max: ClassVar[int] = TAKEN_BYTES_MAX
 
-    async def answer(self, server: ServerContext) -> SavedSnapshot:
+    async def execute(self, server: ServerContext) -> SavedSnapshot:
         return await _take_snapshot(server)
 
 
@@ -119,7 +119,7 @@ class TakeStaleSnapshot(ServerRequest[SavedSnapshot], frozen=True, tag="Snapshot
 class CheckRestore(LeaderRequest[bool], frozen=True, tag="Snapshot.Expect"):
     """A preflight request for a restore. It succeeds if there is a leader and the caller has permission."""
 
-    async def answer(self, server: ServerContext) -> bool:
+    async def execute(self, server: ServerContext) -> bool:
         return True
 
 

@@ -15,7 +15,7 @@ from splitbrain.impl.requests import ServerContext, ServerRequest
 class GetLeaderAddress(ServerRequest[str], frozen=True, tag="Status.Leader"):
     """A request for the leader's server address as "ip:port". The result is "" if no leader is known."""
 
-    async def answer(self, server: ServerContext) -> str:
+    async def execute(self, server: ServerContext) -> str:
         leader = server.core.leader
         address = None if leader is None else server.address_of(leader)
         return "" if address is None else join_host_port(*address)
@@ -24,7 +24,7 @@ class GetLeaderAddress(ServerRequest[str], frozen=True, tag="Status.Leader"):
 class ListPeerAddresses(ServerRequest[list[str]], frozen=True, tag="Status.Peers"):
     """A request for the server addresses of the Raft peers."""
 
-    async def answer(self, server: ServerContext) -> list[str]:
+    async def execute(self, server: ServerContext) -> list[str]:
         return [peer.address for peer in server.core.configuration.servers]
 
 

@@ -130,7 +130,7 @@ class Read(Query[Outcome], frozen=True, tag="Txn.Read"):
         if not is_read_only(self.operations):
             raise ValueError("a read-only transaction cannot contain a write")
 
-    def answer(self, store: Store) -> tuple[int, Outcome]:
+    def execute(self, store: Store) -> tuple[int, Outcome]:
         return store[kv.PAIRS].index, run(store, 0, self.operations)
 
 

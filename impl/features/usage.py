@@ -34,7 +34,7 @@ class Usage(msgspec.Struct, frozen=True, rename="pascal"):
 
 
 class CountLocalUsage(Query[Usage], frozen=True, tag="Operator.Usage"):
-    def answer(self, store: Store) -> tuple[int, Usage]:
+    def execute(self, store: Store) -> tuple[int, Usage]:
         index = get_version(store, ALL_SERVICES)
         return index, store.result_cache.get("usage", index, lambda: count_usage(store))
 
@@ -58,7 +58,7 @@ class CountRemoteUsage(ServerRequest[dict[str, Usage]], frozen=True, tag="Operat
     options: Options = Options()
     """The caller's options, with the token that each datacenter authorizes separately."""
 
-    async def answer(self, server: ServerContext) -> dict[str, Usage]:
+    async def execute(self, server: ServerContext) -> dict[str, Usage]:
         found = {}
         for datacenter in server.datacenters():
             try:

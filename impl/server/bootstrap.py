@@ -91,7 +91,7 @@ class Promise(ServerRequest[PromiseResponse], frozen=True, tag="Founding.Promise
     """The id of the intended recipient, so that one server cannot be counted as two."""
     ballot: Ballot
 
-    async def answer(self, server: ServerContext) -> PromiseResponse:
+    async def execute(self, server: ServerContext) -> PromiseResponse:
         return await _get_bootstrapper(server).require_id(self.server).promise(self.ballot)
 
 
@@ -102,7 +102,7 @@ class Accept(ServerRequest[bool], frozen=True, tag="Founding.Accept"):
     ballot: Ballot
     configuration: Configuration
 
-    async def answer(self, server: ServerContext) -> bool:
+    async def execute(self, server: ServerContext) -> bool:
         return (
             await _get_bootstrapper(server)
             .require_id(self.server)
@@ -115,7 +115,7 @@ class AnnounceDecision(ServerRequest[bool], frozen=True, tag="Founding.Begin"):
 
     configuration: Configuration
 
-    async def answer(self, server: ServerContext) -> bool:
+    async def execute(self, server: ServerContext) -> bool:
         await _get_bootstrapper(server).apply_decision(self.configuration)
         return True
 
@@ -262,7 +262,7 @@ class Bootstrapper:
         async def call_one_server(server: ServerInfo) -> tuple[str, Result] | None:
             inquiry = make_request(server.id)
             if server.id == self._server:
-                return server.id, await inquiry.answer(peer)
+                return server.id, await inquiry.execute(peer)
             try:
                 async with asyncio.timeout(RPC_TIMEOUT_SECONDS):
                     return server.id, await peer.call_server(server.address, inquiry)

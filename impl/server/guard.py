@@ -300,7 +300,7 @@ class FilteredQuery:
         """
         return self._context().authority
 
-    def answer(self, store: Store) -> tuple[int, Any]:
+    def execute(self, store: Store) -> tuple[int, Any]:
         """Authorize and evaluate the query, and return the index and the filtered result. Raises
         RequestFailed."""
         context = self._context()

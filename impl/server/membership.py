@@ -60,7 +60,7 @@ class Identify(ServerRequest[Identity], frozen=True, tag="Membership.Identify"):
     cluster: str
     """The leader's cluster id, so that a server of another cluster logs the conflict; "" to log nothing."""
 
-    async def answer(self, server: ServerContext) -> Identity:
+    async def execute(self, server: ServerContext) -> Identity:
         identity = server.identity()
         if self.cluster and identity.cluster not in ("", self.cluster):
             log.error(

@@ -27,7 +27,7 @@ Result_co = TypeVar("Result_co", covariant=True)
 class EvaluableQuery(Protocol[Result_co]):
     """A query that can be evaluated against the store, with or without an ACL filter."""
 
-    def answer(self, store: Store) -> tuple[int, Result_co]: ...
+    def execute(self, store: Store) -> tuple[int, Result_co]: ...
 
 
 def wait_ns_max(request: Request[Any], options: Options) -> int:
@@ -52,17 +52,17 @@ class QueryExecutor:
         self._driver = driver
         self._ports = ports
 
-    async def answer(self, query: EvaluableQuery[Result], options: Options) -> Reply[Result]:
+    async def execute(self, query: EvaluableQuery[Result], options: Options) -> Reply[Result]:
         """Evaluate a query, blocking if `options.min_index` is set.
 
         Raises NotLeader on a follower, unless the consistency mode is stale.
         """
         if options.min_index > 0:
-            return await self._answer_when_changed(query, options)
+            return await self._execute_when_changed(query, options)
         await self._verify_consistency(options)
-        return self._make_reply(*query.answer(self._driver.machine.store))
+        return self._make_reply(*query.execute(self._driver.machine.store))
 
-    async def _answer_when_changed(self, query: EvaluableQuery[Result], options: Options) -> Reply[Result]:
+    async def _execute_when_changed(self, query: EvaluableQuery[Result], options: Options) -> Reply[Result]:
         store = self._driver.machine.store
         longest_ns = wait_ns(options)
         longest_ns += self._ports.random.randrange(longest_ns // JITTER_FRACTION + 1)
@@ -75,7 +75,7 @@ class QueryExecutor:
                 changed.clear()
                 await self._verify_consistency(options)
                 # There is no `await` from here until the watches are set, so no change is missed.
-                (index, result), seen = store.run_tracked(query.answer)
+                (index, result), seen = store.run_tracked(query.execute)
                 if index > options.min_index or self._ports.clock.monotonic_ns() >= end_ns:
                     return self._make_reply(index, result)
                 watches = [register(name, changed.set) for register, name in seen]

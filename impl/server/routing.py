@@ -290,15 +290,15 @@ class Router:
                 stale = options.consistency == "stale"
                 if core.leader == core.id or (stale and self._driver.leader_contact_age_ns() is not None):
                     if guard is None:
-                        return await self._queries.answer(request, options)
+                        return await self._queries.execute(request, options)
                     seen = await guard.filter_query(request, options, store)
-                    reply = await self._queries.answer(seen, options)
+                    reply = await self._queries.execute(seen, options)
                     if options.min_index:  # the cached token may have expired while the query blocked
                         later = await guard.filter_query(request, options, store)
                         if later.authority is not seen.authority:
                             seen = later
                             at_once = msgspec.structs.replace(options, min_index=0)
-                            reply = await self._queries.answer(seen, at_once)
+                            reply = await self._queries.execute(seen, at_once)
                     # The flag would reveal to anonymous callers that hidden results exist.
                     return msgspec.structs.replace(reply, filtered=seen.filtered and bool(options.token))
             elif isinstance(request, Command):
@@ -309,7 +309,7 @@ class Router:
             elif isinstance(request, ServerRequest) or core.leader == core.id:
                 if guard is not None:
                     await guard.authorize(request, options, store)
-                return Reply(await request.answer(self))
+                return Reply(await request.execute(self))
         except (NotLeader, ProposalRefused):
             raise _RetryableError(NO_LEADER) from None
         except LeadershipLost as error:

@@ -28,7 +28,7 @@ Unsigned = Annotated[int, msgspec.Meta(ge=0)]
 class Query(msgspec.Struct, Generic[Result_co], frozen=True, tag_field="type"):
     """A request that reads the state. Its consistency mode decides which servers may answer it."""
 
-    def answer(self, store: Store) -> tuple[int, Result_co]:
+    def execute(self, store: Store) -> tuple[int, Result_co]:
         """Return (index, result). A blocking query waits until the index exceeds the one that its client
         saw."""
         raise NotImplementedError

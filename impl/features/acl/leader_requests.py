@@ -110,7 +110,7 @@ class SetToken(LeaderRequest[TokenView], frozen=True, tag="ACL.TokenSet"):
     """The time until a new token expires; 0 for no TTL."""
     is_new: bool = False
 
-    async def answer(self, server: ServerContext) -> TokenView:
+    async def execute(self, server: ServerContext) -> TokenView:
         now_ns, token = server.wall_ns(), self.token
         if self.is_new:
             _check_id("AccessorID", token.accessor)
@@ -168,7 +168,7 @@ class CloneToken(LeaderRequest[TokenView | None], frozen=True, tag="ACL.TokenClo
     description: str = ""
     """The clone's description; empty to copy the original's."""
 
-    async def answer(self, server: ServerContext) -> TokenView | None:
+    async def execute(self, server: ServerContext) -> TokenView | None:
         now_ns, old = server.wall_ns(), server.driver.machine.store[TOKENS].get(self.cloned)
         if old is None or old.is_expired(now_ns):
             return None
@@ -188,7 +188,7 @@ class DeleteToken(LeaderRequest[bool], frozen=True, tag="ACL.TokenDelete"):
 
     accessor: str
 
-    async def answer(self, server: ServerContext) -> bool:
+    async def execute(self, server: ServerContext) -> bool:
         if not UUID.fullmatch(self.accessor):
             raise RequestFailed("Accessor ID is missing or an invalid UUID")
         if self.accessor == ANONYMOUS_ID:
@@ -204,7 +204,7 @@ class BootstrapTokens(LeaderRequest[TokenView], frozen=True, tag="ACL.BootstrapT
     accessor: str
     secret: str
 
-    async def answer(self, server: ServerContext) -> TokenView:
+    async def execute(self, server: ServerContext) -> TokenView:
         if not UUID.fullmatch(self.secret):
             wrong = "string is wrong length" if len(self.secret) != 36 else "is improperly formatted"
             raise RequestFailed(f"uuid {wrong}")
@@ -237,7 +237,7 @@ class SetPolicy(LeaderRequest[Policy], frozen=True, tag="ACL.PolicySet"):
     policy: Policy
     is_new: bool = False
 
-    async def answer(self, server: ServerContext) -> Policy:
+    async def execute(self, server: ServerContext) -> Policy:
         policy = self.policy
         _check_name("Policy", policy.name, POLICY_NAME)
         if not UUID.fullmatch(policy.id):
@@ -269,7 +269,7 @@ class DeletePolicy(LeaderRequest[bool], frozen=True, tag="ACL.PolicyDelete"):
 
     id: str
 
-    async def answer(self, server: ServerContext) -> bool:
+    async def execute(self, server: ServerContext) -> bool:
         if self.id == MANAGEMENT_ID:
             raise RequestFailed("Delete operation not permitted on the builtin global-management policy")
         return await _propose(server, RemovePolicy(self.id))
@@ -280,7 +280,7 @@ class SetRole(LeaderRequest[RoleView], frozen=True, tag="ACL.RoleSet"):
     policies: tuple[Link, ...] = ()
     is_new: bool = False
 
-    async def answer(self, server: ServerContext) -> RoleView:
+    async def execute(self, server: ServerContext) -> RoleView:
         role = self.role
         _check_name("Role", role.name, ROLE_NAME)
         if not UUID.fullmatch(role.id):
@@ -295,7 +295,7 @@ class DeleteRole(LeaderRequest[bool], frozen=True, tag="ACL.RoleDelete"):
 
     id: str
 
-    async def answer(self, server: ServerContext) -> bool:
+    async def execute(self, server: ServerContext) -> bool:
         return await _propose(server, RemoveRole(self.id))
 
 

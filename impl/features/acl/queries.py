@@ -48,7 +48,7 @@ class ResolveToken(Query[Identity | None], frozen=True, tag="ACL.TokenResolve"):
     def __repr__(self) -> str:
         return f"ResolveToken({self.datacenter!r})"
 
-    def answer(self, store: Store) -> tuple[int, Identity | None]:
+    def execute(self, store: Store) -> tuple[int, Identity | None]:
         token = find_token_by_secret(store, self.secret)
         if self.global_only and token is not None and token.local:
             return store[TOKENS].index, None
@@ -79,7 +79,7 @@ def is_bootstrapped(store: Store) -> bool:
 class ReadToken(Query[TokenView | None], frozen=True, tag="ACL.TokenRead"):
     accessor: str
 
-    def answer(self, store: Store) -> tuple[int, TokenView | None]:
+    def execute(self, store: Store) -> tuple[int, TokenView | None]:
         token = store[TOKENS].get(self.accessor)
         return store[TOKENS].index, None if token is None else build_token_view(store, token)
 
@@ -92,7 +92,7 @@ class ReadOwnToken(Query[TokenView | None], frozen=True, tag="ACL.TokenReadSelf"
     def __repr__(self) -> str:
         return "ReadOwnToken()"
 
-    def answer(self, store: Store) -> tuple[int, TokenView | None]:
+    def execute(self, store: Store) -> tuple[int, TokenView | None]:
         token = find_token_by_secret(store, self.secret)
         return store[TOKENS].index, None if token is None else build_token_view(store, token)
 
@@ -103,7 +103,7 @@ class ListTokens(Query[list[TokenView]], frozen=True, tag="ACL.TokenList"):
     policy: str = ""
     role: str = ""
 
-    def answer(self, store: Store) -> tuple[int, list[TokenView]]:
+    def execute(self, store: Store) -> tuple[int, list[TokenView]]:
         return store[TOKENS].index, [
             build_token_view(store, token)
             for token in store[TOKENS].rows_under("")
@@ -122,13 +122,13 @@ class ReadPolicy(Query[Policy | None], frozen=True, tag="ACL.PolicyRead"):
     id: str = ""
     name: str = ""
 
-    def answer(self, store: Store) -> tuple[int, Policy | None]:
+    def execute(self, store: Store) -> tuple[int, Policy | None]:
         found = store[POLICIES].get(self.id) if self.id else find_policy_by_name(store, self.name)
         return store[POLICIES].index, found
 
 
 class ListPolicies(Query[list[Policy]], frozen=True, tag="ACL.PolicyList"):
-    def answer(self, store: Store) -> tuple[int, list[Policy]]:
+    def execute(self, store: Store) -> tuple[int, list[Policy]]:
         return store[POLICIES].index, store[POLICIES].rows_under("")
 
 
@@ -138,7 +138,7 @@ class ReadRole(Query[RoleView | None], frozen=True, tag="ACL.RoleRead"):
     id: str = ""
     name: str = ""
 
-    def answer(self, store: Store) -> tuple[int, RoleView | None]:
+    def execute(self, store: Store) -> tuple[int, RoleView | None]:
         found = store[ROLES].get(self.id) if self.id else find_role_by_name(store, self.name)
         return _get_roles_query_index(store), None if found is None else build_role_view(store, found)
 
@@ -148,7 +148,7 @@ class ListRoles(Query[list[RoleView]], frozen=True, tag="ACL.RoleList"):
 
     policy: str = ""
 
-    def answer(self, store: Store) -> tuple[int, list[RoleView]]:
+    def execute(self, store: Store) -> tuple[int, list[RoleView]]:
         found: list[Role] = store[ROLES].rows_under("")
         wanted = [role for role in found if self.policy in ("", *role.policies)]
         return _get_roles_query_index(store), [build_role_view(store, role) for role in wanted]

@@ -267,7 +267,7 @@ def _execute_local_query_filtered(
     asked: ExecuteLocal, context: AclContext
 ) -> tuple[int, ExecuteResult | None, bool]:
     all_of_them = msgspec.structs.replace(asked, asked=msgspec.structs.replace(asked.asked, limit=0))
-    index, found = all_of_them.answer(context.store)
+    index, found = all_of_them.execute(context.store)
     if found is None:
         return index, None, False
     left, filtered = _filter_instances(found.instances, asked.asked.limit, context)
@@ -277,7 +277,7 @@ def _execute_local_query_filtered(
 def _execute_remote_query_filtered(
     asked: ExecuteRemote, context: AclContext
 ) -> tuple[int, tuple[Instance, ...], bool]:
-    index, found = msgspec.structs.replace(asked, limit=0).answer(context.store)
+    index, found = msgspec.structs.replace(asked, limit=0).execute(context.store)
     return index, *_filter_instances(found, asked.limit, context)
 
 
@@ -307,5 +307,5 @@ def evaluate_and_filter_query(asked: Query[Any], context: AclContext) -> tuple[i
     if filter_result is None:  # a query that no table lists
         context.authority.require(WRITE, "acl")
         filter_result = _pass_unfiltered
-    index, result = asked.answer(context.store)
+    index, result = asked.execute(context.store)
     return index, *filter_result(result, context)

@@ -47,7 +47,7 @@ class NodeContents(msgspec.Struct, frozen=True):
 
 
 class ListNodes(Query[list[Node]], frozen=True, tag="Catalog.ListNodes"):
-    def answer(self, store: Store) -> tuple[int, list[Node]]:
+    def execute(self, store: Store) -> tuple[int, list[Node]]:
         return get_version(store, ALL_NODES), store[NODES].rows()
 
 
@@ -56,7 +56,7 @@ class ListServices(Query[dict[str, list[str]]], frozen=True, tag="Catalog.ListSe
 
     node_meta: dict[str, str] = msgspec.field(default_factory=dict)
 
-    def answer(self, store: Store) -> tuple[int, dict[str, list[str]]]:
+    def execute(self, store: Store) -> tuple[int, dict[str, list[str]]]:
         if self.node_meta:
             return max(get_version(store, ALL_SERVICES), get_version(store, ALL_NODES)), self._find_uncached(
                 store
@@ -81,7 +81,7 @@ class ListInstances(Query[tuple[Instance, ...]], frozen=True, tag="Health.Servic
 
     name: str
 
-    def answer(self, store: Store) -> tuple[int, tuple[Instance, ...]]:
+    def execute(self, store: Store) -> tuple[int, tuple[Instance, ...]]:
         name = f"service/{self.name.lower()}"
         index = get_version(store, name)
         return index, store.result_cache.get(name, index, lambda: self._find_uncached(store))
@@ -104,7 +104,7 @@ class ListMeshEndpoints(Query[tuple[Instance, ...]], frozen=True, tag="Health.Co
 
     name: str
 
-    def answer(self, store: Store) -> tuple[int, tuple[Instance, ...]]:
+    def execute(self, store: Store) -> tuple[int, tuple[Instance, ...]]:
         index = max(get_version(store, key) for key in (ALL_SERVICES, ALL_CHECKS, ALL_NODES))
         found = (one for one in store[SERVICES] if self._is_mesh_endpoint(one))
         return index, tuple(_build_instance(store, one) for one in found)
@@ -123,7 +123,7 @@ def _get_field(given: Mapping[str, Any], name: str) -> Any:
 class GetNodeContents(Query[NodeContents | None], frozen=True, tag="Catalog.NodeServices"):
     name: str
 
-    def answer(self, store: Store) -> tuple[int, NodeContents | None]:
+    def execute(self, store: Store) -> tuple[int, NodeContents | None]:
         index = get_version(store, f"node/{self.name.lower()}")
         node = store[NODES].get(self.name.lower())
         if node is None:
@@ -142,7 +142,7 @@ class FindByAddress(Query[AddressOwner | None], frozen=True, tag="Catalog.AtAddr
 
     address: str
 
-    def answer(self, store: Store) -> tuple[int, AddressOwner | None]:
+    def execute(self, store: Store) -> tuple[int, AddressOwner | None]:
         index = max(get_version(store, ALL_NODES), get_version(store, ALL_SERVICES))
         for node in store[NODES]:
             if node.address == self.address:

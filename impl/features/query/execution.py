@@ -65,7 +65,7 @@ class ResolvePreparedQuery(Query[PreparedQuery | None], frozen=True, tag="Prepar
 
     name: str
 
-    def answer(self, store: Store) -> tuple[int, PreparedQuery | None]:
+    def execute(self, store: Store) -> tuple[int, PreparedQuery | None]:
         try:
             return 0, resolve(store, self.name)
         except ValueError as error:
@@ -77,9 +77,9 @@ class ExecuteLocal(Query[ExecuteResult | None], frozen=True, tag="PreparedQuery.
 
     asked: ExecuteParameters
 
-    def answer(self, store: Store) -> tuple[int, ExecuteResult | None]:
+    def execute(self, store: Store) -> tuple[int, ExecuteResult | None]:
         asked = self.asked
-        _, query = ResolvePreparedQuery(asked.name).answer(store)
+        _, query = ResolvePreparedQuery(asked.name).execute(store)
         if query is None:
             return 0, None
         instances = find_instances(store, query.service, asked.chance)
@@ -96,7 +96,7 @@ class ExecuteRemote(Query[tuple[Instance, ...]], frozen=True, tag="PreparedQuery
     chance: str
     limit: int
 
-    def answer(self, store: Store) -> tuple[int, tuple[Instance, ...]]:
+    def execute(self, store: Store) -> tuple[int, tuple[Instance, ...]]:
         instances = find_instances(store, self.wanted, self.chance)
         return 0, tuple(instances[: self.limit] if self.limit > 0 else instances)
 
@@ -119,7 +119,7 @@ def find_instances(store: Store, wanted: ServiceQuery, seed: str) -> list[Instan
             and not without & own
         )
 
-    instances = [one for one in catalog.ListInstances(wanted.service).answer(store)[1] if is_wanted(one)]
+    instances = [one for one in catalog.ListInstances(wanted.service).execute(store)[1] if is_wanted(one)]
     Random(seed).shuffle(instances)
     return instances
 
@@ -157,13 +157,13 @@ class Execute(ServerRequest[Reply[ExecuteResult | None]], frozen=True, tag="Prep
     options: Options
     """The consistency mode and token for the local and the remote lookups."""
 
-    async def answer(self, server: ServerContext) -> Reply[ExecuteResult | None]:
+    async def execute(self, server: ServerContext) -> Reply[ExecuteResult | None]:
         reply = await server.request(ExecuteLocal(self.asked), self.options)
         if reply.result is None:
             return reply
         found = msgspec.structs.replace(reply.result, datacenter=server.identity().datacenter)
         if not found.instances:
-            _, own = ResolvePreparedQuery(self.asked.name).answer(server.driver.machine.store)
+            _, own = ResolvePreparedQuery(self.asked.name).execute(server.driver.machine.store)
             options = self.options
             # `ExecuteLocal` strips the token, so read it from the local state.
             if own is not None and own.token:

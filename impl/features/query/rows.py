@@ -256,10 +256,10 @@ sessions.INVALIDATED_HOOKS.append(_remove_session_queries)
 class Get(Query[PreparedQuery | None], frozen=True, tag="PreparedQuery.Get"):
     id: str
 
-    def answer(self, store: Store) -> tuple[int, PreparedQuery | None]:
+    def execute(self, store: Store) -> tuple[int, PreparedQuery | None]:
         return store[QUERIES].index, store[QUERIES].get(self.id)
 
 
 class List(Query[list[PreparedQuery]], frozen=True, tag="PreparedQuery.List"):
-    def answer(self, store: Store) -> tuple[int, list[PreparedQuery]]:
+    def execute(self, store: Store) -> tuple[int, list[PreparedQuery]]:
         return store[QUERIES].index, store[QUERIES].rows_under("")

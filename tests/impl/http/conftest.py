@@ -83,11 +83,11 @@ class FakeAgent:
         if isinstance(request, Command):
             return Reply(self.machine.apply(self.machine.last_applied + 1, encode_command(request)))
         if isinstance(request, Query):
-            index, result = request.answer(self.machine.store)
+            index, result = request.execute(self.machine.store)
             # Each kind has other headers, so that all are seen.
             known_leader, fresh = not isinstance(request, ListKeys), isinstance(request, Get | ListKeys)
             return Reply(result, max(1, index), known_leader, last_contact_ms=0 if fresh else 7)
-        return Reply(await request.answer(self))
+        return Reply(await request.execute(self))
 
     async def _propose(self, command: bytes) -> Any:
         return self.machine.apply(self.machine.last_applied + 1, command)

@@ -279,5 +279,5 @@ def test_nobody_else_is_asked_while_somebody_is_well_here() -> None:
     api = Api(Datacenters({"dc2": "x"}))
     put(api, Register(Node("a", address="10.0.0.1"), (Service("a", "web", "web"),)))
     define(api, Failover={"NearestN": 1})
-    reply = asyncio.run(Execute(ExecuteParameters("q", "a", "", "chance"), DEFAULT).answer(api.agent))
+    reply = asyncio.run(Execute(ExecuteParameters("q", "a", "", "chance"), DEFAULT).execute(api.agent))
     assert reply.result is not None and (reply.result.datacenter, reply.result.failovers) == ("dc1", 0)

@@ -89,7 +89,7 @@ class Lossy:
             await asyncio.sleep(0)
         if self._chance.random() < self._loss:
             raise ServerUnreachable("lost")
-        answer = await inquiry.answer(target)
+        answer = await inquiry.execute(target)
         if self._chance.random() < self._loss / 2:
             target.restart()
         if self._chance.random() < self._loss:
@@ -213,7 +213,7 @@ async def test_one_server_is_not_counted_as_two() -> None:
         bootstrapper = servers["s1"].bootstrapper
 
         async def call_server(self, address: Any, inquiry: Any) -> Any:
-            return await inquiry.answer(servers["s3"])
+            return await inquiry.execute(servers["s3"])
 
     seen = [one.info for one in servers.values()]
     ports = Ports(NoTime(), None, None, random.Random(1))  # type: ignore[arg-type]

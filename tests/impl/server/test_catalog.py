@@ -141,9 +141,9 @@ async def test_a_renewal_that_comes_too_late_is_not_heard() -> None:
         machine=machine, session_renewals={"one": 1}, has_lease=lambda: True, observers=Observers()
     )
     server: Any = SimpleNamespace(driver=driver, now_ns=lambda: 2)
-    assert (await Renew("one").answer(server)) is not None
+    assert (await Renew("one").execute(server)) is not None
     driver.session_renewals["one"] = ENDING
-    assert (await Renew("one").answer(server)) is None
+    assert (await Renew("one").execute(server)) is None
 
 
 async def test_a_new_leader_knows_the_sessions_of_the_old_one(cluster: Any) -> None:

@@ -45,7 +45,7 @@ def test_the_first_writes_are_accepted(server: Sandbox) -> None:
 
 
 def test_the_sandbox_notices_a_bug_in_a_handler(server: Sandbox, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(Get, "answer", lambda *_: 1 / 0)
+    monkeypatch.setattr(Get, "execute", lambda *_: 1 / 0)
     with pytest.raises(ZeroDivisionError):
         request(server, b"GET /v1/kv/a\n\n")
 

@@ -167,13 +167,13 @@ async def test_two_clusters_that_meet_stay_two_and_say_so_once(
     """Each question of the other leader was an error in the log, up to five a second."""
     monkeypatch.setattr(membership, "RECHECK_INTERVAL_NS", 10_000_000)
     asked: Counter[str] = Counter()
-    answer = membership.Identify.answer
+    execute = membership.Identify.execute
 
     async def counting(inquiry: membership.Identify, server: Any) -> Any:
         asked[server.identity().id] += 1
-        return await answer(inquiry, server)
+        return await execute(inquiry, server)
 
-    monkeypatch.setattr(membership.Identify, "answer", counting)
+    monkeypatch.setattr(membership.Identify, "execute", counting)
     async with cluster(0) as c:
         one, other = (c.add_node(name, server=True, bootstrap_expect=1, join=()) for name in ("s1", "s2"))
         await c.start()
@@ -235,7 +235,7 @@ async def test_an_operator_is_told_whether_another_server_leads(role: Role, is_h
 
     driver = SimpleNamespace(transfer_leadership=lambda peer: None, wait_for_transfer=wait_for_transfer)
     server: Any = SimpleNamespace(core=core, driver=driver)
-    assert await TransferLeader("s2").answer(server) == is_handed_over
+    assert await TransferLeader("s2").execute(server) == is_handed_over
 
 
 @pytest.mark.parametrize(

@@ -101,7 +101,7 @@ def test_a_refused_event_says_that_it_was_not_fired(server: Sandbox) -> None:
 async def test_a_keyring_change_that_another_datacenter_limits_does_not_claim_to_have_no_effect() -> None:
     limited = AsyncMock(side_effect=RequestFailed("rate limit exceeded", FailureCode.RETRY_ELSEWHERE))
     with pytest.raises(RequestFailed, match="dc2") as refusal:
-        await keyring.KeyringOperation("install-key").answer(
+        await keyring.KeyringOperation("install-key").execute(
             Mock(pools=[], datacenters=lambda: ["dc2"], request=limited)
         )
     assert not refusal.value.is_rate_limited

@@ -157,19 +157,19 @@ async def test_a_blocking_query_that_is_asked_again_waits_for_the_rest_of_its_ti
     cluster: Any, eventually: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     waits_ns: list[int] = []
-    answer = QueryExecutor.answer
+    execute = QueryExecutor.execute
 
     async def noting(queries: QueryExecutor, query: Query[Any], options: Options) -> Reply[Any]:
         if options.min_index:
             waits_ns.append(options.wait_ns)
-        return await answer(queries, query, options)
+        return await execute(queries, query, options)
 
     async with cluster(3) as c:
         old = await c.leader()
         follower = c.followers[0]
         await follower.put("key", b"old")
         index = (await follower.query("key")).index
-        monkeypatch.setattr(QueryExecutor, "answer", noting)
+        monkeypatch.setattr(QueryExecutor, "execute", noting)
         waiting = asyncio.ensure_future(follower.query("key", min_index=index, wait_ns=60 * SECOND_NS))
         await eventually(lambda: waits_ns, "it waits at the leader")
         await c.isolate(old)

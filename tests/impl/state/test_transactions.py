@@ -144,7 +144,7 @@ def test_a_transaction_wakes_who_waits_once_and_only_if_it_happened(state: State
 
 def test_what_only_reads_can_be_asked_of_a_state_without_an_index(state: StateMachine) -> None:
     before = state.digest()
-    _, outcome = Read((Operation("get", "a"), Operation("check-index", "b/1", index=2))).answer(state.store)
+    _, outcome = Read((Operation("get", "a"), Operation("check-index", "b/1", index=2))).execute(state.store)
     assert keys(outcome.pairs) == ["a", "b/1"]
     with pytest.raises(ValueError, match="cannot contain a write"):
         Read((Operation("get", "a"), Operation("delete", "a")))
