@@ -6,7 +6,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from random import Random
 
-from splitbrain.harness.faults.kinds import MAINTENANCE, MEMBERSHIP, UPGRADE, get_fault_kind
+from splitbrain.harness.faults.kinds import DISK, MAINTENANCE, MEMBERSHIP, POWER, UPGRADE, get_fault_kind
 from splitbrain.harness.hunt.experience import TrialStatistics
 from splitbrain.harness.hunt.space import TrialSpace
 from splitbrain.harness.options import Options, get_option_value, parse_options
@@ -55,7 +55,8 @@ def draw_faults(
     space: TrialSpace, given: Options, nodes: int | None, experience: TrialStatistics, random: Random
 ) -> Faults:
     """Draw the faults for a cluster of `nodes` nodes. `given` has the user's options, which are kept."""
-    draw = _FaultSampler(space, nodes, experience, random)
+    has_peers = (nodes or get_option_value(given, "nodes")) != 1
+    draw = _FaultSampler(space, nodes, has_peers, experience, random)
     nemesis, moment = get_option_value(given, "nemesis"), get_option_value(given, "moment")
     if nemesis is not None:
         return replace(draw.draw_durations(nemesis.split(",")), moment=moment or "")
@@ -66,6 +67,8 @@ def draw_faults(
         draw.draw_sequence: 8,
         draw.draw_fault_after_operator_action: 7,
         draw.draw_outage: 2,
+        # A single node has no peer to make up for what it loses, so its disk gets more attention.
+        draw.draw_power_cut_on_slow_disk: 2 if has_peers else 16,
         draw.draw_fault_after_log_event: 2,
         draw.draw_faults_at_election: 1,
         draw.draw_no_faults: 0 if needs_faults else 2,
@@ -84,12 +87,17 @@ class _FaultSampler:
     """
 
     def __init__(
-        self, space: TrialSpace, nodes: int | None, experience: TrialStatistics, random: Random
+        self,
+        space: TrialSpace,
+        nodes: int | None,
+        has_peers: bool,
+        experience: TrialStatistics,
+        random: Random,
     ) -> None:
         self._space = space
         self._experience = experience
         self._random = random
-        self._has_peers = nodes != 1
+        self._has_peers = has_peers
         self._kinds = [kind for kind in space.kinds[nodes] if kind not in (MAINTENANCE.name, UPGRADE.name)]
         self._isolating = [kind for kind in self._kinds if get_fault_kind(kind).isolates]
         operations = space.operations if MAINTENANCE.name in space.kinds[nodes] else ()
@@ -122,6 +130,13 @@ class _FaultSampler:
         """Draw brief kills of all nodes at once."""
         kinds = self._draw_fault_kinds([kind for kind in self._isolating if get_fault_kind(kind).kills], 1)
         return self.draw_durations([f"{kinds[0]}:all"], _BRIEF, _QUIET[2:]) if kinds else None
+
+    def draw_power_cut_on_slow_disk(self) -> Faults | None:
+        """Draw brief power cuts beside slow disks, which widen the window between a write and its fsync."""
+        if not {POWER.name, DISK.name} <= set(self._kinds):
+            return None
+        target = self._random.choice([":all", ":all", ":leader"]) if self._has_peers else ""
+        return self.draw_durations([POWER.name + target, DISK.name], _LONG[:2], _QUIET[2:])
 
     def draw_fault_after_operator_action(self) -> Faults | None:
         """Draw a fault that hits a node just after it has begun a maintenance operation or a membership

@@ -134,6 +134,11 @@ def test_a_hundred_trials_have_every_shape_of_fault():
     assert max(get_option_value(one, "rate") for one in options) >= 400
 
 
+def test_a_single_node_often_loses_power_while_its_disk_is_slow():
+    space = build_space([*SIMULATED, "--workload=set", "--nodes=1"])
+    assert sum(draw_trial(space, seed).nemesis == "disk,power" for seed in range(40)) >= 8
+
+
 def test_a_draw_that_a_single_node_cannot_have_is_drawn_again():
     words = [*SIMULATED, "--nodes=1", "--nemesis=maintenance:reload,membership:replace"]
     assert build_entry(parse_options(words), "set", 1).state == "skipped"
