@@ -251,7 +251,7 @@ class AgentConfig:
     pid_file: str = ""
     dev: bool = False
 
-    def apply_reload(self, written: AgentConfig) -> tuple[AgentConfig, list[str]]:
+    def merge_reloadable_settings(self, written: AgentConfig) -> tuple[AgentConfig, list[str]]:
         """Return a copy of this configuration that takes its reloadable settings from `written`.
 
         Also returns the keys that differ in `written` but take effect only after a restart.

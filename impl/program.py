@@ -129,7 +129,7 @@ class AgentRunner:
                 try:
                     await agent.start()
                     self._watches.configure(agent.config.watches, agent.tokens.default)
-                    _handle_signals(agent, api)
+                    _install_signal_handlers(agent, api)
                     await agent.run()
                 finally:
                     names.close()
@@ -151,7 +151,7 @@ class AgentRunner:
         except (UsageError, BrokenConfig) as error:
             raise RequestFailed(f"the configuration was not reloaded: {error}") from error
         written = replace(written, node_id=written.node_id.lower() or agent.config.node_id)
-        config, waiting = agent.config.apply_reload(written)
+        config, waiting = agent.config.merge_reloadable_settings(written)
         try:
             contexts = TlsContexts(config.tls)  # Reread the certificates even if their paths are unchanged.
             await agent.local.reload_definitions(config)
@@ -196,7 +196,7 @@ def explain_os_error(error: OSError) -> str:
     return f"{text}: see -data-dir" if error.filename else text
 
 
-def _handle_signals(agent: Agent, api: HttpServer) -> None:
+def _install_signal_handlers(agent: Agent, api: HttpServer) -> None:
     """Install the signal handlers: SIGHUP reloads, and SIGINT or SIGTERM stops gracefully, or at once if
     repeated."""
     loop = asyncio.get_running_loop()

@@ -75,7 +75,7 @@ class Authorizer:
         self._caseless = _RuleIndex(lower)
         self._has_capitals = not set(lower) <= set(rules)
 
-    def may(self, access: Access, resource: Resource, name: str = "") -> bool:
+    def is_allowed(self, access: Access, resource: Resource, name: str = "") -> bool:
         """Return whether the token has `access` to the resource. `name` applies only to named resources."""
         if resource in CASELESS and (self._has_capitals or name != name.lower()):
             granted_access = self._caseless.find_granted_access(resource, name.lower())
@@ -85,7 +85,7 @@ class Authorizer:
         if granted_access is not None:
             return granted_access >= access
         if resource in ("mesh", "peering"):
-            return self.may(access, "operator")
+            return self.is_allowed(access, "operator")
         return self._default_allows and resource != "acl"
 
     def can_write_tree(self, prefix: str) -> bool:
@@ -103,7 +103,7 @@ class Authorizer:
 
     def require(self, access: Access, resource: Resource, name: str = "") -> None:
         """Raise PermissionDenied unless the token has `access` to the resource."""
-        if not self.may(access, resource, name):
+        if not self.is_allowed(access, resource, name):
             raise self.make_denial(access, resource, name)
 
     def make_denial(self, access: Access, resource: Resource, name: str = "") -> PermissionDenied:
@@ -118,17 +118,17 @@ class Authorizer:
         )
 
 
-class AllowAll(Authorizer):
+class AllowAllAuthorizer(Authorizer):
     """An `Authorizer` that allows everything, for agents with ACLs disabled."""
 
     def __init__(self) -> None:
         super().__init__((), True, "")
 
-    def may(self, access: Access, resource: Resource, name: str = "") -> bool:
+    def is_allowed(self, access: Access, resource: Resource, name: str = "") -> bool:
         return True
 
     def can_write_tree(self, prefix: str) -> bool:
         return True
 
 
-UNLIMITED = AllowAll()
+UNLIMITED = AllowAllAuthorizer()

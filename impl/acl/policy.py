@@ -39,21 +39,21 @@ PlainResource = Literal["acl", "keyring", "mesh", "operator", "peering"]
 Resource = NamedResource | PlainResource
 
 
-class _GoNames(NamedTuple):
+class _GoRuleNames(NamedTuple):
     """The Go type and field names with which Consul's error messages print a rule."""
 
     kind: str
     name: str
 
 
-_NAMED: Mapping[NamedResource, _GoNames] = {
-    "agent": _GoNames("AgentRule", "Node"),
-    "key": _GoNames("KeyRule", "Prefix"),
-    "node": _GoNames("NodeRule", "Name"),
-    "service": _GoNames("ServiceRule", "Name"),
-    "session": _GoNames("SessionRule", "Node"),
-    "event": _GoNames("EventRule", "Event"),
-    "query": _GoNames("PreparedQueryRule", "Prefix"),
+_NAMED: Mapping[NamedResource, _GoRuleNames] = {
+    "agent": _GoRuleNames("AgentRule", "Node"),
+    "key": _GoRuleNames("KeyRule", "Prefix"),
+    "node": _GoRuleNames("NodeRule", "Name"),
+    "service": _GoRuleNames("ServiceRule", "Name"),
+    "session": _GoRuleNames("SessionRule", "Node"),
+    "event": _GoRuleNames("EventRule", "Event"),
+    "query": _GoRuleNames("PreparedQueryRule", "Prefix"),
 }
 _ENTERPRISE = ("key", "node", "service")
 

@@ -63,14 +63,14 @@ def _run_command(command: Command, arguments: Sequence[str]) -> int:
     flags = arguments[: arguments.index("--")] if "--" in arguments else arguments
     if command.run is None:
         subcommands = _format_command_list(load_commands(command.name.partition(" ")[0]), command.name)
-        usage = f"{command.usage()}\n\n{subcommands}"
+        usage = f"{command.format_usage()}\n\n{subcommands}"
         asked = bool(HELP & set(flags))
         (print_line if asked else print_error)(usage)
         return DONE if asked else NOT_DONE
     try:
         return command.run(command.parse_arguments(arguments)) or DONE
     except HelpRequested:
-        print_line(command.usage())
+        print_line(command.format_usage())
         return DONE
     except InvalidUsage as error:
         print_error(f"{error}\n\nSee: proconsul {command.name} -help")

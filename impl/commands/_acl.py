@@ -176,7 +176,7 @@ def print_acl_object(given: Arguments, value: Any, pretty: Callable[[Any, bool],
         print_line("\n".join(pretty(value, given["meta"] if "meta" in given.flags else False)))
 
 
-def format_meta(thing: Mapping[str, Any], width: int) -> Iterator[str]:
+def format_hash_and_indexes(thing: Mapping[str, Any], width: int) -> Iterator[str]:
     yield f"{'Hash:':<{width}}{base64.b64decode(thing['Hash']).hex()}"
     yield f"{'Create Index:':<{width}}{thing['CreateIndex']}"
     yield f"{'Modify Index:':<{width}}{thing['ModifyIndex']}"

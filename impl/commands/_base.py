@@ -122,7 +122,7 @@ class Command:
     typed: bool = False
     """Whether the command parses its own flags, and so gets its arguments unchanged."""
 
-    def usage(self) -> str:
+    def format_usage(self) -> str:
         options = " [options]" if self.flags else ""
         lines = [f"Usage: proconsul {self.name}{options} {self.arguments}".rstrip(), ""]
         lines += textwrap.wrap(

@@ -20,7 +20,7 @@ def _format_policy(policy: Mapping[str, Any], meta: bool) -> Iterator[str]:
     yield f"Description:  {policy['Description']}"
     yield f"Datacenters:  {', '.join(policy.get('Datacenters') or ())}"
     if meta:
-        yield from acl.format_meta(policy, 14)
+        yield from acl.format_hash_and_indexes(policy, 14)
     yield "Rules:"
     yield policy["Rules"]
 
@@ -32,7 +32,7 @@ def _format_policies(policies: Sequence[Mapping[str, Any]], meta: bool) -> Itera
         yield f"   Description:  {policy['Description']}"
         yield f"   Datacenters:  {', '.join(policy['Datacenters'] or ())}"
         if meta:
-            yield from (f"   {line}" for line in acl.format_meta(policy, 14))
+            yield from (f"   {line}" for line in acl.format_hash_and_indexes(policy, 14))
     yield ""
 
 

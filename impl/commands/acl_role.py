@@ -19,7 +19,7 @@ def _format_role(role: Mapping[str, Any], meta: bool) -> Iterator[str]:
     yield f"Name:         {role['Name']}"
     yield f"Description:  {role['Description']}"
     if meta:
-        yield from acl.format_meta(role, 14)
+        yield from acl.format_hash_and_indexes(role, 14)
     yield from acl.format_links(role)
     yield ""
 
@@ -30,7 +30,7 @@ def _format_roles(roles: Sequence[Mapping[str, Any]], meta: bool) -> Iterator[st
         yield f"   ID:           {role['ID']}"
         yield f"   Description:  {role['Description']}"
         if meta:
-            yield from (f"   {line}" for line in acl.format_meta(role, 14))
+            yield from (f"   {line}" for line in acl.format_hash_and_indexes(role, 14))
         yield from (f"   {line}" for line in acl.format_links(role))
     yield ""
 

@@ -24,7 +24,7 @@ def format_token(token: Mapping[str, Any], meta: bool) -> Iterator[str]:
     if token.get("ExpirationTime"):
         yield f"Expiration Time:  {acl.format_time(token['ExpirationTime'])}"
     if meta:
-        yield from acl.format_meta(token, 18)
+        yield from acl.format_hash_and_indexes(token, 18)
     yield from acl.format_links(token)
     yield ""
 
@@ -79,7 +79,7 @@ MERGES = {
 """Older switches, and the flags that each turns into its `-append-` form."""
 
 
-def _translate_merge_flags(given: Arguments) -> Arguments:
+def _convert_merge_flags_to_append_flags(given: Arguments) -> Arguments:
     flags = dict(given.flags)
     for name in (name for switch, names in MERGES.items() if given[switch] for name in names):
         flags[f"append-{name}"] += flags[name]
@@ -89,7 +89,7 @@ def _translate_merge_flags(given: Arguments) -> Arguments:
 
 def _update_token(given: Arguments) -> None:
     given.require_positional(0)
-    given, client = _translate_merge_flags(given), Client(given)
+    given, client = _convert_merge_flags_to_append_flags(given), Client(given)
     accessor = _resolve_accessor(client, given)
     path = f"/v1/acl/token/{accessor}"
     token: AclObject = call_with_error_prefix(
@@ -99,12 +99,12 @@ def _update_token(given: Arguments) -> None:
         token["Description"] = given["description"]
     for kind, name in (("policy", "Policies"), ("role", "Roles")):
         new, more = acl.parse_links(client, kind, given), acl.parse_links(client, kind, given, "append-")
-        _refuse_replace_and_append(kind, new, more)
+        _refuse_replace_with_append_flags(kind, new, more)
         token[name] = new or [*(token.get(name) or []), *more]
     services, more_services = (
         acl.parse_service_identities(given[f"{prefix}service-identity"]) for prefix in ("", "append-")
     )
-    _refuse_replace_and_append("service-identity", services, more_services)
+    _refuse_replace_with_append_flags("service-identity", services, more_services)
     replaced = {one["ServiceName"] for one in more_services}
     kept = [one for one in token.get("ServiceIdentities") or [] if one["ServiceName"] not in replaced]
     token["ServiceIdentities"] = (
@@ -113,7 +113,7 @@ def _update_token(given: Arguments) -> None:
     nodes, more_nodes = (
         acl.parse_node_identities(given[f"{prefix}node-identity"]) for prefix in ("", "append-")
     )
-    _refuse_replace_and_append("node-identity", nodes, more_nodes)
+    _refuse_replace_with_append_flags("node-identity", nodes, more_nodes)
     appends = more_nodes or given["merge-node-identities"]
     token["NodeIdentities"] = [*(token.get("NodeIdentities") or []), *more_nodes] if appends else nodes
     made = call_with_error_prefix(
@@ -122,7 +122,7 @@ def _update_token(given: Arguments) -> None:
     acl.print_acl_object(given, made, format_token)
 
 
-def _refuse_replace_and_append(flag: str, new: Sequence[AclObject], more: Sequence[AclObject]) -> None:
+def _refuse_replace_with_append_flags(flag: str, new: Sequence[AclObject], more: Sequence[AclObject]) -> None:
     if new and more:
         raise CommandFailed(
             f"Cannot combine -{flag} flags, which replace, with -append-{flag} flags, which add"

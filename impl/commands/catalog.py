@@ -55,10 +55,16 @@ def _format_node_row(node: Mapping[str, Any], detailed: bool) -> tuple[str, ...]
     if not detailed:
         return known[0], node["ID"].partition("-")[0], *known[1:]
     meta = node["NodeMeta"] if "NodeMeta" in node else node["Meta"]
-    return known[0], node["ID"], *known[1:], _format_pairs(node["TaggedAddresses"]), _format_pairs(meta)
+    return (
+        known[0],
+        node["ID"],
+        *known[1:],
+        _format_key_value_pairs(node["TaggedAddresses"]),
+        _format_key_value_pairs(meta),
+    )
 
 
-def _format_pairs(texts: Mapping[str, str] | None) -> str:
+def _format_key_value_pairs(texts: Mapping[str, str] | None) -> str:
     return ", ".join(f"{name}={value}" for name, value in sorted((texts or {}).items()))
 
 

@@ -51,16 +51,16 @@ def _run_kv_get(given: Arguments) -> None:
         return
     found = _fetch_keys(client, key, recurse="" if given["recurse"] else None)
     if given["recurse"]:
-        shown = [_format_pair(pair, given, named=True) for pair in found or ()]
+        shown = [_format_kv_pair(pair, given, named=True) for pair in found or ()]
         if shown:
             print_line((b"\n\n" if given["detailed"] else b"\n").join(shown))
     elif not found:
         raise CommandFailed(f"Error! No key exists at: {key}")
     else:
-        print_line(_format_pair(found[0], given, named=False))
+        print_line(_format_kv_pair(found[0], given, named=False))
 
 
-def _format_pair(pair: Mapping[str, Any], given: Arguments, *, named: bool) -> bytes:
+def _format_kv_pair(pair: Mapping[str, Any], given: Arguments, *, named: bool) -> bytes:
     only_key = given["keys"] and given["recurse"]
     encoded = (pair["Value"] or "").encode()
     value = encoded if given["base64"] else base64.b64decode(encoded)

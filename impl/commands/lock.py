@@ -65,7 +65,7 @@ class Lock:
             time.sleep(RETRY_SECONDS)
             self._client.request_json("PUT", f"/v1/session/renew/{self._session}")
 
-    def is_held(self) -> bool:
+    def renew_and_check_held(self) -> bool:
         """Renew the session, and return whether it still holds the key.
 
         While the cluster is unreachable, the lock is assumed held for one TTL after the last success.
@@ -134,7 +134,7 @@ def _run_while_locked(command: Sequence[str], lock: Lock, shell: bool, pass_stdi
         try:
             code = child.wait(RENEW_SECONDS)
         except subprocess.TimeoutExpired:
-            if lock.is_held():
+            if lock.renew_and_check_held():
                 continue
             print_error("the lock is lost: ending the command")
             _terminate_child(child)

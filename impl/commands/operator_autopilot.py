@@ -46,7 +46,7 @@ SETTINGS = (
 )
 
 
-def _get_config(given: Arguments) -> None:
+def _print_autopilot_config(given: Arguments) -> None:
     given.require_positional(0)
     for name, value in Client(given).request_json("GET", PATH).items():
         if not name.endswith("Index"):
@@ -54,7 +54,7 @@ def _get_config(given: Arguments) -> None:
             print_line(f"{name} = {json.dumps(value) if is_json else value}")
 
 
-def _set_config(given: Arguments) -> None:
+def _update_autopilot_config(given: Arguments) -> None:
     given.require_positional(0)
     client = Client(given)
     settings = client.request_json("GET", PATH)
@@ -71,7 +71,7 @@ def _set_config(given: Arguments) -> None:
     print_line("Configuration updated!")
 
 
-def _print_state(given: Arguments) -> None:
+def _print_autopilot_state(given: Arguments) -> None:
     given.require_positional(0)
     as_json = given.is_json_format()
     state = Client(given).request_json("GET", "/v1/operator/autopilot/state")
@@ -112,17 +112,17 @@ def _format_server(server: Mapping[str, Any]) -> list[str]:
 
 COMMANDS = (
     Command("operator autopilot", "Configure the automatic management of servers"),
-    Command("operator autopilot get-config", "Show the settings", _get_config, flags=HTTP_FLAGS),
+    Command("operator autopilot get-config", "Show the settings", _print_autopilot_config, flags=HTTP_FLAGS),
     Command(
         "operator autopilot set-config",
         "Change settings",
-        _set_config,
+        _update_autopilot_config,
         flags=(*(Flag(flag, about, None) for flag, _, about, _ in SETTINGS), *HTTP_FLAGS),
     ),
     Command(
         "operator autopilot state",
         "Show the health of the servers",
-        _print_state,
+        _print_autopilot_state,
         flags=(FORMAT, *HTTP_FLAGS),
     ),
 )

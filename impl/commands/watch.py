@@ -37,12 +37,12 @@ def _run_watch_command(given: Arguments) -> int:
     try:
         while True:
             try:
-                index, body = _send_blocking_query(client, *cursor.request())
+                index, body = _send_blocking_query(client, *cursor.build_request())
             except (ErrorResponse, NoResponse) as error:
                 print_error(f"Watch errored: {error}")
                 time.sleep(cursor.record_failure())
                 continue
-            if not cursor.advance(index, body):
+            if not cursor.record_response(index, body):
                 continue
             if not given.words:
                 print_line(json.dumps(cursor.result, indent=4, ensure_ascii=False))

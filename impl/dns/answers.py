@@ -135,7 +135,7 @@ async def respond(
         lookup = _DnsLookup(agent, source, client, question.name, question.rdtype)
         response.set_rcode(dns.rcode.NOERROR)
         try:
-            found = await lookup.answer()
+            found = await lookup.find_answers()
         except NoSuchName:
             response.set_rcode(dns.rcode.NXDOMAIN)
         except RequestFailed as error:
@@ -153,7 +153,9 @@ async def respond(
         room, count_max = min(max(query.payload, PLAIN_DATAGRAM_BYTES), DATAGRAM_BYTES_MAX), len(found)
     else:
         room, count_max = PLAIN_DATAGRAM_BYTES, PLAIN_ANSWERS_MAX
-    return _encode_to_fit(response, found, room, count_max, enable_truncate=agent.config.dns.enable_truncate)
+    return _encode_response_within_limit(
+        response, found, room, count_max, enable_truncate=agent.config.dns.enable_truncate
+    )
 
 
 def _format_error_response(wire: bytes) -> bytes | None:
@@ -163,7 +165,7 @@ def _format_error_response(wire: bytes) -> bytes | None:
     return wire[:2] + bytes([0x80 | (wire[2] & 0x78), dns.rcode.FORMERR]) + bytes(8)
 
 
-def _encode_to_fit(
+def _encode_response_within_limit(
     response: dns.message.Message,
     found: Sequence[AnswerRecords],
     room: int,
@@ -243,7 +245,7 @@ class _DnsLookup:
         server, people = (dns.name.Name([one, *self._domain.labels]) for one in (b"ns", b"hostmaster"))
         return Record(self._domain, 0, SOA(IN, RdataType.SOA, server, people, 1, 3600, 600, 86400, 0))
 
-    async def answer(self) -> Sequence[AnswerRecords]:
+    async def find_answers(self) -> Sequence[AnswerRecords]:
         """Return the answer records for the question. Raises NoSuchName or RequestFailed."""
         if self._is_reverse_lookup:
             return await self._look_up_ptr_record()

@@ -23,7 +23,7 @@ STATUS = {"alive": 1, "leaving": 2, "left": 3, "failed": 4}
 async def _get_agent_self(exchange: Exchange) -> Response:
     """Return the agent's configuration, member record and statistics."""
     config = exchange.agent.config
-    return exchange.json(
+    return exchange.respond_with_json(
         {
             "Coord": None if config.disable_coordinates else exchange.agent.coordinate,
             "Config": {
@@ -58,8 +58,8 @@ async def _list_members(exchange: Exchange) -> Response:
     members = agent.members()
     if "wan" in exchange.parameters:  # only servers are in the WAN pool
         members = agent.wan.members() if agent.wan else []
-    seen = [member for member in members if authority.may(Access.READ, "node", member.name)]
-    return exchange.json(
+    seen = [member for member in members if authority.is_allowed(Access.READ, "node", member.name)]
+    return exchange.respond_with_json(
         [_member_to_json(member) for member in seen],
         *exchange.make_acl_filtered_header(len(members) - len(seen)),
     )
@@ -67,11 +67,13 @@ async def _list_members(exchange: Exchange) -> Response:
 
 async def _get_host_info(exchange: Exchange) -> Response:
     """Return host information. Only the name is reported, because the agent does not inspect the machine."""
-    return exchange.json({"Host": {"hostname": exchange.agent.config.node_name}, "CollectionTime": 0})
+    return exchange.respond_with_json(
+        {"Host": {"hostname": exchange.agent.config.node_name}, "CollectionTime": 0}
+    )
 
 
 async def _get_version(exchange: Exchange) -> Response:
-    return exchange.json({"SHA": "", "BuildDate": "", "HumanVersion": VERSION, "FIPS": ""})
+    return exchange.respond_with_json({"SHA": "", "BuildDate": "", "HumanVersion": VERSION, "FIPS": ""})
 
 
 async def _join_cluster(exchange: Exchange) -> Response:
@@ -87,7 +89,7 @@ async def _reload_config(exchange: Exchange) -> Response:
     """
     waiting = await exchange.agent.reload()
     await exchange.agent.local.wait_for_sync()
-    return exchange.json({"AfterRestart": waiting})
+    return exchange.respond_with_json({"AfterRestart": waiting})
 
 
 async def _leave_cluster(exchange: Exchange) -> Response:

@@ -109,7 +109,7 @@ async def _handle_autopilot_config_request(exchange: Exchange) -> Response:
     if exchange.method == "GET":
         row = (await exchange.request(GetCluster())).result
         autopilot = row.autopilot
-        return exchange.json(
+        return exchange.respond_with_json(
             _AutopilotJson(
                 autopilot.cleanup_dead_servers,
                 format_duration(autopilot.last_contact_threshold_ns),
@@ -121,7 +121,7 @@ async def _handle_autopilot_config_request(exchange: Exchange) -> Response:
             )
         )
     try:
-        given = body.decode(await exchange.body(65536), _AutopilotJson)
+        given = body.decode(await exchange.read_body(65536), _AutopilotJson)
         if given.redundancy_zone_tag or given.upgrade_version_tag:
             raise ValueError("RedundancyZoneTag and UpgradeVersionTag are not supported")
         autopilot = Autopilot(
@@ -137,7 +137,7 @@ async def _handle_autopilot_config_request(exchange: Exchange) -> Response:
         raise HttpError(400, f"Error parsing autopilot configuration: {error}") from None
     text = exchange.parameters.get("cas")
     index = None if text is None else parse_unsigned(text, f"Error parsing cas value: {text}")
-    return exchange.json(await exchange.apply(ConfigureAutopilot(autopilot, index)))
+    return exchange.respond_with_json(await exchange.apply(ConfigureAutopilot(autopilot, index)))
 
 
 FEATURE = Feature(

@@ -156,7 +156,7 @@ def _coordinate_to_json(place: NodeCoordinate) -> dict[str, Any]:
 
 async def _list_datacenter_coordinates(exchange: Exchange) -> Response:
     found = (await exchange.request(ListWanCoordinates(), at_once=True)).result
-    return exchange.json(
+    return exchange.respond_with_json(
         [
             {
                 "Datacenter": name,
@@ -180,7 +180,7 @@ async def _get_node_coordinate(exchange: Exchange) -> Response:
     reply = await exchange.request(GetCoordinate(name))
     if reply.result is None or not _is_default_segment(exchange):
         return Response(404, make_query_headers(reply))
-    return exchange.json(
+    return exchange.respond_with_json(
         [_coordinate_to_json(NodeCoordinate(name, reply.result.coordinate))], *make_query_headers(reply)
     )
 

@@ -16,7 +16,7 @@ class ListDatacenters(ServerRequest[list[str]], frozen=True, tag="Catalog.ListDa
 
 
 async def _list_datacenters(exchange: Exchange) -> Response:
-    return exchange.json((await exchange.request(ListDatacenters())).result)
+    return exchange.respond_with_json((await exchange.request(ListDatacenters())).result)
 
 
 FEATURE = Feature(

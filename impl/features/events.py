@@ -151,7 +151,7 @@ async def _fire_event(exchange: Exchange) -> Response:
             make_matcher(expression)
         except ValueError as error:
             raise RequestFailed(f"Invalid {of} filter: {error}") from None
-    payload = await exchange.body(PAYLOAD_BYTES_MAX)
+    payload = await exchange.read_body(PAYLOAD_BYTES_MAX)
     event = Event(exchange.agent.new_id(), name, payload, **patterns, version=VERSION)
     try:
         await exchange.request(FireEvent(name, msgspec.msgpack.encode(event)), at_once=True)
@@ -162,7 +162,7 @@ async def _fire_event(exchange: Exchange) -> Response:
         if "Permission denied" in str(error):
             raise HttpError(403, "Permission denied") from error
         raise RequestFailed(str(error)) from error
-    return exchange.json(_event_to_json(0, event))
+    return exchange.respond_with_json(_event_to_json(0, event))
 
 
 async def _list_events(exchange: Exchange) -> Response:
@@ -170,15 +170,15 @@ async def _list_events(exchange: Exchange) -> Response:
     options = parse_options(exchange.query)
     buffer = exchange.agent.events
     if options.min_index:
-        visible = partial((await exchange.resolve_token()).may, Access.READ, "event")
+        visible = partial((await exchange.resolve_token()).is_allowed, Access.READ, "event")
         await exchange.await_while_connected(
             buffer.wait_for_change(name, options.min_index, wait_ns(options), visible)
         )
     authority = await exchange.resolve_token()
     named = buffer.list_by_name(name)
-    events = [one for one in named if authority.may(Access.READ, "event", one[1].name)]
+    events = [one for one in named if authority.is_allowed(Access.READ, "event", one[1].name)]
     index = (b"x-consul-index", b"%d" % event_list_index(events))
-    return exchange.json(
+    return exchange.respond_with_json(
         [_event_to_json(*one) for one in events],
         index,
         *exchange.make_acl_filtered_header(len(named) - len(events)),

@@ -149,7 +149,7 @@ _QUESTIONS = {"GET": keys.LIST, "POST": keys.INSTALL, "PUT": keys.USE, "DELETE":
 
 async def _handle_keyring_request(exchange: Exchange) -> Response:
     listing = exchange.method == "GET"
-    key = b"" if listing else _parse_key_body(await exchange.body(REQUEST_BYTES_MAX))
+    key = b"" if listing else _parse_key_body(await exchange.read_body(REQUEST_BYTES_MAX))
     operation = KeyringOperation(
         _QUESTIONS[exchange.method],
         key,
@@ -161,7 +161,7 @@ async def _handle_keyring_request(exchange: Exchange) -> Response:
     complaint = _format_errors(rings)
     if complaint:
         raise RequestFailed(complaint)
-    return exchange.json(rings) if listing else Response(200)
+    return exchange.respond_with_json(rings) if listing else Response(200)
 
 
 def _parse_key_body(body: bytes) -> bytes:

@@ -207,7 +207,7 @@ class Delete(Command[bool], frozen=True, tag="delete"):
     def apply(self, store: Store, index: int) -> bool:
         old = store[PAIRS].get(self.key)
         if old is not None:
-            _remove_lock(store, index, old)
+            _remove_from_lock_index(store, index, old)
             store[PAIRS].remove(index, self.key)
             store[TOMBSTONES].put(index, Tombstone(self.key, index))
         return True
@@ -237,7 +237,7 @@ class DeleteTree(Command[bool], frozen=True, tag="delete-tree"):
     def apply(self, store: Store, index: int) -> bool:
         if len(store[LOCKS]):
             for pair in store[PAIRS].rows_under(self.prefix):
-                _remove_lock(store, index, pair)
+                _remove_from_lock_index(store, index, pair)
         if store[PAIRS].remove_under(index, self.prefix):
             store[TOMBSTONES].remove_under(index, self.prefix)
             if self.prefix:
@@ -292,13 +292,13 @@ class Release(Command[bool | str], frozen=True, tag="unlock"):
         old = store[PAIRS].get(self.key)
         if old is None or old.session != self.session:
             return False
-        _remove_lock(store, index, old)
+        _remove_from_lock_index(store, index, old)
         new = Pair(self.key, self.value, self.flags, old.create_index, index, old.lock_index)
         store[PAIRS].put(index, new)
         return True
 
 
-def _remove_lock(store: Store, index: int, pair: Pair) -> None:
+def _remove_from_lock_index(store: Store, index: int, pair: Pair) -> None:
     if pair.session is not None:
         store[LOCKS].remove(index, f"{pair.session}\0{pair.key}")
 
@@ -389,7 +389,7 @@ async def _handle_kv_request(exchange: Exchange) -> Response:
     done = await exchange.apply(await _build_command(exchange, key))
     if isinstance(done, str):
         raise RequestFailed(f"raft apply failed: {done}")
-    return exchange.json(done)
+    return exchange.respond_with_json(done)
 
 
 async def _handle_kv_get(exchange: Exchange, key: str) -> Response:
@@ -400,7 +400,7 @@ async def _handle_kv_get(exchange: Exchange, key: str) -> Response:
         listed = await exchange.request(ListKeys(key, separator))
         if not listed.result and key:
             return Response(404, make_query_headers(listed))
-        return exchange.json(listed.result, *make_query_headers(listed))
+        return exchange.respond_with_json(listed.result, *make_query_headers(listed))
     if "recurse" in parameters:
         tree = await exchange.request(List(key))
         if not tree.result:
@@ -413,7 +413,7 @@ async def _handle_kv_get(exchange: Exchange, key: str) -> Response:
         return Response(404, make_query_headers(reply))
     if "raw" in parameters:
         return Response(200, (*RAW_HEADERS, *make_query_headers(reply)), reply.result.value)
-    return exchange.json([to_entry(reply.result)], *make_query_headers(reply))
+    return exchange.respond_with_json([to_entry(reply.result)], *make_query_headers(reply))
 
 
 async def _build_command(exchange: Exchange, key: str) -> Command[bool] | Command[bool | str]:
@@ -430,7 +430,7 @@ async def _build_command(exchange: Exchange, key: str) -> Command[bool] | Comman
     refuse_conflict(parameters, "cas", "acquire", "release")
     flags = _parse_number(parameters, "flags")
     modify_index = _parse_number(parameters, "cas")
-    value = await exchange.body(exchange.agent.config.kv_max_value_size)
+    value = await exchange.read_body(exchange.agent.config.kv_max_value_size)
     if "acquire" in parameters:
         return Acquire(key, value, parameters["acquire"], flags)
     if "release" in parameters:

@@ -47,16 +47,16 @@ async def _handle_config_entry_request(exchange: Exchange) -> Response:
     if exchange.method == "DELETE":
         if not slash:
             raise HttpError(404, "Must provide both a kind and name to delete")
-        _validate_kind(kind, 400)
-        return exchange.json(False if "cas" in exchange.parameters else {})
-    _validate_kind(kind, 500)
+        _validate_config_entry_kind(kind, 400)
+        return exchange.respond_with_json(False if "cas" in exchange.parameters else {})
+    _validate_config_entry_kind(kind, 500)
     reply = await exchange.request(ListConfigEntries())
     if slash:
         raise HttpError(404, f'Config entry not found for "{kind}" / "{name}"', *make_query_headers(reply))
-    return exchange.json(reply.result, *make_query_headers(reply))
+    return exchange.respond_with_json(reply.result, *make_query_headers(reply))
 
 
-def _validate_kind(kind: str, status: int) -> None:
+def _validate_config_entry_kind(kind: str, status: int) -> None:
     if kind not in KINDS:
         raise HttpError(status, f"invalid config entry kind: {kind}")
 
@@ -71,7 +71,7 @@ class RootCertificate(msgspec.Struct, frozen=True):
 ROOTS = Schema("connect-ca-roots", RootCertificate, lambda row: "")
 
 
-class PutRoot(Command[bool], frozen=True, tag="connect-ca"):
+class PutRootCertificate(Command[bool], frozen=True, tag="connect-ca"):
     """A command that stores the root certificate, unless one exists."""
 
     root: RootCertificate
@@ -82,7 +82,7 @@ class PutRoot(Command[bool], frozen=True, tag="connect-ca"):
         return True
 
 
-class CreateRoot(LeaderRequest[bool], frozen=True, tag="ConnectCA.Make"):
+class CreateRootCertificate(LeaderRequest[bool], frozen=True, tag="ConnectCA.Make"):
     """A request to create the root certificate, unless one exists. Always returns True.
 
     The leader generates it, because a caller that supplied one could keep its private key.
@@ -98,7 +98,7 @@ class CreateRoot(LeaderRequest[bool], frozen=True, tag="ConnectCA.Make"):
 
         pem, _ = make_authority("Consul CA Root Cert", ROOT_DAYS)
         done: bool = await server.driver.propose(
-            encode_command(PutRoot(RootCertificate(self.trust_domain, pem.decode())))
+            encode_command(PutRootCertificate(RootCertificate(self.trust_domain, pem.decode())))
         )
         return done
 
@@ -114,13 +114,15 @@ async def _get_ca_roots(exchange: Exchange) -> Response:
         raise HttpError(500, NO_CONNECT)
     reply = await exchange.request(GetRootCertificate())
     if reply.result is None:
-        await exchange.request(CreateRoot(config.connect_cluster_id or exchange.agent.new_id()), at_once=True)
+        await exchange.request(
+            CreateRootCertificate(config.connect_cluster_id or exchange.agent.new_id()), at_once=True
+        )
         reply = await exchange.request(GetRootCertificate())
     root = reply.result
     assert root is not None
     shown = _root_to_json(root, reply.index)
     headers = make_query_headers(reply)
-    return exchange.json(
+    return exchange.respond_with_json(
         {"ActiveRootID": shown["ID"], "TrustDomain": f"{root.trust_domain}.consul", "Roots": [shown]},
         *headers,
     )
@@ -152,37 +154,37 @@ def _root_to_json(root: RootCertificate, index: int) -> dict[str, Any]:
 
 async def _respond_with_no_gateways(exchange: Exchange) -> Response:
     reply = await exchange.request(ListConfigEntries())
-    return exchange.json(reply.result, *make_query_headers(reply))
+    return exchange.respond_with_json(reply.result, *make_query_headers(reply))
 
 
-async def _refuse_connect(exchange: Exchange) -> Response:
+async def _refuse_service_mesh_request(exchange: Exchange) -> Response:
     raise HttpError(500, NO_CONNECT)
 
 
-async def _refuse_peering(exchange: Exchange) -> Response:
+async def _refuse_peering_request(exchange: Exchange) -> Response:
     raise HttpError(500, NO_PEERING)
 
 
 FEATURE = Feature(
     tables=(ROOTS,),
-    commands=(PutRoot,),
-    queries=(ListConfigEntries, GetRootCertificate, CreateRoot),
+    commands=(PutRootCertificate,),
+    queries=(ListConfigEntries, GetRootCertificate, CreateRootCertificate),
     routes={
         "/v1/config/": Route(("GET", "DELETE"), _handle_config_entry_request),
-        "/v1/config": Route(("PUT",), _refuse_connect),
-        "/v1/agent/connect/authorize": Route(("POST",), _refuse_connect),
+        "/v1/config": Route(("PUT",), _refuse_service_mesh_request),
+        "/v1/agent/connect/authorize": Route(("POST",), _refuse_service_mesh_request),
         "/v1/agent/connect/ca/roots": Route(("GET",), _get_ca_roots),
-        "/v1/agent/connect/ca/leaf/": Route(("GET",), _refuse_connect),
-        "/v1/connect/ca/configuration": Route(("GET", "PUT"), _refuse_connect),
+        "/v1/agent/connect/ca/leaf/": Route(("GET",), _refuse_service_mesh_request),
+        "/v1/connect/ca/configuration": Route(("GET", "PUT"), _refuse_service_mesh_request),
         "/v1/connect/ca/roots": Route(("GET",), _get_ca_roots),
-        "/v1/connect/intentions": Route(("GET", "POST"), _refuse_connect),
-        "/v1/connect/intentions/": Route(("GET", "PUT", "DELETE"), _refuse_connect),
-        "/v1/discovery-chain/": Route(("GET", "POST"), _refuse_connect),
+        "/v1/connect/intentions": Route(("GET", "POST"), _refuse_service_mesh_request),
+        "/v1/connect/intentions/": Route(("GET", "PUT", "DELETE"), _refuse_service_mesh_request),
+        "/v1/discovery-chain/": Route(("GET", "POST"), _refuse_service_mesh_request),
         "/v1/catalog/gateway-services/": Route(("GET",), _respond_with_no_gateways),
         "/v1/health/ingress/": Route(("GET",), _respond_with_no_gateways),
-        "/v1/peering/token": Route(("POST",), _refuse_peering),
-        "/v1/peering/establish": Route(("POST",), _refuse_peering),
-        "/v1/peering/": Route(("GET", "DELETE"), _refuse_peering),
-        "/v1/peerings": Route(("GET",), _refuse_peering),
+        "/v1/peering/token": Route(("POST",), _refuse_peering_request),
+        "/v1/peering/establish": Route(("POST",), _refuse_peering_request),
+        "/v1/peering/": Route(("GET", "DELETE"), _refuse_peering_request),
+        "/v1/peerings": Route(("GET",), _refuse_peering_request),
     },
 )

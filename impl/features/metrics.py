@@ -67,7 +67,7 @@ async def _get_metrics(exchange: Exchange) -> Response:
             *(("summary", metric) for metric in _list_sample_metrics(exchange)),
         ]
         return Response(200, ((b"content-type", b"text/plain; version=0.0.4"),), _format_prometheus(metrics))
-    return exchange.json(
+    return exchange.respond_with_json(
         {
             "Timestamp": exchange.agent.wall_time(),
             "Gauges": [
@@ -130,7 +130,9 @@ async def _stream_log_lines(exchange: Exchange, level: int, as_json: bool) -> As
     """Yield the agent's log lines at `level` and above, until the client disconnects."""
     with subscribe(level, as_json) as follower:
         while True:
-            yield (await exchange.await_while_connected(follower.next())).encode(errors="backslashreplace")
+            yield (await exchange.await_while_connected(follower.wait_for_lines())).encode(
+                errors="backslashreplace"
+            )
 
 
 FEATURE = Feature(

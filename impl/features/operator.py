@@ -181,7 +181,7 @@ async def _get_autopilot_health(exchange: Exchange) -> Response:
     ]
     healthy = all(one.healthy for one in servers)
     answer = {"Healthy": healthy, "FailureTolerance": compute_failure_tolerance(servers), "Servers": shown}
-    return exchange.json(answer)._replace(status=200 if healthy else 429)
+    return exchange.respond_with_json(answer)._replace(status=200 if healthy else 429)
 
 
 async def _get_autopilot_state(exchange: Exchange) -> Response:
@@ -206,7 +206,7 @@ async def _get_autopilot_state(exchange: Exchange) -> Response:
         }
         for one in servers
     }
-    return exchange.json(
+    return exchange.respond_with_json(
         {
             "Healthy": all(one.healthy for one in servers),
             "FailureTolerance": compute_failure_tolerance(servers),
@@ -219,7 +219,7 @@ async def _get_autopilot_state(exchange: Exchange) -> Response:
 
 async def _get_raft_configuration(exchange: Exchange) -> Response:
     peers = (await exchange.request(ListPeers(), at_once=True)).result
-    return exchange.json({"Servers": peers, "Index": 0})
+    return exchange.respond_with_json({"Servers": peers, "Index": 0})
 
 
 async def _remove_peer(exchange: Exchange) -> Response:
@@ -236,7 +236,9 @@ async def _remove_peer(exchange: Exchange) -> Response:
 
 async def _transfer_leader(exchange: Exchange) -> Response:
     peer = exchange.parameters.get("id") or None
-    return exchange.json({"Success": (await exchange.request(TransferLeader(peer), at_once=True)).result})
+    return exchange.respond_with_json(
+        {"Success": (await exchange.request(TransferLeader(peer), at_once=True)).result}
+    )
 
 
 FEATURE = Feature(

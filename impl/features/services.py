@@ -253,7 +253,7 @@ def add_definitions(config: AgentConfig, services: Sequence[Any], checks: Sequen
     probes: list[CheckSpec] = []
     tokens: dict[str, str] = {}
     for number, given in enumerate(services, 1):
-        with _name_definition_in_errors("services", number, given):
+        with _add_definition_name_to_errors("services", number, given):
             one = body.convert(given, ServiceDefinition)
             service = one.to_service(config.node_name)
             made[service.id] = service
@@ -261,7 +261,7 @@ def add_definitions(config: AgentConfig, services: Sequence[Any], checks: Sequen
             probes += own
             tokens |= dict.fromkeys([make_definition_key(service), *map(make_definition_key, own)], one.token)
     for number, given in enumerate(checks, 1):
-        with _name_definition_in_errors("checks", number, given):
+        with _add_definition_name_to_errors("checks", number, given):
             check = body.convert(given, CheckDefinition)
             if not check.name:
                 raise ValueError("Missing check name")
@@ -273,7 +273,7 @@ def add_definitions(config: AgentConfig, services: Sequence[Any], checks: Sequen
 
 
 @contextlib.contextmanager
-def _name_definition_in_errors(key: str, number: int, given: Any) -> Iterator[None]:
+def _add_definition_name_to_errors(key: str, number: int, given: Any) -> Iterator[None]:
     """Re-raise a validation error as a ValueError that names the definition."""
     try:
         yield
@@ -355,8 +355,8 @@ async def _list_services(exchange: Exchange) -> Response:
     shown = {id_: _service_to_json(exchange, one) for id_, one in exchange.agent.local.services.items()}
     wants, authority = exchange.compile_filter(), await exchange.resolve_token()
     left = {id_: one for id_, one in shown.items() if wants(one)}
-    seen = {id_: one for id_, one in left.items() if authority.may(READ, "service", one["Service"])}
-    return exchange.json(seen, *exchange.make_acl_filtered_header(len(left) - len(seen)))
+    seen = {id_: one for id_, one in left.items() if authority.is_allowed(READ, "service", one["Service"])}
+    return exchange.respond_with_json(seen, *exchange.make_acl_filtered_header(len(left) - len(seen)))
 
 
 async def _get_service(exchange: Exchange) -> Response:
@@ -372,7 +372,7 @@ async def _get_service(exchange: Exchange) -> Response:
                     break
                 await exchange.await_while_connected(change.wait())
     shown = _add_content_hash(await _read_service_json(exchange, id_))
-    return exchange.json(shown, (b"x-consul-contenthash", shown["ContentHash"].encode()))
+    return exchange.respond_with_json(shown, (b"x-consul-contenthash", shown["ContentHash"].encode()))
 
 
 async def _read_service_json(exchange: Exchange, id_: str) -> dict[str, Any]:
@@ -462,24 +462,24 @@ async def _list_checks(exchange: Exchange) -> Response:
     wants, authority = exchange.compile_filter(), await exchange.resolve_token()
     left = {id_: one for id_, one in shown.items() if wants(one)}
     seen = {id_: one for id_, one in left.items() if _can_read_check(authority, one)}
-    return exchange.json(seen, *exchange.make_acl_filtered_header(len(left) - len(seen)))
+    return exchange.respond_with_json(seen, *exchange.make_acl_filtered_header(len(left) - len(seen)))
 
 
 def _can_read_check(authority: Authorizer, check: Mapping[str, Any]) -> bool:
     if check["ServiceName"]:
-        return authority.may(READ, "service", check["ServiceName"])
-    return authority.may(READ, "node", check["Node"])
+        return authority.is_allowed(READ, "service", check["ServiceName"])
+    return authority.is_allowed(READ, "node", check["Node"])
 
 
-async def _pass_check(exchange: Exchange) -> Response:
+async def _mark_check_passing(exchange: Exchange) -> Response:
     return await _set_ttl_status(exchange, PASSING, exchange.parameters.get("note", ""))
 
 
-async def _warn_check(exchange: Exchange) -> Response:
+async def _mark_check_warning(exchange: Exchange) -> Response:
     return await _set_ttl_status(exchange, WARNING, exchange.parameters.get("note", ""))
 
 
-async def _fail_check(exchange: Exchange) -> Response:
+async def _mark_check_critical(exchange: Exchange) -> Response:
     return await _set_ttl_status(exchange, CRITICAL, exchange.parameters.get("note", ""))
 
 
@@ -534,7 +534,7 @@ def _make_health_response(exchange: Exchange, code: int, reason: str, shown: obj
     why = (b"x-consul-reason", reason.encode())
     if exchange.parameters.get("format", "text" if accepted else "") == "text":
         return Response(code, (TEXT, why), reason.encode())
-    return exchange.json(shown, why)._replace(status=code)
+    return exchange.respond_with_json(shown, why)._replace(status=code)
 
 
 def _aggregate_health(exchange: Exchange, one: Service) -> tuple[str, dict[str, Any]]:
@@ -560,9 +560,9 @@ FEATURE = Feature(
         "/v1/agent/checks": Route(("GET",), _list_checks),
         "/v1/agent/check/register": Route(("PUT",), _register_check),
         "/v1/agent/check/deregister/": Route(("PUT",), _deregister_check),
-        "/v1/agent/check/pass/": Route(("PUT",), _pass_check),
-        "/v1/agent/check/warn/": Route(("PUT",), _warn_check),
-        "/v1/agent/check/fail/": Route(("PUT",), _fail_check),
+        "/v1/agent/check/pass/": Route(("PUT",), _mark_check_passing),
+        "/v1/agent/check/warn/": Route(("PUT",), _mark_check_warning),
+        "/v1/agent/check/fail/": Route(("PUT",), _mark_check_critical),
         "/v1/agent/check/update/": Route(("PUT",), _update_check),
         "/v1/agent/health/service/id/": Route(("GET",), _get_health_by_id),
         "/v1/agent/health/service/name/": Route(("GET",), _get_health_by_name),

@@ -319,11 +319,11 @@ async def _create_session(exchange: Exchange) -> Response:
     failure = await exchange.apply(Create(session))
     if failure:
         raise RequestFailed(f"apply failed: {failure}")
-    return exchange.json({"ID": session.id})
+    return exchange.respond_with_json({"ID": session.id})
 
 
 async def _destroy_session(exchange: Exchange) -> Response:
-    return exchange.json(await exchange.apply(Destroy(_parse_session_id(exchange))))
+    return exchange.respond_with_json(await exchange.apply(Destroy(_parse_session_id(exchange))))
 
 
 async def _renew_session(exchange: Exchange) -> Response:
@@ -331,12 +331,12 @@ async def _renew_session(exchange: Exchange) -> Response:
     session = (await exchange.request(Renew(id_), at_once=True)).result
     if session is None:
         raise HttpError(404, f"Session id '{id_}' not found")
-    return exchange.json([session_to_json(session)])
+    return exchange.respond_with_json([session_to_json(session)])
 
 
 async def _get_session(exchange: Exchange) -> Response:
     reply = await exchange.request(Get(_parse_session_id(exchange)))
-    return exchange.json(
+    return exchange.respond_with_json(
         [] if reply.result is None else [session_to_json(reply.result)], *make_query_headers(reply)
     )
 

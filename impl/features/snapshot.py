@@ -270,18 +270,18 @@ async def discard_abandoned_parts(leader: Leader) -> None:
 # --- HTTP
 
 
-async def _handle_save(exchange: Exchange) -> Response:
+async def _handle_save_request(exchange: Exchange) -> Response:
     stale = "stale" in exchange.parameters
     taken = (await exchange.request(TakeStaleSnapshot() if stale else TakeSnapshot(), at_once=True)).result
     headers = make_query_headers(Reply(taken, taken.index, True, taken.last_contact_ms))
     return Response(200, ((b"content-type", b"application/x-gzip"), *headers), taken.archive)
 
 
-async def _handle_restore(exchange: Exchange) -> Response:
+async def _handle_restore_request(exchange: Exchange) -> Response:
     # Check first, because a small archive may unpack to a huge state.
     await exchange.request(CheckRestore(), at_once=True)
     agent = exchange.agent
-    await restore(await exchange.body(ARCHIVE_BYTES_MAX), agent.tables, agent.new_id(), exchange.apply)
+    await restore(await exchange.read_body(ARCHIVE_BYTES_MAX), agent.tables, agent.new_id(), exchange.apply)
     return Response(200)
 
 
@@ -312,7 +312,7 @@ async def restore(
 
 
 async def _handle_snapshot_request(exchange: Exchange) -> Response:
-    return await (_handle_save if exchange.method == "GET" else _handle_restore)(exchange)
+    return await (_handle_save_request if exchange.method == "GET" else _handle_restore_request)(exchange)
 
 
 FEATURE = Feature(

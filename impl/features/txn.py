@@ -162,24 +162,24 @@ def run(store: Store, index: int, operations: Sequence[Operation]) -> Outcome:
 def _run_kv_operation(store: Store, index: int, operation: Operation) -> Sequence[kv.Pair]:
     key, expected = operation.key, operation.index
     if operation.verb == "set":  # fast path: most are sets, and a restart may replay 100,000
-        return _strip_value(kv.put(store, index, key, operation.value, operation.flags))
+        return _make_result_without_value(kv.put(store, index, key, operation.value, operation.flags))
     pair = store[kv.PAIRS].get(key)
     match operation.verb:
         case "cas":
             change = kv.CompareAndSet(key, operation.value, expected, operation.flags)
             if not change.apply(store, index):
                 raise _OperationFailed(f"failed to set key {_quote(key)}, index is stale")
-            return _strip_value(kv.get(store, key)[1])
+            return _make_result_without_value(kv.get(store, key)[1])
         case "lock":
             if store[sessions.DELAYED].get(key) is not None:
                 raise _OperationFailed(f"failed to lock key {_quote(key)} due to lock delay")
             _acquire_or_release_lock(store, index, operation, kv.Acquire, "lock is already held")
-            return _strip_value(kv.get(store, key)[1])
+            return _make_result_without_value(kv.get(store, key)[1])
         case "unlock":
             _acquire_or_release_lock(
                 store, index, operation, kv.Release, "lock isn't held, or is held by another session"
             )
-            return _strip_value(kv.get(store, key)[1])
+            return _make_result_without_value(kv.get(store, key)[1])
         case "get":
             if pair is None:
                 raise _OperationFailed(f"key {_quote(key)} doesn't exist")
@@ -197,7 +197,7 @@ def _run_kv_operation(store: Store, index: int, operation: Operation) -> Sequenc
                     f"failed index check for key {_quote(key)}, "
                     f"current modify index {pair.modify_index} != {expected}"
                 )
-            return _strip_value(pair)
+            return _make_result_without_value(pair)
         case "check-session":
             if pair is None:
                 raise _OperationFailed(f"failed to check session, key {_quote(key)} doesn't exist")
@@ -206,7 +206,7 @@ def _run_kv_operation(store: Store, index: int, operation: Operation) -> Sequenc
                     f"failed session check for key {_quote(key)}, "
                     f"current session {_quote(pair.session or '')} != {_quote(operation.session)}"
                 )
-            return _strip_value(pair)
+            return _make_result_without_value(pair)
         case "check-not-exists":
             if pair is not None:
                 raise _OperationFailed(f"key {_quote(key)} exists")
@@ -300,7 +300,7 @@ def _run_catalog_operation(
     return (CatalogResult(after, **{kind: there}),)
 
 
-def _strip_value(pair: kv.Pair | None) -> Sequence[kv.Pair]:
+def _make_result_without_value(pair: kv.Pair | None) -> Sequence[kv.Pair]:
     return () if pair is None else (msgspec.structs.replace(pair, value=b""),)
 
 
@@ -408,7 +408,7 @@ async def _handle_txn_request(exchange: Exchange) -> Response:
 async def _read_body(exchange: Exchange) -> bytes:
     size_max = max(exchange.agent.config.txn_max_req_len, exchange.agent.config.kv_max_value_size)
     try:
-        return await exchange.body(size_max)
+        return await exchange.read_body(size_max)
     except HttpError:
         raise HttpError(413, f"Request body too large, max size: {size_max} bytes") from None
 
@@ -473,9 +473,9 @@ def _make_outcome_response(
         results: list[dict[str, Any]] = [{"KV": kv.to_entry(pair)} for pair in outcome.pairs]
         for found in reversed(outcome.rows):
             results.insert(found.after, _row_to_json(exchange, found))
-        return exchange.json({"Results": results, "Errors": None, **about})
+        return exchange.respond_with_json({"Results": results, "Errors": None, **about})
     errors = [_ErrorJson(failed.operation, failed.what) for failed in outcome.failures]
-    return exchange.json({"Results": None, "Errors": errors, **about})._replace(status=409)
+    return exchange.respond_with_json({"Results": None, "Errors": errors, **about})._replace(status=409)
 
 
 def _row_to_json(exchange: Exchange, found: CatalogResult) -> dict[str, Any]:

@@ -76,7 +76,7 @@ async def _get_usage(exchange: Exchange) -> Response:
         found |= (
             await exchange.request(CountRemoteUsage(Options(token=exchange.token)), at_once=True)
         ).result
-    return exchange.json({"Usage": found}, *make_query_headers(reply))
+    return exchange.respond_with_json({"Usage": found}, *make_query_headers(reply))
 
 
 FEATURE = Feature(

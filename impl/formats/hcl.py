@@ -130,7 +130,7 @@ class _Scanner:
         line_start = self._text.rfind("\n", 0, position) + 1
         return HclError(self._text.count("\n", 0, position) + 1, position - line_start + 1, why)
 
-    def tokens(self) -> Iterator[_Token]:
+    def iter_tokens(self) -> Iterator[_Token]:
         text, position = self._text, 0
         while True:
             space = _SPACE.match(text, position)
@@ -258,7 +258,7 @@ class _Scanner:
 class _Parser:
     def __init__(self, text: str) -> None:
         self._scanner = _Scanner(text)
-        self._tokens = self._scanner.tokens()
+        self._tokens = self._scanner.iter_tokens()
         self._token = next(self._tokens)
         self._depth = 0
 
@@ -370,7 +370,7 @@ def _parse_json(text: str) -> dict[str, Any]:
     try:
         document: dict[str, Any] = json.loads(
             text,
-            object_pairs_hook=_merge_pairs,
+            object_pairs_hook=_build_json_object,
             parse_constant=_reject_nan_or_infinity,
             parse_int=_parse_integer,
         )
@@ -395,7 +395,7 @@ def _reject_nan_or_infinity(constant: str) -> NoReturn:
     raise ValueError(f"{constant} is not JSON")
 
 
-def _merge_pairs(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
+def _build_json_object(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
     joined: dict[str, Any] = {}
     for key, value in pairs:
         _merge_key(

@@ -55,7 +55,7 @@ class Meta:
     def id(self) -> str:
         return f"{self.term}-{self.index}-{self.taken_ns // 1_000_000}"
 
-    def json(self, size: int) -> dict[str, Any]:
+    def to_json(self, size: int) -> dict[str, Any]:
         """Return the content of `meta.json` for a state of `size` bytes."""
         servers = [{"Suffrage": 0, "ID": id_, "Address": address} for id_, address in self.servers]
         return {
@@ -79,7 +79,7 @@ async def pack(meta: Meta, state: Iterable[bytes]) -> bytes:
         size += len(piece)
         digest.update(piece)
         await asyncio.sleep(0)
-    described = json.dumps(meta.json(size)).encode() + b"\n"
+    described = json.dumps(meta.to_json(size)).encode() + b"\n"
     sums = f"{hashlib.sha256(described).hexdigest()}  {META}\n{digest.hexdigest()}  {STATE}\n".encode()
     compressor = zlib.compressobj(zlib.Z_BEST_SPEED, wbits=GZIP)
     archive = []

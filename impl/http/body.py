@@ -28,7 +28,7 @@ stack where it is forwarded."""
 
 async def read(exchange: Exchange, kind: type[Kind], *, optional: bool = False) -> Kind:
     """Decode the request body as `kind`, whose fields must all have defaults. Raises HttpError 400."""
-    body = await exchange.body(BODY_BYTES_MAX)
+    body = await exchange.read_body(BODY_BYTES_MAX)
     if optional and not body:
         return kind()
     try:

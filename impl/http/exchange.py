@@ -2,7 +2,7 @@
 
 async def get(exchange: Exchange) -> Response:
     reply = await exchange.request(Get(parse_key(exchange.path)))
-    return exchange.json(reply.result, *make_query_headers(reply))
+    return exchange.respond_with_json(reply.result, *make_query_headers(reply))
 """
 
 from __future__ import annotations
@@ -153,16 +153,16 @@ class Exchange(NamedTuple):
 
     # --- The request body and the response
 
-    def content_length(self) -> int | None:
+    def get_content_length(self) -> int | None:
         """Return the Content-Length header's value, or None if there is none, as with a chunked body."""
         for name, value in self.headers:
             if name == b"content-length":
                 return int(value)
         return None
 
-    async def body(self, size_max: int) -> bytes:
+    async def read_body(self, size_max: int) -> bytes:
         """Read the whole body. Raises HttpError 413 beyond `size_max`, and ClientGone on a disconnect."""
-        announced = self.content_length()
+        announced = self.get_content_length()
         if announced is not None and announced > size_max:
             raise _make_too_large_error(announced, size_max)
         body = bytearray()
@@ -176,7 +176,7 @@ class Exchange(NamedTuple):
             if not message["more_body"]:
                 return bytes(body)
 
-    def json(self, value: object, *headers: Header) -> Response:
+    def respond_with_json(self, value: object, *headers: Header) -> Response:
         """Return a JSON response with `value`. It is indented with `?pretty`, and always in -dev mode."""
         body = _encode(value)
         if self.agent.config.dev or (b"pretty" in self.query and "pretty" in self.parameters):
@@ -197,7 +197,7 @@ class Exchange(NamedTuple):
     ) -> Response:
         """Return a JSON list of the items as converted by `to_json`. A long list is encoded in batches."""
         if len(items) <= ITEMS_AT_A_TIME or self.agent.config.dev or b"pretty" in self.query:
-            return self.json([to_json(item) for item in items], *headers)
+            return self.respond_with_json([to_json(item) for item in items], *headers)
         pieces = []
         for start in range(0, len(items), ITEMS_AT_A_TIME):
             encoded = _encode([to_json(item) for item in items[start : start + ITEMS_AT_A_TIME]])

@@ -61,7 +61,7 @@ class _Parser:
     def _peek(self) -> str:
         return self._tokens[self._at][1] if self._at < len(self._tokens) else ""
 
-    def _accept(self, *words: str) -> bool:
+    def _consume_if_next(self, *words: str) -> bool:
         """Consume `words` if they are the next tokens, and return whether they were."""
         ahead = [token for _, token in self._tokens[self._at : self._at + len(words)]]
         if ahead != list(words):
@@ -71,13 +71,13 @@ class _Parser:
 
     def _parse_or(self) -> Predicate:
         parts = [self._parse_and()]
-        while self._accept("or"):
+        while self._consume_if_next("or"):
             parts.append(self._parse_and())
         return parts[0] if len(parts) == 1 else lambda item: any(part(item) for part in parts)
 
     def _parse_and(self) -> Predicate:
         parts = [self._parse_unary()]
-        while self._accept("and"):
+        while self._consume_if_next("and"):
             parts.append(self._parse_unary())
         return parts[0] if len(parts) == 1 else lambda item: all(part(item) for part in parts)
 
@@ -86,12 +86,12 @@ class _Parser:
         if self._depth > DEPTH_MAX:
             raise self._make_syntax_error("it is nested too deeply")
         try:
-            if self._accept("not"):
+            if self._consume_if_next("not"):
                 inner = self._parse_unary()
                 return lambda item: not inner(item)
-            if self._accept("("):
+            if self._consume_if_next("("):
                 inner = self._parse_or()
-                if not self._accept(")"):
+                if not self._consume_if_next(")"):
                     raise self._make_syntax_error("a parenthesis is not closed")
                 return inner
             return self._parse_comparison()
@@ -101,26 +101,26 @@ class _Parser:
     def _parse_comparison(self) -> Predicate:
         begun = self._at
         value = self._parse_value()
-        if self._accept("in") or self._accept("not", "in"):
+        if self._consume_if_next("in") or self._consume_if_next("not", "in"):
             negated = self._tokens[self._at - 2][1] == "not"
             return _make_comparison(self._parse_selector(), _contains, value, negated)
         self._at = begun
         path = self._parse_selector()
-        if self._accept("is", "empty"):
+        if self._consume_if_next("is", "empty"):
             return _make_comparison(path, _is_empty, "", negated=False)
-        if self._accept("is", "not", "empty"):
+        if self._consume_if_next("is", "not", "empty"):
             return _make_comparison(path, _is_empty, "", negated=True)
-        negated = self._accept("not")
-        if self._accept("contains"):
+        negated = self._consume_if_next("not")
+        if self._consume_if_next("contains"):
             return _make_comparison(path, _contains, self._parse_value(), negated)
-        if self._accept("matches"):
+        if self._consume_if_next("matches"):
             expression = self._parse_value()
             try:
                 search = make_matcher(expression)
             except ValueError as error:
                 raise self._make_syntax_error(str(error)) from None
             return _make_comparison(path, lambda value, _: search(_to_text(value)), "", negated)
-        if not negated and (self._accept("==") or self._accept("!=")):
+        if not negated and (self._consume_if_next("==") or self._consume_if_next("!=")):
             unequal = self._tokens[self._at - 1][1] == "!="
             return _make_comparison(path, _is_equal_as_text, self._parse_value(), unequal)
         raise self._make_syntax_error(f"an operator must follow {'.'.join(path)}")
@@ -132,7 +132,7 @@ class _Parser:
         self._at += 1
         if kind == "text":
             return re.sub(r"\\(.)", r"\1", token[1:-1]) if token[0] == '"' else token[1:-1]
-        while kind == "word" and self._accept("."):  # a decimal number
+        while kind == "word" and self._consume_if_next("."):  # a decimal number
             token += f".{self._peek()}"
             self._at += 1
         return token
@@ -145,11 +145,11 @@ class _Parser:
                 raise self._make_syntax_error(f"a name was expected, and not {token!r}")
             names.append(token)
             self._at += 1
-            while self._accept("["):
+            while self._consume_if_next("["):
                 names.append(self._parse_value())
-                if not self._accept("]"):
+                if not self._consume_if_next("]"):
                     raise self._make_syntax_error("a bracket is not closed")
-            if not self._accept("."):
+            if not self._consume_if_next("."):
                 return tuple(names)
 
 

@@ -161,15 +161,15 @@ class HttpServer:
             listener.close()
         for make_protocol in list(self._state.connections):
             cast(Any, make_protocol).shutdown()
-        await self._await_requests()
+        await self._wait_for_pending_requests()
         # Handlers see this as a client disconnect, and finish by themselves.
         for make_protocol in list(self._state.connections):
             cast(Any, make_protocol).transport.abort()
-        await self._await_requests()
+        await self._wait_for_pending_requests()
         for task in list(self._state.tasks):
             task.cancel()
 
-    async def _await_requests(self) -> None:
+    async def _wait_for_pending_requests(self) -> None:
         if self._state.tasks:
             await asyncio.wait(list(self._state.tasks), timeout=CLOSE_SECONDS)
 

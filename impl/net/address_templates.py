@@ -172,7 +172,9 @@ def _filter_interfaces(step: list[str], found: list[Interface]) -> list[Interfac
     match step:
         case ["include" | "exclude" as verb, selector, wanted]:
             return [
-                one for one in found if _is_selected(one, selector.lower(), wanted) == (verb == "include")
+                one
+                for one in found
+                if _matches_selector(one, selector.lower(), wanted) == (verb == "include")
             ]
         case ["sort", keys]:
             return _sort_interfaces(keys, found)
@@ -188,7 +190,7 @@ def _filter_interfaces(step: list[str], found: list[Interface]) -> list[Interfac
     raise ValueError(f"{' '.join(step)!r} is none of include, exclude, sort, unique, limit, offset, math")
 
 
-def _is_selected(one: Interface, selector: str, wanted: str) -> bool:
+def _matches_selector(one: Interface, selector: str, wanted: str) -> bool:
     match selector:
         case "name" | "address":
             is_single = one.address.network.num_addresses == 1

@@ -63,7 +63,7 @@ Result = TypeVar("Result")
 log = logging.getLogger("agent")
 
 
-async def _skip_reload() -> Sequence[str]:
+async def _reload_nothing() -> Sequence[str]:
     return ()
 
 
@@ -130,7 +130,7 @@ class Agent:
         self._pool.gossip.reject_members = self._find_rejection_reasons
         self.local = LocalState(config, ports, self.request, self.members, self.tokens)
         self.events = EventBuffer(config.node_name, self.local)
-        self.reload: Callable[[], Awaitable[Sequence[str]]] = _skip_reload
+        self.reload: Callable[[], Awaitable[Sequence[str]]] = _reload_nothing
         """Reload the configuration files, and return the changed keys that need a restart. If this raises
         RequestFailed, nothing has changed. The code that reads the files installs this callback."""
         self._driver: Driver | None = None
@@ -224,7 +224,7 @@ class Agent:
         self._router.become_server(self._driver, founder, self._pool)
         duties = DUTIES
         if self._guard is not None:
-            self._guard.use_store(machine.store)
+            self._guard.use_store_if_primary(machine.store)
             duties = (*DUTIES, self._guard.maintain_tokens)
         self._server_port = ServerPort(config, ports, lambda: self.tls, self._driver, self._handle_rpc)
         await self._server_port.open()
@@ -331,7 +331,7 @@ class Agent:
         self._requests += 1
         self.limits.admit_outgoing(request)
         if self._driver is not None:
-            self.limits.admit(request, self._driver.core.role)
+            self.limits.admit_incoming(request, self._driver.core.role)
         try:
             return await self._router.request(request, options)
         except RequestFailed:
@@ -340,7 +340,7 @@ class Agent:
 
     async def _handle_rpc(self, request: Request[Result], options: Options, forwarded: bool) -> Reply[Result]:
         """Handle an RPC from another agent. Raises RequestFailed."""
-        self.limits.admit(request, self._router.core.role)
+        self.limits.admit_incoming(request, self._router.core.role)
         return await self._router.handle_rpc(request, options, forwarded)
 
     async def resolve_token(self, token: str) -> Authorizer:

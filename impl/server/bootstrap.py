@@ -92,7 +92,7 @@ class Promise(ServerRequest[PromiseResponse], frozen=True, tag="Founding.Promise
     ballot: Ballot
 
     async def execute(self, server: ServerContext) -> PromiseResponse:
-        return await _get_bootstrapper(server).require_id(self.server).promise(self.ballot)
+        return await _get_bootstrapper(server).require_own_id(self.server).promise(self.ballot)
 
 
 class Accept(ServerRequest[bool], frozen=True, tag="Founding.Accept"):
@@ -105,7 +105,7 @@ class Accept(ServerRequest[bool], frozen=True, tag="Founding.Accept"):
     async def execute(self, server: ServerContext) -> bool:
         return (
             await _get_bootstrapper(server)
-            .require_id(self.server)
+            .require_own_id(self.server)
             .accept(AcceptedProposal(self.ballot, self.configuration))
         )
 
@@ -159,13 +159,13 @@ class Bootstrapper:
         """Whether the cluster was bootstrapped without this server."""
         return self._ledger.founded is not None and self._ledger.founded.get(self._server) is None
 
-    def require_id(self, server: str) -> Bootstrapper:
+    def require_own_id(self, server: str) -> Bootstrapper:
         """Return `self` if `server` is this server's id. Raises RequestFailed otherwise."""
         if server != self._server:
             raise WrongServer(server)
         return self
 
-    async def resume(self) -> None:
+    async def finish_interrupted_bootstrap(self) -> None:
         """Finish a bootstrap that was decided before the last restart."""
         if self._ledger.founded is not None:
             await self.apply_decision(self._ledger.founded)

@@ -2,7 +2,7 @@
 
 Rules
 -----
-1. Only this module changes the core. Every input schedules `_process_core`, at most once per turn of the
+1. Only this module changes the core. Every input schedules `_run_core_and_notify_observers`, at most once per turn of the
    event loop, so inputs that arrive together are handled as a batch.
 2. Effects that depend on the disk wait for the writer. The writer is one task that appends, in order,
    everything queued while it was busy, and then syncs once (group commit).
@@ -184,7 +184,7 @@ class Driver:
         self._refused: set[str] = set()
         """The servers of another era (see `EraMismatch`) that have been logged already."""
         self._writer = self._loop.create_task(self._run_writer())
-        self._schedule_core_processing()
+        self._schedule_core_step()
 
     # --- Inputs
 
@@ -207,7 +207,7 @@ class Driver:
             log.debug("%s", error)
         except Exception as error:  # see `fail`
             self.fail(error)
-        self._schedule_core_processing()
+        self._schedule_core_step()
 
     async def propose(self, command: bytes) -> Any:
         """Replicate a command and apply it. Returns its result.
@@ -218,7 +218,7 @@ class Driver:
             raise NotLeader(self.core.leader)
         future: asyncio.Future[Any] = self._loop.create_future()
         self._waiting_proposals.append(_Proposal(command, future))
-        self._schedule_core_processing()
+        self._schedule_core_step()
         return await future
 
     async def read_barrier(self) -> None:
@@ -232,7 +232,7 @@ class Driver:
         number = self._read_number
         self.core.read_index(number, self._clock.monotonic_ns())
         self._reads[number] = future
-        self._schedule_core_processing()
+        self._schedule_core_step()
         try:
             await future
         finally:
@@ -256,7 +256,7 @@ class Driver:
     def change_configuration(self, change: ConfigurationChange) -> int:
         """Propose a configuration change, and return its log index. Raises ProposalRefused."""
         index = self.core.propose_configuration(change, self._clock.monotonic_ns())
-        self._schedule_core_processing()
+        self._schedule_core_step()
         return index
 
     async def commit_configuration(self, change: ConfigurationChange) -> None:
@@ -270,13 +270,13 @@ class Driver:
     def replicate_forced_configuration(self) -> None:
         """Replicate the configuration that an operator forced with `peers.json`. Raises ProposalRefused."""
         self.core.propose_current_configuration(self._clock.monotonic_ns())
-        self._schedule_core_processing()
+        self._schedule_core_step()
 
     def transfer_leadership(self, target: str | None = None) -> None:
         """Start a leadership transfer to `target`, or to the most up-to-date voter. Raises
         ProposalRefused."""
         self.core.transfer_leadership(target, self._clock.monotonic_ns())
-        self._schedule_core_processing()
+        self._schedule_core_step()
 
     async def wait_for_transfer(self) -> None:
         """Wait until this server has stepped down or has abandoned the leadership transfer."""
@@ -286,33 +286,33 @@ class Driver:
     def bootstrap(self, configuration: Configuration) -> None:
         """Start a new cluster. Raises ConfigurationChangeRefused if this server already has one."""
         self.core.bootstrap(configuration)
-        self._schedule_core_processing()
+        self._schedule_core_step()
 
     # --- The core's effects
 
-    def _schedule_core_processing(self) -> None:
+    def _schedule_core_step(self) -> None:
         if not self._is_scheduled and not self.failed.done():
             self._is_scheduled = True
-            self._loop.call_soon(self._process_core)
+            self._loop.call_soon(self._run_core_and_notify_observers)
 
     def _on_timer(self) -> None:
         self._timer = None
         self._timer_ns = NEVER_NS
-        self._process_core()
+        self._run_core_and_notify_observers()
 
-    def _process_core(self) -> None:
+    def _run_core_and_notify_observers(self) -> None:
         self._is_scheduled = False
         if self.failed.done():
             return
         try:
-            self._run_core_once()
+            self._step_core_and_execute_effects()
             self._notify_observers()
         except Exception as error:  # see `fail`
             self.fail(error)
             return
         self._set_timer()
 
-    def _run_core_once(self) -> None:
+    def _step_core_and_execute_effects(self) -> None:
         now_ns = self._clock.monotonic_ns()
         if now_ns >= self.core.deadline_ns:
             self.core.tick(now_ns)
@@ -332,12 +332,12 @@ class Driver:
             self._enqueue_write(_WriteJob(effects))
         self._apply_to_state_machine(effects)
         for number in effects.reads_failed:
-            self._fail_read(number)
+            self._fail_read_barrier(number)
         for number, index in effects.reads:
             heapq.heappush(self._unapplied_reads, (index, number))
-        self._complete_reads()
+        self._complete_read_barriers()
 
-    def _complete_reads(self) -> None:
+    def _complete_read_barriers(self) -> None:
         """Complete the read barriers whose index has been applied."""
         while self._unapplied_reads and self._unapplied_reads[0][0] <= self.machine.last_applied:
             index, number = heapq.heappop(self._unapplied_reads)
@@ -368,9 +368,9 @@ class Driver:
         if self._catching_up is not None:
             self._backlog.extend(effects.apply)
         elif effects.apply:
-            self._apply_or_defer(effects.apply)
+            self._apply_or_defer_entries(effects.apply)
 
-    def _apply_or_defer(self, entries: Sequence[Entry]) -> None:
+    def _apply_or_defer_entries(self, entries: Sequence[Entry]) -> None:
         """Apply the entries that are quick to apply, and leave the rest to a background task."""
         at_once = size = 0
         if len(entries) <= APPLIED_AT_ONCE:
@@ -418,11 +418,11 @@ class Driver:
                 entries, size = entries + 1, size + len(entry.data)
                 if entries >= APPLIED_AT_ONCE or size >= APPLIED_BYTES_AT_ONCE:
                     entries = size = 0
-                    self._complete_reads()
+                    self._complete_read_barriers()
                     await asyncio.sleep(0)
             self._catching_up = None
-            self._complete_reads()
-            self._schedule_core_processing()
+            self._complete_read_barriers()
+            self._schedule_core_step()
             for _ in self.machine.store.free_replaced_rows():
                 await asyncio.sleep(0)
         except Exception as error:  # see `fail`
@@ -493,7 +493,7 @@ class Driver:
         # Wake the blocking queries, so that they move to the new leader.
         self.machine.store.wake_all()
 
-    def _fail_read(self, number: int) -> None:
+    def _fail_read_barrier(self, number: int) -> None:
         future = self._reads.get(number)
         if future is not None and not future.done():
             future.set_exception(NotLeader(self.core.leader))
@@ -536,7 +536,7 @@ class Driver:
                             write.passed.set_result(None)
                     self.core.on_synced(max(w.effects.batch for w in batch), self._clock.monotonic_ns())
                 self._writing = False
-                self._schedule_core_processing()
+                self._schedule_core_step()
         except Exception as error:  # see `fail`
             self.fail(error)
 

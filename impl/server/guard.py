@@ -112,7 +112,7 @@ class AclGuard:
             Rule("node", "", True, Access.READ),
         )
 
-    def use_store(self, store: Store) -> None:
+    def use_store_if_primary(self, store: Store) -> None:
         """Resolve tokens from this server's `store`, if this is the primary datacenter."""
         if self._config.primary_datacenter in ("", self._config.datacenter):
             self._store = store
@@ -152,9 +152,9 @@ class AclGuard:
 
     async def resolve_token(self, secret: str) -> Authorizer:
         """Return the permissions of a token. Raises RequestFailed if the token is unknown."""
-        return (await self._make_resolver(secret))()
+        return (await self._make_token_resolver(secret))()
 
-    async def _make_resolver(self, secret: str) -> Callable[[], Authorizer]:
+    async def _make_token_resolver(self, secret: str) -> Callable[[], Authorizer]:
         """Return a function that looks up the token's current permissions.
 
         This method and the returned function can both raise RequestFailed.
@@ -262,7 +262,7 @@ class AclGuard:
             return FilteredQuery(abroad, lambda: self._make_context(UNCHECKED, store))
         if type(query) in self._open_to_all:
             return FilteredQuery(query, lambda: self._make_context(UNCHECKED, store))
-        resolver = await self._make_resolver(_find_prepared_query_token(query, store) or options.token)
+        resolver = await self._make_token_resolver(_find_prepared_query_token(query, store) or options.token)
         return FilteredQuery(query, lambda: self._make_context(resolver(), store))
 
     async def propose(

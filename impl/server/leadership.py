@@ -90,7 +90,7 @@ class Leadership:
 
     async def _supervise_duties(self) -> None:
         while True:
-            await self._wait_for_leadership(leads=True)
+            await self._wait_for_leadership_change(leads=True)
             try:
                 await self._driver.read_barrier()  # an entry of this term is committed, and applied
             except ProposalRefused:
@@ -98,11 +98,11 @@ class Leadership:
                 continue
             async with asyncio.TaskGroup() as group:
                 tasks = [group.create_task(self._run_duty(duty)) for duty in self._duties]
-                await self._wait_for_leadership(leads=False)
+                await self._wait_for_leadership_change(leads=False)
                 for task in tasks:
                     task.cancel()
 
-    async def _wait_for_leadership(self, leads: bool) -> None:
+    async def _wait_for_leadership_change(self, leads: bool) -> None:
         """Wait until this server becomes the leader or, if `leads` is false, until its leadership ends.
 
         A new term or a restored snapshot also counts as the end of its leadership.

@@ -30,7 +30,12 @@ from splitbrain.impl.raft import (
 from splitbrain.impl.requests import Identity, RequestFailed, ServerContext, ServerRequest
 from splitbrain.impl.server.bootstrap import TURN_NS, Bootstrapper
 from splitbrain.impl.server.driver import Driver
-from splitbrain.impl.server.reconciling import ClusterView, NonVoterHealth, StabilityTracker, choose_change
+from splitbrain.impl.server.reconciling import (
+    ClusterView,
+    NonVoterHealth,
+    StabilityTracker,
+    choose_configuration_change,
+)
 from splitbrain.impl.server.routing import Router
 from splitbrain.impl.server.rpc import ConnectionLost, ServerUnreachable
 
@@ -133,7 +138,7 @@ class Membership:
         """Bootstrap a cluster once `bootstrap_expect` servers are alive. Returns early if one exists."""
         expect, own_id = self._config.bootstrap_expect, self._config.node_id
         waited = 0
-        await self._bootstrapper.resume()
+        await self._bootstrapper.finish_interrupted_bootstrap()
         while expect and not self._bootstrapper.has_cluster and not self._bootstrapper.is_waiting_to_be_added:
             # Servers without `bootstrap_expect` wait to be added.
             servers = sorted(
@@ -203,7 +208,7 @@ class Membership:
         row = get_cluster(leader.store)
         configuration = self._driver.core.configuration
         alive = self._list_servers_with_status("alive")
-        change = choose_change(
+        change = choose_configuration_change(
             configuration,
             self._build_cluster_view(alive, row.autopilot),
             cleans_up=row.autopilot.cleanup_dead_servers,
@@ -237,7 +242,9 @@ class Membership:
             gone=frozenset(
                 {server.id for server in self._list_servers_with_status("left")} | self._forgotten
             ),
-            steady=self._stability.find_promotable(self._assess_non_voters(here, now_ns), autopilot, now_ns),
+            steady=self._stability.find_promotable(
+                self._assess_non_voter_health(here, now_ns), autopilot, now_ns
+            ),
         )
 
     async def _can_join(self, server: ServerInfo, own_cluster: str) -> bool:
@@ -275,7 +282,7 @@ class Membership:
             log.error("server %s (%s) is not added: %s", server.name, server.id, why)
         return False
 
-    def _assess_non_voters(self, alive: frozenset[str], now_ns: int) -> Iterator[NonVoterHealth]:
+    def _assess_non_voter_health(self, alive: frozenset[str], now_ns: int) -> Iterator[NonVoterHealth]:
         core = self._driver.core
         for server in core.configuration.servers:
             progress = core.progress.get(server.id)

@@ -250,7 +250,7 @@ class Pool:
                 # Shielded, or the timeout would cancel the future that has to report it.
                 await asyncio.shield(exchange.finished)
         except (OSError, TimeoutError) as failure:
-            exchange.end(str(failure) or "no answer")
+            exchange.finish_with_error(str(failure) or "no answer")
         finally:
             exchange.abort()
         error = exchange.finished.result()
@@ -328,12 +328,12 @@ class _StreamExchange(asyncio.Protocol):
         except MalformedMessage as error:
             self._pool.log.warning("malformed stream of %s:%d: %s", *self.source, error)
             if self._effect is None and not self.finished.done():
-                self.end(str(error))
+                self.finish_with_error(str(error))
                 self._respond_and_close(
                     encode(ErrorReply(str(error)))
                 )  # report a missing or wrong key to the peer
             else:
-                self.end(str(error))
+                self.finish_with_error(str(error))
                 self.abort()
             return
         if message is None or self.finished.done():
@@ -354,18 +354,18 @@ class _StreamExchange(asyncio.Protocol):
         self._transport.close()
 
     def connection_lost(self, exc: Exception | None) -> None:
-        self.end(str(exc) if exc else "closed without an answer")
+        self.finish_with_error(str(exc) if exc else "closed without an answer")
         self._pool.untrack_exchange(self)
         if self._deadline is not None:
             self._deadline.cancel()
 
     def abort(self) -> None:
-        self.end("aborted")
+        self.finish_with_error("aborted")
         if self._transport is not None:
             self._transport.abort()
         self._pool.untrack_exchange(self)
 
-    def end(self, why: str) -> None:
+    def finish_with_error(self, why: str) -> None:
         """Complete the exchange with the error `why`, unless it has already finished."""
         if not self.finished.done():
             self.finished.set_result(why)

@@ -48,7 +48,7 @@ CheckResult = tuple[str, str]
 async def run_probe(probe: CheckSpec, ports: Ports) -> CheckResult:
     """Run a check once, and return its status and output. A timeout or an error is critical."""
     timeout_ns = probe.timeout_ns or TIMEOUT_NS
-    asking = {"http": _check_http, "tcp": _check_tcp, "script": _run_script}[probe.type]
+    asking = {"http": _run_http_check, "tcp": _run_tcp_check, "script": _run_script}[probe.type]
     try:
         async with asyncio.timeout(timeout_ns / 1e9):
             return await asking(probe, ports)
@@ -58,18 +58,18 @@ async def run_probe(probe: CheckSpec, ports: Ports) -> CheckResult:
         return CRITICAL, f"{probe.http or probe.tcp or ' '.join(probe.script)}: {error}"
 
 
-async def _check_http(probe: CheckSpec, ports: Ports) -> CheckResult:
+async def _run_http_check(probe: CheckSpec, ports: Ports) -> CheckResult:
     step = probe
     for _ in range(REQUESTS_MAX):
         status, text, location = await _send_http_request(step, ports)
         if status not in REDIRECTS or not location or probe.disable_redirects:
             output = f"HTTP {probe.method} {probe.http}: {status} Output: {text}"
             return PASSING if 200 <= status < 300 else WARNING if status == 429 else CRITICAL, output
-        step = _follow_redirect(step, status, location)
+        step = _build_redirected_check(step, status, location)
     raise ValueError(f"stopped after {REQUESTS_MAX} redirects")
 
 
-def _follow_redirect(probe: CheckSpec, status: int, location: str) -> CheckSpec:
+def _build_redirected_check(probe: CheckSpec, status: int, location: str) -> CheckSpec:
     url = urljoin(probe.http, location)
     if urlsplit(url).hostname != urlsplit(probe.http).hostname:  # headers may hold credentials
         probe = msgspec.structs.replace(probe, header={}, tls_server_name="")
@@ -165,7 +165,7 @@ class _HttpClientProtocol(asyncio.Protocol):
             self.done.set_exception(exc or ConnectionResetError("closed without an answer"))
 
 
-async def _check_tcp(probe: CheckSpec, ports: Ports) -> CheckResult:
+async def _run_tcp_check(probe: CheckSpec, ports: Ports) -> CheckResult:
     host, _, port = probe.tcp.rpartition(":")
     transport = await ports.network.connect(
         asyncio.Protocol, await _resolve_address(host.strip("[]"), int(port))

@@ -79,7 +79,7 @@ class RateLimits:
         self.counters["consul.client.rpc.exceeded"] += 1
         raise RequestFailed(TOO_MANY_CALLS, FailureCode.RETRY_ELSEWHERE)
 
-    def admit(self, request: Request[Any], role: Role) -> None:
+    def admit_incoming(self, request: Request[Any], role: Role) -> None:
         """Count a request that this server receives against its read or write rate limit. Raises
         RequestFailed if the limit is exceeded and enforced."""
         mode = self._config.mode

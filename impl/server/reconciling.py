@@ -40,14 +40,14 @@ class ClusterView:
     """The non-voters that are ready for promotion."""
 
 
-def choose_change(
+def choose_configuration_change(
     configuration: Configuration, known: ClusterView, *, cleans_up: bool, voters_min: int
 ) -> ConfigurationChange | None:
     """Return the next configuration change, or None if none is needed or none is safe."""
 
     answering = known.answering - known.failed  # either Raft or gossip may notice a failure first
 
-    def keeps_quorum(change: ConfigurationChange) -> bool:
+    def would_keep_quorum(change: ConfigurationChange) -> bool:
         voters = apply_change(configuration, change).voters
         return 2 * sum(voter in answering for voter in voters) > len(voters)
 
@@ -67,7 +67,7 @@ def choose_change(
         wanted += [RemoveServer(server.id) for server in dead if not server.voter]
         if len(voters) % 2 == 0 and len(voters) > max(2, voters_min):
             wanted += [RemoveServer(server.id) for server in dead if server.voter]
-    return next((change for change in wanted if keeps_quorum(change)), None)
+    return next((change for change in wanted if would_keep_quorum(change)), None)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

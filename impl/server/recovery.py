@@ -62,7 +62,7 @@ def _parse_peers(data: bytes) -> Configuration:
     return Configuration(servers)
 
 
-def _last_configuration_term(restored: Restored) -> int:
+def _find_last_configuration_term(restored: Restored) -> int:
     """Return the term of the latest configuration entry, or else the snapshot's term."""
     terms = [entry.term for entry in restored.entries if entry.kind == EntryKind.CONFIGURATION]
     return max(terms, default=0 if restored.snapshot is None else restored.snapshot.term)
@@ -78,7 +78,10 @@ async def recover(disk: Disk, restored: Restored) -> Recovery | None:
         recovery = Recovery(compute_first_term_of_era(configuration, restored.hard_state.term), configuration)
         if SAVED_FILE in disk.names():
             before = msgspec.msgpack.decode(disk.read(SAVED_FILE), type=Recovery)
-            if before.configuration == configuration and _last_configuration_term(restored) <= before.term:
+            if (
+                before.configuration == configuration
+                and _find_last_configuration_term(restored) <= before.term
+            ):
                 recovery = before  # the same file was given twice, with no configuration change in between
         kept = msgspec.msgpack.encode(add_version(recovery, FORMAT_VERSION))
         await disk.replace(SAVED_FILE, kept)

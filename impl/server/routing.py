@@ -362,7 +362,7 @@ class Router:
         return options.datacenter not in ("", self._config.datacenter)
 
     async def _forward_to_datacenter(self, request: Request[Result], options: Options) -> Reply[Result]:
-        servers = None if self.wan is None else self.wan.servers(options.datacenter)
+        servers = None if self.wan is None else self.wan.get_server_list(options.datacenter)
         if servers is None:
             raise RequestFailed(NO_PATH)
         why = NO_REMOTE_SERVER

@@ -323,7 +323,7 @@ class _RpcClient:
     async def call(
         self, request: Request[Any], options: Options, forwarded: bool, timeout_ns: int
     ) -> Reply[Any]:
-        frames = self._frames or await self._open()
+        frames = self._frames or await self._open_connection()
         if self._end or not frames.is_open:  # it closed before this task resumed
             raise ServerUnreachable(f"{self._name}: {self._end or 'closed'}")
         try:
@@ -347,7 +347,7 @@ class _RpcClient:
             if self._waiting.pop(call_id, None) is not None:
                 frames.send(_encode(Cancel(call_id)))
 
-    async def _open(self) -> FramedConnection:
+    async def _open_connection(self) -> FramedConnection:
         """Open the connection. All callers share one attempt, and cancelling a caller does not cancel it."""
         if self._opening is None:
             loop = asyncio.get_running_loop()

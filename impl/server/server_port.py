@@ -80,13 +80,13 @@ class ServerPort:
         for connection in list(self.connections):
             connection.abort()
 
-    def connection_made(self, connection: _Connection) -> Timer:
+    def track_connection(self, connection: _Connection) -> Timer:
         """Track a new connection, and return the timer that closes it unless the handshake ends first."""
         self.connections[connection] = None
         clock = self._ports.clock
         return clock.call_at(clock.monotonic_ns() + self._config.rpc_handshake_timeout_ns, connection.abort)
 
-    def connection_opened(self, connection: _Connection, kind: int) -> None:
+    def attach_protocol_handler(self, connection: _Connection, kind: int) -> None:
         """Attach the Raft or RPC handler to a connection, according to its protocol byte `kind`."""
         is_server = self._has_server_rights(connection)
         if kind == RAFT and not is_server:
@@ -107,7 +107,7 @@ class ServerPort:
         session = connection.session
         return session is not None and is_server(session, self._config.datacenter, self._config.dns.domain)
 
-    def connection_closed(self, connection: _Connection) -> None:
+    def untrack_connection(self, connection: _Connection) -> None:
         self.connections.pop(connection, None)
 
     def has_buffer_space(self) -> bool:
@@ -155,7 +155,7 @@ class _Connection(FramedConnection):
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         super().connection_made(transport)
-        self._deadline = self._port.connection_made(self)
+        self._deadline = self._port.track_connection(self)
         address = self.peer.rpartition(":")[0]
         if self._port.connection_limit.admit(address):
             self._counted_address = address
@@ -165,7 +165,7 @@ class _Connection(FramedConnection):
     def on_protocol_byte(self, kind: int) -> None:
         if self._deadline is not None:
             self._deadline.cancel()
-        self._port.connection_opened(self, kind)
+        self._port.attach_protocol_handler(self, kind)
 
     def data_received(self, data: bytes) -> None:
         if self.kind is None and self.session is None:
@@ -209,4 +209,4 @@ class _Connection(FramedConnection):
             self._deadline.cancel()
         if self._counted_address is not None:
             self._port.connection_limit.release(self._counted_address)
-        self._port.connection_closed(self)
+        self._port.untrack_connection(self)

@@ -86,7 +86,7 @@ class WanPool:
 
     # --- Remote servers
 
-    def servers(self, datacenter: str) -> ServerList | None:
+    def get_server_list(self, datacenter: str) -> ServerList | None:
         """Return a datacenter's live servers, possibly none, or None if the datacenter is unknown."""
         return self._servers.get(datacenter)
 

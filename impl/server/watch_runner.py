@@ -62,8 +62,8 @@ class WatchRunner:
         cursor = WatchCursor(watch)
         while True:
             try:
-                index, body = await self._send_get_request(watch, *cursor.request())
-                if cursor.advance(index, body):
+                index, body = await self._send_get_request(watch, *cursor.build_request())
+                if cursor.record_response(index, body):
                     await self._run_handler(
                         watch, str(index), json.dumps(cursor.result, separators=(",", ":")) + "\n"
                     )

@@ -61,8 +61,8 @@ def parse(data: bytes, source: str, form: str, warnings: list[str]) -> Settings:
     text = _decode_text(data, source)
     if not text.strip():
         return {}
-    objects = _parse_objects(text, source, form)
-    _check_numbers(objects, source)
+    objects = _parse_hcl_or_json(text, source, form)
+    _check_number_ranges(objects, source)
     return validate(objects, source, warnings)
 
 
@@ -82,7 +82,7 @@ def _decode_text(data: bytes, source: str) -> str:
         ) from error
 
 
-def _parse_objects(text: str, source: str, form: str) -> dict[str, Any]:
+def _parse_hcl_or_json(text: str, source: str, form: str) -> dict[str, Any]:
     if form == "hcl":
         try:
             return hcl.parse(text)
@@ -105,7 +105,7 @@ def _parse_objects(text: str, source: str, form: str) -> dict[str, Any]:
     return value
 
 
-def _check_numbers(objects: dict[str, Any], source: str) -> None:
+def _check_number_ranges(objects: dict[str, Any], source: str) -> None:
     """Raise BrokenConfig if a number does not fit into 64 bits, which is Consul's limit."""
     left: list[tuple[str, Any]] = list(objects.items())
     while left:

@@ -34,7 +34,7 @@ class Subscriber(logging.Handler):
         except asyncio.QueueFull:
             self._missed += 1
 
-    async def next(self) -> str:
+    async def wait_for_lines(self) -> str:
         """Wait for a log line, and return all buffered lines as newline-terminated text."""
         lines = [await self._lines.get()]
         while not self._lines.empty():

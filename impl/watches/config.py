@@ -36,7 +36,7 @@ class Watch(WatchPlan, frozen=True, forbid_unknown_fields=True):
 
     def __repr__(self) -> str:
         """Describe the watch without its token and handler, which may hold secrets."""
-        return f"watch of {self.request()[0]}"
+        return f"watch of {self.build_request()[0]}"
 
 
 def parse_watch(given: dict[str, Any]) -> Watch:

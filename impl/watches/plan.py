@@ -53,7 +53,7 @@ class WatchPlan(msgspec.Struct, frozen=True):
         if self.service and self.state:
             raise ValueError("Cannot specify service and state")
 
-    def request(self) -> tuple[str, dict[str, Any]]:
+    def build_request(self) -> tuple[str, dict[str, Any]]:
         """Return the HTTP path and the query parameters that the watch polls."""
         match self.type:
             case "key":
@@ -82,9 +82,9 @@ class WatchCursor:
         self._index = 0
         self._failures = 0
 
-    def request(self) -> tuple[str, dict[str, Any]]:
+    def build_request(self) -> tuple[str, dict[str, Any]]:
         """Return the path and the parameters of the next blocking query."""
-        path, query = self._plan.request()
+        path, query = self._plan.build_request()
         return path, query | ({"index": self._index, "wait": f"{WAIT_SECONDS}s"} if self._index else {})
 
     def record_failure(self) -> int:
@@ -92,7 +92,7 @@ class WatchCursor:
         self._failures += 1
         return min(RETRY_SECONDS * self._failures**2, RETRY_SECONDS_MAX)
 
-    def advance(self, index: int, body: bytes) -> bool:
+    def record_response(self, index: int, body: bytes) -> bool:
         """Record a response, and return whether the handler must run."""
         self._failures = 0
         known, self._index = self._index, index

@@ -47,7 +47,7 @@ Kind = TypeVar("Kind", bound=msgspec.Struct)
 async def _read_body(exchange: Exchange, kind: type[Kind], what: str) -> Kind:
     """Decode the request body as `kind`. Raises HttpError 400, whose message starts with `what`."""
     try:
-        return body.decode(await exchange.body(body.BODY_BYTES_MAX), kind)
+        return body.decode(await exchange.read_body(body.BODY_BYTES_MAX), kind)
     except ValueError as error:
         raise HttpError(400, f"{what} decoding failed: {error}") from None
 
@@ -57,7 +57,7 @@ async def _read_body(exchange: Exchange, kind: type[Kind], what: str) -> Kind:
 
 async def _bootstrap_acls(exchange: Exchange) -> Response:
     given = BootstrapBody()
-    if exchange.content_length():
+    if exchange.get_content_length():
         given = await _read_body(exchange, BootstrapBody, "Request")
     new_id = exchange.agent.new_id
     order = leader_requests.BootstrapTokens(new_id(), given.bootstrap_secret or new_id())
@@ -67,7 +67,7 @@ async def _bootstrap_acls(exchange: Exchange) -> Response:
         if "ACL bootstrap no longer allowed" in str(error):
             raise RequestFailed(f"Permission denied: {error}", FailureCode.DENIED) from error
         raise
-    return exchange.json({"ID": made.token.secret, **token_to_json(made)})
+    return exchange.respond_with_json({"ID": made.token.secret, **token_to_json(made)})
 
 
 async def _list_tokens(exchange: Exchange) -> Response:
@@ -82,10 +82,14 @@ async def _list_tokens(exchange: Exchange) -> Response:
 
 async def _create_token(exchange: Exchange) -> Response:
     given = await _read_body(exchange, TokenBody, "Token")
-    return await _set_token(exchange, given, given.accessor_id or exchange.agent.new_id(), is_new=True)
+    return await _create_or_update_token(
+        exchange, given, given.accessor_id or exchange.agent.new_id(), is_new=True
+    )
 
 
-async def _set_token(exchange: Exchange, given: TokenBody, accessor: str, *, is_new: bool) -> Response:
+async def _create_or_update_token(
+    exchange: Exchange, given: TokenBody, accessor: str, *, is_new: bool
+) -> Response:
     if given.auth_method:
         raise RequestFailed("AuthMethod field is disallowed outside of login")
     if given.secret_id == HIDDEN:
@@ -93,7 +97,7 @@ async def _set_token(exchange: Exchange, given: TokenBody, accessor: str, *, is_
     secret = given.secret_id or (exchange.agent.new_id() if is_new else "")
     token = given.to_row(accessor, secret)
     order = leader_requests.SetToken(token, given.policies, given.roles, given.ttl_ns, is_new)
-    return exchange.json(token_to_json((await exchange.request(order, at_once=True)).result))
+    return exchange.respond_with_json(token_to_json((await exchange.request(order, at_once=True)).result))
 
 
 async def _handle_token_request(exchange: Exchange) -> Response:
@@ -104,7 +108,9 @@ async def _handle_token_request(exchange: Exchange) -> Response:
         given = await _read_body(exchange, TokenBody, "Token")
         if given.accessor_id not in ("", accessor):
             raise HttpError(400, "Token Accessor ID in URL and payload do not match")
-        return await _set_token(exchange, given, accessor or exchange.agent.new_id(), is_new=not accessor)
+        return await _create_or_update_token(
+            exchange, given, accessor or exchange.agent.new_id(), is_new=not accessor
+        )
     if not accessor:
         raise HttpError(400, "Missing token AccessorID")
     if exchange.method == "DELETE":
@@ -115,7 +121,7 @@ async def _handle_token_request(exchange: Exchange) -> Response:
     shown = token_to_json(reply.result)
     if "expanded" in exchange.parameters:
         shown |= await _expand_token(exchange, reply.result)
-    return exchange.json(shown, *make_query_headers(reply))
+    return exchange.respond_with_json(shown, *make_query_headers(reply))
 
 
 def _raise_token_not_found() -> NoReturn:
@@ -129,14 +135,14 @@ async def _clone_token(exchange: Exchange, accessor: str) -> Response:
     made = (await exchange.request(order, at_once=True)).result
     if made is None:
         _raise_token_not_found()
-    return exchange.json(token_to_json(made))
+    return exchange.respond_with_json(token_to_json(made))
 
 
 async def _read_own_token(exchange: Exchange) -> Response:
     reply = await exchange.request(queries.ReadOwnToken(exchange.token))
     if reply.result is None:
         _raise_token_not_found()
-    return exchange.json(token_to_json(reply.result), *make_query_headers(reply))
+    return exchange.respond_with_json(token_to_json(reply.result), *make_query_headers(reply))
 
 
 async def _expand_token(exchange: Exchange, view: TokenView) -> dict[str, Any]:
@@ -171,7 +177,7 @@ async def _expand_token(exchange: Exchange, view: TokenView) -> dict[str, Any]:
 async def _delete_acl_object(exchange: Exchange, order: Any, what: str) -> Response:
     if not (await exchange.request(order, at_once=True)).result:
         raise HttpError(404, f"Cannot find {what} to delete")
-    return exchange.json(True)
+    return exchange.respond_with_json(True)
 
 
 def _make_not_found_error(what: str, id_: str = "") -> HttpError:
@@ -193,13 +199,13 @@ async def _create_policy(exchange: Exchange) -> Response:
     given = await _read_body(exchange, PolicyBody, "Policy")
     if given.id:
         raise HttpError(400, "Cannot specify the ID when creating a new policy")
-    return await _set_policy(exchange, given, "")
+    return await _create_or_update_policy(exchange, given, "")
 
 
-async def _set_policy(exchange: Exchange, given: PolicyBody, id_: str) -> Response:
+async def _create_or_update_policy(exchange: Exchange, given: PolicyBody, id_: str) -> Response:
     policy = given.to_row(id_ or exchange.agent.new_id())
     made = (await exchange.request(leader_requests.SetPolicy(policy, is_new=not id_), at_once=True)).result
-    return exchange.json(policy_to_json(made))
+    return exchange.respond_with_json(policy_to_json(made))
 
 
 async def _handle_policy_request(exchange: Exchange) -> Response:
@@ -208,7 +214,7 @@ async def _handle_policy_request(exchange: Exchange) -> Response:
         given = await _read_body(exchange, PolicyBody, "Policy")
         if given.id not in ("", id_):
             raise HttpError(400, "Policy ID in URL and payload do not match")
-        return await _set_policy(exchange, given, id_)
+        return await _create_or_update_policy(exchange, given, id_)
     if not id_:
         raise HttpError(400, "Missing policy ID")
     if exchange.method == "DELETE":
@@ -227,7 +233,7 @@ async def _respond_with_policy(exchange: Exchange, query: queries.ReadPolicy) ->
     reply = await exchange.request(query)
     if reply.result is None:
         raise _make_not_found_error("policy", query.id)
-    return exchange.json(policy_to_json(reply.result), *make_query_headers(reply))
+    return exchange.respond_with_json(policy_to_json(reply.result), *make_query_headers(reply))
 
 
 # --- Roles
@@ -239,10 +245,10 @@ async def _list_roles(exchange: Exchange) -> Response:
 
 
 async def _create_role(exchange: Exchange) -> Response:
-    return await _set_role(exchange, "")
+    return await _create_or_update_role(exchange, "")
 
 
-async def _set_role(exchange: Exchange, id_: str) -> Response:
+async def _create_or_update_role(exchange: Exchange, id_: str) -> Response:
     given = await _read_body(exchange, RoleBody, "Role")
     if given.id not in ("", id_):
         raise HttpError(400, "Role ID in URL and payload do not match")
@@ -250,13 +256,13 @@ async def _set_role(exchange: Exchange, id_: str) -> Response:
     made = (
         await exchange.request(leader_requests.SetRole(role, given.policies, is_new=not id_), at_once=True)
     ).result
-    return exchange.json(role_to_json(made))
+    return exchange.respond_with_json(role_to_json(made))
 
 
 async def _handle_role_request(exchange: Exchange) -> Response:
     id_ = parse_key(exchange.path)
     if exchange.method == "PUT":
-        return await _set_role(exchange, id_)
+        return await _create_or_update_role(exchange, id_)
     if not id_:
         raise HttpError(400, "Missing role ID")
     if exchange.method == "DELETE":
@@ -275,7 +281,7 @@ async def _respond_with_role(exchange: Exchange, query: queries.ReadRole) -> Res
     reply = await exchange.request(query)
     if reply.result is None:
         raise _make_not_found_error("role", query.id)
-    return exchange.json(role_to_json(reply.result), *make_query_headers(reply))
+    return exchange.respond_with_json(role_to_json(reply.result), *make_query_headers(reply))
 
 
 # --- Agent tokens
@@ -303,7 +309,7 @@ async def _set_agent_token(exchange: Exchange) -> Response:
 
 async def _get_replication_status(exchange: Exchange) -> Response:
     """Report that ACL replication is disabled: a secondary datacenter asks the primary instead."""
-    return exchange.json(
+    return exchange.respond_with_json(
         {
             "Enabled": False,
             "Running": False,
@@ -322,10 +328,10 @@ async def _get_replication_status(exchange: Exchange) -> Response:
 async def _respond_with_empty_list(exchange: Exchange) -> Response:
     """Return an empty list of auth methods or binding rules. The caller still needs `acl:read`."""
     reply = await exchange.request(queries.ListPolicies())
-    return exchange.json([], *make_query_headers(reply))
+    return exchange.respond_with_json([], *make_query_headers(reply))
 
 
-def _make_unsupported_handler(what: str) -> Callable[[Exchange], Awaitable[Response]]:
+def _make_unsupported_feature_handler(what: str) -> Callable[[Exchange], Awaitable[Response]]:
     async def handle_request(exchange: Exchange) -> Response:
         await exchange.request(queries.ListPolicies(), at_once=True)
         if exchange.method == "PUT":
@@ -376,11 +382,11 @@ ROUTES = {
     "/v1/acl/role/name/": _make_acl_route("GET", to=_read_role_by_name),
     "/v1/acl/role/": _make_acl_route(*_ALL, to=_handle_role_request),
     "/v1/acl/auth-methods": _make_acl_route("GET", to=_respond_with_empty_list),
-    "/v1/acl/auth-method": _make_acl_route("PUT", to=_make_unsupported_handler("auth method")),
-    "/v1/acl/auth-method/": _make_acl_route(*_ALL, to=_make_unsupported_handler("auth method")),
+    "/v1/acl/auth-method": _make_acl_route("PUT", to=_make_unsupported_feature_handler("auth method")),
+    "/v1/acl/auth-method/": _make_acl_route(*_ALL, to=_make_unsupported_feature_handler("auth method")),
     "/v1/acl/binding-rules": _make_acl_route("GET", to=_respond_with_empty_list),
-    "/v1/acl/binding-rule": _make_acl_route("PUT", to=_make_unsupported_handler("binding rule")),
-    "/v1/acl/binding-rule/": _make_acl_route(*_ALL, to=_make_unsupported_handler("binding rule")),
+    "/v1/acl/binding-rule": _make_acl_route("PUT", to=_make_unsupported_feature_handler("binding rule")),
+    "/v1/acl/binding-rule/": _make_acl_route(*_ALL, to=_make_unsupported_feature_handler("binding rule")),
     "/v1/agent/token/": _make_acl_route("PUT", to=_set_agent_token),
     "/v1/acl/login": _make_acl_route("POST", to=_login),
     "/v1/acl/logout": _make_acl_route("POST", to=_logout),

@@ -75,7 +75,7 @@ async def _propose(server: ServerContext, command: Command[Result | str]) -> Res
     return result
 
 
-def _check_identities(
+def _validate_and_merge_identities(
     services: Iterable[ServiceIdentity], nodes: Iterable[NodeIdentity], where: str
 ) -> tuple[tuple[ServiceIdentity, ...], tuple[NodeIdentity, ...]]:
     """Validate service and node identities, and return them with duplicates merged. Raises RequestFailed."""
@@ -113,9 +113,9 @@ class SetToken(LeaderRequest[TokenView], frozen=True, tag="ACL.TokenSet"):
     async def execute(self, server: ServerContext) -> TokenView:
         now_ns, token = server.wall_ns(), self.token
         if self.is_new:
-            _check_id("AccessorID", token.accessor)
-            _check_id("SecretID", token.secret)
-            token = msgspec.structs.replace(token, expires_ns=self._expiration_ns(now_ns))
+            _validate_token_id("AccessorID", token.accessor)
+            _validate_token_id("SecretID", token.secret)
+            token = msgspec.structs.replace(token, expires_ns=self._compute_expiration_ns(now_ns))
         elif not UUID.fullmatch(token.accessor):
             raise RequestFailed("AccessorID is not a valid UUID")
         elif self.ttl_ns:
@@ -124,11 +124,11 @@ class SetToken(LeaderRequest[TokenView], frozen=True, tag="ACL.TokenSet"):
             if one.datacenters:
                 why = "cannot specify a list of datacenters on a local token"
                 raise RequestFailed(f'Service identity "{one.service}" {why}')
-        services, nodes = _check_identities(token.services, token.nodes, "token")
+        services, nodes = _validate_and_merge_identities(token.services, token.nodes, "token")
         token = msgspec.structs.replace(token, services=services, nodes=nodes, created_ns=now_ns)
         return await _propose(server, PutToken(token, self.policies, self.roles, self.is_new))
 
-    def _expiration_ns(self, now_ns: int) -> int:
+    def _compute_expiration_ns(self, now_ns: int) -> int:
         """Return the new token's expiration time, or 0 for never. Raises RequestFailed if it is out of
         range."""
         given_ns = self.token.expires_ns
@@ -152,7 +152,7 @@ class SetToken(LeaderRequest[TokenView], frozen=True, tag="ACL.TokenSet"):
         return expires_ns
 
 
-def _check_id(name: str, id_: str) -> None:
+def _validate_token_id(name: str, id_: str) -> None:
     if id_.startswith(RESERVED):
         raise RequestFailed(f'Invalid Token: {name} - UUIDs with the prefix "{RESERVED}" are reserved')
     if not UUID.fullmatch(id_):
@@ -239,7 +239,7 @@ class SetPolicy(LeaderRequest[Policy], frozen=True, tag="ACL.PolicySet"):
 
     async def execute(self, server: ServerContext) -> Policy:
         policy = self.policy
-        _check_name("Policy", policy.name, POLICY_NAME)
+        _validate_name("Policy", policy.name, POLICY_NAME)
         if not UUID.fullmatch(policy.id):
             raise RequestFailed("Policy ID invalid UUID")
         if policy.id == MANAGEMENT_ID:
@@ -255,7 +255,7 @@ class SetPolicy(LeaderRequest[Policy], frozen=True, tag="ACL.PolicySet"):
         return await _propose(server, PutPolicy(policy, self.is_new))
 
 
-def _check_name(what: str, name: str, pattern: re.Pattern[str]) -> None:
+def _validate_name(what: str, name: str, pattern: re.Pattern[str]) -> None:
     """Raise RequestFailed if the name of a policy or role is empty or does not match `pattern`."""
     if not name:
         raise RequestFailed(f"Invalid {what}: no Name is set")
@@ -282,10 +282,10 @@ class SetRole(LeaderRequest[RoleView], frozen=True, tag="ACL.RoleSet"):
 
     async def execute(self, server: ServerContext) -> RoleView:
         role = self.role
-        _check_name("Role", role.name, ROLE_NAME)
+        _validate_name("Role", role.name, ROLE_NAME)
         if not UUID.fullmatch(role.id):
             raise RequestFailed("Role ID invalid UUID")
-        services, nodes = _check_identities(role.services, role.nodes, "role")
+        services, nodes = _validate_and_merge_identities(role.services, role.nodes, "role")
         role = msgspec.structs.replace(role, services=services, nodes=nodes)
         return await _propose(server, PutRole(role, self.policies, self.is_new))
 

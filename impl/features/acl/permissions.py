@@ -176,16 +176,16 @@ def _authorize_register(request: catalog.Register, context: AclContext) -> None:
     if old is None or not (request.skip_node_update or catalog.is_same_row(old, request.node)):
         _authorize_node_write(request.node, context)
     for service in request.services:
-        _require_same_node(service, request.node)
+        _require_row_on_node(service, request.node)
         _authorize_service_write(service, context)
     with_them = {service.id for service in request.services}
     for check in request.checks:
-        _require_same_node(check, request.node)
+        _require_row_on_node(check, request.node)
         if check.service_id not in with_them:
             _authorize_check_write(check, context)
 
 
-def _require_same_node(row: Service | Check, node: Node) -> None:
+def _require_row_on_node(row: Service | Check, node: Node) -> None:
     if row.node.lower() != node.name.lower():
         raise RequestFailed(
             f"Node '{row.node}' for '{row.id}' doesn't match register request node '{node.name}'"
@@ -194,7 +194,7 @@ def _require_same_node(row: Service | Check, node: Node) -> None:
 
 def _authorize_deregister(request: catalog.Deregister, context: AclContext) -> None:
     """Authorize a deregistration. Write access to a node also covers its services and checks."""
-    if context.authority.may(WRITE, "node", request.node):
+    if context.authority.is_allowed(WRITE, "node", request.node):
         return
     if request.service_id:
         service = catalog.get_service(context.store, request.node, request.service_id)
@@ -219,13 +219,13 @@ def _authorize_session_write(request: sessions.Destroy | sessions.Renew, context
         context.authority.require(WRITE, "session", session.node)
 
 
-def _authorize_query_put(request: prepared.Put, context: AclContext) -> None:
+def _authorize_prepared_query_put(request: prepared.Put, context: AclContext) -> None:
     if is_named_or_template(request.query):
         context.authority.require(WRITE, "query", request.query.name)
-    _authorize_query_change(request.query.id, context)
+    _authorize_existing_query_write(request.query.id, context)
 
 
-def _authorize_query_change(id_: str, context: AclContext) -> None:
+def _authorize_existing_query_write(id_: str, context: AclContext) -> None:
     old = context.store[prepared.QUERIES].get(id_)
     if old is not None and is_named_or_template(old):
         context.authority.require(WRITE, "query", old.name)
@@ -251,7 +251,7 @@ _READS_ACL, _WRITES_ACL = _make_permission_check(READ, "acl"), _make_permission_
 _WRITES_KEY = _make_permission_check(WRITE, "key", _get_request_key)
 
 
-def _authorize_keyring(request: keyring.KeyringOperation, context: AclContext) -> None:
+def _authorize_keyring_operation(request: keyring.KeyringOperation, context: AclContext) -> None:
     context.authority.require(READ if request.question == keys.LIST else WRITE, "keyring")
 
 
@@ -264,7 +264,7 @@ OPEN = frozenset(
         # The root certificate is public. The first request creates it, and it signs nothing.
         mesh.ListConfigEntries,
         mesh.GetRootCertificate,
-        mesh.CreateRoot,
+        mesh.CreateRootCertificate,
         Execute,  # it looks up the instances with the caller's token
         # Knowing the secret is enough for these.
         acl.ResolveToken,
@@ -299,10 +299,10 @@ PERMISSIONS: Mapping[type[Any], Permission] = {
     sessions.Destroy: _authorize_session_write,
     sessions.Renew: _authorize_session_write,
     sessions.EndLockDelays: _deny_leader_only_command,
-    prepared.Put: _authorize_query_put,
-    prepared.Remove: lambda request, context: _authorize_query_change(request.id, context),
+    prepared.Put: _authorize_prepared_query_put,
+    prepared.Remove: lambda request, context: _authorize_existing_query_write(request.id, context),
     events.FireEvent: _make_permission_check(WRITE, "event", lambda request: str(request.name)),
-    mesh.PutRoot: _deny_leader_only_command,
+    mesh.PutRootCertificate: _deny_leader_only_command,
     cluster.AssignClusterId: _deny_leader_only_command,
     cluster.GetCluster: _READS_OPERATOR,
     cluster.ConfigureAutopilot: _WRITES_OPERATOR,
@@ -310,7 +310,7 @@ PERMISSIONS: Mapping[type[Any], Permission] = {
     operator.ServerHealth: _READS_OPERATOR,
     operator.RemovePeer: _WRITES_OPERATOR,
     operator.TransferLeader: _WRITES_OPERATOR,
-    keyring.KeyringOperation: _authorize_keyring,
+    keyring.KeyringOperation: _authorize_keyring_operation,
     usage.CountLocalUsage: _READS_OPERATOR,
     usage.CountRemoteUsage: _READS_OPERATOR,
     # A snapshot contains every token.

@@ -85,35 +85,37 @@ def _make_list_filter(may: Callable[[Authorizer, Any], bool]) -> Callable[[Any, 
 
 
 def _can_read_pair(authority: Authorizer, pair: kv.Pair) -> bool:
-    return authority.may(READ, "key", pair.key)
+    return authority.is_allowed(READ, "key", pair.key)
 
 
 def _can_read_node(authority: Authorizer, node: Node) -> bool:
-    return authority.may(READ, "node", node.name)
+    return authority.is_allowed(READ, "node", node.name)
 
 
 def _can_read_instance(authority: Authorizer, one: Instance) -> bool:
-    return _can_read_node(authority, one.node) and authority.may(READ, "service", one.service.name)
+    return _can_read_node(authority, one.node) and authority.is_allowed(READ, "service", one.service.name)
 
 
 def _can_read_check(authority: Authorizer, check: Check) -> bool:
-    of_service = not check.service_name or authority.may(READ, "service", check.service_name)
-    return of_service and authority.may(READ, "node", check.node)
+    of_service = not check.service_name or authority.is_allowed(READ, "service", check.service_name)
+    return of_service and authority.is_allowed(READ, "node", check.node)
 
 
 def _can_read_session(authority: Authorizer, session: sessions.Session) -> bool:
-    return authority.may(READ, "session", session.node)
+    return authority.is_allowed(READ, "session", session.node)
 
 
 def _can_read_coordinate(authority: Authorizer, place: records.NodeCoordinate) -> bool:
-    return authority.may(READ, "node", place.node)
+    return authority.is_allowed(READ, "node", place.node)
 
 
 # --- The catalog
 
 
 def _filter_services(result: Mapping[str, list[str]], context: AclContext) -> Filtered:
-    left = {name: tags for name, tags in result.items() if context.authority.may(READ, "service", name)}
+    left = {
+        name: tags for name, tags in result.items() if context.authority.is_allowed(READ, "service", name)
+    }
     return left, len(left) < len(result)
 
 
@@ -124,7 +126,7 @@ def _filter_node_services(result: NodeContents | None, context: AclContext) -> F
         return None, True
 
     def can_read_service(one: Service) -> bool:
-        return context.authority.may(READ, "service", one.name)
+        return context.authority.is_allowed(READ, "service", one.name)
 
     services, fewer_services = _filter_rows(result.services, can_read_service)
     checks, fewer_checks = _filter_rows(
@@ -134,7 +136,7 @@ def _filter_node_services(result: NodeContents | None, context: AclContext) -> F
 
 
 def _filter_address_lookup(result: AddressOwner | None, context: AclContext) -> Filtered:
-    hidden = result is not None and not context.authority.may(READ, result.kind, result.name)
+    hidden = result is not None and not context.authority.is_allowed(READ, result.kind, result.name)
     return (None if hidden else result), hidden
 
 
@@ -158,11 +160,11 @@ def _can_read_txn_row(authority: Authorizer, row: txn.CatalogResult) -> bool:
     if row.node is not None:
         return _can_read_node(authority, row.node)
     if row.service is not None:
-        return authority.may(READ, "service", row.service.name)
+        return authority.is_allowed(READ, "service", row.service.name)
     assert row.check is not None
     if row.check.service_name:
-        return authority.may(READ, "service", row.check.service_name)
-    return authority.may(READ, "node", row.check.node)
+        return authority.is_allowed(READ, "service", row.check.service_name)
+    return authority.is_allowed(READ, "node", row.check.node)
 
 
 # --- Prepared queries
@@ -173,26 +175,28 @@ def is_named_or_template(one: PreparedQuery) -> bool:
     return bool(one.name or one.template.type)
 
 
-def _redact_token(one: PreparedQuery, context: AclContext) -> PreparedQuery:
-    hides = bool(one.token) and not context.authority.may(WRITE, "acl")
+def _redact_prepared_query_token(one: PreparedQuery, context: AclContext) -> PreparedQuery:
+    hides = bool(one.token) and not context.authority.is_allowed(WRITE, "acl")
     return msgspec.structs.replace(one, token=HIDDEN) if hides else one
 
 
 def _filter_prepared_query(result: PreparedQuery | None, context: AclContext) -> Filtered:
     if result is None:
         return None, False
-    manages = context.authority.may(WRITE, "acl")
-    if is_named_or_template(result) and not (manages or context.authority.may(READ, "query", result.name)):
+    manages = context.authority.is_allowed(WRITE, "acl")
+    if is_named_or_template(result) and not (
+        manages or context.authority.is_allowed(READ, "query", result.name)
+    ):
         raise PermissionDenied("Permission denied")
-    return _redact_token(result, context), False
+    return _redact_prepared_query_token(result, context), False
 
 
 def _filter_prepared_queries(result: Sequence[PreparedQuery], context: AclContext) -> Filtered:
-    if context.authority.may(WRITE, "acl"):
+    if context.authority.is_allowed(WRITE, "acl"):
         return result, False
     named = [one for one in result if is_named_or_template(one)]
-    left, filtered = _filter_rows(named, lambda one: context.authority.may(READ, "query", one.name))
-    return [_redact_token(one, context) for one in left], filtered
+    left, filtered = _filter_rows(named, lambda one: context.authority.is_allowed(READ, "query", one.name))
+    return [_redact_prepared_query_token(one, context) for one in left], filtered
 
 
 # --- Tokens
@@ -202,7 +206,7 @@ def _filter_token(result: TokenView | None, context: AclContext) -> Filtered:
     """Hide an expired token, and redact the secret unless the caller has `acl:write`."""
     if result is None or result.token.is_expired(context.now_ns):
         return None, False
-    if context.authority.may(WRITE, "acl"):
+    if context.authority.is_allowed(WRITE, "acl"):
         return result, False
     return msgspec.structs.replace(result, token=msgspec.structs.replace(result.token, secret=HIDDEN)), False
 
@@ -216,12 +220,12 @@ def _filter_tokens(result: Sequence[TokenView], context: AclContext) -> Filtered
     return [one for one in shown if one is not None], False
 
 
-def _pass_unfiltered(result: Any, context: AclContext) -> Filtered:
+def _return_unfiltered(result: Any, context: AclContext) -> Filtered:
     return result, False
 
 
 FILTERS: Mapping[type[Query[Any]], Callable[[Any, AclContext], Filtered]] = {
-    kv.Get: _pass_unfiltered,
+    kv.Get: _return_unfiltered,
     kv.List: _make_list_filter(_can_read_pair),
     txn.Read: filter_transaction_outcome,
     ListNodes: _make_list_filter(_can_read_node),
@@ -231,26 +235,26 @@ FILTERS: Mapping[type[Query[Any]], Callable[[Any, AclContext], Filtered]] = {
     catalog.GetNodeContents: _filter_node_services,
     catalog.FindByAddress: _filter_address_lookup,
     health.ListChecksInState: _make_list_filter(_can_read_check),
-    coordinate.GetCoordinate: _pass_unfiltered,
+    coordinate.GetCoordinate: _return_unfiltered,
     coordinate.ListCoordinates: _make_list_filter(_can_read_coordinate),
-    near.GetDistances: _pass_unfiltered,
+    near.GetDistances: _return_unfiltered,
     sessions.Get: _make_item_filter(_can_read_session),
     sessions.List: _make_list_filter(_can_read_session),
     prepared.Get: _filter_prepared_query,
     prepared.List: _filter_prepared_queries,
     ResolvePreparedQuery: _filter_prepared_query,
-    GetAutopilot: _pass_unfiltered,
-    acl.ResolveToken: _pass_unfiltered,
+    GetAutopilot: _return_unfiltered,
+    acl.ResolveToken: _return_unfiltered,
     acl.ReadToken: _filter_token,
     acl.ReadOwnToken: _filter_own_token,
     acl.ListTokens: _filter_tokens,
-    acl.ReadPolicy: _pass_unfiltered,
-    acl.ListPolicies: _pass_unfiltered,
-    acl.ReadRole: _pass_unfiltered,
-    acl.ListRoles: _pass_unfiltered,
-    mesh.ListConfigEntries: _pass_unfiltered,
-    mesh.GetRootCertificate: _pass_unfiltered,
-    usage.CountLocalUsage: _pass_unfiltered,
+    acl.ReadPolicy: _return_unfiltered,
+    acl.ListPolicies: _return_unfiltered,
+    acl.ReadRole: _return_unfiltered,
+    acl.ListRoles: _return_unfiltered,
+    mesh.ListConfigEntries: _return_unfiltered,
+    mesh.GetRootCertificate: _return_unfiltered,
+    usage.CountLocalUsage: _return_unfiltered,
 }
 
 
@@ -306,6 +310,6 @@ def evaluate_and_filter_query(asked: Query[Any], context: AclContext) -> tuple[i
     filter_result = FILTERS.get(type(asked))
     if filter_result is None:  # a query that no table lists
         context.authority.require(WRITE, "acl")
-        filter_result = _pass_unfiltered
+        filter_result = _return_unfiltered
     index, result = asked.execute(context.store)
     return index, *filter_result(result, context)

@@ -46,12 +46,12 @@ NODE_REMOVED_HOOKS: list[Callable[[Store, int, str], None]] = []
 """Hooks that get the name of each removed node, within the same log entry."""
 
 
-def _bump_versions(store: Store, index: int, *keys: str) -> None:
+def _record_change_index(store: Store, index: int, *keys: str) -> None:
     for key in keys:
         store[VERSIONS].put(index, Version(key, index))
 
 
-def _bump_node_versions(store: Store, index: int, node: str) -> None:
+def _record_node_change_index(store: Store, index: int, node: str) -> None:
     """Record that a node and all its services changed at `index`, for blocking queries.
 
     Further calls for the same log entry do nothing. A service that the entry adds later records its own
@@ -61,7 +61,7 @@ def _bump_node_versions(store: Store, index: int, node: str) -> None:
     if whole is not None and whole.index == index:
         return
     names = {one.name.lower() for one in list_node_services(store, node)}
-    _bump_versions(
+    _record_change_index(
         store,
         index,
         f"all/{node.lower()}",
@@ -70,14 +70,14 @@ def _bump_node_versions(store: Store, index: int, node: str) -> None:
     )
 
 
-def _drop_version(store: Store, index: int, key: str) -> None:
+def _forget_change_index(store: Store, index: int, key: str) -> None:
     """Forget the last-change index of a removed node or service.
 
     Queries for it then report the index under the key `GONE`, which all removed nodes and services share.
     """
     if store[VERSIONS].get(key) is not None:
         store[VERSIONS].remove(index, key)
-    _bump_versions(store, index, GONE)
+    _record_change_index(store, index, GONE)
 
 
 def check_names(*names: str) -> None:
@@ -94,7 +94,7 @@ def put_node(store: Store, index: int, new: Node) -> None:
     if new.id:
         named = store[NODE_IDS].get(new.id)
         renames = named is not None and named.name != new.name.lower()
-        if old is not None and old.id != new.id and (old.id or renames) and _is_alive(store, old.name):
+        if old is not None and old.id != new.id and (old.id or renames) and _is_node_alive(store, old.name):
             taken = f"Node name {new.name} is reserved by node {old.id} with name {old.name} ({old.address})"
             who = f'"{new.id}" ({new.address})' if renames else f'"{new.id}"'
             raise InvalidChange(f"failed inserting node: Error while renaming Node ID: {who}: {taken}")
@@ -110,11 +110,11 @@ def put_node(store: Store, index: int, new: Node) -> None:
     store[NODES].put(index, msgspec.structs.replace(new, create_index=created, modify_index=index))
     if new.id:
         store[NODE_IDS].put(index, IndexRow(new.id, new.name.lower()))
-    _bump_versions(store, index, ALL_NODES)
-    _bump_node_versions(store, index, new.name)
+    _record_change_index(store, index, ALL_NODES)
+    _record_node_change_index(store, index, new.name)
 
 
-def _is_alive(store: Store, node: str) -> bool:
+def _is_node_alive(store: Store, node: str) -> bool:
     seen = get_check(store, node, MEMBER_CHECK)
     return seen is not None and seen.status != CRITICAL
 
@@ -134,7 +134,9 @@ def put_service(store: Store, index: int, new: Service) -> None:
     created = index if old is None else old.create_index
     store[SERVICES].put(index, msgspec.structs.replace(new, create_index=created, modify_index=index))
     store[SERVICE_IDS].put(index, IndexRow(join_key(new.node.lower(), new.id.lower()), new.name.lower()))
-    _bump_versions(store, index, ALL_SERVICES, f"service/{new.name.lower()}", f"node/{new.node.lower()}")
+    _record_change_index(
+        store, index, ALL_SERVICES, f"service/{new.name.lower()}", f"node/{new.node.lower()}"
+    )
     for one in store[CHECKS].rows_under(join_key(new.node.lower(), new.id.lower(), "")):
         put_check(store, index, one)  # refresh its copy of the service's name and tags
 
@@ -159,21 +161,21 @@ def put_check(store: Store, index: int, new: Check) -> None:
             return
         if old.service_id != new.service_id:
             store[CHECKS].remove(index, CHECKS.key(old))
-            _bump_check_versions(store, index, old)
+            _record_check_change_index(store, index, old)
     created = index if old is None else old.create_index
     store[CHECKS].put(index, msgspec.structs.replace(new, create_index=created, modify_index=index))
     store[CHECK_IDS].put(index, IndexRow(join_key(new.node.lower(), new.id.lower()), new.service_id.lower()))
-    _bump_check_versions(store, index, new)
+    _record_check_change_index(store, index, new)
 
 
-def _bump_check_versions(store: Store, index: int, changed: Check) -> None:
-    _bump_versions(store, index, ALL_CHECKS)
+def _record_check_change_index(store: Store, index: int, changed: Check) -> None:
+    _record_change_index(store, index, ALL_CHECKS)
     if changed.service_id:
-        _bump_versions(
+        _record_change_index(
             store, index, f"service/{changed.service_name.lower()}", f"node/{changed.node.lower()}"
         )
     else:
-        _bump_node_versions(store, index, changed.node)
+        _record_node_change_index(store, index, changed.node)
 
 
 def _notify_check_failed(store: Store, index: int, fallen: Check) -> None:
@@ -187,7 +189,7 @@ def remove_check(store: Store, index: int, node: str, id_: str) -> None:
     if old is not None:
         store[CHECKS].remove(index, CHECKS.key(old))
         store[CHECK_IDS].remove(index, join_key(node.lower(), id_.lower()))
-        _bump_check_versions(store, index, old)
+        _record_check_change_index(store, index, old)
         _notify_check_failed(store, index, old)
 
 
@@ -199,18 +201,18 @@ def remove_service(store: Store, index: int, node: str, id_: str) -> None:
         remove_check(store, index, node, one.id)
     _remove_instance(store, index, old)
     store[SERVICE_IDS].remove(index, join_key(node.lower(), id_.lower()))
-    _bump_versions(store, index, f"node/{node.lower()}")
+    _record_change_index(store, index, f"node/{node.lower()}")
 
 
 def _remove_instance(store: Store, index: int, old: Service) -> None:
     """Remove one service instance from `SERVICES`, and update the versions of its service name."""
     name = old.name.lower()
     store[SERVICES].remove(index, SERVICES.key(old))
-    _bump_versions(store, index, ALL_SERVICES)
+    _record_change_index(store, index, ALL_SERVICES)
     if store[SERVICES].rows_under(join_key(name, "")):
-        _bump_versions(store, index, f"service/{name}")
+        _record_change_index(store, index, f"service/{name}")
     else:
-        _drop_version(store, index, f"service/{name}")
+        _forget_change_index(store, index, f"service/{name}")
 
 
 def remove_node(store: Store, index: int, name: str) -> None:
@@ -225,10 +227,10 @@ def remove_node(store: Store, index: int, name: str) -> None:
     store[NODES].remove(index, name.lower())
     if old.id:
         store[NODE_IDS].remove(index, old.id)
-    _bump_versions(store, index, ALL_NODES)
+    _record_change_index(store, index, ALL_NODES)
     if store[VERSIONS].get(f"all/{name.lower()}") is not None:
         store[VERSIONS].remove(index, f"all/{name.lower()}")
-    _drop_version(store, index, f"node/{name.lower()}")
+    _forget_change_index(store, index, f"node/{name.lower()}")
     for follow in NODE_REMOVED_HOOKS:
         follow(store, index, name)
 

@@ -58,13 +58,13 @@ class ListServices(Query[dict[str, list[str]]], frozen=True, tag="Catalog.ListSe
 
     def execute(self, store: Store) -> tuple[int, dict[str, list[str]]]:
         if self.node_meta:
-            return max(get_version(store, ALL_SERVICES), get_version(store, ALL_NODES)), self._find_uncached(
+            return max(get_version(store, ALL_SERVICES), get_version(store, ALL_NODES)), self._compute_result(
                 store
             )
         index = get_version(store, ALL_SERVICES)
-        return index, store.result_cache.get(ALL_SERVICES, index, lambda: self._find_uncached(store))
+        return index, store.result_cache.get(ALL_SERVICES, index, lambda: self._compute_result(store))
 
-    def _find_uncached(self, store: Store) -> dict[str, list[str]]:
+    def _compute_result(self, store: Store) -> dict[str, list[str]]:
         found: dict[str, dict[str, None]] = {}
         for one in store[SERVICES]:
             if not self.node_meta or _has_meta(store[NODES].get(one.node.lower()), self.node_meta):
@@ -84,9 +84,9 @@ class ListInstances(Query[tuple[Instance, ...]], frozen=True, tag="Health.Servic
     def execute(self, store: Store) -> tuple[int, tuple[Instance, ...]]:
         name = f"service/{self.name.lower()}"
         index = get_version(store, name)
-        return index, store.result_cache.get(name, index, lambda: self._find_uncached(store))
+        return index, store.result_cache.get(name, index, lambda: self._compute_result(store))
 
-    def _find_uncached(self, store: Store) -> tuple[Instance, ...]:
+    def _compute_result(self, store: Store) -> tuple[Instance, ...]:
         found = store[SERVICES].rows_under(join_key(self.name.lower(), ""))
         return tuple(_build_instance(store, one) for one in found)  # immutable, so it can be cached
 
@@ -111,11 +111,16 @@ class ListMeshEndpoints(Query[tuple[Instance, ...]], frozen=True, tag="Health.Co
 
     def _is_mesh_endpoint(self, one: Service) -> bool:
         if one.kind == "connect-proxy":
-            return bool(str(_get_field(one.proxy, "destinationservicename")).lower() == self.name.lower())
-        return one.name.lower() == self.name.lower() and _get_field(one.connect, "native") is True
+            return bool(
+                str(_get_field_ignoring_case(one.proxy, "destinationservicename")).lower()
+                == self.name.lower()
+            )
+        return (
+            one.name.lower() == self.name.lower() and _get_field_ignoring_case(one.connect, "native") is True
+        )
 
 
-def _get_field(given: Mapping[str, Any], name: str) -> Any:
+def _get_field_ignoring_case(given: Mapping[str, Any], name: str) -> Any:
     """Return a field of a free-form JSON object, ignoring case and underscores in its keys."""
     return next((value for key, value in given.items() if key.lower().replace("_", "") == name), None)
 

@@ -141,11 +141,11 @@ class NodeBody(msgspec.Struct, frozen=True, rename="pascal"):
 
     def to_row(self) -> Node:
         """Convert the body to a `Node`. Raises InvalidChange if its name or id is invalid."""
-        _check_node(self.node, self.id)
+        _validate_node_name_and_id(self.node, self.id)
         return Node(self.node, self.id.lower(), self.address, self.tagged_addresses, self.meta)
 
 
-def _check_node(name: str, id_: str) -> None:
+def _validate_node_name_and_id(name: str, id_: str) -> None:
     if not name:
         raise InvalidChange("Must provide node")
     if id_ and not _is_uuid(id_):
@@ -171,7 +171,7 @@ class RegistrationBody(msgspec.Struct, frozen=True, rename="pascal"):
     def to_command(self) -> Register:
         """Convert the body to a `Register` command. Raises InvalidChange for the error that Consul reports
         first."""
-        _check_node(self.node, self.id)
+        _validate_node_name_and_id(self.node, self.id)
         if not self.address and not self.skip_node_update:
             raise InvalidChange("Must provide address if SkipNodeUpdate is not set")
         node = Node(self.node, self.id.lower(), self.address, self.tagged_addresses, self.node_meta)
@@ -206,7 +206,7 @@ async def _handle_register(exchange: Exchange) -> Response:
         failure = str(error)
     if failure:
         raise RequestFailed(failure)
-    return exchange.json(True)
+    return exchange.respond_with_json(True)
 
 
 async def _handle_deregister(exchange: Exchange) -> Response:
@@ -214,7 +214,7 @@ async def _handle_deregister(exchange: Exchange) -> Response:
     if not given.node:
         raise RequestFailed("Must provide node")
     command = Deregister(given.node, given.service_id, given.check_id)
-    return exchange.json(await exchange.apply(command, given.datacenter))
+    return exchange.respond_with_json(await exchange.apply(command, given.datacenter))
 
 
 ROUTES = {

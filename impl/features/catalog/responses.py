@@ -161,7 +161,7 @@ async def _list_nodes(exchange: Exchange) -> Response:
 
 async def _list_services(exchange: Exchange) -> Response:
     reply = await exchange.request(ListServices(parse_node_meta(exchange)))
-    return exchange.json(reply.result, *make_query_headers(reply))
+    return exchange.respond_with_json(reply.result, *make_query_headers(reply))
 
 
 async def _list_instances(exchange: Exchange) -> Response:
@@ -187,11 +187,11 @@ async def _get_node(exchange: Exchange) -> Response:
     reply = await exchange.request(GetNodeContents(parse_name_from_path(exchange, "node")))
     found = reply.result
     if found is None:
-        return exchange.json(None, *make_query_headers(reply))
+        return exchange.respond_with_json(None, *make_query_headers(reply))
     services = {
         one["ID"]: one for one in filter(exchange.compile_filter(), map(service_to_json, found.services))
     }
-    return exchange.json(
+    return exchange.respond_with_json(
         {"Node": node_to_json(exchange, found.node), "Services": services}, *make_query_headers(reply)
     )
 
@@ -200,10 +200,10 @@ async def _list_node_services(exchange: Exchange) -> Response:
     reply = await exchange.request(GetNodeContents(parse_name_from_path(exchange, "node")))
     found = reply.result
     if found is None:
-        return exchange.json({"Node": None, "Services": None}, *make_query_headers(reply))
+        return exchange.respond_with_json({"Node": None, "Services": None}, *make_query_headers(reply))
     services = list(filter(exchange.compile_filter(), map(service_to_json, found.services)))
     shown = {"Node": node_to_json(exchange, found.node), "Services": services or None}
-    return exchange.json(shown, *make_query_headers(reply))
+    return exchange.respond_with_json(shown, *make_query_headers(reply))
 
 
 def parse_name_from_path(exchange: Exchange, what: str) -> str:

@@ -46,14 +46,14 @@ value could be stored, but would fail to decode and close the reader's connectio
 
 def is_nested_too_deeply(row: Service | Check) -> bool:
     free_form = (row.proxy, row.connect) if isinstance(row, Service) else (row.definition,)
-    return any(_is_nested_deeper(one, DEPTH_MAX) for one in free_form if one)
+    return any(_exceeds_nesting_depth(one, DEPTH_MAX) for one in free_form if one)
 
 
-def _is_nested_deeper(value: Any, than: int) -> bool:
+def _exceeds_nesting_depth(value: Any, than: int) -> bool:
     if not isinstance(value, dict | list):
         return False
     within = value.values() if isinstance(value, dict) else value
-    return not than or any(_is_nested_deeper(one, than - 1) for one in within)
+    return not than or any(_exceeds_nesting_depth(one, than - 1) for one in within)
 
 
 def join_key(*parts: str) -> str:

@@ -34,7 +34,7 @@ async def _list_or_create_queries(exchange: Exchange) -> Response:
         raise RequestFailed("ID must be empty when creating a new prepared query")
     query = msgspec.structs.replace(query, id=exchange.agent.new_id())
     await _store_query(exchange, query, is_new=True)
-    return exchange.json({"ID": query.id})
+    return exchange.respond_with_json({"ID": query.id})
 
 
 async def _store_query(exchange: Exchange, query: PreparedQuery, *, is_new: bool) -> None:
@@ -56,7 +56,7 @@ async def _handle_query_request(exchange: Exchange) -> Response:
         reply = await exchange.request(Get(id_))
         if reply.result is None:
             raise HttpError(404, NOT_FOUND)
-        return exchange.json([reply.result], *make_query_headers(reply))
+        return exchange.respond_with_json([reply.result], *make_query_headers(reply))
     if exchange.method == "PUT":
         query = await body.read(exchange, PreparedQuery, optional=True)
         await _store_query(exchange, msgspec.structs.replace(query, id=id_), is_new=False)
@@ -69,7 +69,7 @@ async def _explain_query(exchange: Exchange, name: str) -> Response:
     reply = await exchange.request(ResolvePreparedQuery(name), at_once=True)
     if reply.result is None:
         raise HttpError(404, NOT_FOUND)
-    return exchange.json({"Query": reply.result}, *make_query_headers(reply))
+    return exchange.respond_with_json({"Query": reply.result}, *make_query_headers(reply))
 
 
 async def _execute_query(exchange: Exchange, name: str) -> Response:
@@ -86,7 +86,7 @@ async def _execute_query(exchange: Exchange, name: str) -> Response:
     reply = (await exchange.request(Execute(asked, here), at_once=True)).result
     if reply.result is None:
         raise HttpError(404, NOT_FOUND)
-    return exchange.json(_result_to_json(exchange, reply.result), *make_query_headers(reply))
+    return exchange.respond_with_json(_result_to_json(exchange, reply.result), *make_query_headers(reply))
 
 
 def _get_client_address(exchange: Exchange) -> str:

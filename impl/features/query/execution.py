@@ -83,7 +83,7 @@ class ExecuteLocal(Query[ExecuteResult | None], frozen=True, tag="PreparedQuery.
         if query is None:
             return 0, None
         instances = find_instances(store, query.service, asked.chance)
-        near = _resolve_near_node(store, asked, query)
+        near = _resolve_near_parameter(store, asked, query)
         instances = _sort_by_distance(store, near, instances) if near else instances
         redacted = msgspec.structs.replace(query, token="")  # any peer on the server port may send this query
         return 0, ExecuteResult(redacted, tuple(instances[: asked.limit] if asked.limit > 0 else instances))
@@ -128,7 +128,7 @@ def _has_meta(meta: Mapping[str, str], wanted: Mapping[str, str] | None) -> bool
     return meta.items() >= (wanted or {}).items()
 
 
-def _resolve_near_node(store: Store, asked: ExecuteParameters, query: PreparedQuery) -> str:
+def _resolve_near_parameter(store: Store, asked: ExecuteParameters, query: PreparedQuery) -> str:
     near = asked.near or query.service.near
     if near == "_agent":
         return asked.agent

@@ -42,7 +42,7 @@ def by_the_documentation(rules: Sequence[Rule], default_allows: bool, access: Ac
 def test_the_exact_rule_decides_then_the_longest_prefix_then_the_default(
     rules: list[Rule], default_allows: bool, access: Access, key: str
 ) -> None:
-    may = Authorizer(rules, default_allows, "").may(access, "key", key)
+    may = Authorizer(rules, default_allows, "").is_allowed(access, "key", key)
     assert may == by_the_documentation(rules, default_allows, access, key)
 
 
@@ -52,17 +52,20 @@ def test_a_tree_may_be_written_if_each_key_that_could_be_in_it_may(
 ) -> None:
     holder = Authorizer(rules, default_allows, "")
     below = [prefix + "".join(rest) for length in range(5) for rest in product("ab/.", repeat=length)]
-    assert holder.can_write_tree(prefix) == all(holder.may(Access.WRITE, "key", key) for key in below)
+    assert holder.can_write_tree(prefix) == all(holder.is_allowed(Access.WRITE, "key", key) for key in below)
 
 
 @pytest.mark.parametrize(("denied", "asked"), [("pay", "PAY"), ("Pay", "pay"), ("Pay", "paY")])
 def test_what_is_denied_is_denied_in_capitals_too(denied: str, asked: str) -> None:
     """The catalog has one service "pay", whoever writes it how."""
     holder = authority(f'service_prefix "" {{ policy = "write" }}\nservice "{denied}" {{ policy = "read" }}')
-    assert [holder.may(access, "service", asked) for access in (Access.READ, Access.WRITE)] == [True, False]
-    assert holder.may(Access.WRITE, "service", "Other")
+    assert [holder.is_allowed(access, "service", asked) for access in (Access.READ, Access.WRITE)] == [
+        True,
+        False,
+    ]
+    assert holder.is_allowed(Access.WRITE, "service", "Other")
     keys = authority('key_prefix "" { policy = "write" }\nkey "a" { policy = "read" }')
-    assert keys.may(Access.WRITE, "key", "A"), "which is another one"
+    assert keys.is_allowed(Access.WRITE, "key", "A"), "which is another one"
 
 
 def test_policies_are_read_in_hcl_and_in_json() -> None:
@@ -94,13 +97,13 @@ def test_a_wrong_policy_is_refused_in_consuls_words(text: str, error: str) -> No
 
 def test_a_default_of_allow_does_not_allow_to_manage_access() -> None:
     holder = authority(default_allows=True)
-    assert holder.may(Access.WRITE, "operator")
-    assert not holder.may(Access.READ, "acl")
+    assert holder.is_allowed(Access.WRITE, "operator")
+    assert not holder.is_allowed(Access.READ, "acl")
 
 
 def test_mesh_and_peering_follow_the_operators_rule_without_one_of_their_own() -> None:
     holder = authority('operator = "write"', 'mesh = "read"')
-    assert [holder.may(Access.WRITE, name) for name in ("mesh", "peering")] == [False, True]
+    assert [holder.is_allowed(Access.WRITE, name) for name in ("mesh", "peering")] == [False, True]
 
 
 def test_a_denial_names_the_accessor_and_what_is_lacking() -> None:

@@ -40,8 +40,8 @@ def test_followers_do_not_change_what_others_see(shown: Shown) -> None:
         with subscribe(logging.DEBUG, as_json=False) as curious, subscribe(logging.WARNING, False) as calm:
             log.debug("detail")
             log.warning("trouble")
-            assert await curious.next() == "detail\ntrouble\n"
-            assert await calm.next() == "trouble\n"
+            assert await curious.wait_for_lines() == "detail\ntrouble\n"
+            assert await calm.wait_for_lines() == "trouble\n"
             logging.getLogger().setLevel(logging.ERROR)  # by a reload
         log.debug("nobody")
         log.warning("nobody")
@@ -56,7 +56,7 @@ def test_who_reads_too_slowly_is_told_how_much_he_has_missed(shown: Shown) -> No
         with subscribe(logging.INFO, as_json=False) as follower:
             for number in range(LINES_MAX + 3):
                 logging.getLogger("agent.test").info("%d", number)
-            lines = (await follower.next()).splitlines()
+            lines = (await follower.wait_for_lines()).splitlines()
             assert lines[-2:] == [str(LINES_MAX - 1), "(3 lines are missing here: they were read too slowly)"]
 
     asyncio.run(follow())

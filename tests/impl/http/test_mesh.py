@@ -38,7 +38,7 @@ def test_a_cluster_with_connect_has_one_root_certificate_for_good(api: Any) -> N
         json.loads(api("GET", f"/v1/{path}/ca/roots").body) for path in ("connect", "agent/connect")
     )
     assert first == again
-    late = mesh.PutRoot(mesh.RootCertificate("another", "of a concurrent request"))
+    late = mesh.PutRootCertificate(mesh.RootCertificate("another", "of a concurrent request"))
     api.agent.machine.apply(api.agent.machine.last_applied + 1, encode_command(late))
     assert json.loads(api("GET", "/v1/connect/ca/roots").body) == first
     assert first["TrustDomain"] == "11111111-2222-3333-4444-555555555555.consul"

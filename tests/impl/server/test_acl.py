@@ -154,7 +154,9 @@ async def test_nobody_sends_the_commands_of_the_log_from_outside(
         forged = PutToken(
             Token(ACCESSOR, SECRET), (Link("00000000-0000-0000-0000-000000000001"),), is_new=True
         )
-        root = mesh.PutRoot(mesh.RootCertificate("dc1", "a certificate whose key somebody has kept"))
+        root = mesh.PutRootCertificate(
+            mesh.RootCertificate("dc1", "a certificate whose key somebody has kept")
+        )
         for command in (forged, root):
             assert "only the leader does that" in await refused(running["c1"], command, ROOT)
 
@@ -171,7 +173,7 @@ async def test_a_lost_first_token_is_replaced_by_whoever_has_the_leaders_disk(
         file.write_text(str(caught.value).rpartition(" ")[2].rstrip(")"))
         server.agent._ports.disk._listed.add(RESET_FILE)  # type: ignore[attr-defined]
         await ask(server, BootstrapTokens(ACCESSOR, SECRET), "")
-        assert (await server.agent.resolve_token(SECRET)).may(Access.WRITE, "acl")
+        assert (await server.agent.resolve_token(SECRET)).is_allowed(Access.WRITE, "acl")
         assert not file.exists()
 
 
@@ -182,10 +184,10 @@ async def test_an_agent_believes_the_last_word_while_the_servers_are_away(
         await ready(running, eventually)
         client = running["c1"]
         await make_token(running["s1"], 'agent_prefix "" { policy = "read" }')
-        assert (await client.agent.resolve_token(SECRET)).may(Access.READ, "agent", "c1")
+        assert (await client.agent.resolve_token(SECRET)).is_allowed(Access.READ, "agent", "c1")
         await running["s1"].stop()
-        assert (await client.agent.resolve_token(SECRET)).may(Access.READ, "agent", "c1")
-        assert not (await client.agent.resolve_token(ACCESSOR)).may(Access.READ, "agent", "c1")
+        assert (await client.agent.resolve_token(SECRET)).is_allowed(Access.READ, "agent", "c1")
+        assert not (await client.agent.resolve_token(ACCESSOR)).is_allowed(Access.READ, "agent", "c1")
 
 
 async def test_a_service_is_in_the_catalog_if_its_registrar_may_write_it(
@@ -232,7 +234,7 @@ async def test_services_and_checks_of_files_are_registered_with_their_own_tokens
         await ready(c, eventually)
         node = c["s1"]
         await make_token(node, 'service "web" { policy = "write" }')
-        await node.agent.local.reload_definitions(node.config.apply_reload(written)[0])
+        await node.agent.local.reload_definitions(node.config.merge_reloadable_settings(written)[0])
 
         async def registered() -> bool:
             there = await ask(node, catalog.GetNodeContents("s1"))

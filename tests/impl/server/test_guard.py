@@ -44,7 +44,7 @@ async def test_a_token_that_was_deleted_counts_no_more_even_when_the_servers_go_
 
     async def may_read() -> bool:
         try:
-            return (await guard.resolve_token(SECRET)).may(Access.READ, "key", "a")
+            return (await guard.resolve_token(SECRET)).is_allowed(Access.READ, "key", "a")
         except RequestFailed:
             return False
 

@@ -8,7 +8,12 @@ import pytest
 
 from splitbrain.impl.features.cluster import Autopilot
 from splitbrain.impl.raft import AddVoter, Configuration, ConfigurationChange, RemoveServer, Server
-from splitbrain.impl.server.reconciling import ClusterView, NonVoterHealth, StabilityTracker, choose_change
+from splitbrain.impl.server.reconciling import (
+    ClusterView,
+    NonVoterHealth,
+    StabilityTracker,
+    choose_configuration_change,
+)
 
 SECOND_NS = 1_000_000_000
 
@@ -56,13 +61,13 @@ def known(alive: str, heard: str | None = None, **others: str) -> ClusterView:
 def test_the_next_change(
     configuration: Configuration, state: ClusterView, change: ConfigurationChange | None
 ) -> None:
-    assert choose_change(configuration, state, cleans_up=True, voters_min=0) == change
+    assert choose_configuration_change(configuration, state, cleans_up=True, voters_min=0) == change
 
 
 def test_the_dead_stay_if_the_operator_wants_them_or_so_many_voters() -> None:
     four = members("abcd")
-    assert choose_change(four, known("abc"), cleans_up=False, voters_min=0) is None
-    assert choose_change(four, known("abc"), cleans_up=True, voters_min=4) is None
+    assert choose_configuration_change(four, known("abc"), cleans_up=False, voters_min=0) is None
+    assert choose_configuration_change(four, known("abc"), cleans_up=True, voters_min=4) is None
 
 
 HEALTHY = NonVoterHealth(id="d", alive=True, missing=0, silent_ns=0)

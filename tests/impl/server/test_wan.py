@@ -132,7 +132,7 @@ async def test_an_event_whose_answer_is_lost_between_datacenters_is_not_sent_aga
         here = dc1["s1"]
         await here.agent.request(ListDatacenters(), THERE)  # opens the connection
         (there,) = (
-            one for one in dc2.servers if one.host == here.agent.wan.servers("dc2").first().address[0]
+            one for one in dc2.servers if one.host == here.agent.wan.get_server_list("dc2").first().address[0]
         )
         await dc1.switch.cut(there.host, here.host)
         event = msgspec.msgpack.encode(Event("00000000-0000-4000-8000-000000000001", "a"))
@@ -167,7 +167,7 @@ async def test_a_server_that_is_gone_is_not_asked_a_second_time(datacenters: Any
         await dc2.leader()  # else two of three could not agree on who they are
         here = dc1["s1"]
         assert here.agent.wan is not None
-        servers = here.agent.wan.servers("dc2")
+        servers = here.agent.wan.get_server_list("dc2")
         assert servers is not None
         first = servers.first()
         assert first is not None
@@ -212,7 +212,7 @@ async def test_each_server_of_a_datacenter_is_asked_whoever_else_asks_there(
         await introduce(dc1, dc2)
         here = dc1["s1"].agent
         assert here.wan is not None
-        servers = here.wan.servers("dc2")
+        servers = here.wan.get_server_list("dc2")
         assert servers is not None
         first, second, third = servers
         asked = []
