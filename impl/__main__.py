@@ -13,7 +13,10 @@ if TYPE_CHECKING:
 
 
 def main(argv: Sequence[str] | None = None, agent: AgentFactory | None = None) -> int:
-    """Run the command line and return the exit code. Tests pass `agent` to create an agent with a bug."""
+    """Run the command line and return the exit code.
+
+    `agent`, if given, is the factory that creates the agent. Tests use it to run an agent with a known bug.
+    """
     arguments = list(sys.argv[1:] if argv is None else argv)
     if agent is not None and arguments[:1] == ["agent"]:
         from splitbrain.impl.commands.agent import run

@@ -174,8 +174,10 @@ class AgentRunner:
 
 
 def program(arguments: Sequence[str], make: AgentFactory = Agent) -> AgentRunner:
-    """Return the `AgentRunner` for the arguments after `proconsul`, which must start with "agent". Raises
-    FatalError."""
+    """Parse an agent's command line, load its configuration, and return an `AgentRunner` for it.
+
+    `arguments` must start with "agent". Raises FatalError if they or the configuration are invalid.
+    """
     if arguments[:1] != ["agent"]:
         raise FatalError(USAGE_ERROR, "expected: agent ...")
     try:
@@ -197,8 +199,10 @@ def explain_os_error(error: OSError) -> str:
 
 
 def _install_signal_handlers(agent: Agent, api: HttpServer) -> None:
-    """Install the signal handlers: SIGHUP reloads, and SIGINT or SIGTERM stops gracefully, or at once if
-    repeated."""
+    """Make SIGHUP reload the configuration, and make SIGINT and SIGTERM stop the agent gracefully.
+
+    A second SIGINT or SIGTERM exits at once.
+    """
     loop = asyncio.get_running_loop()
     ending: list[asyncio.Task[None]] = []
     reading: set[asyncio.Task[None]] = set()

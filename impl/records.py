@@ -99,7 +99,7 @@ class CheckSpec(msgspec.Struct, frozen=True):
 
 
 def make_definition_key(row: Service | Check | CheckSpec) -> str:
-    """Return a key that is unique among a node's services and checks."""
+    """Return "service/<id>" or "check/<id>", a key that tells a service from a check with the same id."""
     return f"{'service' if isinstance(row, Service) else 'check'}/{row.id}"
 
 

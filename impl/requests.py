@@ -164,7 +164,7 @@ class ServerContext(Protocol):
 
 
 class ServerRequest(msgspec.Struct, Generic[Result_co], frozen=True, tag_field="type"):
-    """A request that the first server to receive it answers, whether or not it is the leader."""
+    """A request that any server can execute. It is not forwarded to the leader."""
 
     @property
     def has_effect(self) -> bool:
@@ -176,7 +176,8 @@ class ServerRequest(msgspec.Struct, Generic[Result_co], frozen=True, tag_field="
 
 
 class LeaderRequest(msgspec.Struct, Generic[Result_co], frozen=True, tag_field="type"):
-    """A request that the leader carries out directly, without a log entry. It is never resent."""
+    """A request that only the leader executes. Unlike a command, it is not itself a log entry. It is never
+    resent."""
 
     async def execute(self, server: ServerContext) -> Result_co:
         """Carry out the request on the leader, and return its result. Raises RequestFailed."""

@@ -76,7 +76,11 @@ class Authorizer:
         self._has_capitals = not set(lower) <= set(rules)
 
     def is_allowed(self, access: Access, resource: Resource, name: str = "") -> bool:
-        """Return whether the token has `access` to the resource. `name` applies only to named resources."""
+        """Return whether the token has `access` to the resource.
+
+        `name` says which key, node or service is meant. Resources without names, such as `operator`, need
+        none.
+        """
         if resource in CASELESS and (self._has_capitals or name != name.lower()):
             granted_access = self._caseless.find_granted_access(resource, name.lower())
             if granted_access is not None and granted_access < access:

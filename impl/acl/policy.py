@@ -40,7 +40,8 @@ Resource = NamedResource | PlainResource
 
 
 class _GoRuleNames(NamedTuple):
-    """The Go type and field names with which Consul's error messages print a rule."""
+    """The names of a rule's Go type and of its name field in Consul, needed to reproduce Consul's error
+    messages."""
 
     kind: str
     name: str

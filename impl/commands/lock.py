@@ -38,7 +38,7 @@ COMMAND_FAILED = 2
 
 
 class Lock:
-    """A session that holds a lock on any one of several keys."""
+    """A distributed lock or semaphore: a session that tries to lock any one of the given keys."""
 
     def __init__(self, client: Client, keys: Sequence[str], name: str) -> None:
         """Create the session. Raises ErrorResponse or NoResponse."""

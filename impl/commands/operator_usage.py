@@ -39,8 +39,11 @@ def _print_service_usage(given: Arguments) -> None:
 def _print_table(
     title: str, columns: tuple[str, ...], rows: Sequence[tuple[str, ...]], everywhere: bool
 ) -> None:
-    """Print a table under a title. With `everywhere`, also print the datacenter column and a row of
-    totals."""
+    """Print a table under a title.
+
+    The first column is the datacenter. It is printed only if `everywhere` is true, which also adds a row of
+    totals.
+    """
     shown = [columns, *rows]
     if everywhere:
         sums = [

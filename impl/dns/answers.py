@@ -103,8 +103,10 @@ class Record(NamedTuple):
 
 
 class AnswerRecords(NamedTuple):
-    """One DNS answer record, optionally with a record for the additional section that gives the address of
-    the answer's target."""
+    """One record for a DNS response's answer section, and optionally one for its additional section.
+
+    For example, an SRV answer comes with an additional record that has the address of the host it names.
+    """
 
     answer: Record
     additional: Record | None = None
@@ -304,8 +306,8 @@ class _DnsLookup:
             raise
 
     def _make_qualified_name(self, name: str, kind: str) -> Name | None:
-        """Return a full name such as `n1.node.dc1.consul`, where `kind` is "node". Return None if it is
-        invalid."""
+        """Return the DNS name `<name>.<kind>.<datacenter>.<domain>`, such as `n1.node.dc1.consul`, or None if
+        that is not a valid name."""
         return _to_dns_name(f"{name.lower()}.{kind}.{self._datacenter}", self._domain)
 
     # --- Services
@@ -475,7 +477,11 @@ def _parse_ip(address: str) -> ipaddress.IPv4Address | ipaddress.IPv6Address | N
 
 
 def _to_dns_name(text: str, below: Name = dns.name.root) -> Name | None:
-    """Convert text to a DNS name under `below`, or return None if it is invalid. Only dots are special."""
+    """Convert dot-separated text to a DNS name under the domain `below`, or return None if the name is
+    invalid.
+
+    Characters other than dots, such as backslashes, are taken literally.
+    """
     labels = text.removesuffix(".").split(".")
     try:
         return Name([*(label.encode() for label in labels), *below.labels])

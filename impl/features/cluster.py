@@ -91,7 +91,10 @@ class GetCluster(Query[Cluster], frozen=True, tag="Operator.AutopilotGetConfigur
 
 
 class _AutopilotJson(msgspec.Struct, frozen=True, rename="pascal"):
-    """The autopilot configuration in Consul's JSON. Redundancy zones and upgrade tags are refused."""
+    """The autopilot configuration in the JSON format of Consul's HTTP API.
+
+    A request that sets a redundancy zone tag or an upgrade version tag is refused.
+    """
 
     cleanup_dead_servers: bool = True
     last_contact_threshold: str = "200ms"

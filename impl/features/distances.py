@@ -12,8 +12,10 @@ from splitbrain.impl.gossip import Coordinate, Gossip
 
 
 def server_coordinates(gossip: Gossip) -> dict[str, dict[str, Coordinate | None]]:
-    """Return the coordinate of each server that has not left, by datacenter and node; None if it is
-    unknown."""
+    """Return the network coordinates of the servers in a gossip pool, by datacenter and then by node name.
+
+    Servers that have left are omitted. An unknown coordinate is None.
+    """
     found: dict[str, dict[str, Coordinate | None]] = {}
     for member in gossip.members():
         datacenter = member.tags.get("dc", "")

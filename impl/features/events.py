@@ -97,7 +97,12 @@ class EventBuffer:
     async def wait_for_change(
         self, name: str, index: int, timeout_ns: int, visible: Callable[[str], bool] = lambda name: True
     ) -> None:
-        """Wait until the index of the visible events differs from `index`, for at most `timeout_ns`."""
+        """Wait until the `event_list_index` of the matching events differs from `index`, for at most
+        `timeout_ns`.
+
+        An event matches if it has the given `name` (any, if that is empty), and `visible` returns true for
+        its name.
+        """
         try:
             async with asyncio.timeout(timeout_ns / 1e9):
                 while (
@@ -110,7 +115,10 @@ class EventBuffer:
 
 
 def event_list_index(events: list[tuple[int, Event]]) -> int:
-    """Return the index of an event list: the XOR of the two halves of the last event's id."""
+    """Return the index that a blocking query reports for a list of events.
+
+    It is a hash, not a counter: the XOR of the two halves of the last event's id, or 1 for an empty list.
+    """
     if not events:
         return 1
     id_ = UUID(events[-1][1].id).int

@@ -52,8 +52,11 @@ class Leader(Protocol):
         ...
 
     async def apply(self, command: Command[Result]) -> Result:
-        """Replicate a command and return its result. If an error from this call ends the duty, the duty is
-        restarted as long as this server is the leader."""
+        """Replicate a command through Raft, and return its result.
+
+        A duty need not catch errors from this call. It is restarted after one, as long as this server is the
+        leader.
+        """
         ...
 
 

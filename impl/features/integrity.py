@@ -50,7 +50,10 @@ def find_inconsistency(rows: Rows) -> str:
 
 
 def _compute_expected_indexes(rows_of: RowsOf) -> ExpectedIndexes:
-    """Yield each index table with the rows that it must contain."""
+    """Yield (table, expected rows) for each secondary index, computed from the primary tables.
+
+    `rows_of` returns the rows of a table.
+    """
     nodes = rows_of(catalog.NODES).values()
     yield catalog.NODE_IDS, [IndexRow(one.id, one.name.lower()) for one in nodes if one.id]
     yield (

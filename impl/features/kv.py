@@ -71,7 +71,8 @@ class Tombstone(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class Lock(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """An index row that finds a locked key by the session that holds it."""
+    """The record that `session` holds the lock on `key`. These rows form an index of the locked keys by
+    session."""
 
     session: str
     key: str
@@ -86,7 +87,11 @@ TOMBSTONES = Schema("tombstones", Tombstone, attrgetter("key"), watched=False)
 
 
 def get(store: Store, key: str) -> tuple[int, Pair | None]:
-    """Return the query index and the pair for `key`, or None as the pair if the key does not exist."""
+    """Look up `key`, and return (index, pair). The pair is None if the key does not exist.
+
+    The index is for blocking queries. It is that of the key's last change or, for a missing key, of the
+    table's.
+    """
     pairs = store[PAIRS]
     pair = pairs.get(key)
     return (pairs.index, None) if pair is None else (pair.modify_index, pair)

@@ -89,8 +89,11 @@ class CheckDefinition(msgspec.Struct, frozen=True, rename="pascal"):
     partition: str = ""
 
     def to_check_spec(self, id_: str, name: str, service_id: str, *, scripts: bool) -> CheckSpec:
-        """Convert the definition to a `CheckSpec`, with `id_` and `name` as defaults. Raises HttpError
-        400."""
+        """Convert the definition to a `CheckSpec`. Raises HttpError 400 if it is invalid.
+
+        `id_` and `name` are used if the definition has none. `scripts` says whether script checks are
+        allowed.
+        """
         others = (
             self.udp,
             self.grpc,
@@ -274,7 +277,11 @@ def add_definitions(config: AgentConfig, services: Sequence[Any], checks: Sequen
 
 @contextlib.contextmanager
 def _add_definition_name_to_errors(key: str, number: int, given: Any) -> Iterator[None]:
-    """Re-raise a validation error as a ValueError that names the definition."""
+    """Re-raise a validation error as a ValueError that says which service or check definition is invalid.
+
+    The message has the configuration `key`, and the name in the definition `given` or else its position,
+    `number`.
+    """
     try:
         yield
     except (HttpError, ValueError) as error:
@@ -528,8 +535,11 @@ async def _get_health_by_name(exchange: Exchange) -> Response:
 
 
 def _make_health_response(exchange: Exchange, code: int, reason: str, shown: object) -> Response:
-    """Build a health response: JSON, or just `reason` if text is requested. Load balancers use only the
-    code."""
+    """Build the response of a health endpoint, with the HTTP status `code`, which is all that load balancers
+    use.
+
+    The body is `shown` as JSON, or `reason` if the client asked for plain text.
+    """
     accepted = any(name == b"accept" and value.startswith(b"text/plain") for name, value in exchange.headers)
     why = (b"x-consul-reason", reason.encode())
     if exchange.parameters.get("format", "text" if accepted else "") == "text":

@@ -207,7 +207,11 @@ def _check_nesting_depth(table: str, rows: Sequence[Any]) -> None:
 
 
 def _decode_state(schemas: Sequence[Schema[Any]], state: bytes, ready: _PreparedState) -> Iterator[None]:
-    """Decode `state` into `ready` in steps, giving every row the restore's index. Raises GarbledSnapshot."""
+    """Decode a snapshot's `state` into the tables of `ready`, yielding between steps so that other work can
+    run.
+
+    The Raft indexes of every row are set to `ready.index`. Raises GarbledSnapshot if the state is invalid.
+    """
     keys = {schema.name: schema.key for schema in schemas}
     stamps = {
         schema.name: [name for name in schema.row.__struct_fields__ if name in STAMPS] for schema in schemas
@@ -239,8 +243,12 @@ def _list_locks_with_delay(store: Store) -> list[tuple[kv.Lock, int]]:
 def _carry_over_lock_delays_and_indexes(
     store: Store, index: int, held: Sequence[tuple[kv.Lock, int]], lock_indexes: dict[str, int]
 ) -> None:
-    """Keep locks safe across a restore: start a lock delay for each lock in `held` that the restore took from
-    its session, and keep each key's LockIndex from decreasing."""
+    """Adjust a newly restored state so that locks stay safe.
+
+    `held` has the locks from before the restore, each with its session's lock delay. Start that delay for
+    each lock that its session no longer holds. `lock_indexes` has the keys' LockIndex values from before the
+    restore. Raise any restored LockIndex that is lower to the old value.
+    """
     for lock, delay_ns in held:
         pair = store[kv.PAIRS].get(lock.key)
         if pair is None or pair.session != lock.session:
@@ -288,9 +296,10 @@ async def _handle_restore_request(exchange: Exchange) -> Response:
 async def restore(
     archive: bytes, tables: Sequence[Schema[Any]], id_: str, apply: Callable[[Command[Any]], Awaitable[Any]]
 ) -> None:
-    """Verify an archive, stage it in parts, and restore it.
+    """Verify a snapshot archive, replicate it in parts, and replace the cluster's state with it.
 
-    Raises RequestFailed. The state is then unchanged, unless the error's code is `FailureCode.UNKNOWN`.
+    `id_` identifies this restore, and `apply` replicates one command. Raises RequestFailed. The state is then
+    unchanged, unless the error's code is `FailureCode.UNKNOWN`.
     """
     try:
         _, state = await unpack(archive)

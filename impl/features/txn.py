@@ -275,8 +275,11 @@ _ROWS = {
 def _run_catalog_operation(
     store: Store, index: int, operation: Operation, after: int
 ) -> Sequence[CatalogResult]:
-    """Run one operation on a node, service or check, and return its results. Raises _OperationFailed or
-    InvalidChange."""
+    """Run one operation on a node, service or check, and return its results.
+
+    `after` is the number of key/value results so far, which fixes the position of this result in the
+    response. Raises _OperationFailed or InvalidChange.
+    """
     given = {"node": operation.node, "service": operation.service, "check": operation.check}
     kind, wanted = next((kind, row) for kind, row in given.items() if row is not None)
     rows, verb = _ROWS[kind], operation.verb
@@ -467,7 +470,7 @@ def _make_outcome_response(
 ) -> Response:
     """Build the HTTP response to a transaction: its results, or its errors with status 409.
 
-    `about` has further JSON fields, which hold the query metadata of a read-only transaction.
+    The fields of `about` are added to the JSON body. A read-only transaction passes its query metadata there.
     """
     if not outcome.failures:
         results: list[dict[str, Any]] = [{"KV": kv.to_entry(pair)} for pair in outcome.pairs]

@@ -31,10 +31,10 @@ class MissingValue(Exception):
 def pop_flags(
     arguments: list[str], *, names: Container[str], switches: Container[str]
 ) -> Iterator[tuple[str, str]]:
-    """Remove the leading flags from `arguments`, and yield the name and text of each.
+    """Remove the leading flags from `arguments`, and yield (name, value text) for each.
 
-    `names` are all valid flags, and `switches` those of them that need no value. Raises UnknownFlag or
-    MissingValue.
+    `names` lists all valid flags. `switches` lists the boolean flags, whose value defaults to "true". Raises
+    UnknownFlag or MissingValue.
     """
     while arguments and arguments[0].startswith("-") and arguments[0] != "-":
         argument = arguments.pop(0)

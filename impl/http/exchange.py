@@ -96,7 +96,7 @@ class Exchange(NamedTuple):
     def make_acl_filtered_header(self, count: int) -> tuple[Header, ...]:
         """Return the response header that tells the client that ACLs hid some results.
 
-        Returns () if `count`, the number of hidden results, is 0, or if there is no token.
+        `count` is the number of hidden results. Returns () if it is 0, or if the request has no token.
         """
         return (FILTERED,) if count and self.token else ()
 
@@ -161,7 +161,10 @@ class Exchange(NamedTuple):
         return None
 
     async def read_body(self, size_max: int) -> bytes:
-        """Read the whole body. Raises HttpError 413 beyond `size_max`, and ClientGone on a disconnect."""
+        """Read the whole request body.
+
+        Raises HttpError 413 if it is longer than `size_max` bytes, and ClientGone if the client disconnects.
+        """
         announced = self.get_content_length()
         if announced is not None and announced > size_max:
             raise _make_too_large_error(announced, size_max)

@@ -175,11 +175,11 @@ class Agent:
         )
 
     async def _open_wan(self, wan: WanPool) -> None:
-        """Open the WAN gossip pool. If its port is taken, the server may run without the pool.
+        """Open the WAN gossip pool. Raises OSError if its port is taken, with one exception.
 
-        That is allowed if the WAN port is the default, the server port is not, and no WAN join is configured.
-        The exception keeps configurations of release ba1630d working, which put several servers on one
-        address and set no WAN port.
+        If the WAN port is the default, the server port is not, and no WAN join is configured, the server
+        instead runs without the pool. This keeps configurations of release ba1630d working, which put several
+        servers on one address and set no WAN port.
         """
         config = self.config
         try:

@@ -214,9 +214,10 @@ class Bootstrapper:
     async def propose(
         self, servers: Sequence[ServerInfo], expect: int, peer: BootstrapPeer, ports: Ports
     ) -> bool:
-        """Run one Paxos round among `servers` to decide the initial configuration, or to learn the decided
-        one.
+        """Run one Paxos round among `servers` to decide the initial Raft configuration, or to learn an
+        earlier decision.
 
+        A new configuration needs promises from `expect` servers. The requests are sent through `peer`.
         Returns whether a cluster exists afterwards, with or without this server.
         """
         if self._ledger.founded is not None:

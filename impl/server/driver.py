@@ -2,8 +2,8 @@
 
 Rules
 -----
-1. Only this module changes the core. Every input schedules `_run_core_and_notify_observers`, at most once per turn of the
-   event loop, so inputs that arrive together are handled as a batch.
+1. Only this module changes the core. Every input schedules `_run_core_and_notify_observers`, at most once
+   per turn of the event loop, so inputs that arrive together are handled as a batch.
 2. Effects that depend on the disk wait for the writer. The writer is one task that appends, in order,
    everything queued while it was busy, and then syncs once (group commit).
 3. A proposal completes when it is applied here, or with an unknown outcome when leadership is lost. Entries
@@ -74,8 +74,8 @@ def time_until_snapshot_turn_ns(server: str, configuration: Configuration, wall_
     """Return the time until this server's turn to snapshot a large state.
 
     Servers take turns, because a snapshot of a million rows stalls a server for about as long as the leader's
-    lease lasts. The leader would step down if its followers stalled together. Wrong wall clocks only disable
-    this protection.
+    lease lasts. The leader would step down if its followers stalled together. The turns follow the wall
+    clock. If the clocks disagree, turns may overlap, but nothing else goes wrong.
     """
     servers = sorted({server, *configuration.voters})
     return (servers.index(server) * SNAPSHOT_TURN_NS - wall_ns) % (len(servers) * SNAPSHOT_TURN_NS)
@@ -96,8 +96,10 @@ class _Proposal:
 
 @dataclass(slots=True)
 class _WriteJob:
-    """A job for the task that writes to disk. It is either effects to persist, or a barrier: a future,
-    `passed`, that completes once all earlier writes are durable."""
+    """A job for the task that writes to disk: either Raft effects to persist, or a barrier.
+
+    A barrier has the future `passed`, which completes once all earlier writes are durable.
+    """
 
     effects: Effects
     passed: asyncio.Future[None] | None = None

@@ -180,8 +180,11 @@ class AclGuard:
         return self._get_authorizer(identity)
 
     def _get_authorizer(self, identity: Identity | None) -> Authorizer:
-        """Return the permissions of a resolved token. If no server could resolve it (None), `down_policy`
-        decides."""
+        """Return the permissions of a resolved token.
+
+        `identity` is None if no server could resolve the token. The `down_policy` setting then decides the
+        permissions.
+        """
         if identity is None:
             allows = {"allow": True, "deny": False}.get(self._acl.down_policy, self._acl.default_allows)
             return Authorizer((), allows, "primary-dc-down")

@@ -25,12 +25,14 @@ async def join_configured_addresses(
     interval_ns: int,
     tries_max: int = 0,
 ) -> None:
-    """Try all addresses once, and retry each of `retried` until it responds or belongs to a known member.
+    """Join `pool` through the addresses in `once` and `retried`, whose default port is `port`.
 
-    Consul stops after one success. If agents start during a partition, that leaves separate pools that never
-    merge, because neither knows a member of the other to reconnect to.
+    Each address in `once` gets one attempt. Each address in `retried` is tried until it responds or belongs
+    to a known member, with pauses that grow up to `interval_ns`. Raises OSError if `tries_max` attempts reach
+    no agent; 0 means no limit.
 
-    `port` is the default port. Raises OSError if `tries_max` attempts reach no agent; 0 means no limit.
+    Consul, in contrast, stops after one success. If agents start during a partition, that leaves separate
+    pools that never merge, because neither knows a member of the other to reconnect to.
     """
     log = logging.getLogger(f"agent.serf.{pool.name}")
     pause_ns, joined, tries = FIRST_RETRY_NS, 0, 0

@@ -109,7 +109,10 @@ class LocalState:
     async def register(
         self, service: Service, probes: Iterable[CheckSpec], token: str = "", *, alone: bool = False
     ) -> None:
-        """Register a service and its checks. With `alone`, remove its other checks. Raises OSError."""
+        """Register a service and its checks, `probes`. With `alone`, also remove the service's other checks.
+
+        `token` is the ACL token for syncing them to the catalog. Raises OSError if they cannot be persisted.
+        """
         wanted = {probe.id: probe for probe in probes}
         async with self._writing:
             others = self._find_check_ids(service.id) - wanted.keys() if alone else set()
@@ -217,9 +220,10 @@ class LocalState:
         config: AgentConfig | None = None,
         registrars: Mapping[str, str] | None = None,
     ) -> None:
-        """Persist the registrations and their tokens, except those from the configuration.
+        """Save the services and checks that were registered through the API to disk, with their ACL tokens.
 
-        Nothing changes if the write fails.
+        Those that `config` defines are left out, and so are the check ids in `gone`. `registrars` has the
+        tokens of new registrations, by definition key. Nothing changes if the write fails.
         """
         config = config or self._config
         defined = {one.id for one in config.services}, {one.id for one in config.checks}

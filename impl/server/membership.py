@@ -277,6 +277,8 @@ class Membership:
         return True
 
     def _refuse_server(self, server: ServerInfo, obstacle: RefusalReason, why: str) -> bool:
+        """Log why a server is not added to Raft, unless its last refusal had the same reason. Always returns
+        False."""
         if self._refused.get(server.id) != obstacle:
             self._refused[server.id] = obstacle
             log.error("server %s (%s) is not added: %s", server.name, server.id, why)
@@ -325,10 +327,11 @@ class Membership:
             )
 
     async def _is_removed(self) -> bool:
-        """Return whether another server's Raft configuration excludes this server.
+        """Return whether this server has been removed from Raft, by asking the other live servers for their
+        configurations.
 
-        The local configuration cannot tell, because the leader need not replicate to a server that it
-        removes.
+        This server's own configuration may never show the removal, because the leader need not replicate to a
+        server that it removes.
         """
         own_id = self._config.node_id
         others = [server for server in self._list_servers_with_status("alive") if server.id != own_id]

@@ -259,8 +259,8 @@ class Pool:
             self.process_effects()
 
     def track_exchange(self, exchange: _StreamExchange) -> None:
-        """Track an incoming TCP connection. If too many are open, close the oldest one of the busiest
-        address.
+        """Track an incoming TCP connection. If too many are open, close the oldest connection from the
+        address that has the most.
 
         Refusing the new connection instead would let an attacker without the gossip key block all joins with
         idle connections.

@@ -43,7 +43,12 @@ class ClusterView:
 def choose_configuration_change(
     configuration: Configuration, known: ClusterView, *, cleans_up: bool, voters_min: int
 ) -> ConfigurationChange | None:
-    """Return the next configuration change, or None if none is needed or none is safe."""
+    """Return the next promotion or removal of a server, or None if none is needed or each would lose the
+    quorum.
+
+    `known` is the leader's view of the servers' health. `cleans_up` enables the automatic removal of dead
+    servers, which does not reduce the number of voters below `voters_min`.
+    """
 
     answering = known.answering - known.failed  # either Raft or gossip may notice a failure first
 

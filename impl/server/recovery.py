@@ -69,9 +69,11 @@ def _find_last_configuration_term(restored: Restored) -> int:
 
 
 async def recover(disk: Disk, restored: Restored) -> Recovery | None:
-    """Return the configuration that an operator forced with `peers.json`, at this start or earlier, or None.
+    """Apply an operator's manual recovery, and return the Raft configuration that it forces, or None if there
+    was none.
 
-    A new `peers.json` is saved as `SAVED_FILE` and removed. `restored` is the Raft state from the disk.
+    If the disk has a `peers.json`, its content is saved as `SAVED_FILE` and the file is removed. Otherwise an
+    earlier recovery is read from `SAVED_FILE`. `restored` is the Raft state from the disk.
     """
     if FILE in disk.names():
         configuration = _parse_peers(disk.read(FILE))

@@ -88,7 +88,10 @@ Result = TypeVar("Result")
 
 
 class _RetryableError(Exception):
-    """An attempt failed and is safe to retry. `failure` is raised if no time is left for that."""
+    """The failure of one attempt at a request, which is safe to retry.
+
+    If no time is left for a retry, the caller gets the `RequestFailed` in `failure`.
+    """
 
     def __init__(self, text: str, code: FailureCode = FailureCode.NO_LEADER) -> None:
         super().__init__(text)
@@ -96,7 +99,7 @@ class _RetryableError(Exception):
 
 
 class _NoResponse(_RetryableError):
-    """A server did not respond, so another can be tried at once."""
+    """A retryable failure in which the server did not respond. Another server can be tried at once."""
 
 
 class Router:
@@ -188,7 +191,10 @@ class Router:
         return reply.result
 
     async def _request_with_retries(self, request: Request[Result], options: Options) -> Reply[Result]:
-        """Retry a request until it is answered or the hold timeout expires."""
+        """Route a request, and retry it after retryable failures until `rpc_hold_timeout` expires.
+
+        A blocking query gets its wait time in addition.
+        """
         clock = self._ports.clock
         hold_ns = self._config.rpc_hold_timeout_ns
         began_ns = clock.monotonic_ns()
@@ -410,8 +416,11 @@ class Router:
     async def _attempt_rpc(
         self, address: Address, request: Request[Result], options: Options, forwarded: bool, term: int = 0
     ) -> Reply[Result]:
-        """Make one RPC attempt, and classify its failure. A nonzero `term` addresses the leader of that
-        term."""
+        """Send a request once to the server at `address`, and return the reply.
+
+        Raises _RetryableError if a retry is safe, and RequestFailed otherwise. A nonzero `term` means that
+        the server is called as the leader of that Raft term.
+        """
         timeout_ns = self._config.rpc_client_timeout_ns + wait_ns_max(request, options)
         try:
             return await self._clients.call(address, request, options, forwarded, timeout_ns, term)

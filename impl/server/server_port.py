@@ -81,7 +81,10 @@ class ServerPort:
             connection.abort()
 
     def track_connection(self, connection: _Connection) -> Timer:
-        """Track a new connection, and return the timer that closes it unless the handshake ends first."""
+        """Track a new connection, and start its handshake timeout.
+
+        Returns the timer that aborts the connection. The caller cancels it when the handshake is complete.
+        """
         self.connections[connection] = None
         clock = self._ports.clock
         return clock.call_at(clock.monotonic_ns() + self._config.rpc_handshake_timeout_ns, connection.abort)

@@ -120,6 +120,7 @@ class ServerList:
             self._servers.insert(self._random.randrange(len(self._servers) + 1), server)
 
     def first(self) -> ServerInfo | None:
+        """Return the preferred server, or None if the list is empty."""
         return self._servers[0] if self._servers else None
 
     def shuffle(self) -> None:

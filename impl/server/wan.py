@@ -87,7 +87,8 @@ class WanPool:
     # --- Remote servers
 
     def get_server_list(self, datacenter: str) -> ServerList | None:
-        """Return a datacenter's live servers, possibly none, or None if the datacenter is unknown."""
+        """Return the list of a datacenter's live servers, which may be empty. Return None if the datacenter
+        is unknown."""
         return self._servers.get(datacenter)
 
     def find_datacenter(self, server: Address) -> str | None:

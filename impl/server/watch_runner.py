@@ -38,8 +38,9 @@ class WatchRunner:
     def configure(self, watches: Sequence[Watch], default_token: str = "") -> None:
         """Start and stop watches so that exactly those in `watches` are running.
 
-        An unchanged watch keeps running, so its handler may reload the agent. A watch without its own token
-        restarts if the agent's default token has changed, because its permissions change with it.
+        An unchanged watch keeps running, so that a handler that reloads the agent is not killed by that
+        reload. A watch without its own token restarts if `default_token` has changed, because its permissions
+        change with it.
         """
         same_rights, self._default_token = default_token == self._default_token, default_token
         new, kept = list(watches), []

@@ -32,7 +32,8 @@ _PROBLEMS_MAX = 20
 def read(path: Path, form: str, warnings: list[str]) -> Iterator[Settings]:
     """Yield the settings of a file, or of each file directly in a directory, sorted by name.
 
-    `form`, if given, overrides the files' extensions. Raises BrokenConfig.
+    `form` is the format, "json" or "hcl". If it is empty, each file's extension decides. Warnings are
+    appended to `warnings`. Raises BrokenConfig.
     """
     try:
         with path.open("rb") as file:
@@ -145,7 +146,11 @@ def validate(given: dict[str, Any], source: str, warnings: list[str]) -> Setting
 
 
 def _flatten_keys(given: dict[str, Any], prefix: str, wrong: list[str]) -> Iterator[tuple[str, Any]]:
-    """Yield each known key of nested objects with its value, and append errors for the rest to `wrong`."""
+    """Yield (dotted key, value) for each known configuration key in the nested object `given`.
+
+    `prefix` is the dotted path of `given` itself. An error message for each unknown key or malformed section
+    is appended to `wrong`.
+    """
     for name, value in given.items():
         path = prefix + name
         if path not in KEYS and path not in SECTIONS:

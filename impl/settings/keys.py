@@ -19,8 +19,10 @@ from typing import Any
 
 
 class Kind(enum.Enum):
-    """The type that a configuration key's value must have. Each enum member's value is the error text for a
-    value of another type."""
+    """The type that a configuration key's value must have.
+
+    Each member's string is the error message for a value of the wrong type.
+    """
 
     SWITCH = "neither true nor false"
     NUMBER = "not a whole number"

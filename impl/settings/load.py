@@ -83,15 +83,18 @@ class _SettingsReader:
         return list(self.get(key, ()))
 
     def get_duration(self, key: str, default_ns: int, *, pause: bool = False) -> int:
-        """Return a duration in nanoseconds. Pass `pause` for a delay between retries, which must be at least
-        1 ms."""
+        """Return a duration setting in nanoseconds.
+
+        `pause` marks a setting that is a delay between retries. Such a delay must be at least 1 ms.
+        """
         text = self.get(key, None)
         return (
             default_ns if text is None else _parse_duration_setting(key, text, MILLISECOND_NS if pause else 0)
         )
 
     def get_timeout(self, key: str, default_ns: int) -> int:
-        """Return a timeout in nanoseconds. "0s" disables it, by making it a year."""
+        """Return a timeout setting in nanoseconds. The value "0s" means no timeout, and is returned as one
+        year."""
         return self.get_duration(key, default_ns) or YEAR_NS
 
     def get_port(self, key: str, default: int) -> int:
@@ -500,7 +503,10 @@ def _read_domain(read: _SettingsReader, key: str, default: str) -> str:
 
 
 def _read_gossip_config(read: _SettingsReader, key: str, defaults: GossipConfig) -> GossipConfig:
-    """Read a pool's gossip settings: Consul's keys, and some more under memberlist's and Serf's names."""
+    """Read a gossip pool's settings from the configuration section `key`.
+
+    The section has Consul's keys, and some additional keys that are named after memberlist and Serf options.
+    """
     durations = {
         "probe_interval": "probe_interval_ns",
         "probe_timeout": "probe_timeout_ns",

@@ -71,7 +71,8 @@ class _Subscribers:
         self._set_levels()
 
     def _refresh_configured_level(self) -> None:
-        """Record the root logger's level as the configured one if other code has changed it."""
+        """Update the remembered log level of the agent's configuration, if other code has changed the root
+        logger's level."""
         level = logging.getLogger().level
         if not self._all or level != self._root_level:
             self._configured_level = level

@@ -38,7 +38,10 @@ class InvalidAuthority(ValueError):
 
 
 def make_authority(name: str, days: int, domains: Sequence[str] = ()) -> Pair:
-    """Create a self-signed CA. If `domains` is not empty, name constraints limit the CA to them."""
+    """Create a self-signed certificate authority (CA), and return its certificate and private key.
+
+    If `domains` is not empty, the CA may issue certificates only for those domains (X.509 name constraints).
+    """
     key = ec.generate_private_key(ec.SECP256R1())
     serial = x509.random_serial_number()
     subject = _make_name(name or f"Consul Agent CA {serial}")
@@ -60,8 +63,8 @@ def make_certificate(
 ) -> Pair:
     """Issue a certificate for these DNS names and IP addresses, signed by `authority`.
 
-    `both_ways` adds the extended key usages for server and client authentication. Raises InvalidAuthority, or
-    ValueError for an invalid name or address.
+    With `both_ways`, the certificate is marked for both server and client authentication (extended key
+    usage). Raises InvalidAuthority, or ValueError for an invalid name or address.
     """
     signer, signer_key = _load_authority(authority)
     key = ec.generate_private_key(ec.SECP256R1())

@@ -68,7 +68,8 @@ class Session:
             left = left[self._ssl.write(left) :]
 
     def send_close_notify(self) -> None:
-        """Send close_notify."""
+        """Queue the TLS alert that announces the end of the connection. The peer's own alert is not
+        awaited."""
         try:
             self._ssl.unwrap()
         except ssl.SSLError:

@@ -27,7 +27,10 @@ PARAMETERS = {
 
 
 class WatchPlan(msgspec.Struct, frozen=True):
-    """The type and parameters of a watch. Construction raises ValueError if they do not match."""
+    """What a watch observes: its type, such as "key" or "service", and the parameters of that type.
+
+    The constructor raises ValueError if the parameters do not fit the type.
+    """
 
     type: str = ""
     key: str = ""
@@ -93,7 +96,10 @@ class WatchCursor:
         return min(RETRY_SECONDS * self._failures**2, RETRY_SECONDS_MAX)
 
     def record_response(self, index: int, body: bytes) -> bool:
-        """Record a response, and return whether the handler must run."""
+        """Record the response to a blocking query, and return whether the watch's handler must run.
+
+        The handler runs for the first response, and whenever the result changes.
+        """
         self._failures = 0
         known, self._index = self._index, index
         if index == known:

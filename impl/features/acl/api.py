@@ -45,7 +45,10 @@ Kind = TypeVar("Kind", bound=msgspec.Struct)
 
 
 async def _read_body(exchange: Exchange, kind: type[Kind], what: str) -> Kind:
-    """Decode the request body as `kind`. Raises HttpError 400, whose message starts with `what`."""
+    """Decode the JSON request body as the struct type `kind`.
+
+    Raises HttpError 400 if the body is invalid. `what` names the body in that error's message.
+    """
     try:
         return body.decode(await exchange.read_body(body.BODY_BYTES_MAX), kind)
     except ValueError as error:
@@ -181,7 +184,11 @@ async def _delete_acl_object(exchange: Exchange, order: Any, what: str) -> Respo
 
 
 def _make_not_found_error(what: str, id_: str = "") -> HttpError:
-    """Return Consul's error for a policy or role that was not found. Pass `id_` if the lookup was by id."""
+    """Return Consul's error for an ACL object that was not found. `what` is the kind of object, such as
+    "policy".
+
+    Pass `id_` if the lookup was by id: an id of the wrong length gets a different error.
+    """
     if id_ and len(id_) != 36:
         return HttpError(500, f"failed acl {what} lookup: index error: UUID must be 36 characters")
     return HttpError(404, f"Requested {what} does not exist: {NOT_FOUND}")
@@ -308,7 +315,8 @@ async def _set_agent_token(exchange: Exchange) -> Response:
 
 
 async def _get_replication_status(exchange: Exchange) -> Response:
-    """Report that ACL replication is disabled: a secondary datacenter asks the primary instead."""
+    """Report that ACL replication is disabled. A secondary datacenter has no copy of the ACL data, and sends
+    its ACL requests to the primary."""
     return exchange.respond_with_json(
         {
             "Enabled": False,
@@ -326,7 +334,8 @@ async def _get_replication_status(exchange: Exchange) -> Response:
 
 
 async def _respond_with_empty_list(exchange: Exchange) -> Response:
-    """Return an empty list of auth methods or binding rules. The caller still needs `acl:read`."""
+    """Respond to a request that lists auth methods or binding rules. These features are not implemented, so
+    the list is empty. The caller still needs `acl:read`."""
     reply = await exchange.request(queries.ListPolicies())
     return exchange.respond_with_json([], *make_query_headers(reply))
 

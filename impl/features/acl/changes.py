@@ -45,7 +45,11 @@ class Link(msgspec.Struct, frozen=True, rename={"id": "ID", "name": "Name"}, omi
 def _resolve_links(
     links: Iterable[Link], kind: str, table: Schema[Any], store: Store, named: Callable[[Store, str], Any]
 ) -> tuple[str, ...]:
-    """Resolve links to ids, without duplicates. Raises InvalidChange if a link has no target."""
+    """Return the ids of the policies or roles that `links` refer to, without duplicates.
+
+    A link is looked up by id in `table`, or by name with `named`. Raises InvalidChange if its target does not
+    exist.
+    """
     ids: dict[str, None] = {}
     for link in links:
         found = store[table].get(link.id) if link.id else named(store, link.name)
@@ -207,7 +211,10 @@ class PutRole(Command[RoleView | str], frozen=True, tag="acl-role"):
 
 
 class RemovePolicy(Command[bool], frozen=True, tag="acl-policy-removed"):
-    """A command that deletes a policy, and returns whether it existed. Links to it stay and grant nothing."""
+    """A command that deletes a policy, and returns whether it existed.
+
+    Tokens and roles keep their references to the deleted policy, but get no permissions from it.
+    """
 
     id: str
 
@@ -221,7 +228,10 @@ class RemovePolicy(Command[bool], frozen=True, tag="acl-policy-removed"):
 
 
 class RemoveRole(Command[bool], frozen=True, tag="acl-role-removed"):
-    """A command that deletes a role, and returns whether it existed. Links to it stay and grant nothing."""
+    """A command that deletes a role, and returns whether it existed.
+
+    Tokens keep their references to the deleted role, but get no permissions from it.
+    """
 
     id: str
 

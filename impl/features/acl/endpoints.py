@@ -19,7 +19,10 @@ from splitbrain.impl.requests import RequestFailed
 
 
 class RequiredPermission(NamedTuple):
-    """A required permission. For the resources `agent` and `node`, it applies to this agent's node name."""
+    """The ACL permission that an HTTP endpoint requires.
+
+    For the resources `agent` and `node`, the permission is checked against this agent's node name.
+    """
 
     access: Access
     resource: Literal["agent", "node", "operator"]
@@ -71,8 +74,10 @@ requires `agent:write`."""
 
 
 def guard_route(path: str, route: Route) -> Route:
-    """Wrap an agent route so that it enforces the permission in `NEEDS`. Other routes are returned
-    unchanged."""
+    """Add an ACL check to a route under /v1/agent/. Other routes are returned unchanged.
+
+    `NEEDS` gives the permission that each path requires, or None for no check. The default is `WRITES`.
+    """
     need = NEEDS.get(path, WRITES) if path.startswith("/v1/agent/") else None
     if need is None:
         return route
@@ -99,7 +104,11 @@ def guard_route(path: str, route: Route) -> Route:
 async def _stream_while_authorized(
     require: Callable[[], Awaitable[None]], exchange: Exchange, stream: AsyncIterator[bytes]
 ) -> AsyncIterator[bytes]:
-    """Yield from `stream` until its token loses the permission. A stream can stay open for days."""
+    """Yield the pieces of a streaming response for as long as the caller is authorized.
+
+    A stream can stay open for days, so `require` is called periodically to check the token again. If it
+    raises, the stream ends with the error message.
+    """
     looked_ns = exchange.agent.now_ns()
     async with contextlib.aclosing(cast(AsyncGenerator[bytes, None], stream)):
         async for piece in stream:

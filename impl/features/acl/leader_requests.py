@@ -160,7 +160,7 @@ def _validate_token_id(name: str, id_: str) -> None:
 
 
 class CloneToken(LeaderRequest[TokenView | None], frozen=True, tag="ACL.TokenClone"):
-    """A request to copy a token under new ids. Returns None if the original does not exist."""
+    """A request to copy a token under new ids. Returns None if the original does not exist or has expired."""
 
     cloned: str
     accessor: str

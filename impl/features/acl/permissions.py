@@ -94,7 +94,7 @@ def _authorize_tree_write(request: kv.DeleteTree, context: AclContext) -> None:
 def find_denied_operations(operations: txn.Operations, context: AclContext) -> Iterator[txn.OperationError]:
     """Yield an error for each operation of a transaction that the caller may not perform.
 
-    A forbidden `get` is no error: its result is removed from the response later.
+    A `get` without read permission yields no error. Instead, its result is later removed from the response.
     """
     registered = {(one.node, one.id): one.name for operation in operations if (one := operation.service)}
     for number, operation in enumerate(operations):
@@ -109,7 +109,8 @@ def _authorize_operation(
 ) -> None:
     """Raise PermissionDenied or RequestFailed unless the caller may perform this operation of a transaction.
 
-    `registered` has the names of the services in the same transaction, by (node, service id).
+    `registered` maps (node, service id) to the service name, for each service that the transaction mentions.
+    A check may belong to such a service before it is in the catalog.
     """
     require, verb = context.authority.require, operation.verb
     if operation.node is not None:

@@ -85,7 +85,8 @@ class ReadToken(Query[TokenView | None], frozen=True, tag="ACL.TokenRead"):
 
 
 class ReadOwnToken(Query[TokenView | None], frozen=True, tag="ACL.TokenReadSelf"):
-    """A query for a token by its secret, which is all the authorization that it needs."""
+    """A query that reads the token with the given secret. It needs no permission, because the caller already
+    has the secret."""
 
     secret: str
 
@@ -155,7 +156,11 @@ class ListRoles(Query[list[RoleView]], frozen=True, tag="ACL.RoleList"):
 
 
 def _get_roles_query_index(store: Store) -> int:
-    """Return the index for role queries. It covers policies too, because the results include their names."""
+    """Return the log index of the last change to any role or policy, which role queries report as their
+    index.
+
+    Policies count because a role query's result includes policy names.
+    """
     return max(store[ROLES].index, store[POLICIES].index)
 
 

@@ -64,7 +64,10 @@ def _filter_rows(rows: Sequence[Row], may: Callable[[Row], bool]) -> tuple[list[
 
 
 def _make_item_filter(may: Callable[[Authorizer, Any], bool]) -> Callable[[Any, AclContext], Filtered]:
-    """Return a filter that replaces a single result with None unless `may` allows it."""
+    """Return an ACL filter for a query whose result is a single item.
+
+    The filter replaces the item with None unless `may(authorizer, item)` is true.
+    """
 
     def filter_result(result: Any, context: AclContext) -> Filtered:
         hidden = result is not None and not may(context.authority, result)
@@ -171,7 +174,10 @@ def _can_read_txn_row(authority: Authorizer, row: txn.CatalogResult) -> bool:
 
 
 def is_named_or_template(one: PreparedQuery) -> bool:
-    """Return whether ACLs apply to a prepared query. An unnamed one is protected only by its id."""
+    """Return whether a prepared query has a name or is a template.
+
+    ACL rules apply only to such queries. Any other query is available to every caller that knows its id.
+    """
     return bool(one.name or one.template.type)
 
 

@@ -89,11 +89,11 @@ async def register_members(leader: Leader) -> None:
 def _find_absent_nodes(
     store: Store, members: Mapping[str, Member], before_ns: Mapping[str, int], now_ns: int
 ) -> dict[str, int]:
-    """Return the agents that are in the catalog but not in the gossip pool, each with the time at which it
-    was first found missing.
+    """Return the agents that are in the catalog but not among the gossip `members`, as a map from node name
+    to the time when the agent was first found missing.
 
-    An agent may be absent only briefly: after a restart of all servers, gossip knows no client agents for a
-    while.
+    `before_ns` is the result of the previous call. The times matter because an absence may be brief: after a
+    restart of all servers, gossip knows no client agents for a while.
     """
     nodes = [node.name for node in store[NODES] if node.name.lower() not in members]
     return {
@@ -104,7 +104,8 @@ def _find_absent_nodes(
 
 
 def reconcile_member(store: Store, member: Member) -> Command[Any] | None:
-    """Return the command that makes the catalog match a member, or None if it already does."""
+    """Return the command that updates the catalog to match a gossip member's status, or None if the catalog
+    is up to date."""
     node = store[NODES].get(member.name.lower())
     if member.status == "left":
         return None if node is None else Deregister(member.name, only_id=node.id)
@@ -122,8 +123,10 @@ def reconcile_member(store: Store, member: Member) -> Command[Any] | None:
 
 
 def make_agent_node(address: str, name: str, id_: str, meta: dict[str, str]) -> Node:
-    """Return the catalog row of an agent's node. The agent and the leader both build it here, so they
-    agree."""
+    """Return the catalog row of an agent's node.
+
+    Both the agent and the leader register the node. Both use this function, so that their rows are equal.
+    """
     tagged = dict.fromkeys(("lan", "lan_ipv4", "wan", "wan_ipv4"), address)
     return Node(name, id_, address, tagged, {SEGMENT: "", **meta})
 

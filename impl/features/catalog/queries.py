@@ -143,7 +143,8 @@ class AddressOwner(msgspec.Struct, frozen=True):
 
 
 class FindByAddress(Query[AddressOwner | None], frozen=True, tag="Catalog.AtAddress"):
-    """A query for the node with an address, or else for a service with it."""
+    """A query for the owner of an IP address: a node that has the address or, if there is none, a service
+    that has it."""
 
     address: str
 

@@ -25,7 +25,10 @@ class Node(msgspec.Struct, frozen=True, array_like=True):
 
 
 class IndexRow(msgspec.Struct, frozen=True, array_like=True):
-    """A row of a secondary index. For example, `key` is a node's id, and `name` is its key in `NODES`."""
+    """A row of a secondary index, which maps `key` to the `name` under which the indexed row is found.
+
+    For example, the index of nodes by id maps a node's id to its key in `NODES`.
+    """
 
     key: str
     name: str

@@ -90,7 +90,8 @@ class ExecuteLocal(Query[ExecuteResult | None], frozen=True, tag="PreparedQuery.
 
 
 class ExecuteRemote(Query[tuple[Instance, ...]], frozen=True, tag="PreparedQuery.ExecuteRemote"):
-    """A query that finds instances on behalf of another datacenter, whose prepared query failed over."""
+    """A query for a service's instances, sent by another datacenter where a prepared query found none
+    (failover)."""
 
     wanted: ServiceQuery
     chance: str

@@ -36,7 +36,8 @@ class Template(msgspec.Struct, frozen=True, rename="pascal"):
 def render(template: Template, prefix: str, name: str, service: Filled) -> Filled:
     """Return `service` with placeholders such as `${name.full}` filled in from the queried `name`.
 
-    Raises ValueError if the template is invalid. A template that is valid for one name is valid for all.
+    `prefix` is the template's own name, which is a prefix of `name`. Raises ValueError if the template is
+    invalid. Whether it is valid does not depend on `name`.
     """
     if template.type != NAME_PREFIX_MATCH:
         raise ValueError(f"Bad Template.Type '{template.type}'")
