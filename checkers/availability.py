@@ -129,9 +129,10 @@ class Availability:
 def _find_nodes_with_clients(pairs: Iterable[_Pair], heal: int, bound: int) -> tuple[str, ...]:
     """Return the nodes whose recovery can be checked, because clients sent operations to them.
 
-    A node is left out if its very first operation began after `heal` and succeeded after `bound`. Such a node
-    had no client until the final reads, so the late success says nothing about when it recovered. If that
-    would leave out every node, all are returned.
+    `heal` is the time of the last heal, and `bound` is the deadline for recovery. A node is left out if its
+    very first operation began after the heal and succeeded after the deadline. Such a node had no client
+    until the final reads, so the late success says nothing about when it recovered. If that would leave out
+    every node, all are returned.
     """
     first: dict[str, _Pair] = {}
     for pair in pairs:
@@ -146,9 +147,10 @@ def _find_nodes_with_clients(pairs: Iterable[_Pair], heal: int, bound: int) -> t
 
 
 def _count_successes(history: History, pairs: Iterable[_Pair]) -> dict[str, Any]:
-    """Count how many operations succeeded, and how many there were.
+    """Return the number of successful operations and of all operations, for the verdict's details.
 
-    The counts are given per node, and separately for operations that began with and without an active fault.
+    There is one pair of counts per node, one for the operations that began during a fault, and one for those
+    that began while no fault was active.
     """
     broken = [condition for condition in list_cluster_conditions(history) if not condition.whole]
     begins = [condition.begin_ns for condition in broken]

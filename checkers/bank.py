@@ -137,10 +137,11 @@ class Bank:
     def _find_balance_error(
         self, balances: dict[Any, Any], accounts: set[Any], total: Number, additions: int
     ) -> tuple[str, str] | None:
-        """Check the balances of one read. Return None if they are right, or else a title, such as "Wrong
-        total", and a description.
+        """Return (title, description) of the first error in one read's balances, or None if they are right.
 
-        `additions` is the number of floating-point additions whose rounding may have changed the total.
+        The read may show only known `accounts`. Its balances must be numbers that sum to `total`, and may be
+        negative only with `negative_balances`. `additions` is the number of floating-point additions whose
+        rounding may have changed the total.
         """
         if strangers := [account for account in balances if account not in accounts]:
             return "Unknown account", f"read {strangers[0]!r}, which the first read did not have"
@@ -161,10 +162,10 @@ class Bank:
 
 
 def _count_unseen_transfers(history: History, reads: Sequence[tuple[int, Any]]) -> int:
-    """Count the successful transfers that had no visible effect, because all reads returned the same
-    balances.
+    """Count the successful transfers that no read reflects, in a history whose reads are all identical.
 
-    Only transfers that completed before the last read began count. Return 0 if any two reads differ.
+    Return 0 if any two reads returned different balances. A transfer counts only if it completed before the
+    last read began. `reads` has the row and the balances of each read.
     """
     if any(balances != reads[0][1] for _, balances in reads):
         return 0

@@ -46,11 +46,14 @@ _Result = TypeVar("_Result", bound=HasValidity)
 def confirm_in_any_order(
     judge: Callable[[History], _Result], history: History, found: _Result
 ) -> tuple[_Result | None, Order | None]:
-    """Check that the violation in `found` does not depend on the order of events with equal timestamps.
+    """Check that a violation does not depend on the order of events with equal timestamps.
 
-    `judge` checks the history again with those events reordered. Return the result to report, and the order
-    of events that produced it. The order is None if it is the history's own. Return (None, None) if the
-    violation can be neither confirmed nor dismissed.
+    `found` is the result of `judge(history)`. If it is a violation, `judge` is run again with those events
+    reordered. Return (result, order):
+
+    - `found` and None, if no second check was needed;
+    - the new result and the order of events that produced it, if it confirms or dismisses the violation;
+    - (None, None), if the violation can be neither confirmed nor dismissed.
     """
     if found.valid in ("valid", "unknown") or not history.by_time:
         return found, None
@@ -68,7 +71,10 @@ def confirm_in_any_order(
 
 @dataclass(frozen=True, slots=True)
 class CoarseClocks:
-    """Wrapper that reports a checker's violation only if it occurs in every order of simultaneous events."""
+    """A wrapper of a checker, for histories whose clock is so coarse that events share a timestamp.
+
+    The true order of such events is unknown, so a violation is reported only if it occurs in every order.
+    """
 
     checker: Checker
 

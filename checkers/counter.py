@@ -194,7 +194,10 @@ class StaleCounter:
 
 
 def _to_lossless_array(values: list[Any]) -> NDArray[Any]:
-    """Convert numbers to an array. It holds exact Python numbers if any is a float or a sum may overflow."""
+    """Convert numbers to an array that can be summed without rounding or overflow.
+
+    The array has the type int64 if that is safe, and otherwise holds Python integers and fractions.
+    """
     if float in set(map(type, values)):
         return np.array(list(map(to_exact_number, values)), object)
     return np.array(values, object if sum(map(abs, values)) >= 1 << 62 else np.int64)
@@ -207,18 +210,18 @@ def _compute_bounds_of_reads(
     read_begun: NDArray[np.int64],
     read_over: NDArray[np.int64],
 ) -> tuple[NDArray[Any], NDArray[Any]]:
-    """Return the least and the greatest value that each read of the counter may return.
+    """Return the least and the greatest value that each read may return, for a counter that starts at 0.
 
-    Addition i adds amount[i], and lasts from event begun[i] to event over[i]. `over` is -1 if its outcome is
-    unknown.
+    Addition i adds `amount[i]`. It was invoked at event `begun[i]` and completed at event `over[i]`, which is
+    -1 if its outcome is unknown. `read_begun` and `read_over` have the same two events for each read.
     """
 
     def sum_additions_before(
         at: NDArray[np.int64], chosen: NDArray[np.bool_], events: NDArray[np.int64]
     ) -> NDArray[Any]:
-        """Return, for each event in `events`, the total that the `chosen` additions had added before it.
+        """Return, for each event in `events`, the sum of the additions that took effect before that event.
 
-        Addition i is counted from event `at[i]` on.
+        Only the additions in the mask `chosen` count. Addition i is assumed to take effect at event `at[i]`.
         """
         rows = np.flatnonzero(chosen)
         rows = rows[np.argsort(at[rows])]

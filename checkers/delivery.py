@@ -116,7 +116,10 @@ class Delivery:
 
 
 def parse_delivery_checker(promises: str) -> Delivery:
-    """Return the checker for promises such as "at-least-once,producer", in any order. Raises ValueError."""
+    """Build a `Delivery` checker from a guarantee and an ordering rule, such as "at-least-once,producer".
+
+    Either may come first. The defaults are "exactly-once" and "none". Raises ValueError for an unknown word.
+    """
     guarantee: Guarantee = "exactly-once"
     order: Order = "none"
     for promise in filter(None, promises.split(",")):
@@ -266,8 +269,7 @@ class _QueueHistory:
 
     @cached_property
     def overtaken_elements(self) -> _Ints:
-        """The elements that were delivered out of order: an element that was enqueued later was delivered
-        first.
+        """The elements that were delivered only after some element that had been enqueued later.
 
         Elements that were enqueued more than once are ignored.
         """
@@ -292,8 +294,8 @@ class _QueueHistory:
         """The number of elements that are certainly lost.
 
         An element counts if it was enqueued and never delivered, although the queue was later found empty.
-        Each dequeue of unknown outcome may have taken one, and is subtracted. A drain of unknown outcome may
-        have taken all.
+        The number of dequeues of unknown outcome is subtracted, because each may have removed an element. The
+        result is 0 if a drain has an unknown outcome, because that drain may have removed all elements.
         """
         return (
             0
@@ -303,7 +305,7 @@ class _QueueHistory:
 
     @property
     def delivery_latency_seconds(self) -> NDArray[np.float64]:
-        """Return the time from each element's enqueue to its delivery."""
+        """The seconds from enqueue to first delivery, for each delivered element that was enqueued once."""
         once = (self.enqueue_counts == 1) & (self.delivery_counts > 0)
         time = self.history.time
         seconds: NDArray[np.float64] = (

@@ -178,10 +178,11 @@ class Faults:
     def _describe_fault(
         self, fault: Fault, clients: _OperationIndex, down: Mapping[int, frozenset[str]]
     ) -> dict[str, Any]:
-        """Describe one fault as JSON: its time, the leaders during it, and the clients' progress on each
-        side.
+        """Summarize one fault for the verdict's details.
 
-        `down` maps the start of each period to the nodes that are dead or paused in it.
+        The summary has the fault's time, the leaders during the fault, and how many operations began and
+        succeeded in each group of nodes, such as the majority and the minority. `down` maps a time in
+        nanoseconds to the nodes that were dead or paused in the period that began then.
         """
         value = fault.value if isinstance(fault.value, dict) else {}
         target = describe_target(value)
@@ -212,9 +213,10 @@ class Faults:
     def _list_partition_sides(
         self, fault: Fault, down: frozenset[str]
     ) -> Iterator[tuple[str, Sequence[str]]]:
-        """Yield a name and the nodes for each group into which the fault divides the cluster.
+        """Yield (label, nodes) for each group into which the fault divides the cluster.
 
-        Nodes that are dead or paused do not count towards a majority.
+        A partition gives groups such as "majority" and "minority". The dead or paused nodes in `down` do not
+        count towards a majority. A fault that cuts no links gives the groups "hit" and "spared".
         """
         value = fault.value if isinstance(fault.value, dict) else {}
         if (cut := parse_links(value, "cut")) is not None:
@@ -264,10 +266,10 @@ class Faults:
     def _find_unserved_majority(
         self, history: History, clients: _OperationIndex, effective: Sequence[Fault]
     ) -> Evidence | None:
-        """Return evidence that a fully connected majority of the servers got requests during a fault, but
-        served none.
+        """Return evidence that a majority of the servers served no request during a fault, or None.
 
-        Return None if there was no such period. Call this only if no operation succeeded during the faults.
+        The majority must have been fully connected, and must have received requests. Call this method only if
+        no operation succeeded during the faults.
         """
         others = [fault for fault in effective if not fault.effects.isolates]
         for condition in list_cluster_conditions(history):
@@ -310,10 +312,10 @@ def _explain_no_effect(done: Sequence[Fault]) -> str:
 
 
 def _find_missed_trigger(history: History, done: Sequence[Fault]) -> str | None:
-    """Return the name of the cluster event that should have triggered the faults, if it never occurred.
+    """Return the name of the cluster event that the faults waited for, if that event never occurred.
 
-    `nemesis.moments` defines these triggers. Return None if no fault waited for a trigger, or if the trigger
-    fired for any fault.
+    `nemesis.moments` defines these trigger events, and `done` lists the injected faults. Return None if no
+    fault waited for a trigger, or if the trigger fired for any fault.
     """
     values = [fault.value for fault in done if isinstance(fault.value, dict) and "moment" in fault.value]
     if not all(value.get("missed") for value in values):
@@ -337,7 +339,10 @@ def _describe_missed_triggers(effective: Sequence[Fault]) -> str | None:
 
 
 def _describe_unverified_faults(effective: Sequence[Fault]) -> str | None:
-    """Return a note on the faults that `harness.run.audit` could not verify, or None."""
+    """Return a sentence that counts the faults whose effect could not be verified, or None if there are none.
+
+    `harness.run.audit` does the verification during the run.
+    """
     reasons = [
         fault.value["unverified"]
         for fault in effective

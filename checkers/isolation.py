@@ -47,7 +47,10 @@ class Isolation:
         return self.judge.name
 
     def here(self) -> Isolation:
-        """Return an equivalent checker that runs in the calling process (`Transactions.here`)."""
+        """Return an equivalent checker that runs in the calling process instead of a subprocess.
+
+        See `Transactions.here`.
+        """
         return Isolation(self.judge.here()) if isinstance(self.judge, Transactions) else self
 
     def check(self, history: History) -> Verdict:
@@ -91,10 +94,10 @@ def _get_ruled_out_models(verdict: Verdict) -> set[str]:
 def _check_stronger_models(
     judge: InProcessTransactions, models: set[str], broken: set[str], history: History
 ) -> tuple[list[str], set[str]]:
-    """Check the history against each consistency model in `models`.
+    """Check the history against the consistency models in `models`, strongest first.
 
-    Return the strongest models that held, and all that were violated. `broken` has the models that are
-    already known to be violated.
+    Return the strongest models that held, and all models that are violated. A model is skipped if a stronger
+    model held, or if it is in `broken`, the set of models already known to be violated.
     """
     held: list[str] = []
     for name in sorted(models, key=lambda name: (-len(consistency.implied_models(name)), name)):

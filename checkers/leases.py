@@ -154,10 +154,11 @@ def _parse_leases_and_reads(history: History) -> tuple[list[_Lease], list[_Read]
 
 
 def _check_keys(lease: _Lease, reads: Sequence[_Read]) -> Iterator[Anomaly]:
-    """Yield the anomalies in how reads saw one lease's keys.
+    """Yield an anomaly if the reads show that a lease's keys were not deleted correctly.
 
     The keys must disappear together, must not reappear, and must not outlive a revocation. Only the first
-    read that breaks one of these rules is reported. An early expiry is reported too.
+    read that breaks one of these rules is reported. A further anomaly is yielded if the keys disappeared well
+    before the lease could have expired.
     """
     revocations = [call for call in lease.revocations if call.ended is not None]
     revoked = min(revocations, key=lambda call: call.last_index, default=None)
@@ -192,10 +193,10 @@ def _check_keys(lease: _Lease, reads: Sequence[_Read]) -> Iterator[Anomaly]:
 
 
 def _find_last_timely_renewal(lease: _Lease) -> Call:
-    """Return the last renewal up to which the lease was certainly kept alive, or the grant if there is none.
+    """Return the last renewal in the lease's unbroken chain of renewals, or the grant if there is none.
 
-    The lease may have expired at the first renewal that was not acknowledged within the TTL of the one
-    before.
+    The chain breaks at the first renewal that was not acknowledged within one TTL of the start of the
+    previous renewal, because the lease may have expired in between.
     """
     last = lease.grant
     for call in sorted((one for one in lease.renewals if one.ended), key=lambda one: one.last_index):
@@ -206,7 +207,11 @@ def _find_last_timely_renewal(lease: _Lease) -> Call:
 
 
 def _check_expiry(lease: _Lease, reads: Sequence[_Read], healed: int, grace_ns: int) -> Iterator[Anomaly]:
-    """Find the first read that shows a key long after its lease should have expired."""
+    """Yield an anomaly for the first read that shows a key of the lease after it should have expired.
+
+    The deadline is the TTL plus `grace_ns` after the lease's last grant or renewal, or after the last heal
+    (at the time `healed`) if that is later.
+    """
     since = max(healed, *(call.last_time for call in (lease.grant, *lease.renewals)))
     for call, keys in reads:
         if call.begun.time > since + lease.ttl_ns + grace_ns and (shown := lease.keys & keys):

@@ -53,7 +53,8 @@ _Ints = NDArray[np.int64]
 class Locks:
     """Checker of distributed locks: at most `places` processes may hold a lock at a time.
 
-    With `fencing`, the fencing tokens must increase, and holders may overlap unless `lease_seconds` is set.
+    With `fencing`, it checks that the fencing tokens increase. The limit on holders is then checked only if
+    `lease_seconds` is set too.
     """
 
     fencing: bool = False
@@ -194,10 +195,10 @@ class _LockHistory:
         self.observed: list[Any] = [one for one in shown if one is not None]
 
     def find_overlapping_holds(self, places: int) -> tuple[list[tuple[list[int], int]], float]:
-        """Find each time that a process acquired the lock while `places` others held it.
+        """Find each time that a process acquired the lock while `places` other processes held it.
 
-        Return a list of pairs (the existing holds, the new hold), where a hold is an index into `acquire`.
-        Also return the total seconds during which there were too many holders.
+        A hold is one period of holding the lock, given as an index into `self.acquire`. Return a list of
+        (existing holds, new hold) pairs, and the total seconds during which there were too many holders.
         """
         time = self.history.time
         found: list[tuple[list[int], int]] = []
@@ -262,7 +263,12 @@ class _LockHistory:
         return found + self._check_observed_tokens()
 
     def check_for_stuck_lock(self, since_ns: int | None, free_seconds: float) -> list[Evidence]:
-        """Return evidence of an acquire that was refused when no process could still hold the lock."""
+        """Return evidence of an acquire that was refused although the lock should have been free.
+
+        The lock should be free once `free_seconds` have passed since both the last acquire that may have
+        taken it and `since_ns`, the time at which the system recovered. Nothing is checked if `since_ns` is
+        None.
+        """
         if since_ns is None:
             return []
         operations, time = self.history.operations, self.history.time

@@ -41,9 +41,10 @@ class _SetState:
 
 
 class SetFollower:
-    """Checks grow-only sets while the test runs, one event at a time. Implements `online.Follower`.
+    """An online checker of grow-only sets: it receives one event at a time, while the test runs.
 
-    With `linearizable`, a read must contain every element that was acknowledged or read before it began.
+    It implements the protocol `online.Follower`. With `linearizable`, a read must contain every element that
+    was acknowledged or read before the read began.
     """
 
     name = "set-full"

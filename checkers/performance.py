@@ -94,7 +94,10 @@ def _format_percentile(quantile: str) -> str:
 
 
 def _compute_rates_per_window(at: NDArray[np.int64], count: int, window: float) -> list[float]:
-    """Return the operations per second in each window. `at` has the window in which each operation ended."""
+    """Return the operations per second in each of `count` time windows, which are `window` seconds long.
+
+    `at[i]` is the index of the window in which operation i ended.
+    """
     rates: list[float] = (np.bincount(at, minlength=count) / window).round(3).tolist()
     return rates
 
@@ -102,7 +105,10 @@ def _compute_rates_per_window(at: NDArray[np.int64], count: int, window: float) 
 def _compute_quantiles_per_window(
     latency_ms: NDArray[np.float64], at: NDArray[np.int64], count: int
 ) -> dict[str, list[float | None]]:
-    """Return each latency quantile per window, or None for a window in which no operation ended."""
+    """Return, for each quantile, a list with its latency in each of `count` time windows.
+
+    `at[i]` is the index of the window in which operation i ended. A window without operations gets None.
+    """
     order = np.argsort(at, kind="stable")
     groups = np.split(latency_ms[order], np.searchsorted(at[order], np.arange(1, count)))
     by_window = [compute_quantiles(group) for group in groups]

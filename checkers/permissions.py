@@ -64,7 +64,7 @@ class _Access(NamedTuple):
 
 
 class _PermissionChange(NamedTuple):
-    """One change that affects access: a role was assigned, a permission was set, or something was removed.
+    """An operation that assigns a role, sets a permission, or removes a user, a role or an assignment.
 
     `modes` has the access modes that the change allows: "rw" for assigning a role, and "" for any removal.
     """
@@ -77,8 +77,10 @@ _Register = list[_PermissionChange]
 
 
 class _PossibleOutcomes(NamedTuple):
-    """Whether an access could correctly be allowed, denied or both, given the changes that it may have
-    seen."""
+    """The decisions that a correct system could make for one access: allow it, deny it, or either.
+
+    Either is correct if the access rights were changed concurrently.
+    """
 
     may_allow: bool
     may_deny: bool
@@ -175,7 +177,7 @@ class _PermissionHistory:
             yield Anomaly("wrongful denial", text, (*chain.changes, access.call))
 
     def _evaluate_permissions(self, access: _Access) -> Iterator[_PossibleOutcomes]:
-        """Yield whether the access may be allowed or denied by each permission that could apply to it.
+        """For each permission that could apply to the access, yield whether it may allow or deny the access.
 
         A permission could apply if its prefix matches the key, and its role was ever assigned to the user.
         """
@@ -197,10 +199,11 @@ class _PermissionHistory:
 
 
 def _find_possible_outcomes(register: _Register, initial: str, access: _Access) -> _PossibleOutcomes:
-    """Work out whether one role assignment or permission may have allowed the access, and may have denied it.
+    """Return whether the access may be allowed or denied, going by one role assignment or permission.
 
-    Both are possible if it was changed concurrently. `register` lists its changes in the order of invocation,
-    and `initial` has the modes that it allowed before the first.
+    `register` lists the changes to that assignment or permission, in the order of invocation. `initial` has
+    the access modes that were allowed before the first change. If a change is concurrent with the access,
+    both decisions may be correct.
     """
     begun = [change for change in register if change.call.begun.index < access.call.last_index]
     done = [one.call for one in begun if one.call.ended and one.call.last_index < access.call.begun.index]

@@ -62,7 +62,10 @@ class SetFull:
         return "set-full"
 
     def _compute_convergence_deadline_ns(self, history: History) -> float | None:
-        """Return the time in nanoseconds after which no node may lag, or None if the lag is unbounded."""
+        """Return the time in nanoseconds by which all nodes must have caught up.
+
+        The deadline is `converges` seconds after the last add or fault. Return None if `converges` is None.
+        """
         if self.converges is None:
             return None
         changes = (op.time for op in history.ops if op.f == "add" or is_fault(op.f))

@@ -89,8 +89,10 @@ class StreamContents:
 
 @dataclass(frozen=True, slots=True)
 class Publishers:
-    """Checks that the publishers' connections work again after the faults. A stalled one violates
-    liveness."""
+    """Checker that the publishers' open connections work again after the faults have healed.
+
+    A connection that stays stalled, while a new connection works, is a liveness violation.
+    """
 
     @property
     def name(self) -> str:

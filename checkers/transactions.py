@@ -141,7 +141,8 @@ class Transactions:
     def _wait_for_output(self, process: subprocess.Popen[str]) -> tuple[str, str]:
         """Wait for the subprocess, and return its stdout and stderr.
 
-        Raises TimeoutExpired at the time limit, which is extended if the subprocess compiles kernels.
+        Raises TimeoutExpired at the time limit. The limit is extended if the subprocess reports that it is
+        compiling Numba functions.
         """
         from splitbrain.harness.kernels.cache import COMPILATION, COMPILING_MESSAGE
 

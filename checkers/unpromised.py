@@ -142,8 +142,8 @@ class Exempted:
     def _find_first_exempting_fault(self, history: History, exemptions: Sequence[Exemption]) -> Fault | None:
         """Return the first fault that voids the system's guarantee, or None.
 
-        A fault does so if it brings the number of crashed nodes up to the `count` of an exemption. Nodes that
-        are still down from earlier faults count too.
+        A fault voids the guarantee if, for one of the `exemptions`, it leaves at least `count` nodes crashed.
+        Nodes that are still down from earlier faults count too.
         """
         done = sorted(
             [*find_election_kills(history), *list_injected_faults(history)], key=lambda fault: fault.begin_ns
@@ -232,8 +232,8 @@ def _find_reads_of_unwritten_values(history: History) -> Iterator[Evidence]:
 def _hide_unacknowledged_writes(history: History) -> History:
     """Return a copy of the history in which no read shows a write whose outcome is unknown.
 
-    Such elements are removed from reads of sets, and such reads of registers are marked as failed. Events
-    keep their indices.
+    A read of a set loses the elements that such writes added. A read of a register that returned such a
+    write's value is marked as failed. Events keep their indices.
     """
     begun: dict[tuple[Any, Any], int] = {}
     for invoke, completion in history.pairs():

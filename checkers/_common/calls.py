@@ -14,9 +14,9 @@ from splitbrain.harness.verdict import Evidence
 
 
 class Call(NamedTuple):
-    """An operation that succeeded or may have: its invocation `begun` and its completion `ended`.
+    """An operation that succeeded or has an unknown outcome, as a pair of events.
 
-    `ended` is None if the outcome is unknown.
+    `begun` is the invocation. `ended` is the completion, or None if the outcome is unknown.
     """
 
     begun: Op
@@ -69,7 +69,10 @@ def report_first_anomaly_of_each_kind(anomalies: Iterable[Anomaly]) -> list[Evid
 
 @contextmanager
 def add_location_to_errors(history: History, begun: Op) -> Iterator[None]:
-    """Turn an error in parsing an operation into a ValueError that names its file and line."""
+    """Context manager that adds the file and line of the invocation `begun` to errors in parsing it.
+
+    The error is raised again as a ValueError.
+    """
     try:
         yield
     except (ValueError, msgspec.ValidationError) as error:

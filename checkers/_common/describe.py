@@ -182,8 +182,10 @@ def _describe_attempt(op: Op) -> str:
 
 
 def check_read_is_list(history: History, event: int) -> str:
-    """Check that the read of a set at index `event` returned a list or None. Return an error message, or
-    ""."""
+    """Return an error message if the read of a set returned neither a list nor None. Otherwise return "".
+
+    `event` is the index of the read's completion.
+    """
     value = history.ops[event].value
     if value is None or isinstance(value, list | tuple):
         return ""

@@ -47,10 +47,10 @@ def resolve_specified_initial_values(history: History, initial: Any) -> dict[int
 
 
 def match_initial_keys(initial: Mapping[Any, Any], names: Collection[Any]) -> dict[Any, Any]:
-    """Return a copy of `initial` whose keys are spelled as in the history, which has the keys `names`.
+    """Return a copy of the map `initial`, with its keys converted to match the history's keys, `names`.
 
-    JSON keys are always strings, so "1" becomes 1 if the history has only the number and `initial` only the
-    string. Raises NotARegister for an unknown key.
+    The keys of a JSON object are always strings. So the key "1" becomes 1 if the history has the key 1 but
+    not "1", unless `initial` has the key 1 as well. Raises NotARegister for a key that the history lacks.
     """
     found = {}
     for name, value in initial.items():
@@ -70,8 +70,8 @@ def match_initial_keys(initial: Mapping[Any, Any], names: Collection[Any]) -> di
 def infer_initial_values(history: History, columns: Registers) -> dict[int, Any] | None:
     """Infer each register's initial value from values that were observed before any client wrote them.
 
-    The result is indexed by position in `history.keys`. Return None if some register was seen to start empty,
-    because all are then assumed to. `columns` must have been built without initial values.
+    The result is indexed by position in `history.keys`. Return None if some register was seen to start empty:
+    all registers are then assumed to start empty. `columns` must have been built without initial values.
     """
     written = np.full(columns.values, columns.horizon, np.int64)
     writes = columns.written >= 0
@@ -117,7 +117,7 @@ def _find_reads_before_first_write(columns: Registers) -> NDArray[np.int64]:
 
 
 def get_observed_value(history: History, columns: Registers, at: int) -> Any:
-    """Return the value that a read returned or a cas expected."""
+    """Return the value that the operation at position `at` of `columns` read, or expected if it is a cas."""
     operations, row = history.operations, int(columns.row[at])
     if columns.kind[at] >= CAS:
         return history.ops[int(operations.invoke[row])].value[0]
@@ -140,10 +140,10 @@ def _find_first_failed_writes(history: History) -> dict[tuple[int, Any], int]:
 
 
 def annotate_with_initial_values(verdict: Verdict, initial: Mapping[int | str | None, Any]) -> Verdict:
-    """Return a copy of the verdict that says which initial values it assumes.
+    """Return a copy of the verdict that states the inferred initial values on which it relies.
 
-    `initial` maps keys to their inferred values. A passing verdict becomes unknown if those values differ
-    between keys.
+    `initial` maps keys to those values. A passing verdict becomes unknown unless all keys have the same
+    value.
     """
     if not initial:
         return verdict

@@ -14,8 +14,9 @@ def find_decreases(
 ) -> list[tuple[int, int]]:
     """Find each operation that began after an operation with a greater value had completed.
 
-    The operations must be sorted by `start`. Return pairs of positions: the completed operation with the
-    greatest value, and the later operation. Takes O(n log n) time.
+    Operation i runs from event `start[i]` to event `finish[i]`, and has the value `values[i]`. `start` must
+    be sorted. Return (earlier, later) pairs of positions, where `earlier` has the greatest value among the
+    operations that completed before `later` began. Takes O(n log n) time.
     """
     by_finish = np.argsort(finish, kind="stable").tolist()
     found = []

@@ -91,7 +91,9 @@ def to_register_columns(
 ) -> Registers:
     """Convert a history of reads, writes and compare-and-sets to integer arrays.
 
-    `initial` has the initial values, indexed by position in `history.keys`. Raises NotARegister.
+    `failed_cas` says whether a failed compare-and-set is dropped, or kept as an observation. `initial` has
+    the initial values, indexed by position in `history.keys`. Raises NotARegister if the history has other
+    operations.
     """
     operations = history.operations
     kind_of_f = np.array([_KINDS.get(f, -1) for f in history.fs] or [-1], np.int8)
@@ -115,7 +117,7 @@ def to_register_columns(
 
 
 def _swap_initial_values(history: History, values: Values, initial: Mapping[int, int]) -> Values:
-    """Return the values with each register's initial value and None swapped.
+    """Return `values` with each register's initial value replaced by None, and None by that value.
 
     After this renaming, the checkers can assume that every register starts as None.
     """
@@ -134,7 +136,11 @@ def _swap_initial_values(history: History, values: Values, initial: Mapping[int,
 def _build_columns(
     history: History, values: Values, kind_of_f: NDArray[np.int8], counts_failed: bool
 ) -> Registers | None:
-    """Build the register columns, or return None if a relevant value is not an integer."""
+    """Build `Registers` from the history, or return None if a value read or written is not an integer.
+
+    `kind_of_f` maps each function's code to READ, WRITE or CAS. Failed compare-and-sets are kept only if
+    `counts_failed` is true.
+    """
     from splitbrain.checkers._common import register_kernels  # Numba is slow to import
 
     operations = history.operations
@@ -154,7 +160,10 @@ def _build_columns(
 def _encode_values(
     history: History, kind_of_f: NDArray[np.int8], counts_failed: bool, initial: Mapping[int, Any]
 ) -> Values:
-    """Replace the values of the relevant events by integer codes. Equal values get equal codes."""
+    """Return value columns in which each value that was read or written is replaced by an integer code.
+
+    Equal values get equal codes. This lets `_build_columns` handle values that are not integers.
+    """
     operations = history.operations
     kind, outcome = kind_of_f[operations.f], operations.outcome
     counts = np.where(kind == READ, outcome == OK, (outcome != FAIL) | ((kind == CAS) & counts_failed))

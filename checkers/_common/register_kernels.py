@@ -32,11 +32,14 @@ def select_register_operations(
     keys: int,
     failed_cas: bool,
 ) -> tuple[int, Ints, Bytes, Shorts, Ints, Ints, Ints, Ints, int]:
-    """Convert a history's operations to the integer arrays of `Registers`.
+    """Select the operations that matter to a register checker, and convert them to the arrays of `Registers`.
+
+    The arguments `f` to `complete` are the columns of `Operations`, and `value_kind`, `first` and `second`
+    are those of `Values`. `kind_of_f` maps each function's code to READ, WRITE or CAS. Reads that did not
+    succeed are dropped. So are failed operations, except compare-and-sets if `failed_cas` is true.
 
     Return a status, the arrays from `Registers.row` to `Registers.finish`, and the number of value ids. If
-    the status is not NO_ERROR, the last operation in the arrays caused it. `value_kind`, `first` and `second`
-    are the columns of `history.Values`.
+    the status is not NO_ERROR, the last operation in the arrays caused the error.
     """
     count = len(f)
     row, key_of = np.empty(count, np.int64), np.empty(count, np.int32)

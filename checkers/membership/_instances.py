@@ -33,7 +33,8 @@ class Instance:
     def may_have_moved(self, membership: Membership, end_ns: int) -> bool:
         """Return whether a fault may have replaced the node on which this service instance is registered.
 
-        That is assumed if a fault with unknown effects was active between the registration and `end_ns`.
+        The result is True if a fault with unknown effects was active at any time from the instance's
+        registration until `end_ns` or its deregistration, whichever came first.
         """
         return any(
             condition.vague

@@ -141,8 +141,8 @@ class Membership:
     def find_agents_informed_of(self, departure: GracefulLeave) -> frozenset[str]:
         """Return the agents that must have learned that a node left gracefully.
 
-        These are the agents that were connected to the node before and while it left. They must also have
-        been connected to each other afterwards.
+        They are the agents that were connected to the node before and while it left. The result is empty
+        unless they were still connected to each other afterwards.
         """
         leaving_ns, left_ns = departure.leaving_ns, departure.left_ns
         if left_ns is None:
@@ -241,11 +241,11 @@ def _find_graceful_leaves(history: History) -> Iterator[GracefulLeave]:
 
 
 def _apply_leave(known: list[Condition], departure: GracefulLeave) -> Iterator[Condition]:
-    """Yield the timeline of cluster states `known`, with a node marked as dead from its leave until it
-    rejoins.
+    """Yield the cluster states in `known`, changed so that a node that left gracefully counts as dead.
 
-    While the leave or the rejoin is in progress, the node may or may not be running. Such a period is
-    replaced by two states of zero length: one with the node and one without.
+    The node is dead from the end of its leave until it starts to rejoin. While the leave or the rejoin is in
+    progress, the node may or may not be running. Such a period is replaced by two states of zero length: one
+    with the node and one without.
     """
     left_ns, back_ns, there_ns = departure.left_ns, departure.back_ns, departure.there_ns
     if left_ns is None:  # it was never certainly gone

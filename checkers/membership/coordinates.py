@@ -39,7 +39,10 @@ LEAST_SECONDS = 1e-6
 
 @dataclass(frozen=True, slots=True)
 class Coordinates:
-    """Checker of the accuracy of network coordinates. The bounds are relative errors: 0.2 is 20 %."""
+    """Checker that the round-trip times estimated from network coordinates are close to the measured times.
+
+    `median` and `p95` limit the median and the 95th percentile of the relative error: 0.2 means 20 %.
+    """
 
     median: float | None
     p95: float | None = None

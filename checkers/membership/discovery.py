@@ -141,11 +141,10 @@ class _DiscoveryCheck:
                 )
 
     def check_stable_period(self, stretch: ConditionInterval, component: frozenset[str]) -> None:
-        """Check the service lookups made during a period, `stretch`, in which the nodes in `component` stayed
-        connected.
+        """Check the service lookups made while a group of nodes stayed connected.
 
-        Only lookups at those nodes count. Those that began in the first `bound` seconds may be out of date,
-        and are not checked.
+        `component` is the group, and `stretch` is the period. Only lookups at the group's nodes count. Those
+        that began in the first `bound` seconds may be out of date, and are not checked.
         """
         bound_ns = self.bound * 1e9
         inside = [

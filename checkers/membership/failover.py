@@ -63,8 +63,8 @@ class Datacenter:
 class Failover:
     """Checker that queries fail over to another datacenter exactly when the local one has no instance.
 
-    Responses must be correct once nothing has changed for `bound` seconds. Datacenters that were partitioned
-    must know each other again `acquainted` seconds after the heal.
+    Responses must be correct once nothing has changed for `bound` seconds. Failover to a datacenter is
+    required only once it has been connected to the local one for `acquainted` seconds.
     """
 
     bound: float
@@ -146,10 +146,11 @@ class _FailoverCheck:
     def measure_outages(
         self, answers: Sequence[tuple[Op, Op]], stretch: ConditionInterval, component: frozenset[str]
     ) -> None:
-        """Measure the longest time during `stretch` for which a reachable datacenter's clients found no
-        instance.
+        """Update `self.without`, the longest time for which a datacenter's clients found no instance.
 
-        The longest such outage so far is kept in `self.without`, in seconds.
+        The time is in seconds. Only the period `stretch` is measured, and only for datacenters that have a
+        majority of their servers among the connected nodes `component`. `answers` has the invocation and
+        completion of each query.
         """
         for datacenter in self.checker.datacenters.values():
             if datacenter.has_server_majority_in(component):
@@ -181,8 +182,8 @@ class _FailoverCheck:
     ) -> None:
         """Check that a query returned running instances, from the client's own datacenter if that has any.
 
-        `component` has the nodes that the client's node could reach. They must have been the same for `bound`
-        seconds before the query.
+        `asked` and `answered` are the query's invocation and completion. `component` has the nodes that the
+        client's node could reach. That set must not have changed in the `bound` seconds before the query.
         """
         since_ns = asked.time - self.checker.bound * 1e9
         of_it = [one for one in self.instances.values() if one.service == asked.key]

@@ -145,8 +145,10 @@ class Gossip:
         target: str,
         found: _GossipFindings,
     ) -> None:
-        """Check that `observer` stops seeing `target` as alive once it has been unreachable for `detect`
-        seconds."""
+        """Check that `observer` detects the failure of `target`.
+
+        Once `target` has been unreachable for `detect` seconds, `observer` must no longer list it as alive.
+        """
         due = stretch.begin_ns + _to_nanoseconds(self.detect)
         detected: Sample | None = None
         for sample in membership.find_views(observer, *stretch):

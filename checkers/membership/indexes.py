@@ -84,7 +84,10 @@ class Indexes:
 
 
 class _IndexedLookups:
-    """The lookups that reported an index, as positions in `History.operations`."""
+    """The service lookups whose response had an index (a version number), with checks of those indexes.
+
+    A lookup is identified by its row in `History.operations`.
+    """
 
     def __init__(self, history: History, rows: list[int]) -> None:
         operations = history.operations

@@ -119,7 +119,7 @@ class _FiredEvent:
 
 @dataclass(frozen=True, slots=True)
 class _DeliverySample:
-    """A sample of the events that one agent had delivered."""
+    """The user events that one agent reported as delivered, when a client asked it."""
 
     node: str
     begin: Op

@@ -36,7 +36,7 @@ class VersionFacts(NamedTuple):
 
 
 class VersionOrder(NamedTuple):
-    """The columns of `Versions` that compiled functions need."""
+    """The arrays of `Versions` that determine the order of versions, as a tuple for Numba functions."""
 
     repeated: NDArray[np.bool_]
     key: NDArray[np.int64]

@@ -12,7 +12,7 @@ from splitbrain.harness.history import History
 
 
 class VersionDescriber:
-    """Describes the versions and operations of one history as text, for the evidence of a verdict.
+    """A formatter of the versions and operations of one history, for the evidence of a verdict.
 
     An operation is identified by its position in the arrays of `known.registers`. If `known` was computed
     from a rewritten history, pass the original as `history`, so that the text describes what the clients
@@ -56,14 +56,13 @@ class VersionDescriber:
         return "" if key is None else f" on key {key}"
 
     def invocation_index(self, operation: int) -> int:
-        """Return the index of the operation's invocation."""
+        """Return the index in the history of the operation's invocation."""
         return int(self.history.operations.invoke[self.known.registers.row[operation]])
 
     def add_observed_writes(self, operations: list[int], accused: int) -> list[int]:
-        """Return `operations`, followed by the writes of the values that they read, as context for the
-        evidence.
+        """Return `operations` plus the writes whose values they read, to give the evidence some context.
 
-        The read of the offending operation, `accused`, adds no write.
+        The write that the offending operation, `accused`, read from is not added.
         """
         observed = [int(self.known.registers.observed[one]) for one in operations if one not in (-1, accused)]
         return [*operations, *(self.get_writer(version) for version in observed if version >= 0)]
@@ -78,8 +77,10 @@ class VersionDescriber:
         return [self.describe_operation(one) for one in sorted(set(operations)) if one >= 0]
 
     def find_proving_operation(self, version: int) -> int:
-        """Return the operation whose completion proves that the version took effect, or -1 for an initial
-        version."""
+        """Return the first operation to complete that proves that the version was written.
+
+        Return -1 for an initial version.
+        """
         columns = self.known.registers
         at = np.flatnonzero(columns.finish == self.known.by[version])
         return int(at[0]) if len(at) else -1
@@ -138,12 +139,12 @@ class VersionDescriber:
     def explain_cycle(
         self, circle: list[tuple[int, int]], demand: Callable[[int, int], tuple[str, list[int]]]
     ) -> tuple[str, list[int]]:
-        """Explain a cycle of versions in which each must be older than the next. Return the text and the
-        operations it cites.
+        """Return an explanation of a cycle in the order of versions, and the operations that it cites.
 
-        `circle` has (version, cause) pairs. The cause is the operation that requires the previous version to
-        be older than this one, and `demand(previous_version, operation)` explains why. The cause is -1 if
-        real time, a version number or a compare-and-set requires that order.
+        `cycle[i]` is a (version, label) pair. The label is the operation that requires the version in
+        `cycle[i - 1]` to be older than the version in `cycle[i]`. It is -1 if real time, a version number or
+        a compare-and-set requires that order. For any other label, `explain_edge(older_version, label)`
+        supplies the explanation.
         """
         steps: list[str] = []
         operations: list[int] = []

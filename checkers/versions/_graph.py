@@ -31,7 +31,8 @@ Column = NDArray[np.int64]
 class Graph:
     """A directed graph in which a path from version A to version B means that A must be older than B.
 
-    The first `versions` vertices are versions, and the rest are auxiliary.
+    The vertices below `versions` stand for versions. The others are helper vertices, which let a few edges
+    order many pairs of versions.
     """
 
     def __init__(self, versions: int) -> None:
@@ -40,7 +41,10 @@ class Graph:
         self._parts: list[tuple[Column, Column, Column]] = []
 
     def add_edges(self, source: Column, target: Column, label: Column, vertices: int) -> None:
-        """Add edges. `vertices` is the number of vertices, including any new ones."""
+        """Add an edge from `source[i]` to `target[i]` with the label `label[i]`, for each i.
+
+        `vertices` is the graph's total number of vertices, including any that these edges introduce.
+        """
         self._parts.append((source, target, label))
         self.vertices = max(self.vertices, vertices)
 
@@ -101,7 +105,11 @@ def build_known_order_graph(known: Versions) -> Graph:
 def _find_shortest_cycle_through(
     start: int, after: dict[int, list[tuple[int, int]]]
 ) -> list[tuple[int, int]]:
-    """Return the shortest cycle through `start` as (vertex, label) pairs that end with `start`, or []."""
+    """Return the shortest cycle through the vertex `start`, or [] if there is none.
+
+    `after` maps each vertex to the (target, label) pairs of its outgoing edges. The cycle is a list of such
+    pairs, whose last target is `start`.
+    """
     came: dict[int, tuple[int, int]] = {}
     waiting = deque([start])
     while waiting:
@@ -179,9 +187,11 @@ def build_real_time_edges(
 ) -> tuple[Column, Column, Column, int]:
     """Build the edges for the rule: if version A took effect before the write of B began, A is older than B.
 
-    The input has two rows per version, sorted by key and time. One is for the start of its write. The other,
-    where `ends` is true, is for the time by which it had taken effect. Return the sources, targets and labels
-    of the edges, and the new number of vertices.
+    `key`, `version` and `ends` are parallel arrays, sorted by key and time, with two entries per version. The
+    entry where `ends` is false marks the start of the version's write. The other marks the time by which the
+    version had taken effect. `vertices` is the graph's current number of vertices.
+
+    Return the sources, targets and labels of the edges, and the new number of vertices.
     """
     size = 2 * len(key)
     source, target = np.empty(size, np.int64), np.empty(size, np.int64)
@@ -207,15 +217,15 @@ def build_real_time_edges(
 def build_session_edges(
     rows: Column, place: Column, push: Column, check: Column, versions: int, vertices: int
 ) -> tuple[Column, Column, Column, int]:
-    """Build the edges of the version-order graph that one session guarantee, such as read-your-writes,
-    requires.
+    """Build the edges between versions that one session guarantee, such as read-your-writes, requires.
 
-    Each operation i has two versions, either of which may be -1. `push[i]` becomes a lower bound for the
-    later operations of its session on that key. `check[i]` must not be older than any earlier bound. For
-    read-your-writes, `push` is the version written and `check` the version read. `rows` lists the operations
-    by session and key, and then in order of time.
+    The guarantee is given as two versions per operation, `push` and `check`, with -1 for none. If operation i
+    comes before operation j in the same session and on the same key, `check[j]` must not be older than
+    `push[i]`. For read-your-writes, `push` is the version written and `check` is the version read.
 
-    Return the sources, targets and labels of the edges, and the new number of vertices.
+    `place` has an id for each operation's (session, key), and `rows` lists the operations sorted by that id
+    and then by time. `versions` and `vertices` are the graph's numbers of versions and of vertices. Return
+    the sources, targets and labels of the edges, and the new number of vertices.
     """
     source, target, label = np.empty(64, np.int64), np.empty(64, np.int64), np.empty(64, np.int64)
     count = 0
@@ -288,15 +298,15 @@ def build_causal_edges(
     writes: WriteIndex,
     causal: bool,
 ) -> tuple[Column, Column, Column, Column]:
-    """Build the edges for PRAM or causal consistency: no operation may use a version older than one its
-    session knows of.
+    """Build the edges between versions that PRAM or, with `causal`, causal consistency requires.
 
-    A session knows of its own earlier writes, of the writes that it read, and of the earlier writes of those
-    writers. With `causal`, it also knows of everything that those writers knew of. Edges that real time
-    already implies are left out.
+    An operation must not read or write a version that is older than a write which its session knows of. A
+    session knows of its own earlier writes, of the writes that it read, and of the earlier writes of those
+    writers. With `causal`, it also knows of everything that those writers knew of. `observes` marks the
+    operations whose reads count. Edges that real time already implies are left out.
 
-    Return the sources, targets and labels of the edges, and the operation through which the session learned
-    of each source.
+    Return four arrays with one entry per edge: its source, its target, the operation that requires it, and
+    the operation through which the session learned of the source.
     """
     key, observed, written = operations.key, operations.observed, operations.written
     start, finish, horizon = operations.start, operations.finish, operations.horizon
@@ -377,9 +387,10 @@ def _extend_clock_along_cas_chain(
     session: Column,
     position: Column,
 ) -> None:
-    """Merge into a version's vector clock the clocks of the versions that it replaced by compare-and-set.
+    """Update a version's vector clock to include the versions that it replaced by compare-and-set.
 
-    The replaced version may itself come from a compare-and-set, so the whole chain is followed.
+    The replaced version may itself come from a compare-and-set, so the whole chain is followed. The clock of
+    version v is `clocks[kept[v]]`, and `complete[kept[v]]` records that this update has been done.
     """
     chain = [version]
     while True:

@@ -61,12 +61,13 @@ def find_overwrites(
 ) -> tuple[NDArray[np.int64], NDArray[np.int64], NDArray[np.int64], NDArray[np.int64]]:
     """Find when each version was overwritten. Return four arrays, indexed by version:
 
-    - the event by which it had certainly been overwritten;
-    - the version that had overwritten it by then;
+    - the event by which it had certainly been overwritten, or `horizon` (the number of events);
+    - the version that had overwritten it by then, or -1;
     - the least version number among the versions that overwrote it;
     - the earliest event at which it may have been overwritten.
 
-    `numbered` lists the versions that have version numbers, sorted by key and number.
+    `observed` has the version that each operation read or expected. `numbered` lists the versions that have
+    version numbers, sorted by key and number.
     """
     repeated, key, writer, since, by, number = order
     keys, values = len(repeated), len(key)
@@ -138,7 +139,7 @@ def find_overwrites(
 
 @njit(cache=True, nogil=True)
 def _keep_two_smallest(pair: NDArray[np.int64], value: int) -> None:
-    """Insert a value into a sorted pair that keeps the two smallest values."""
+    """Update `pair`, which holds the two smallest values so far in ascending order, with a new value."""
     if value < pair[0]:
         pair[1] = pair[0]
         pair[0] = value
@@ -156,9 +157,11 @@ def count_versions_behind(
 ) -> tuple[NDArray[np.int64], NDArray[np.int64]]:
     """Return lower and upper bounds on how many newer versions existed at the time of each read.
 
-    `value` has the version that each read returned. The function sweeps over the events once. Each key's
-    versions are ranked by the start of their writes, and a Fenwick tree over the ranks holds those that have
-    certainly taken effect.
+    Read i returned the version `value[i]`, and ran from event `start[i]` to event `finish[i]`. `horizon` is
+    the number of events.
+
+    The function sweeps over the events once. Each key's versions are ranked by the start of their writes, and
+    a Fenwick tree over the ranks counts the versions that have certainly taken effect.
     """
     repeated, key, writer, since, by, _ = order
     keys, versions = len(repeated), len(key)

@@ -21,7 +21,7 @@ Value = int | str | None
 
 
 class Change(NamedTuple):
-    """A put or delete of one key at one revision, and the operation that proves it."""
+    """A put or delete of one key at one revision. `witness` is an operation that shows that it happened."""
 
     revision: int
     key: str
@@ -67,8 +67,9 @@ class Read(NamedTuple):
     """For a read with a limit, the number of keys that the store counted."""
 
     def is_within_limit(self, key: str) -> bool:
-        """Return whether this read must show `key` if it exists, because the read's limit did not
-        cut it off.
+        """Return whether `key` is in the range that this read covered before it reached its limit on results.
+
+        If so, the read must show the key if the key exists.
         """
         return self.limit is None or len(self.items) < self.limit or key <= max(self.items, default="")
 
@@ -243,8 +244,9 @@ class Log:
                 self._first_unplaced_put.setdefault(key, write.call.begun.index)
 
     def list_known_revisions(self) -> list[tuple[int, Call]]:
-        """Return (revision, an operation that observed it) for each revision whose write is known,
-        in order.
+        """Return (revision, witness) for each revision whose write is known, in ascending order.
+
+        The witness is an operation that observed the revision.
         """
         witnesses = {one.revision: one.witness for one in self._ordered if one.revision in self._owners}
         return list(witnesses.items())
@@ -282,7 +284,10 @@ class Log:
         return (changes[place] for place in places)
 
     def may_be_deleted(self, put: Change, revision: int, witness: Call) -> bool:
-        """Return whether a delete of unknown outcome may have removed the key of `put` by this revision."""
+        """Return whether a delete of unknown outcome may have removed the key of `put` by `revision`.
+
+        Only deletes that began before the operation `witness` ended count.
+        """
         taken = bisect_right(self._acknowledged, revision) - bisect_right(self._acknowledged, put.revision)
         return taken < revision - put.revision and self._has_unknown_delete(put.key, witness)
 

@@ -48,9 +48,11 @@ def build_version_facts(session: Column, known: Versions) -> VersionFacts:
 def find_regressions(
     seen: VersionFacts, known: Versions, *, one_sequence: bool
 ) -> tuple[NDArray[np.int64], NDArray[np.int64], NDArray[np.int64]]:
-    """Find the operations that went back to an older version than their session had already read or written.
+    """Find the operations that saw or wrote an older version than an earlier operation of their session did.
 
-    The three arrays are described in `_session_order.find_regressing_pairs`.
+    `one_sequence` means that version numbers are comparable across keys. The main result is the first array:
+    for each session guarantee and operation, the earlier operation that is contradicted, or -1.
+    `_session_order.find_regressing_pairs` describes all three arrays.
     """
     from splitbrain.checkers.versions import _session_order
 
@@ -58,7 +60,7 @@ def find_regressions(
 
 
 def assign_pair_ids(one: NDArray[np.integer], other: NDArray[np.integer]) -> Column:
-    """Return a dense id for each pair of entries in the two arrays. Equal pairs get equal ids."""
+    """Number the distinct pairs `(one[i], other[i])` from 0, and return the array of those numbers."""
     if not len(one):
         return np.empty(0, np.int64)
     low, span = other.min(), int(other.max()) - int(other.min()) + 1

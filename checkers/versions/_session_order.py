@@ -26,11 +26,11 @@ def find_regressing_pairs(
 ) -> tuple[NDArray[np.int64], NDArray[np.int64], NDArray[np.int64]]:
     """Find the operations that saw or wrote an older version than an earlier operation of their session did.
 
-    `one_sequence` means that version numbers are comparable across keys. Return three arrays:
+    `one_sequence` means that version numbers are comparable across keys. Return (earlier, same, judged):
 
-    - per session guarantee and operation, the earlier operation that it contradicts, or -1;
-    - per operation, an earlier read of the same value if a read of another value came in between, or -1;
-    - per session guarantee, the number of operations that had an earlier one to compare with.
+    - `earlier[g, i]` is the operation that operation i contradicts under session guarantee g, or -1.
+    - `same[i]` is the first read of A if the session read A, then B, and then A again in operation i, or -1.
+    - `judged[g]` counts the operations that had an earlier operation to compare with under guarantee g.
     """
     start, finish, horizon = operations.start, operations.finish, operations.horizon
     (

@@ -79,8 +79,10 @@ class Versions:
         return VersionOrder(self.repeated, self.key, self.writer, self.since, self.by, self.number)
 
     def is_certainly_older(self, earlier: NDArray[np.int64], later: NDArray[np.int64]) -> NDArray[np.bool_]:
-        """Return, for each pair of versions of one key, whether the one in `earlier` is certainly the
-        older."""
+        """Return, for each i, whether version `earlier[i]` is certainly older than version `later[i]`.
+
+        Both versions of a pair must belong to the same key.
+        """
         in_time = self.by[earlier] < self.since[later]
         numbered = (self.number[earlier] >= 0) & (self.number[earlier] < self.number[later])
         writer = self.writer[later]
@@ -91,8 +93,9 @@ class Versions:
 def infer_versions(history: History, writes: Writes = "linearizable", initial: Any = None) -> Versions:
     """Work out when each version of each register was written and overwritten.
 
-    `initial` is the registers' initial value, or INFER_INITIAL to infer it from the history. Raises
-    NotARegister.
+    If `writes` is "unordered", real time is not used to order the writes. `initial` is the registers' initial
+    value, or INFER_INITIAL to infer it from the history. Raises NotARegister if the history is not one of
+    registers.
     """
     from splitbrain.checkers.versions import _order
 
@@ -145,9 +148,10 @@ def _collect_version_numbers(
 
 
 def find_number_conflicts(known: Versions) -> list[tuple[int, int, int]]:
-    """Find versions that were reported with two numbers, and numbers that were reported for two versions.
+    """Find the conflicts among the version numbers that the system reported.
 
-    Return each as (version, operation, other operation).
+    There is a conflict if one value of a key got two numbers, or if two values of a key got the same number.
+    Return each conflict as (version, operation, conflicting operation).
     """
     columns, numbers = known.registers, known.number_of_row
     version = np.where(columns.written >= 0, columns.written, columns.observed)

@@ -38,8 +38,8 @@ def find_forced_stale_reads(
 ) -> ForcedStaleReads:
     """Find the reads that had to be stale because of a partition.
 
-    A node on the minority side answered such a read after the majority had written the key. The history must
-    consist of reads, writes and compare-and-sets.
+    A read had to be stale if a node on the minority side answered it after the majority side had written its
+    key. The history must consist of reads, writes and compare-and-sets.
     """
     found = [np.zeros(0, np.int64)]
     cut = False

@@ -135,8 +135,11 @@ def _count_operations(calls: ParsedOperations) -> dict[str, int]:
 
 
 def _check_real_time(calls: ParsedOperations, *, fresh: bool) -> Iterator[Anomaly]:
-    """Yield the writes and reads whose revision is too old, given what any client had seen before they
-    began."""
+    """Yield an anomaly for each write or read whose revision is behind one that was returned before it began.
+
+    A write that changes something must get a strictly higher revision. With `fresh`, a read that is behind
+    its own node's earlier responses is reported as a decreasing revision instead of a stale read.
+    """
     writes = [(one.revision, one) for one in calls.writes if one.revision is not None]
     seen = [
         *((revision, write.call) for revision, write in writes if write.call.ended is not None),
@@ -169,7 +172,10 @@ class _HighestRevisions:
         self._highest = list(accumulate(ordered, _pick_higher_revision))
 
     def find_highest_before(self, call: Call) -> tuple[int, Call | None]:
-        """Return the highest revision when `call` began, and the operation that had returned it."""
+        """Return the highest revision seen before `call` began, and the operation that saw it.
+
+        Return (0, None) if there is none.
+        """
         place = bisect_left(self._ends, call.begun.index)
         return self._highest[place - 1] if place else (0, None)
 
@@ -287,10 +293,11 @@ def _check_missed_events(log: Log, watch: Watch) -> Iterator[Anomaly]:
 
 
 def _check_progress_and_cancellation(log: Log, watch: Watch) -> Iterator[Anomaly]:
-    """Yield the watch's first wrong progress notification or needless cancellation.
+    """Yield an anomaly for the watch's first premature progress notification or needless cancellation.
 
-    Progress is wrong if a change up to its revision was not delivered. A cancellation is needless if
-    compaction has kept the next revision that the watch needs.
+    A progress notification is premature if some change up to its revision has not been delivered. A
+    cancellation because of compaction is needless if the store still has the next revision that the watch
+    needs.
     """
     position, is_exact = _revision_before_start(watch), watch.start is not None
     for call, events, progress, oldest in watch.notifications:
@@ -312,10 +319,9 @@ def _check_progress_and_cancellation(log: Log, watch: Watch) -> Iterator[Anomaly
 
 
 def _check_progress_not_before_start(log: Log, watch: Watch) -> Iterator[Anomaly]:
-    """Yield an anomaly if a watch reports progress up to a revision that is older than its start revision
-    minus 1.
+    """Yield an anomaly for the watch's first progress notification with a revision below `watch.start - 1`.
 
-    A client that resumed from that revision would start too early. Only the first such report is yielded.
+    A client that resumed the watch from that revision would start too early.
     """
     for call, _, progress, _ in watch.notifications:
         if progress is not None and watch.start is not None and progress < watch.start - 1:

@@ -131,8 +131,10 @@ class Incarnations:
     """
 
     def __init__(self, history: History, nodes: Sequence[str]) -> None:
-        """Track the restarts of `nodes`, the servers that answer reads from their own state. If it is empty,
-        track all nodes."""
+        """Track the restarts of `nodes`, or of all nodes if `nodes` is empty.
+
+        `nodes` are the servers that answer reads from their own state.
+        """
         self._nodes = nodes
         self._restarts = Restarts(history)
 
@@ -149,8 +151,11 @@ class Incarnations:
 
 
 def assign_incarnations(known: Versions, nodes: Sequence[str]) -> tuple[NDArray[np.int64], list[str]]:
-    """Return the id of the server incarnation that served each operation (or -1), and each incarnation's
-    node."""
+    """Find which server incarnation served each operation. A server gets a new incarnation when it restarts.
+
+    Return an array with each operation's incarnation id (-1 if there is none), and a list with the node name
+    for each id.
+    """
     history, columns = known.history, known.registers
     of_servers = Incarnations(history, nodes)
     names: list[str] = []
@@ -177,7 +182,10 @@ class _EvidenceBuilder:
         self.nodes = nodes
 
     def build_for_nonmonotonic_read(self, at: int, before: int, same: int) -> Evidence:
-        """Build the evidence for a read that is older than an earlier read of the same key."""
+        """Build the evidence that the read `at` returned an older version than the earlier read `before`.
+
+        `same` is a still earlier read that returned the same value as `at`, or -1.
+        """
         words, observed = self.words, self.known.registers.observed
         version = int(observed[at])
         if same >= 0:
@@ -197,8 +205,8 @@ class _EvidenceBuilder:
     def build_for_inconsistent_prefix(self, at: int, before: int) -> Evidence:
         """Build the evidence that a server's reads show no consistent prefix of the writes.
 
-        Operation `before` showed some write. The later read `at` returned a value that had been overwritten
-        before that write.
+        The earlier operation `before` saw a write W. The later read `at` returned a value that had already
+        been overwritten when W happened.
         """
         known, words = self.known, self.words
         version, newer = int(known.registers.observed[at]), int(known.registers.observed[before])

@@ -101,8 +101,10 @@ class Sessions:
 
 @dataclass(frozen=True, slots=True)
 class _CausalEdges:
-    """The constraints that PRAM or causal consistency puts on versions: each source must be older than its
-    target."""
+    """The edges that PRAM or causal consistency adds to the order of versions, as parallel arrays.
+
+    Version `source[i]` must be older than version `target[i]`.
+    """
 
     source: Column
     target: Column
@@ -199,7 +201,11 @@ class _SessionCheck:
 
     @cached_property
     def causal_constraints(self) -> dict[str, _CausalEdges]:
-        """The edges that pram and causal consistency require in addition to the single-key guarantees."""
+        """The edges between versions that PRAM and causal consistency require, keyed by "pram" and "causal".
+
+        These edges come in addition to those of the single-key guarantees. The result is empty if there are
+        too many sessions to check.
+        """
         from splitbrain.checkers.versions._graph import WriteIndex, build_causal_edges
 
         known, columns, seen = self.known, self.known.registers, self.seen
@@ -241,8 +247,11 @@ class _SessionCheck:
     # --- Evidence ------------------------------------------------------------------------------------------
 
     def _find_impossible_reads(self) -> list[Evidence]:
-        """Return evidence of reads of values that were never or not yet written, and of conflicting version
-        numbers."""
+        """Return evidence of reads that no order of versions can explain.
+
+        Such a read returned a value that was never written, or whose write began only later. Conflicting
+        version numbers are reported here too.
+        """
         known, columns, words = self.known, self.known.registers, self.words
         seen = np.flatnonzero((columns.observed >= columns.keys) & (columns.finish < columns.horizon))
         value = columns.observed[seen]
@@ -262,7 +271,7 @@ class _SessionCheck:
         return found + self._find_version_number_conflicts()
 
     def _find_version_number_conflicts(self) -> list[Evidence]:
-        """Return evidence of versions with two numbers, and of numbers with two versions."""
+        """Return evidence that one value got two version numbers, or that two values got the same number."""
         words = self.words
         return [
             self._build_evidence(
@@ -275,8 +284,11 @@ class _SessionCheck:
         ]
 
     def _build_regression_evidence(self, name: str, at: int, before: int, same: int) -> Evidence:
-        """Build the evidence that operation `at` went back to an older version than operation `before` of the
-        same session."""
+        """Build the evidence that two operations of one session violate the session guarantee `name`.
+
+        Operation `at` read or wrote an older version than the earlier operation `before`. `same` is a still
+        earlier read of the same value as `at`, or -1.
+        """
         columns, words = self.known.registers, self.words
         reads = name in ("read-your-writes", "monotonic-reads")
         version = int(columns.observed[at] if reads else columns.written[at])
@@ -297,8 +309,11 @@ class _SessionCheck:
         return self._build_evidence(name, version, text, [before, at, *shown], at)
 
     def _build_causal_evidence(self, name: str, past: _CausalEdges, edge: int) -> Evidence:
-        """Build the evidence that an operation went back to an older version than a write that its session
-        knew of."""
+        """Build the evidence that the edge with index `edge` in `past` violates PRAM or causal consistency.
+
+        The edge's operation read or wrote a version that is older than a write which its session already knew
+        of. `name` is the violated guarantee.
+        """
         words = self.words
         source, target = int(past.source[edge]), int(past.target[edge])
         operation, via = int(past.label[edge]), int(past.via[edge])
@@ -313,7 +328,7 @@ class _SessionCheck:
         return self._build_evidence(name, target, text, [writer, via, operation, *shown], operation)
 
     def _record_cycle(self, name: str, circle: list[tuple[int, int]]) -> None:
-        """Record a cycle of constraints as a violation of the guarantee `name`."""
+        """Record a cycle in the order of versions as a violation of the guarantee `name`."""
         words = self.words
 
         def explain_constraint(version: int, operation: int) -> tuple[str, list[int]]:

@@ -128,7 +128,10 @@ class Staleness:
 
 @dataclass(frozen=True, slots=True)
 class _ReadStaleness:
-    """The lower and upper bounds on the staleness of reads. `read` has their positions in `Registers`."""
+    """Lower and upper bounds on how stale each read was, in seconds and in versions, as parallel arrays.
+
+    `read` has each read's position in `Registers`.
+    """
 
     read: NDArray[np.int64]
     seconds_least: NDArray[np.float64]

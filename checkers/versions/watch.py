@@ -196,11 +196,13 @@ def _find_awaited_changes(
     index: NDArray[np.int64],
     shown: NDArray[np.int64],
 ) -> tuple[NDArray[np.int64], NDArray[np.int64]]:
-    """Find, for each blocking query (watch), the write that should have made it return.
+    """Find, for each blocking query (watch), the version whose write should have made it return.
 
-    A watch waits for a version that is newer than a given index. A version is newer if its number is greater,
-    or if it certainly overwrote the version with that index. The first such version to take effect should
-    wake the watch. Return the events by which these versions had taken effect, and the versions.
+    Watch i is the operation at `row[i]`. It waited for `key[i]` to change after `index[i]`, and returned the
+    index `shown[i]` (-1 if it did not succeed). It should wake at the first version to take effect that has a
+    number above `index[i]`, or that certainly overwrote the version with that number.
+
+    Return two arrays: the event by which that version had taken effect, and the version.
     """
     columns = known.registers
     place = np.searchsorted(columns.row, row)  # meaningful only for watches that returned
@@ -300,7 +302,8 @@ class _WatchCheck:
     def check_regressions(self) -> Iterator[Evidence]:
         """Yield evidence of watches that returned an older version than an earlier response did.
 
-        If the checker requires `fresh` reads, also report versions that are older than a completed write.
+        If the checker's option `fresh` is set, a version that is older than a completed write is reported
+        too.
         """
         known, words, columns = self.known, self.words, self.known.registers
         if self.checker.fresh:

@@ -199,8 +199,9 @@ class History:
     ) -> History:
         """Read the `history.jsonl` of a stored run. For other formats, use `harness.history.formats.read`.
 
-        With `keep`, save a cache beside the file that loads faster. `load` and `inspect` let
-        `harness.history.formats.read` enforce its limits.
+        With `keep`, save a cache beside the file, which makes later reads faster. `load` reads the file's
+        bytes, and `inspect` is called with lines before they are decoded. `harness.history.formats.read` uses
+        these two hooks to enforce its limits.
 
         Raises BrokenHistory if the file is damaged, and OSError if it cannot be read.
         """
@@ -241,7 +242,7 @@ class History:
 
     @cached_property
     def values(self) -> Values:
-        """The values of the events, as integer columns where possible."""
+        """The events' values, encoded as numpy columns. See `Values` for the encoding."""
         return self._events.values or build_value_columns([op.value for op in self.ops])
 
     @cached_property
@@ -321,9 +322,10 @@ class History:
     def _find_rule_violation(
         self, order: NDArray[np.int64], index: NDArray[np.int64] | None
     ) -> tuple[int, str] | None:
-        """Return the position and description of the first event that violates a rule, or None.
+        """Return the position and description of the first event that makes the history malformed, or None.
 
-        `order` has the client events sorted by process.
+        An example is a completion without an invocation. `order` has the client events sorted by process.
+        `index` has the events' `index` fields, or is None if those need no check.
         """
         count = len(self)
         if not count:

@@ -55,10 +55,11 @@ def check_indices(table: EventTable, indices: list[Any]) -> None:
 
 
 def sort_events_by_time(table: EventTable) -> None:
-    """Sort the events by time if they are out of order. Raises BrokenHistory.
+    """Sort the table's events by time, in place, if they are out of order.
 
-    An event without a time gets that of the previous one. If the times cannot be trusted, they are dropped
-    and the order of the lines is kept.
+    An event without a time gets the time of the previous event. If times go backwards within one process, or
+    go backwards while some are missing, they are dropped and the order of the file's lines is kept. In that
+    case, raises BrokenHistory if the lines and the times disagree on which operation came first.
     """
     untimed = table.time.count(None)
     if untimed:

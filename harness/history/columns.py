@@ -66,7 +66,7 @@ class Values:
 
 
 def build_columns(ops: Sequence[Op]) -> Columns:
-    """Convert events to columns."""
+    """Convert a list of events to `Columns`, which has one numpy array per field."""
     count = len(ops)
     fs: AutoNumbering[str] = AutoNumbering()
     keys: AutoNumbering[int | str | None] = AutoNumbering()
@@ -133,7 +133,10 @@ def _is_int64_or_none(value: Any) -> bool:
 
 
 def empty_version_column(count: int) -> NDArray[np.int64]:
-    """Return a read-only version column for a history without versions. It takes almost no memory."""
+    """Return the `version` column for a history of `count` events without versions: every entry is -1.
+
+    The array is read-only, and takes almost no memory.
+    """
     return np.broadcast_to(np.int64(-1), count)
 
 

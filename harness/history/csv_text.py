@@ -35,7 +35,10 @@ def detect_separator(line: str, options: ReadOptions) -> str | None:
 
 
 def parse(path: Path, text: str, separator: str) -> Records:
-    """Return the rows under the header, which is the first line that is not blank. Raises BrokenHistory."""
+    """Parse CSV text into one record per row, keyed by the column names in the header.
+
+    The header is the first line that is not blank. Raises BrokenHistory if the text is malformed.
+    """
     records = Records(path, [], [], untyped=True)
     line, line_feeds = 0, text.count("\n")
 

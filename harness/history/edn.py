@@ -43,7 +43,7 @@ class TooLarge(EdnError):
 
 
 class Set(list[Any]):
-    """The elements of a set, in a canonical order."""
+    """An EDN set, stored as a list of its elements in a canonical order."""
 
 
 class MapAsPairs(list[Any]):
@@ -245,10 +245,11 @@ class _LineCounter:
 
 
 def _build_set_or_map(bracket: str, items: list[Any], exact: bool) -> Any:
-    """Build an EDN set or map from the items between its brackets. Raises ValueError.
+    """Build an EDN set or map, depending on the opening `bracket`, from the items between the brackets.
 
-    Duplicates are refused only if `exact` is true. Otherwise they may be different EDN values that became
-    equal in Python, such as a symbol and a string.
+    Raises ValueError if a key has no value or, with `exact`, if an element or key occurs twice. Without
+    `exact`, duplicates are accepted, because different EDN values, such as a symbol and a string, may have
+    become equal in Python.
     """
     if bracket == "#{":
         texts = list(map(dumps, items))
@@ -291,7 +292,11 @@ def _qualify_key(key: Any, namespace: str) -> Any:
 
 
 def _parse_atom(kind: str, word: str) -> Any:
-    """Convert a token that is not a bracket, keyword or small integer. Raises ValueError, OverflowError."""
+    """Parse one EDN token, such as a string, character, number or symbol, into a Python value.
+
+    The caller handles brackets, keywords and small integers. Raises ValueError or OverflowError for an
+    invalid token.
+    """
     if word in _CONSTANTS:
         return _CONSTANTS[word]
     if kind == "string":

@@ -138,7 +138,10 @@ def _split_log_line(line: str) -> tuple[int | str, str, str] | None:
 
 
 def _parse_call(text: str, place: str) -> tuple[Any, Any, str | None]:
-    """Parse a function, a value and an optional error. Raises ValueError, LimitExceeded."""
+    """Parse the end of a Jepsen log line, such as ":read 7", into (function, value, error or None).
+
+    Raises ValueError if the text is malformed, and LimitExceeded.
+    """
     forms = (form for _, form in load_elements(text, place))
     missing = object()
     f, value = next(forms, missing), next(forms, missing)

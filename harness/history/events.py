@@ -251,8 +251,10 @@ def _assign_missing_processes(table: EventTable, alone: bool) -> None:
     """Make up a process number for each operation in a file whose events name no process.
 
     A completion is matched to the open invocation with the same function, key and value. Raises BrokenHistory
-    if there is not exactly one. Also raises it if `alone` is false, which means that other client events do
-    name a process.
+    unless exactly one invocation matches.
+
+    `alone` says that no client event in the file names a process. If it is false, BrokenHistory is raised,
+    because events with and without a process cannot be mixed.
     """
     has_invocations = "invoke" in table.type
     open_: dict[tuple[Any, str], list[int]] = {}
@@ -281,7 +283,8 @@ def _assign_missing_processes(table: EventTable, alone: bool) -> None:
 def _build_pairing_key(f: str | None, key: Any, value: Any) -> str:
     """Return a string that is equal for an invocation and its completion, so that they can be matched.
 
-    It has the key and the value, without the results of reads.
+    The string encodes the event's key and value. The results of reads are left out, because only the
+    completion has them.
     """
     value = None if f in READS else normalize_transaction(value)
     if is_transaction(value):
@@ -360,10 +363,10 @@ def _renumber_crashed_processes(table: EventTable) -> None:
 
 
 def _fill_in_functions_and_keys(table: EventTable, invocation: list[int], options: ReadOptions) -> None:
-    """Copy a missing function or key from the other event of the same operation.
+    """Fill in each event's missing function or key from the other event of the same operation.
 
-    An operation without any function becomes "txn". Synonyms are renamed for the model, such as "get" to
-    "read".
+    An operation without any function becomes "txn". Functions are also renamed to the synonyms that the model
+    knows, such as "get" to "read". `invocation` has the position of each completion's invocation.
     """
     for column in (table.f, table.key):
         if 0 < column.count(None) < len(column):
@@ -396,8 +399,8 @@ def _split_key_value_pair(f: str, value: Any) -> tuple[Any, Any] | None:
 def _has_key_value_pairs(table: EventTable, clients: list[bool]) -> bool:
     """Guess whether the events' values are `[key value]` tuples, as jepsen.independent writes them.
 
-    They are taken to be if reads are invoked with `[key nil]`. The result is also True if only some writes
-    have tuples. `_split_key_value_pairs` then rejects the others.
+    The main sign is that every read is invoked with `[key nil]`. If only some of a register's writes have
+    tuples, the result is still True, so that `_split_key_value_pairs` rejects the other writes.
     """
     has_reads = False
     for at in compress(range(len(table)), map(READS.__contains__, table.f)):
@@ -447,12 +450,15 @@ def _split_key_value_pairs(table: EventTable, invocation: list[int]) -> None:
 
 
 def _is_result_without_key(table: EventTable, completion: int, invocation: int) -> bool:
-    """Return whether a completion has only a result, such as 7, although its invocation has a key."""
+    """Return whether a completion's value is a bare result, such as 7, instead of a `[key value]` tuple.
+
+    The result is False if the invocation has no key either.
+    """
     return table.key[invocation] is not None and not isinstance(table.value[completion], list)
 
 
 def _reclassify_false_results(table: EventTable, invocation: list[int]) -> None:
-    """Change the type of `ok` events that returned the boolean `false`.
+    """Change `ok` events that returned the boolean `false` to `fail` or `info`, in place.
 
     A cas or an acquire becomes `fail`. A write becomes `info`, because `false` may mean "refused" or "no
     previous value".

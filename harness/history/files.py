@@ -119,7 +119,11 @@ class _CountingReader(io.RawIOBase):
 
 
 def read_chunks(path: Path) -> Iterator[bytes]:
-    """Yield the unpacked content of a file. Raises BrokenHistory, LimitExceeded, OSError."""
+    """Yield a file's content in chunks, decompressed if the file is gzipped.
+
+    Raises BrokenHistory for damaged gzip data, LimitExceeded for an overlong line or a decompression bomb,
+    and OSError.
+    """
     with path.open("rb") as file:
         source = GzipReader(file, path) if file.peek(2).startswith(_GZIP) else file
         length, longest = 0, limits.LINE.value
@@ -221,7 +225,10 @@ def is_uncompressed_file(path: Path) -> bool:
 
 
 def read_unpacked(path: Path) -> bytes:
-    """Return the unpacked content of a file. Raises BrokenHistory, LimitExceeded, OSError."""
+    """Return a file's content, decompressed if the file is gzipped.
+
+    Raises BrokenHistory, LimitExceeded, OSError.
+    """
     if not is_uncompressed_file(path):
         return b"".join(read_chunks(path))
     _check_line_lengths(path)

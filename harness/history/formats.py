@@ -83,8 +83,8 @@ def read(
     """Read the history in a file, or in the directory of a run of splitbrain or Jepsen.
 
     `keyed`, `fields` and `ignore` are the options `--keyed`, `--field` and `--ignore-field`: for example,
-    `fields={"value": "result"}`. `keep` leaves a copy that loads faster, but only in a run of splitbrain.
-    `History.warnings` lists what was assumed or skipped.
+    `fields={"value": "result"}`. With `keep`, a cache is saved that makes later reads faster, but only if the
+    file belongs to a run of splitbrain. `History.warnings` lists what was assumed or skipped.
 
     Raises BrokenHistory if the file is damaged or ambiguous, LimitExceeded, and OSError.
     """
@@ -128,7 +128,7 @@ def _pause_garbage_collection() -> Iterator[None]:
 
 @dataclass(frozen=True, slots=True)
 class Format:
-    """The format of a text, and where its content starts."""
+    """The detected format of a history file, and the offset at which its records start."""
 
     name: Literal["json", "edn", "csv", "log", "empty", "unknown"]
     start: int = 0
@@ -210,7 +210,7 @@ def _parse_log(path: Path, data: bytes, notes: list[str]) -> Records:
 
 
 def _copy_written_values(history: History) -> History:
-    """Return the history with each write's value copied to its invocation, if only its completion has it.
+    """Return a history in which each write that was invoked without a value has the value of its completion.
 
     Knossos does the same in its function `complete`.
     """

@@ -56,7 +56,10 @@ def check_limits(path: Path, data: bytes, first_line: int = 1) -> None:
 
 
 def _scan_punctuation(path: Path, data: bytes, first_line: int = 1) -> _JsonPunctuation:
-    """Return the bracket structure of JSON text. Raises LimitExceeded."""
+    """Find the brackets, colons and line feeds that give a JSON text its structure.
+
+    Raises LimitExceeded if the text is nested too deeply or has too long a number.
+    """
     if b"\\" in data:
         data = data.replace(b"\\\\", b"").replace(b'\\"', b"")
     if b"0" * (limits.NUMBER.default + 1) in data.translate(_DIGITS_AS_ZEROS):
@@ -88,7 +91,11 @@ def _scan_punctuation(path: Path, data: bytes, first_line: int = 1) -> _JsonPunc
 
 
 def parse(path: Path, data: bytes, options: ReadOptions) -> Records:
-    """Return the records of JSON text. Raises BrokenHistory, LimitExceeded."""
+    """Parse a JSON history file into records.
+
+    The file may have one object per line, an array of objects, or an object that contains such an array.
+    Raises BrokenHistory, LimitExceeded.
+    """
     notes: list[str] = []
     try:
         outline, values = _decode_documents(path, data)
@@ -133,7 +140,10 @@ def _check_wrapper_for_duplicate_fields(
 
 
 def _decode_documents(path: Path, data: bytes) -> tuple[_JsonPunctuation, list[Any]]:
-    """Decode all top-level values. Raises BrokenHistory, LimitExceeded."""
+    """Decode a sequence of top-level JSON values. Return the text's punctuation and the values.
+
+    Raises BrokenHistory, LimitExceeded.
+    """
     outline = _scan_punctuation(path, data)
     try:
         return outline, _decoder.decode_lines(data)
@@ -155,7 +165,10 @@ def _decode_documents(path: Path, data: bytes) -> tuple[_JsonPunctuation, list[A
 
 
 def _decode_leniently(path: Path, data: bytes, notes: list[str]) -> tuple[_JsonPunctuation, list[Any]]:
-    """Decode text with comments, extra commas, or a last line that a killed program left unfinished."""
+    """Decode JSON like `_decode_documents`, but tolerate comments, extra commas and a truncated last line.
+
+    A truncated line is dropped, and a warning is appended to `notes`.
+    """
 
     def blank_out_comment(match: re.Match[bytes]) -> bytes:
         is_unclosed = match[0].startswith(b"/*") and not match[0].endswith(b"*/")

@@ -28,7 +28,7 @@ Bytes = NDArray[np.uint8]
 
 
 class ScannedLines(NamedTuple):
-    """The fields of the scanned lines, as columns with one entry per line."""
+    """The events that `scan` parsed from JSON lines, as one array per field with one entry per line."""
 
     start: NDArray[np.int64]
     """The offset of each line, followed by the length of the data."""
@@ -51,10 +51,10 @@ class ScannedLines(NamedTuple):
 
 
 def scan(data: bytes) -> tuple[ScannedLines, tuple[list[Any], list[Any], list[Any]]]:
-    """Parse JSON lines of events into columns with compiled code. `data` must end with a newline.
+    """Parse the JSON lines of a history into columns, with compiled code. `data` must end with a newline.
 
-    The columns hold functions, keys and nodes as integers. Also return the three lists that those integers
-    index.
+    Return the columns, and three lists with the distinct functions, keys and nodes. The columns `f`, `key`
+    and `node` hold indices into those lists.
     """
     count = data.count(b"\n")
     scanned = ScannedLines(
@@ -80,7 +80,7 @@ def scan(data: bytes) -> tuple[ScannedLines, tuple[list[Any], list[Any], list[An
 
 
 def _decode_names(data: bytes, table: NDArray[np.int64]) -> list[Any]:
-    """Decode the names in a hash table, in the order of their codes."""
+    """Return the names that `_intern_name` stored in the hash table `table`, as a list indexed by code."""
     count = int(table[-1, _CODE])
     used = table[table[:count, _PLACE]]
     spans = (data[start:end] for start, end in used[:, :_CODE].tolist())
@@ -189,7 +189,10 @@ def _scan_lines(
 
 @njit(cache=True, nogil=True)
 def _parse_number(data: Bytes, at: int, field: int) -> tuple[int, int]:
-    """Parse a numeric field. Return its end offset (-1 if it is malformed) and its value."""
+    """Parse the number at offset `at`, which is the value of the event field with the code `field`.
+
+    Return the number's end offset (-1 if it is malformed) and its value.
+    """
     if field == _PROCESS and data[at] == _QUOTE:
         return _find_word_end(data, at, _NEMESIS, len(_NEMESIS)), NEMESIS_CODE
     if field == _VERSION and data[at] == _N:
@@ -400,7 +403,10 @@ def _find_value_end(data: Bytes, at: int) -> int:
 
 @njit(cache=True, nogil=True)
 def _intern_name(data: Bytes, start: int, end: int, table: NDArray[np.int64]) -> int:
-    """Return the code of the name `data[start:end]`, and add the name to the table if it is new."""
+    """Return the integer code of the function, key or node name in `data[start:end]`.
+
+    A new name is added to the hash table `table`, and gets the next free code.
+    """
     mixed = np.uint64(end - start)
     for i in range(start, end):
         mixed = (mixed ^ np.uint64(data[i])) * np.uint64(0x100000001B3)

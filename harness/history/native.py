@@ -51,9 +51,10 @@ def read_run(path: Path, keep: bool) -> History | None:
 
 
 def read_file(path: Path, data: bytes, options: ReadOptions) -> History | None:
-    """Read a large file in splitbrain's own format quickly. `data` is its content. Raises LimitExceeded.
+    """Parse `data`, the content of a large history file in splitbrain's own format, with the fast reader.
 
-    Return None if the file is small or has another format. The reader for all formats then takes over.
+    Return None if the file is small or has another format. The caller must then use the general reader.
+    Raises LimitExceeded.
     """
 
     def check_lines(lines: bytes, first: int) -> None:

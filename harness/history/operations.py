@@ -200,7 +200,7 @@ def build_table(fields: Fields) -> EventTable:
 
 
 def _extract_start_and_end_times(fields: Fields, warnings: list[str]) -> tuple[list[Any], list[Any]]:
-    """Return the start of each operation, and its end or None."""
+    """Return two lists: each operation's start time, and its end time or None, in nanoseconds."""
     starts, ends = fields.read_column("start"), fields.read_column("end")
     for at, (start, end) in enumerate(zip(starts, ends, strict=True)):
         is_zero = end in (0, "0") and start not in (0, "0") and not str(start).startswith("-")
@@ -241,7 +241,9 @@ def _determine_outcomes(
 ) -> list[str]:
     """Return the outcome of each operation: "ok", "fail" or "info" (unknown).
 
-    Rules 2 and 3 of the module docstring say how missing ends, errors and `ok: false` are interpreted.
+    An outcome of "fail" or "info" in the record is kept. Otherwise it is inferred: for example, an operation
+    without an end time is "info", and a cas with `ok: false` is "fail". Rules 2 and 3 of the module docstring
+    have the details.
     """
     ok, unknown = read_parsed_column(fields, "ok"), read_parsed_column(fields, "unknown")
     reports_ok = {one for one, succeeded in zip(f, ok, strict=True) if succeeded}

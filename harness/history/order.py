@@ -26,8 +26,8 @@ def order_by_time(
 ) -> Order:
     """Return the event indices sorted by time, with invocations first among equal timestamps.
 
-    The result is empty if the timestamps of some process decrease. Where ties leave the order of processes
-    arbitrary, `other` selects the opposite order.
+    The result is empty if the timestamps of some process decrease. Events whose order is still open are
+    sorted by process number: ascending, or descending if `other` is true.
     """
     own = np.argsort(process, kind="stable")
     same = process[own][1:] == process[own][:-1]

@@ -30,7 +30,7 @@ class ReadOptions:
 
     @property
     def changes_content(self) -> bool:
-        """Whether any option overrides what the file says."""
+        """Whether any option is set that changes how the file's fields or values are interpreted."""
         return bool(self.keyed or self.fields or self.ignored or self.functions or self.types)
 
 

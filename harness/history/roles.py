@@ -112,9 +112,9 @@ def is_record(candidate: Any, options: ReadOptions) -> bool:
 
 
 def find_record_array(path: Path, document: Any, options: ReadOptions, notes: list[str]) -> list[Any] | None:
-    """Return the array of records inside an object, or None if the object has none.
+    """Return the array of history records that is nested in the parsed object `document`, or None.
 
-    Raises BrokenHistory if it has several.
+    Raises BrokenHistory if several arrays could be the history.
     """
 
     def iter_nested_arrays(parent: dict[Any, Any], prefix: str) -> Iterator[tuple[str, list[Any]]]:
@@ -157,10 +157,9 @@ def _find_values_by_name(record: Mapping[Any, Any], name: str) -> list[Any]:
 
 
 def is_safe_to_ignore(name: str) -> bool:
-    """Return whether an unrecognised field with this name can safely be ignored in an otherwise complete
-    event.
+    """Return whether an unrecognised field with this name can be ignored if the event is otherwise complete.
 
-    It cannot if the name suggests a standard field, as "result" or "timestamp" do.
+    The result is False if the name resembles a standard field, as "result" or "timestamp" do.
     """
     plain = normalize_name(name)
     if plain in ("type", *EVENT) or re.fullmatch(f"{_TYPE_FIELDS}|{EVENT['time']}|{EVENT['f']}", plain):
@@ -233,9 +232,10 @@ class Fields:
         ]
 
     def _find_type_field(self) -> None:
-        """Find the field that holds the event type, by looking for values such as "invoke" and "ok".
+        """Give the role "type" to the field whose values are event types, such as "invoke" and "ok".
 
-        Names are not enough: in some files, `type` holds the function and `status` the event type.
+        Field names alone are not enough: in some files, `type` holds the function and `status` the event
+        type.
         """
         if self.has_role("type"):
             return
@@ -347,9 +347,9 @@ class Fields:
     ) -> list[str]:
         """Check the fields that were not recognised, and return warnings about them.
 
-        Raises BrokenHistory if one seems to hold a value, key, time or outcome that is otherwise missing.
-        `events` has the type, function and value of each client event, and `source` has the position of its
-        record.
+        Raises BrokenHistory if such a field seems to hold a value, key, time or outcome that is otherwise
+        missing. `events` has the type, function and value of each client event. `source` has, for each of
+        those events, the position of the record that it came from.
         """
         path, maps = self.records.path, self.records.maps
         taken = [f"{name} as {role}" for name, role in self._customary.items()]

@@ -79,8 +79,10 @@ def load(history: Path, warnings: list[str]) -> Events | None:
 
 
 def save(history: Path, lines: tuple[int, int], events: Events) -> None:
-    """Write the cache beside the history, if the directory is writable. `lines` is the history's
-    `checksum`."""
+    """Save `events` in a cache file beside the file `history`, if the directory is writable.
+
+    `lines` is the `checksum` of that file's content, which lets `load` detect an outdated cache.
+    """
     path = cache_path(history)
     temporary = path.with_name(f".{path.name}.{os.getpid()}")
     try:
@@ -169,7 +171,10 @@ def _decode_cache(data: bytes, lines: tuple[int, int], history: Path) -> Events:
 
 
 def _narrow_integers(array: NDArray[Any]) -> NDArray[Any]:
-    """Convert an array to the narrowest integer type that fits. The type's minimum stands for NOTHING."""
+    """Convert an array to the narrowest integer type that holds its values.
+
+    The marker for a missing value, NOTHING, is stored as the minimum of that type.
+    """
     numbers = array[array != NOTHING]
     low, high = int(numbers.min(initial=0)), int(numbers.max(initial=0))
     for kind in (np.int8, np.int16, np.int32):

@@ -115,9 +115,10 @@ def is_kv_workload(functions: Collection[Any], options: ReadOptions) -> bool:
 def parse_timestamps(
     fields: Fields, role: str, column: Sequence[Any], warnings: list[str]
 ) -> list[int | None]:
-    """Convert a column of times to nanoseconds.
+    """Convert the values of the time field `role`, given in `column`, to nanoseconds.
 
-    `column` may be several columns joined together, such as all start times followed by all end times.
+    `column` may have several values per record, such as all start times followed by all end times. A warning
+    is appended to `warnings` if the unit had to be guessed.
     """
     records = fields.records
     converted, assumed = times.to_nanoseconds(
@@ -146,8 +147,8 @@ def normalize_function_names(
 def normalize_function_name(f: str | None, options: ReadOptions) -> str | None:
     """Normalize a function name from a file, such as ":Read" to "read".
 
-    A mapping given by `--function` comes first. The case is changed only if the model or a built-in checker
-    knows the name.
+    A mapping given by `--function` takes precedence. Otherwise the letter case is changed only to match a
+    name that the model or a built-in checker knows.
     """
     name = (f or "").strip().removeprefix(":")
     folded = name.lower()

@@ -73,9 +73,10 @@ def to_nanoseconds(
 
 
 def _parse_timestamps(times: list[Any], broken: Callable[[int, str], BrokenHistory]) -> str:
-    """Replace each timestamp in the list by a number. Dates become nanoseconds.
+    """Replace each timestamp in `times` by a number, in place. Dates become nanoseconds.
 
-    Return the format that they share, such as "a number" or "a date with a zone".
+    Return a description of the timestamps' format, such as "a number" or "a date with a zone". For an invalid
+    timestamp or a mix of formats, raise the error that `broken(position, reason)` builds.
     """
     _check_decimal_points(times, broken)
     commas = [time for time in times if isinstance(time, str) and _DECIMAL_COMMA.fullmatch(time)]
@@ -178,7 +179,7 @@ def _parse_timestamp(time: Any) -> tuple[str, int | Decimal]:
 def _shift_to_zero(
     times: list[int | None], broken: Callable[[int, str], BrokenHistory], *, shift: bool
 ) -> list[int | None]:
-    """Subtract the earliest time from all times, if `shift` is true or if that time is negative.
+    """Return the times, shifted so that the earliest is 0 if `shift` is true or any time is negative.
 
     Raises BrokenHistory if a time does not fit into 64 bits.
     """

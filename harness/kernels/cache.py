@@ -55,7 +55,7 @@ _STATE = hashlib.sha256(repr((*_TOOLCHAIN, sources.hash_kernel_sources())).encod
 
 @functools.cache
 def cache_directory() -> Path:
-    """Return the cache directory for the current sources and toolchain."""
+    """Return the directory that caches the compiled Numba functions for the current sources and toolchain."""
     ours: Any = AppDirs(appname="splitbrain", appauthor=False)  # type: ignore[no-untyped-call]
     base = numba.config.CACHE_DIR or ours.user_cache_dir  # type: ignore[attr-defined]
     return Path(base) / "kernels" / _STATE[:32]
@@ -86,7 +86,8 @@ def is_writable() -> bool:
 def count_compiled_kernels() -> int:
     """Return how many Numba functions have been compiled so far.
 
-    This counts the files in the cache. If this process has compiled more than that, it returns that number.
+    The result is the number of files in the cache, or the number of functions that this process has compiled,
+    whichever is greater.
     """
     return max(sum(1 for _ in cache_directory().glob("*.*.*")), COMPILATION.kernels)
 
@@ -151,9 +152,10 @@ class _KernelCache(_Cache):
 
 
 def _link_from_other_cache(file: Path) -> None:
-    """Create `file` as a hard link to a file of the same name in another cache directory, if there is one.
+    """Reuse compiled code from another cache directory, by creating `file` as a hard link to it.
 
-    The name includes a digest of the sources, so that file has the same compiled code.
+    A file with the same name has the same code, because the name includes a digest of the sources. Nothing
+    happens if no other directory has such a file.
     """
     for other in file.parent.parent.glob(f"*/{file.name}"):
         with contextlib.suppress(OSError):  # just evicted, or another process linked it first

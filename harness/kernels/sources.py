@@ -79,8 +79,11 @@ def _read_sources() -> Mapping[str, str]:
 
 
 def find_transitive_imports(texts: Mapping[str, str], first: Sequence[str] = ()) -> set[str]:
-    """Return the files in `first` and their transitive imports. `first` defaults to all files with
-    kernels."""
+    """Return the source files in `first`, and all files that they import directly or indirectly.
+
+    `texts` maps each file's relative path to its source code. If `first` is empty, start from all files that
+    define Numba functions.
+    """
     found: set[str] = set()
     left = [*first] or [name for name, text in texts.items() if _KERNEL.search(text)]
     while left:
