@@ -81,7 +81,9 @@ class Bank:
         _, first = min(reads, key=lambda read: int(operations.complete[read[0]]))
         accounts = set(first)
         total = (
-            exact_sum(_filter_numbers(first.values())) if self.total is None else to_exact_number(self.total)
+            exact_sum(_keep_only_numbers(first.values()))
+            if self.total is None
+            else to_exact_number(self.total)
         )
         additions = len(operations) + len(accounts)
         errors: dict[str, list[tuple[int, str]]] = {}
@@ -145,9 +147,11 @@ class Bank:
         """
         if strangers := [account for account in balances if account not in accounts]:
             return "Unknown account", f"read {strangers[0]!r}, which the first read did not have"
-        numbers = _filter_numbers(balances.values())
+        numbers = _keep_only_numbers(balances.values())
         if len(numbers) < len(balances):
-            empty = next(account for account, balance in balances.items() if not _filter_numbers([balance]))
+            empty = next(
+                account for account, balance in balances.items() if not _keep_only_numbers([balance])
+            )
             return (
                 "No balance",
                 f"read {describe.value_text(balances[empty])} as the balance of account {empty}",
@@ -179,7 +183,7 @@ def _list_invoked_functions(history: History) -> set[str]:
     return {history.fs[f] for f in set(history.operations.f.tolist())}
 
 
-def _filter_numbers(values: Iterable[Any]) -> list[float]:
+def _keep_only_numbers(values: Iterable[Any]) -> list[float]:
     return [value for value in values if is_number(value)]
 
 

@@ -202,7 +202,7 @@ class _QueueHistory:
         return np.bincount(self.put, minlength=self.elements)
 
     @cached_property
-    def acknowledgements(self) -> _Ints:
+    def acknowledged_enqueue_counts(self) -> _Ints:
         """For each element, the number of its enqueues that succeeded."""
         return np.bincount(self.put[self.acknowledged], minlength=self.elements)
 
@@ -240,7 +240,9 @@ class _QueueHistory:
 
         A dequeue of unknown outcome counts as a delivery if its client received the element.
         """
-        missing: _Ints = np.maximum(self.acknowledgements - self.delivery_counts - self.received, 0)
+        missing: _Ints = np.maximum(
+            self.acknowledged_enqueue_counts - self.delivery_counts - self.received, 0
+        )
         return missing
 
     @cached_property
@@ -316,8 +318,8 @@ class _QueueHistory:
     @property
     def counts(self) -> dict[str, int]:
         recovered = np.minimum(
-            self.enqueue_counts - self.acknowledgements,
-            np.maximum(self.delivery_counts - self.acknowledgements, 0),
+            self.enqueue_counts - self.acknowledged_enqueue_counts,
+            np.maximum(self.delivery_counts - self.acknowledged_enqueue_counts, 0),
         )
         return {
             "attempted": len(self.put_row),

@@ -92,15 +92,15 @@ class Faults:
         missing = [" or ".join(sorted(asked)) for asked in self.asked if not asked & kinds]
         cut_short = not len(history) or int(history.time[-1]) < self.time_limit * 1e9
         if (moment := _find_missed_trigger(history, done)) is not None and not cut_short:
-            return self._build_untested_verdict(
+            return self._build_inconclusive_test_verdict(
                 f"The moment never came: {moment}. No fault was tested at that moment. Compare it with the "
                 "nodes' logs, or raise --time-limit.",
                 details,
             )
         if missing and not cut_short:
-            return self._build_untested_verdict(
+            return self._build_inconclusive_test_verdict(
                 f"No {' and no '.join(missing)} took effect, and there was to be one: this run shows nothing "
-                "of how the system bears it." + _explain_no_effect(done),
+                "of how the system bears it." + _explain_ineffective_faults(done),
                 details,
             )
         if not effective:
@@ -109,7 +109,7 @@ class Faults:
         during = [clients.count(begin_ns, end_ns) for begin_ns, end_ns in _merge_fault_intervals(effective)]
         begun, served = sum(one.begun for one in during), sum(one.ok for one in during)
         if not served and (unserved := self._find_unserved_majority(history, clients, effective)) is not None:
-            return self._build_untested_verdict(
+            return self._build_inconclusive_test_verdict(
                 "No operation succeeded during the faults, although a majority of the servers was connected: "
                 "the system was not tested under faults.",
                 details,
@@ -118,7 +118,7 @@ class Faults:
         over_ns = max(fault.end_ns for fault in effective)
         tried = clients.count(0, over_ns).begun  # some workloads send requests only after the faults
         if tried and (first_ns := clients.first_ok_ns) is not None and first_ns > over_ns:
-            return self._build_untested_verdict(
+            return self._build_inconclusive_test_verdict(
                 f"The first operation succeeded at {first_ns / 1e9:.1f} s, and the last fault was over at "
                 f"{over_ns / 1e9:.1f} s: the system had nothing yet that a fault could take from it.",
                 details,
@@ -163,7 +163,9 @@ class Faults:
         # Only the first datacenter is asked for its leader. Of two servers, either may be the one cut off.
         return largest if self._is_majority(largest) and len(largest) < len(self.servers) else frozenset()
 
-    def _build_untested_verdict(self, summary: str, details: dict[str, Any], *evidence: Evidence) -> Verdict:
+    def _build_inconclusive_test_verdict(
+        self, summary: str, details: dict[str, Any], *evidence: Evidence
+    ) -> Verdict:
         return Verdict(
             checker=self.name,
             valid="unknown",
@@ -192,7 +194,7 @@ class Faults:
             node for at, nodes in down.items() if fault.begin_ns <= at < fault.end_ns for node in nodes
         }
         sides = []
-        for name, nodes in self._list_partition_sides(fault, down.get(fault.begin_ns, frozenset())):
+        for name, nodes in self._split_nodes_into_sides(fault, down.get(fault.begin_ns, frozenset())):
             count = clients.count(fault.begin_ns, fault.end_ns, nodes)
             side = {"side": name, "nodes": list(nodes), "begun": count.begun, "ok": count.ok}
             if count.first_ok_ns is not None:
@@ -210,7 +212,7 @@ class Faults:
             "leaders": [[round((at - fault.begin_ns) / 1e9, 3), node] for at, node in fault.leaders],
         }
 
-    def _list_partition_sides(
+    def _split_nodes_into_sides(
         self, fault: Fault, down: frozenset[str]
     ) -> Iterator[tuple[str, Sequence[str]]]:
         """Yield (label, nodes) for each group into which the fault divides the cluster.
@@ -293,7 +295,7 @@ class Faults:
         return None
 
 
-def _explain_no_effect(done: Sequence[Fault]) -> str:
+def _explain_ineffective_faults(done: Sequence[Fault]) -> str:
     """Return advice on why the injected faults had no effect, or "" if the reason is unknown."""
     values = [fault.value for fault in done if isinstance(fault.value, dict) and not has_effect(fault.value)]
     unwritten = {node for value in values for node in value.get("unwritten", ())}

@@ -38,7 +38,7 @@ from splitbrain.checkers._common.calls import (
     Anomaly,
     Call,
     add_location_to_errors,
-    report_first_anomaly_of_each_kind,
+    build_evidence_per_anomaly_kind,
 )
 from splitbrain.harness.faults.kinds import CLOCK
 from splitbrain.harness.faults.timeline import find_last_heal_time_ns
@@ -53,12 +53,12 @@ _DOUBTFUL_NS = 20 * 10**9
 little longer, but not for every system's grace."""
 
 
-class _GrantValue(msgspec.Struct):
+class _LeaseGrantFields(msgspec.Struct):
     ttl: float
     keys: frozenset[str] = frozenset()
 
 
-class _Read(NamedTuple):
+class _KeysRead(NamedTuple):
     call: Call
     keys: frozenset[str]
 
@@ -96,18 +96,22 @@ class Leases:
             return Verdict(checker=self.name, valid="unknown", summary=f"{error}.")
         healed = find_last_heal_time_ns(history)
         granted = [lease for lease in leases if lease.grant.ended is not None]
-        anomalies = [one for lease in granted for one in _check_keys(lease, reads)]
+        anomalies = [one for lease in granted for one in _check_key_deletion(lease, reads)]
         lingering: list[Anomaly] = []
         if self.grace is not None and healed is not None:
             grace_ns = int(self.grace * 1e9)
-            anomalies += (one for lease in leases for one in _check_expiry(lease, reads, healed, grace_ns))
+            anomalies += (
+                one for lease in leases for one in _check_overdue_expiry(lease, reads, healed, grace_ns)
+            )
             lingering += (
-                one for lease in leases for one in _check_expiry(lease, reads[-1:], healed, _DOUBTFUL_NS)
+                one
+                for lease in leases
+                for one in _check_overdue_expiry(lease, reads[-1:], healed, _DOUBTFUL_NS)
             )
         anomalies.sort(key=lambda one: one.last_index)
         skewed = next((begun.index for begun, _ in history.nemesis if begun.f == CLOCK.start), math.inf)
         violations = [a for a in anomalies if a.kind not in (_EARLY, _OVERDUE) or a.last_index < skewed]
-        evidence = report_first_anomaly_of_each_kind(violations or anomalies)
+        evidence = build_evidence_per_anomaly_kind(violations or anomalies)
         renewals = sum(call.ended is not None for lease in leases for call in lease.renewals)
         details = {"leases": len(granted), "renewals": renewals, "reads": len(reads)}
         if anomalies:
@@ -129,22 +133,26 @@ class Leases:
         return Verdict(checker=self.name, valid="valid", summary=summary, details=details)
 
 
-def _parse_leases_and_reads(history: History) -> tuple[list[_Lease], list[_Read]]:
+def _parse_leases_and_reads(history: History) -> tuple[list[_Lease], list[_KeysRead]]:
     """Return the leases, and the reads in the order of their invocation. Raises ValueError."""
     leases: dict[object, _Lease] = {}
-    reads: list[_Read] = []
+    reads: list[_KeysRead] = []
     for begun, ended in history.pairs():
         if ended is not None and ended.type == "fail":
             continue
         call = Call(begun, ended if ended is not None and ended.type == "ok" else None)
         with add_location_to_errors(history, begun):
             if begun.f == "read" and call.ended is not None:
-                reads.append(_Read(call, msgspec.convert(call.ended.value, frozenset[str])))
+                reads.append(_KeysRead(call, msgspec.convert(call.ended.value, frozenset[str])))
             elif begun.f == "grant":
                 if begun.key in leases:
                     raise ValueError("its lease was granted before")
-                asked = msgspec.convert(begun.value, _GrantValue)
-                ttl = asked.ttl if call.ended is None else msgspec.convert(call.ended.value, _GrantValue).ttl
+                asked = msgspec.convert(begun.value, _LeaseGrantFields)
+                ttl = (
+                    asked.ttl
+                    if call.ended is None
+                    else msgspec.convert(call.ended.value, _LeaseGrantFields).ttl
+                )
                 leases[begun.key] = _Lease(call, asked.keys, int(ttl * 1e9))
             elif begun.f in ("renew", "revoke"):
                 if (lease := leases.get(begun.key)) is None:
@@ -153,7 +161,7 @@ def _parse_leases_and_reads(history: History) -> tuple[list[_Lease], list[_Read]
     return list(leases.values()), reads
 
 
-def _check_keys(lease: _Lease, reads: Sequence[_Read]) -> Iterator[Anomaly]:
+def _check_key_deletion(lease: _Lease, reads: Sequence[_KeysRead]) -> Iterator[Anomaly]:
     """Yield an anomaly if the reads show that a lease's keys were not deleted correctly.
 
     The keys must disappear together, must not reappear, and must not outlive a revocation. Only the first
@@ -206,7 +214,9 @@ def _find_last_timely_renewal(lease: _Lease) -> Call:
     return last
 
 
-def _check_expiry(lease: _Lease, reads: Sequence[_Read], healed: int, grace_ns: int) -> Iterator[Anomaly]:
+def _check_overdue_expiry(
+    lease: _Lease, reads: Sequence[_KeysRead], healed: int, grace_ns: int
+) -> Iterator[Anomaly]:
     """Yield an anomaly for the first read that shows a key of the lease after it should have expired.
 
     The deadline is the TTL plus `grace_ns` after the lease's last grant or renewal, or after the last heal

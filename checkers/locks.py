@@ -38,7 +38,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from splitbrain.checkers._common import describe
-from splitbrain.checkers._common.monotonic import find_decreases
+from splitbrain.checkers._common.monotonic import find_monotonicity_violations
 from splitbrain.checkers._common.values import make_hashable
 from splitbrain.harness.faults.timeline import find_last_heal_time_ns
 from splitbrain.harness.history import FAIL, OK, History
@@ -257,7 +257,9 @@ class _LockHistory:
             ("token did not grow", self.token_row, self.tokens),
             ("stale token accepted", self.use_row, self.used),
         ):
-            for one, other in find_decreases(operations.invoke[rows], operations.complete[rows], tokens)[:1]:
+            for one, other in find_monotonicity_violations(
+                operations.invoke[rows], operations.complete[rows], tokens
+            )[:1]:
                 text = f"{self._describe_operation(rows[other])}, after {self._describe_operation(rows[one])}"
                 found.append(self._build_evidence(kind, text, [int(rows[one]), int(rows[other])]))
         return found + self._check_observed_tokens()
@@ -291,7 +293,9 @@ class _LockHistory:
         order = np.argsort(operations.invoke[rows], kind="stable")
         rows, tokens = rows[order], [tokens[at] for at in order.tolist()]
         shown = set(self.observe_row.tolist())
-        for one, other in find_decreases(operations.invoke[rows], operations.complete[rows], tokens):
+        for one, other in find_monotonicity_violations(
+            operations.invoke[rows], operations.complete[rows], tokens
+        ):
             if int(rows[other]) in shown:
                 text = f"{self._describe_operation(rows[other])}, after {self._describe_operation(rows[one])}"
                 return [self._build_evidence("old holder shown", text, [int(rows[one]), int(rows[other])])]

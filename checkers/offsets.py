@@ -141,7 +141,7 @@ class _LogHistory:
             self._find_offset_conflicts,
             self._find_nonmonotonic_offsets,
             self._find_skipped_messages,
-            self._find_early_commits,
+            self._find_premature_offset_commits,
             self._find_lost_messages,
         ):
             yield from find()
@@ -190,7 +190,7 @@ class _LogHistory:
                     yield _Anomaly("skipped message", text, (missed.witness, poll))
                     break
 
-    def _find_early_commits(self) -> Iterator[_Anomaly]:
+    def _find_premature_offset_commits(self) -> Iterator[_Anomaly]:
         known, polled = sorted(self.at), -1
         for one in self.done:
             if one.begun.f == "poll":

@@ -76,9 +76,9 @@ class SetFollower:
             return None
         if op.f == "read":
             return self._check_read(one, op, begun[0]) if op.type == "ok" else None
-        return self._complete_add(one, op, *begun)
+        return self._record_add_completion(one, op, *begun)
 
-    def _complete_add(self, one: _SetState, op: Op, invoked: int, element: Any) -> Violation | None:
+    def _record_add_completion(self, one: _SetState, op: Op, invoked: int, element: Any) -> Violation | None:
         if op.type == "ok":
             one.known.setdefault(element)
             return None

@@ -34,18 +34,18 @@ from splitbrain.checkers._common.calls import (
     Anomaly,
     Call,
     add_location_to_errors,
-    report_first_anomaly_of_each_kind,
+    build_evidence_per_anomaly_kind,
 )
 from splitbrain.harness.history import History
 from splitbrain.harness.verdict import Validity, Verdict
 
 
-class _AssignArgument(msgspec.Struct):
+class _AssignRoleArgument(msgspec.Struct):
     user: str
     role: str
 
 
-class _PermitArgument(msgspec.Struct):
+class _SetPermissionArgument(msgspec.Struct):
     role: str
     prefix: str
     modes: Literal["r", "w", "rw", ""]
@@ -56,7 +56,7 @@ class _AccessArgument(msgspec.Struct):
     mode: Literal["r", "w"]
 
 
-class _Access(NamedTuple):
+class _AccessAttempt(NamedTuple):
     call: Call
     key: str
     request: _AccessArgument
@@ -76,7 +76,7 @@ class _PermissionChange(NamedTuple):
 _Register = list[_PermissionChange]
 
 
-class _PossibleOutcomes(NamedTuple):
+class _CorrectAccessDecisions(NamedTuple):
     """The decisions that a correct system could make for one access: allow it, deny it, or either.
 
     Either is correct if the access rights were changed concurrently.
@@ -104,7 +104,7 @@ class Permissions:
             policy = _PermissionHistory(history)
         except ValueError as error:
             return Verdict(checker=self.name, valid="unknown", summary=f"{error}.")
-        evidence = report_first_anomaly_of_each_kind(
+        evidence = build_evidence_per_anomaly_kind(
             one for access in policy.accesses for one in policy.check_access(access)
         )
         permitted = sum(access.is_permitted for access in policy.accesses)
@@ -123,7 +123,7 @@ class _PermissionHistory:
     """The permission changes and the accesses in a history. Raises ValueError for a malformed operation."""
 
     def __init__(self, history: History) -> None:
-        self.accesses: list[_Access] = []
+        self.accesses: list[_AccessAttempt] = []
         self._roles: defaultdict[str, dict[str, _Register]] = defaultdict(dict)
         """The assignments, by user and role."""
         self._permissions: defaultdict[str, dict[str, _Register]] = defaultdict(dict)
@@ -133,18 +133,18 @@ class _PermissionHistory:
         for begun, ended in history.pairs():
             if ended is None or ended.type != "fail":
                 with add_location_to_errors(history, begun):
-                    self._record_call(
+                    self._record_operation(
                         Call(begun, ended if ended is not None and ended.type == "ok" else None)
                     )
 
-    def _record_call(self, call: Call) -> None:
+    def _record_operation(self, call: Call) -> None:
         argument = call.begun.value
         match call.begun.f:
             case "assign":
-                assign = msgspec.convert(argument, _AssignArgument)
+                assign = msgspec.convert(argument, _AssignRoleArgument)
                 self._roles[assign.user].setdefault(assign.role, []).append(_PermissionChange(call, "rw"))
             case "permit":
-                permit = msgspec.convert(argument, _PermitArgument)
+                permit = msgspec.convert(argument, _SetPermissionArgument)
                 change = _PermissionChange(call, permit.modes)
                 self._permissions[permit.role].setdefault(permit.prefix, []).append(change)
             case "remove":
@@ -161,9 +161,11 @@ class _PermissionHistory:
                     msgspec.convert(call.begun.key, str),
                     msgspec.convert(argument, _AccessArgument),
                 )
-                self.accesses.append(_Access(call, key, request, msgspec.convert(call.ended.value, bool)))
+                self.accesses.append(
+                    _AccessAttempt(call, key, request, msgspec.convert(call.ended.value, bool))
+                )
 
-    def check_access(self, access: _Access) -> Iterator[Anomaly]:
+    def check_access(self, access: _AccessAttempt) -> Iterator[Anomaly]:
         chains = list(self._evaluate_permissions(access))
         verb = "read" if access.request.mode == "r" else "write"
         what = f"{access.request.user} to {verb} {access.key}"
@@ -176,7 +178,7 @@ class _PermissionHistory:
             text = f"{access.call} did not permit {what}, although {grants} had allowed it"
             yield Anomaly("wrongful denial", text, (*chain.changes, access.call))
 
-    def _evaluate_permissions(self, access: _Access) -> Iterator[_PossibleOutcomes]:
+    def _evaluate_permissions(self, access: _AccessAttempt) -> Iterator[_CorrectAccessDecisions]:
         """For each permission that could apply to the access, yield whether it may allow or deny the access.
 
         A permission could apply if its prefix matches the key, and its role was ever assigned to the user.
@@ -186,19 +188,21 @@ class _PermissionHistory:
             for prefix, permission in self._permissions[role].items():
                 if access.key.startswith(prefix):
                     links = [
-                        _find_possible_outcomes(self._removals["user", user], "rw", access),
-                        _find_possible_outcomes(self._removals["role", role], "rw", access),
-                        _find_possible_outcomes(assignment, "", access),
-                        _find_possible_outcomes(permission, "", access),
+                        _find_correct_access_decisions(self._removals["user", user], "rw", access),
+                        _find_correct_access_decisions(self._removals["role", role], "rw", access),
+                        _find_correct_access_decisions(assignment, "", access),
+                        _find_correct_access_decisions(permission, "", access),
                     ]
-                    yield _PossibleOutcomes(
+                    yield _CorrectAccessDecisions(
                         all(link.may_allow for link in links),
                         any(link.may_deny for link in links),
                         tuple(call for link in links for call in link.changes),
                     )
 
 
-def _find_possible_outcomes(register: _Register, initial: str, access: _Access) -> _PossibleOutcomes:
+def _find_correct_access_decisions(
+    register: _Register, initial: str, access: _AccessAttempt
+) -> _CorrectAccessDecisions:
     """Return whether the access may be allowed or denied, going by one role assignment or permission.
 
     `register` lists the changes to that assignment or permission, in the order of invocation. `initial` has
@@ -212,4 +216,4 @@ def _find_possible_outcomes(register: _Register, initial: str, access: _Access) 
     allows = {access.request.mode in change.modes for change in visible}
     if not done:
         allows.add(access.request.mode in initial)
-    return _PossibleOutcomes(True in allows, False in allows, tuple(change.call for change in visible))
+    return _CorrectAccessDecisions(True in allows, False in allows, tuple(change.call for change in visible))

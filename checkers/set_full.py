@@ -256,9 +256,9 @@ class _SetHistory:
         last_read = views[-1][0].index if views else -1
         for element in self.elements.values():
             element.looked_for = element.acknowledged is not None and last_read > element.acknowledged.index
-        self._compute_statistics()
+        self._record_counts_and_latencies()
 
-    def _compute_statistics(self) -> None:
+    def _record_counts_and_latencies(self) -> None:
         elements = self.elements.values()
         self.counts.update(
             {
@@ -308,7 +308,7 @@ class _SetHistory:
                     "Unexpected: the read at "
                     f"{self._format_time(completion)}{self._format_client(completion)} shows "
                     f"{describe.value_text(from_hashable(token))}{self.where}, which {why}"
-                    + _format_remaining_count(len({one for one, _, _ in self.unexpected}) - 1),
+                    + _format_more_elements_suffix(len({one for one, _, _ in self.unexpected}) - 1),
                     [invoke, completion, row],
                     [from_hashable(one) for one, _, _ in self.unexpected],
                 )
@@ -321,7 +321,7 @@ class _SetHistory:
                     "Duplicated: the read at "
                     f"{self._format_time(completion)}{self._format_client(completion)} shows "
                     f"{describe.value_text(from_hashable(token))}{self.where} more than once"
-                    + _format_remaining_count(len({one for one, _, _ in self.duplicated}) - 1),
+                    + _format_more_elements_suffix(len({one for one, _, _ in self.duplicated}) - 1),
                     [invoke, completion],
                     [from_hashable(one) for one, _, _ in self.duplicated],
                 )
@@ -343,7 +343,7 @@ class _SetHistory:
             kind,
             f"{word}: {describe.value_text(one.value)}{self.where} was {proof}, and is missing from the read "
             f"that began at {self._format_time(invoke)}{self._format_client(completion)}"
-            + _format_remaining_count(len(elements) - 1),
+            + _format_more_elements_suffix(len(elements) - 1),
             [one.row, known, invoke, completion],
             [element.value for element in elements],
         )
@@ -366,5 +366,5 @@ class _SetHistory:
         return f" (client at {op.node})" if op.node else f" (process {op.process})"
 
 
-def _format_remaining_count(count: int) -> str:
+def _format_more_elements_suffix(count: int) -> str:
     return f" ({count} more elements likewise)" if count > 0 else ""

@@ -68,7 +68,7 @@ class StreamContents:
             found[anomaly.kind].setdefault(anomaly.message, anomaly)
         if self.may_duplicate:
             del found["duplicated"]
-        evidence = [_to_evidence(list(some.values())) for some in found.values() if some]
+        evidence = [_anomalies_to_evidence(list(some.values())) for some in found.values() if some]
         count, complete = len(stream.acknowledged), [scan for scan in stream.scans if scan.is_complete]
         valid: Validity = "unknown"
         if evidence:
@@ -132,7 +132,7 @@ class _Anomaly(NamedTuple):
     events: tuple[Op, ...]
 
 
-class _Record(NamedTuple):
+class _ObservedMessage(NamedTuple):
     offset: int | None
     message: Any
     event: Op
@@ -148,8 +148,8 @@ class _Record(NamedTuple):
 class _StreamScan:
     begin: Op
     end: Op
-    records: list[_Record] = field(default_factory=list)
-    by_message: dict[Any, _Record] = field(default_factory=dict)
+    records: list[_ObservedMessage] = field(default_factory=list)
+    by_message: dict[Any, _ObservedMessage] = field(default_factory=dict)
     """The first record of each message."""
 
     @property
@@ -162,7 +162,7 @@ class _StreamScan:
     def add_batch(self, end: Op) -> None:
         self.end = end
         for offset, message in end.value["records"]:
-            self.records.append(_Record(offset, message, end))
+            self.records.append(_ObservedMessage(offset, message, end))
             self.by_message.setdefault(message, self.records[-1])
 
 
@@ -171,7 +171,7 @@ class _StreamHistory:
 
     def __init__(self, history: History, is_consumed: bool) -> None:
         self.sent: dict[Any, Op] = {}
-        self.acknowledged: dict[Any, _Record] = {}
+        self.acknowledged: dict[Any, _ObservedMessage] = {}
         self.scans: list[_StreamScan] = []
         self.absences: list[tuple[Op, Op]] = []
         """The reads that found no stream."""
@@ -184,7 +184,7 @@ class _StreamHistory:
                 self.is_in_doubt |= is_consumed and begin.f == "read" and (end is None or end.type == "info")
             elif begin.f in _PUBLISHES:
                 for offset, message in end.value["acknowledged"]:
-                    self.acknowledged.setdefault(message, _Record(offset, message, end))
+                    self.acknowledged.setdefault(message, _ObservedMessage(offset, message, end))
             elif begin.f == "read" and end.value is None:
                 self.absences.append((begin, end))
             elif begin.f == "read":
@@ -200,7 +200,7 @@ class _StreamHistory:
             yield from self.find_missing_messages()
         yield from self._find_offset_conflicts()
         for scan in self.scans:
-            yield from self._find_extra_messages(scan)
+            yield from self._find_unsent_and_duplicated_messages(scan)
             if not self.is_in_doubt:
                 yield from self._find_reordering(scan)
 
@@ -230,10 +230,12 @@ class _StreamHistory:
                     yield _Anomaly("lost", message, text, events)
 
     def _find_offset_conflicts(self) -> Iterator[_Anomaly]:
-        read: dict[int, _Record] = {}
+        read: dict[int, _ObservedMessage] = {}
         for record in (record for scan in self.scans for record in scan.records):
             if record.offset is not None:
-                yield from _check_same_message("divergent", read.setdefault(record.offset, record), record)
+                yield from _check_messages_are_equal(
+                    "divergent", read.setdefault(record.offset, record), record
+                )
         for scan in self.scans:
             offsets = {record.offset for record in scan.records if record.offset is not None}
             end = max(offsets, default=-1)
@@ -243,9 +245,11 @@ class _StreamHistory:
                     yield _Anomaly("divergent", record.message, text, (record.event, scan.begin, scan.end))
         for record in self.acknowledged.values():
             if record.offset is not None:
-                yield from _check_same_message("misplaced", record, read.setdefault(record.offset, record))
+                yield from _check_messages_are_equal(
+                    "misplaced", record, read.setdefault(record.offset, record)
+                )
 
-    def _find_extra_messages(self, scan: _StreamScan) -> Iterator[_Anomaly]:
+    def _find_unsent_and_duplicated_messages(self, scan: _StreamScan) -> Iterator[_Anomaly]:
         for record in scan.records:
             message, event = record.message, record.event
             if self.sent.get(message, event).index >= event.index:
@@ -256,8 +260,8 @@ class _StreamHistory:
                 yield _Anomaly("duplicated", message, text, (first.event, event))
 
     def _find_reordering(self, scan: _StreamScan) -> Iterator[_Anomaly]:
-        newest: tuple[Op, _Record] | None = None  # of the records so far, the one that was sent last
-        previous: _Record | None = None
+        newest: tuple[Op, _ObservedMessage] | None = None  # of the records so far, the one that was sent last
+        previous: _ObservedMessage | None = None
         for record in scan.by_message.values():
             if previous and record.offset is not None and record.offset <= (previous.offset or 0):
                 text = f"{previous}, and then {record}"
@@ -272,7 +276,9 @@ class _StreamHistory:
                 newest = sent, record
 
 
-def _check_same_message(kind: str, one: _Record, other: _Record) -> Iterator[_Anomaly]:
+def _check_messages_are_equal(
+    kind: str, one: _ObservedMessage, other: _ObservedMessage
+) -> Iterator[_Anomaly]:
     if one.message != other.message:
         yield _Anomaly(kind, one.message, f"{one}, but {other}", (one.event, other.event))
 
@@ -281,7 +287,7 @@ def _describe_node_and_time(event: Op) -> str:
     return f"on {event.node} at {event.time / 1e9:.3f} s"
 
 
-def _to_evidence(anomalies: Sequence[_Anomaly]) -> Evidence:
+def _anomalies_to_evidence(anomalies: Sequence[_Anomaly]) -> Evidence:
     first = anomalies[0]
     more = f" ({len(anomalies) - 1:,} more messages likewise)" if len(anomalies) > 1 else ""
     return Evidence(

@@ -133,7 +133,7 @@ class Transactions:
                 return _build_unknown_verdict(
                     f"Not decided within {self.time_limit:g} s: a shorter history would be."
                 )
-        verdict = self._verdict_from_output(output, errors, process.returncode)
+        verdict = self._parse_verdict_from_output(output, errors, process.returncode)
         return msgspec.structs.replace(
             verdict, summary=_translate_file_locations(verdict.summary, file, history)
         )
@@ -177,7 +177,7 @@ class Transactions:
         except ProcessLookupError:
             pass  # it has already exited; the caller reports why
 
-    def _verdict_from_output(self, output: str, errors: str, code: int) -> Verdict:
+    def _parse_verdict_from_output(self, output: str, errors: str, code: int) -> Verdict:
         last = errors.strip().rpartition("\n")[2]
         try:
             # elle-cli may log to standard output before it prints the analysis.
@@ -193,9 +193,9 @@ class Transactions:
             )
         if "verdict" in analysis:
             return msgspec.convert(analysis["verdict"], Verdict)
-        return self._verdict_from_elle(analysis)
+        return self._convert_elle_analysis_to_verdict(analysis)
 
-    def _verdict_from_elle(self, analysis: dict[str, Any]) -> Verdict:
+    def _convert_elle_analysis_to_verdict(self, analysis: dict[str, Any]) -> Verdict:
         """Convert an analysis in Elle's format to a verdict."""
         valid = {True: "valid", False: "invalid"}.get(analysis.get("valid?", "unknown"), "unknown")
         types = analysis.get("anomaly-types") or []
@@ -278,7 +278,7 @@ def _anomaly_to_evidence(name: str, case: dict[str, Any]) -> Evidence:
                 "op": op["index"],
                 "text": json.dumps(op.get("value")),
                 "edge": step["type"],
-                "why": _describe_step(step),
+                "why": _describe_cycle_step(step),
             }
             for op, step in zip(ops, steps, strict=True)
         ]
@@ -291,7 +291,7 @@ def _anomaly_to_evidence(name: str, case: dict[str, Any]) -> Evidence:
     )
 
 
-def _describe_step(step: dict[str, Any]) -> str:
+def _describe_cycle_step(step: dict[str, Any]) -> str:
     if step.get("key") is None:
         return str(step["type"])
     return f"key {step['key']}: {step.get('value')} before {step.get(_NEXT_VALUE_KEY)}"

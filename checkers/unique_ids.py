@@ -26,7 +26,7 @@ from typing import Any
 import numpy as np
 
 from splitbrain.checkers._common import describe
-from splitbrain.checkers._common.monotonic import find_decreases
+from splitbrain.checkers._common.monotonic import find_monotonicity_violations
 from splitbrain.checkers._common.values import make_hashable
 from splitbrain.harness.history import OK, History
 from splitbrain.harness.verdict import Evidence, Validity, Verdict, worst
@@ -62,7 +62,9 @@ class UniqueIds:
             for key in np.unique(operations.key[rows]):
                 mine = rows[operations.key[rows] == key]
                 given = history.results(operations.take(mine))
-                pairs = find_decreases(operations.invoke[mine], operations.complete[mine], given)
+                pairs = find_monotonicity_violations(
+                    operations.invoke[mine], operations.complete[mine], given
+                )
                 back += [(int(mine[one]), int(mine[other])) for one, other in pairs]
             evidence += [_build_evidence(history, "decreasing", pair) for pair in back[:EVIDENCE_MAX]]
         validities: list[Validity] = ["valid"]

@@ -241,20 +241,24 @@ def _hide_unacknowledged_writes(history: History) -> History:
             written = invoke.value[1] if invoke.f == "cas" else invoke.value
             begun.setdefault((invoke.key, make_hashable(written)), invoke.index)
 
-    def is_unacknowledged(op: Op, value: Any) -> bool:
+    def is_from_unacknowledged_write(op: Op, value: Any) -> bool:
         # A read that ended before the write began stays, and is a violation.
         return value is not None and begun.get((op.key, make_hashable(value)), op.index) < op.index
 
-    def hide_in_read(op: Op) -> Op:
+    def hide_unacknowledged_values(op: Op) -> Op:
         if op.f != "read" or op.type != "ok":
             return op
         if isinstance(op.value, list):
             return msgspec.structs.replace(
-                op, value=[one for one in op.value if not is_unacknowledged(op, one)]
+                op, value=[one for one in op.value if not is_from_unacknowledged_write(op, one)]
             )
-        return msgspec.structs.replace(op, type="fail", value=None) if is_unacknowledged(op, op.value) else op
+        return (
+            msgspec.structs.replace(op, type="fail", value=None)
+            if is_from_unacknowledged_write(op, op.value)
+            else op
+        )
 
-    return History(map(hide_in_read, history.ops))
+    return History(map(hide_unacknowledged_values, history.ops))
 
 
 def _is_violation(verdict: Verdict) -> bool:

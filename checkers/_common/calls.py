@@ -51,7 +51,7 @@ class Anomaly(NamedTuple):
         return max(call.last_index for call in self.calls)
 
 
-def report_first_anomaly_of_each_kind(anomalies: Iterable[Anomaly]) -> list[Evidence]:
+def build_evidence_per_anomaly_kind(anomalies: Iterable[Anomaly]) -> list[Evidence]:
     """Return the first anomaly of each kind as evidence, in the given order."""
     first: dict[str, Anomaly] = {}
     for anomaly in anomalies:

@@ -105,7 +105,7 @@ def describe(history: History, row: int) -> str:
     outcome = operations.outcome[row]
     op = history.ops[invoke]
     ok = outcome == OK
-    did = _describe_success(op, history.ops[complete].value) if ok else _describe_attempt(op)
+    did = _describe_success(op, history.ops[complete].value) if ok else _describe_attempted_operation(op)
     if complete < 0 or not (ok or outcome == FAIL):
         began = format_event_time(history, invoke)
         return f"{format_process(history, row)} {did} (from {began}, outcome unknown)"
@@ -173,7 +173,7 @@ def _is_blocking_query(argument: Any) -> bool:
     return isinstance(argument, dict) and "index" in argument
 
 
-def _describe_attempt(op: Op) -> str:
+def _describe_attempted_operation(op: Op) -> str:
     if op.f == "cas" and isinstance(op.value, list | tuple) and len(op.value) == 2:
         return f"tried to replace {value_text(op.value[0])} by {value_text(op.value[1])}"
     if op.f in ("watch", "discover") and _is_blocking_query(op.value):

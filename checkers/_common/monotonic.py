@@ -9,7 +9,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 
-def find_decreases(
+def find_monotonicity_violations(
     start: NDArray[np.int64], finish: NDArray[np.int64], values: Sequence[Any]
 ) -> list[tuple[int, int]]:
     """Find each operation that began after an operation with a greater value had completed.

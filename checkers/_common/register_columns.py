@@ -106,7 +106,10 @@ def to_register_columns(
     selected = None
     if all(type(value) is int for value in initial.values()):
         selected = _build_columns(
-            history, _swap_initial_values(history, history.values, initial), kind_of_f, counts_failed
+            history,
+            _swap_initial_values_with_none(history, history.values, initial),
+            kind_of_f,
+            counts_failed,
         )
     if selected is None:
         selected = _build_columns(
@@ -116,7 +119,7 @@ def to_register_columns(
     return replace(selected, initial=initial)
 
 
-def _swap_initial_values(history: History, values: Values, initial: Mapping[int, int]) -> Values:
+def _swap_initial_values_with_none(history: History, values: Values, initial: Mapping[int, int]) -> Values:
     """Return `values` with each register's initial value replaced by None, and None by that value.
 
     After this renaming, the checkers can assume that every register starts as None.
@@ -183,7 +186,7 @@ def _encode_values(
     coded.kind[events] = np.where(compares, PAIR, PLAIN)
     coded.first[events] = codes[: len(olds)]
     coded.second[events[compares]] = codes[len(olds) : len(olds) + len(news)]
-    return _swap_initial_values(
+    return _swap_initial_values_with_none(
         history, coded, dict(zip(initial, codes[len(olds) + len(news) :].tolist(), strict=True))
     )
 

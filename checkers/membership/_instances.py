@@ -30,7 +30,7 @@ class Instance:
     left_ns: float = inf
     """The time from which the instance is certainly deregistered."""
 
-    def may_have_moved(self, membership: Membership, end_ns: int) -> bool:
+    def may_have_lost_its_node(self, membership: Membership, end_ns: int) -> bool:
         """Return whether a fault may have replaced the node on which this service instance is registered.
 
         The result is True if a fault with unknown effects was active at any time from the instance's

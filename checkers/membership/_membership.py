@@ -66,14 +66,14 @@ class Membership:
     @staticmethod
     def from_history(history: History, nodes: Sequence[str] = ()) -> Membership:
         """Extract the membership from a history. `nodes` defaults to all nodes whose view was sampled."""
-        found = sorted(_read_samples(history), key=lambda sample: sample.begin_ns)
+        found = sorted(_read_membership_samples(history), key=lambda sample: sample.begin_ns)
         names = tuple(nodes) or tuple(sorted({sample.observer for sample in found}))
         departures = list(_find_graceful_leaves(history))
         end_ns = int(history.time[-1]) if len(history) else 0
         injected = list_cluster_conditions(history)
         known = injected
         for departure in departures:
-            known = list(_apply_leave(known, departure))
+            known = list(_apply_graceful_leave(known, departure))
         return Membership(names, found, injected, known, departures, end_ns)
 
     @cached_property
@@ -180,7 +180,7 @@ class Membership:
         return []  # the observer is not running
 
 
-def _read_samples(history: History) -> Iterator[Sample]:
+def _read_membership_samples(history: History) -> Iterator[Sample]:
     for invoke, completion in history.pairs():
         if invoke.f != "members" or completion is None or completion.type != "ok":
             continue
@@ -240,7 +240,7 @@ def _find_graceful_leaves(history: History) -> Iterator[GracefulLeave]:
     yield from open_.values()
 
 
-def _apply_leave(known: list[Condition], departure: GracefulLeave) -> Iterator[Condition]:
+def _apply_graceful_leave(known: list[Condition], departure: GracefulLeave) -> Iterator[Condition]:
     """Yield the cluster states in `known`, changed so that a node that left gracefully counts as dead.
 
     The node is dead from the end of its leave until it starts to rejoin. While the leave or the rejoin is in

@@ -166,7 +166,7 @@ class _DiscoveryCheck:
                 since_ns = look.begin.time - bound_ns
                 if since_ns < stretch.begin_ns:
                     continue
-                if one.may_have_moved(self.membership, look.end.time):
+                if one.may_have_lost_its_node(self.membership, look.end.time):
                     continue
                 if there and one.runs_ns <= since_ns and look.end.time <= one.leaves_ns:
                     self.judged += 1

@@ -191,7 +191,7 @@ class _FailoverCheck:
         def is_running(one: Instance) -> bool | None:
             """Return whether the instance is running and reachable, or None if that is unknown or changed
             recently."""
-            if one.may_have_moved(self.membership, answered.time):
+            if one.may_have_lost_its_node(self.membership, answered.time):
                 return None
             if one.node not in component or one.left_ns <= since_ns:
                 return False

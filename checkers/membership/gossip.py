@@ -90,11 +90,11 @@ class Gossip:
             )
         found = _GossipFindings()
         for stretch, component in membership.find_healthy_intervals():
-            self._check_accuracy(membership, stretch, component, found)
-            self._check_agreement(membership, stretch, component, found)
+            self._check_live_members_seen_alive(membership, stretch, component, found)
+            self._check_agreement_on_departures(membership, stretch, component, found)
         for observer in membership.nodes:
             for stretch, target in membership.find_unreachable_intervals(observer):
-                self._check_completeness(membership, stretch, observer, target, found)
+                self._check_failure_detected(membership, stretch, observer, target, found)
             self._check_incarnations(membership, observer, found)
         for departure in membership.departures:
             self._check_graceful_leave(membership, departure, found)
@@ -104,7 +104,7 @@ class Gossip:
 
     # --- The rules -----------------------------------------------------------------------------------------
 
-    def _check_accuracy(
+    def _check_live_members_seen_alive(
         self,
         membership: Membership,
         stretch: ConditionInterval,
@@ -137,7 +137,7 @@ class Gossip:
                         target,
                     )
 
-    def _check_completeness(
+    def _check_failure_detected(
         self,
         membership: Membership,
         stretch: ConditionInterval,
@@ -179,7 +179,7 @@ class Gossip:
                 )
             return
 
-    def _check_agreement(
+    def _check_agreement_on_departures(
         self,
         membership: Membership,
         stretch: ConditionInterval,

@@ -31,7 +31,7 @@ from typing import Any
 import numpy as np
 
 from splitbrain.checkers._common import describe
-from splitbrain.checkers._common.monotonic import find_decreases
+from splitbrain.checkers._common.monotonic import find_monotonicity_violations
 from splitbrain.checkers.versions.servers import Incarnations
 from splitbrain.harness.history import OK, History
 from splitbrain.harness.verdict import Evidence, Validity, Verdict
@@ -68,8 +68,8 @@ class Indexes:
             return Verdict(checker=self.name, valid=valid, summary=text)
         answers = _IndexedLookups(history, rows.tolist())
         evidence = [
-            *answers.check_monotonicity(None if self.fresh else Incarnations(history, self.nodes)),
-            *answers.check_uniqueness(),
+            *answers.check_indexes_never_decrease(None if self.fresh else Incarnations(history, self.nodes)),
+            *answers.check_one_result_per_index(),
         ]
         indexes = len(answers.of_index)
         order = "never went back" if self.fresh else "never went back on one server"
@@ -99,7 +99,7 @@ class _IndexedLookups:
         for row in rows:
             self.of_index.setdefault((int(operations.key[row]), self.index[row]), []).append(row)
 
-    def check_monotonicity(self, lives: Incarnations | None) -> Iterator[Evidence]:
+    def check_indexes_never_decrease(self, lives: Incarnations | None) -> Iterator[Evidence]:
         operations = self.history.operations
         sequences: dict[Any, list[int]] = {}
         for row in self.rows:
@@ -109,10 +109,12 @@ class _IndexedLookups:
                 sequences.setdefault((int(operations.key[row]), life), []).append(row)
         for mine in sequences.values():
             indexes = [self.index[row] for row in mine]
-            for before, after in find_decreases(operations.invoke[mine], operations.complete[mine], indexes):
+            for before, after in find_monotonicity_violations(
+                operations.invoke[mine], operations.complete[mine], indexes
+            ):
                 yield self._build_evidence("back", "The index went back", mine[before], mine[after])
 
-    def check_uniqueness(self) -> Iterator[Evidence]:
+    def check_one_result_per_index(self) -> Iterator[Evidence]:
         for rows in self.of_index.values():
             found = map(frozenset, self.history.values_at(self.history.operations.complete[rows]))
             first = next(found)

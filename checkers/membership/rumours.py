@@ -132,7 +132,9 @@ def _read_fired_events(history: History) -> list[_FiredEvent]:
     for invoke, completion in history.pairs():
         if invoke.f == "fire" and (completion is None or completion.type != "fail"):
             ok = completion is not None and completion.type == "ok"
-            found.append(_FiredEvent(invoke.value, _require_node(invoke), invoke, completion if ok else None))
+            found.append(
+                _FiredEvent(invoke.value, _get_node_or_raise(invoke), invoke, completion if ok else None)
+            )
     return found
 
 
@@ -143,12 +145,12 @@ def _read_delivery_samples(history: History) -> list[_DeliverySample]:
             if not isinstance(completion.value, list):
                 raise ValueError(f"event {completion.index}: what was delivered must be a list of names")
             found.append(
-                _DeliverySample(_require_node(invoke), invoke, completion, Counter(completion.value))
+                _DeliverySample(_get_node_or_raise(invoke), invoke, completion, Counter(completion.value))
             )
     return found
 
 
-def _require_node(op: Op) -> str:
+def _get_node_or_raise(op: Op) -> str:
     if op.node is None:
         raise ValueError(f"event {op.index}: {op.f} needs the node to which it was sent")
     return op.node
@@ -171,19 +173,19 @@ class _UserEventCheck:
         """Check that agents deliver only fired events, deliver none twice, and forget none."""
         begun = {one.name: one for one in self.fired}
         last: dict[str, _DeliverySample] = {}
-        description: set[tuple[str, Any]] = set()
+        reported: set[tuple[str, Any]] = set()
         for look in self.looks:
             for name, count in look.names.items():
-                if (look.node, name) in description:
+                if (look.node, name) in reported:
                     continue
                 if count > 1:
-                    description.add((look.node, name))
+                    reported.add((look.node, name))
                     self._record_violation(
                         "duplicated", f"delivered {_format_name(name)} {count} times", look
                     )
                 one = begun.get(name)
                 if one is None or one.begin.index > look.end.index:
-                    description.add((look.node, name))
+                    reported.add((look.node, name))
                     self._record_violation(
                         "unexpected", f"delivered {_format_name(name)}, which no client had fired", look
                     )

@@ -55,11 +55,11 @@ class VersionDescriber:
         key = self.get_key(version)
         return "" if key is None else f" on key {key}"
 
-    def invocation_index(self, operation: int) -> int:
+    def get_invocation_index(self, operation: int) -> int:
         """Return the index in the history of the operation's invocation."""
         return int(self.history.operations.invoke[self.known.registers.row[operation]])
 
-    def add_observed_writes(self, operations: list[int], accused: int) -> list[int]:
+    def with_observed_writes(self, operations: list[int], accused: int) -> list[int]:
         """Return `operations` plus the writes whose values they read, to give the evidence some context.
 
         The write that the offending operation, `accused`, read from is not added.
@@ -67,7 +67,7 @@ class VersionDescriber:
         observed = [int(self.known.registers.observed[one]) for one in operations if one not in (-1, accused)]
         return [*operations, *(self.get_writer(version) for version in observed if version >= 0)]
 
-    def event_indices(self, operations: list[int]) -> list[int]:
+    def list_event_indices(self, operations: list[int]) -> list[int]:
         """Return the sorted event indices of these operations."""
         rows = [int(self.known.registers.row[one]) for one in dict.fromkeys(operations) if one >= 0]
         return describe.list_event_indices(self.history, rows)
@@ -137,7 +137,7 @@ class VersionDescriber:
         return text, [one, other]
 
     def explain_cycle(
-        self, circle: list[tuple[int, int]], demand: Callable[[int, int], tuple[str, list[int]]]
+        self, cycle: list[tuple[int, int]], explain_edge: Callable[[int, int], tuple[str, list[int]]]
     ) -> tuple[str, list[int]]:
         """Return an explanation of a cycle in the order of versions, and the operations that it cites.
 
@@ -148,9 +148,9 @@ class VersionDescriber:
         """
         steps: list[str] = []
         operations: list[int] = []
-        for (earlier, _), (later, label) in zip([circle[-1], *circle], circle, strict=False):
+        for (earlier, _), (later, label) in zip([cycle[-1], *cycle], cycle, strict=False):
             if label >= 0:
-                why, shown = demand(earlier, label)
+                why, shown = explain_edge(earlier, label)
                 steps.append(why)
             else:
                 why, shown = self.explain_version_order(earlier, later)

@@ -105,12 +105,12 @@ class _ReadResult(msgspec.Struct):
     count: int | None = None
 
 
-class _PageArgument(msgspec.Struct):
+class _PagedReadArgument(msgspec.Struct):
     revision: int | None
     limit: int
 
 
-class _Event(msgspec.Struct, array_like=True):
+class _WatchEvent(msgspec.Struct, array_like=True):
     revision: int
     key: str
     value: Value
@@ -123,7 +123,7 @@ class _WatchArgument(msgspec.Struct):
 
 
 class _PollResult(msgspec.Struct, forbid_unknown_fields=True):
-    events: list[_Event] = []
+    events: list[_WatchEvent] = []
     progress: int | None = None
     oldest: int | None = None
 
@@ -142,11 +142,11 @@ class ParsedOperations:
         for begun, ended in history.pairs():
             with add_location_to_errors(history, begun):
                 if ended is not None and ended.type == "ok":
-                    self._record_call(Call(begun, ended), ended.value)
+                    self._record_operation(Call(begun, ended), ended.value)
                 elif begun.f == "write" and (ended is None or ended.type == "info"):
                     self._add_write(Call(begun, None))
 
-    def _record_call(self, call: Call, result: Any) -> None:
+    def _record_operation(self, call: Call, result: Any) -> None:
         begun = call.begun
         match begun.f:
             case "write":
@@ -156,8 +156,10 @@ class ParsedOperations:
                 write.revision = written.revision
                 write.changed = [k for k, v in write.values.items() if v is not None or k in written.changed]
             case "read":
-                asked_for = msgspec.convert(begun.value, int | _PageArgument | None)
-                at, limit = astuple(asked_for) if isinstance(asked_for, _PageArgument) else (asked_for, None)
+                asked_for = msgspec.convert(begun.value, int | _PagedReadArgument | None)
+                at, limit = (
+                    astuple(asked_for) if isinstance(asked_for, _PagedReadArgument) else (asked_for, None)
+                )
                 read = msgspec.convert(result, _ReadResult)
                 items = {
                     key: Change(version, key, value, call) for key, (value, version) in read.items.items()
@@ -175,11 +177,11 @@ class ParsedOperations:
                 if begun.process not in self._open:
                     raise ValueError("its process has no watch")
                 for polled in msgspec.convert(result, list[_PollResult]):
-                    events = [self._add_event(event, call) for event in polled.events]
+                    events = [self._record_watch_event(event, call) for event in polled.events]
                     notification = Notification(call, events, polled.progress, polled.oldest)
                     self._open[begun.process].notifications.append(notification)
 
-    def _add_event(self, event: _Event, call: Call) -> Change:
+    def _record_watch_event(self, event: _WatchEvent, call: Call) -> Change:
         if event.previous is not None:
             value, version = event.previous
             items = {event.key: Change(version, event.key, value, call)}
@@ -289,9 +291,9 @@ class Log:
         Only deletes that began before the operation `witness` ended count.
         """
         taken = bisect_right(self._acknowledged, revision) - bisect_right(self._acknowledged, put.revision)
-        return taken < revision - put.revision and self._has_unknown_delete(put.key, witness)
+        return taken < revision - put.revision and self._has_indeterminate_delete(put.key, witness)
 
-    def _has_unknown_delete(self, key: str, witness: Call) -> bool:
+    def _has_indeterminate_delete(self, key: str, witness: Call) -> bool:
         return self._first_unknown_delete.get(key, witness.last_index) < witness.last_index
 
     def _assign_revision(self, write: Write, revision: int, witness: Call) -> None:
@@ -323,7 +325,7 @@ class Log:
     def _add_delete(self, change: Change) -> None:
         owner = self._owners.get(change.revision)
         if owner is None:
-            is_possible = self._has_unknown_delete(change.key, change.witness)
+            is_possible = self._has_indeterminate_delete(change.key, change.witness)
         else:
             is_asked = change.key in owner.values and owner.values[change.key] is None
             is_possible = is_asked and (owner.call.ended is None or change.key in owner.changed)

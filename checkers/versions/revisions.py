@@ -38,7 +38,7 @@ from dataclasses import dataclass
 from itertools import accumulate, pairwise
 
 from splitbrain.checkers._common import describe
-from splitbrain.checkers._common.calls import Anomaly, Call, report_first_anomaly_of_each_kind
+from splitbrain.checkers._common.calls import Anomaly, Call, build_evidence_per_anomaly_kind
 from splitbrain.checkers.versions._revision_log import Change, Log, ParsedOperations, Read, Watch
 from splitbrain.harness.history import History
 from splitbrain.harness.verdict import Validity, Verdict
@@ -77,7 +77,7 @@ class Revisions:
             return Verdict(checker=self.name, valid="unknown", summary=f"{error}.")
         anomalies = sorted(self._find_anomalies(calls), key=lambda a: (_RANKS.get(a.kind, 0), a.last_index))
         violations = [one for one in anomalies if self.fresh or one.kind != _STALE_READ]
-        evidence = report_first_anomaly_of_each_kind(violations or anomalies)
+        evidence = build_evidence_per_anomaly_kind(violations or anomalies)
         figures = _count_operations(calls)
         valid: Validity
         if violations:
@@ -98,7 +98,7 @@ class Revisions:
     def _find_anomalies(self, calls: ParsedOperations) -> Iterator[Anomaly]:
         log = Log(calls)
         yield from log.anomalies
-        yield from _check_real_time(calls, fresh=self.fresh)
+        yield from _check_real_time_order(calls, fresh=self.fresh)
         if self.dense:
             yield from _check_revision_gaps(log)
         for write in calls.writes:
@@ -106,10 +106,12 @@ class Revisions:
                 for key in (key for key in write.values if key not in write.changed):
                     yield from _check_missing_key(log, key, write.revision, write.call)
         for read in calls.reads:
-            yield from _check_read(log, read)
+            yield from _check_read_against_log(log, read)
             yield from _check_key_count(log, read)
         for read in calls.previous:
-            yield from (one._replace(kind="wrong previous value") for one in _check_read(log, read))
+            yield from (
+                one._replace(kind="wrong previous value") for one in _check_read_against_log(log, read)
+            )
         for watch in calls.watches:
             for check in (
                 _check_event_order,
@@ -134,7 +136,7 @@ def _count_operations(calls: ParsedOperations) -> dict[str, int]:
     }
 
 
-def _check_real_time(calls: ParsedOperations, *, fresh: bool) -> Iterator[Anomaly]:
+def _check_real_time_order(calls: ParsedOperations, *, fresh: bool) -> Iterator[Anomaly]:
     """Yield an anomaly for each write or read whose revision is behind one that was returned before it began.
 
     A write that changes something must get a strictly higher revision. With `fresh`, a read that is behind
@@ -146,24 +148,26 @@ def _check_real_time(calls: ParsedOperations, *, fresh: bool) -> Iterator[Anomal
         *((read.revision, read.call) for read in calls.reads),
         *((event.revision, event.witness) for event in calls.iter_watch_events()),
     ]
-    anywhere = _HighestRevisions(seen)
+    anywhere = _HighestRevisionIndex(seen)
     for revision, write in writes:
         needs_new_revision = bool(write.changed) or write.call.ended is None
         floor, witness = anywhere.find_highest_before(write.call)
         if witness is not None and revision < floor + needs_new_revision:
-            yield _describe_regression(_DECREASING, write.call, revision, witness, floor)
+            yield _build_regression_anomaly(_DECREASING, write.call, revision, witness, floor)
     nodes = {read.call.begun.node for read in calls.reads if fresh} - {None}
-    by_node = {node: _HighestRevisions([one for one in seen if one[1].begun.node == node]) for node in nodes}
+    by_node = {
+        node: _HighestRevisionIndex([one for one in seen if one[1].begun.node == node]) for node in nodes
+    }
     for read in calls.reads:
         # A node that is behind the others is stale. A node that is behind itself has lost revisions.
         for kind, highest in ((_DECREASING, by_node.get(read.call.begun.node)), (_STALE_READ, anywhere)):
             floor, witness = (0, None) if highest is None else highest.find_highest_before(read.call)
             if witness is not None and read.revision < floor:
-                yield _describe_regression(kind, read.call, read.revision, witness, floor)
+                yield _build_regression_anomaly(kind, read.call, read.revision, witness, floor)
                 break
 
 
-class _HighestRevisions:
+class _HighestRevisionIndex:
     """An index that finds the highest revision returned before a given operation began."""
 
     def __init__(self, seen: Iterable[tuple[int, Call]]) -> None:
@@ -184,7 +188,7 @@ def _pick_higher_revision(one: tuple[int, Call], other: tuple[int, Call]) -> tup
     return other if other[0] > one[0] else one
 
 
-def _describe_regression(kind: str, call: Call, revision: int, witness: Call, floor: int) -> Anomaly:
+def _build_regression_anomaly(kind: str, call: Call, revision: int, witness: Call, floor: int) -> Anomaly:
     text = f"{call} got revision {revision}, but {witness} had got revision {floor} before it began"
     return Anomaly(kind, text, (witness, call))
 
@@ -204,7 +208,7 @@ def _check_revision_gaps(log: Log) -> Iterator[Anomaly]:
             return
 
 
-def _check_read(log: Log, read: Read) -> Iterator[Anomaly]:
+def _check_read_against_log(log: Log, read: Read) -> Iterator[Anomaly]:
     for key, item in read.items.items():
         last = log.find_last_change(key, read.at)
         text = f"{read.call} of {read.selection} at revision {read.at} shows {item}"
@@ -265,7 +269,7 @@ def _check_event_order(log: Log, watch: Watch) -> Iterator[Anomaly]:
             return
 
 
-def _revision_before_start(watch: Watch) -> int:
+def _find_revision_before_start(watch: Watch) -> int:
     """Return the revision just before the watch's start. The watch must deliver every later change."""
     if watch.start is not None:
         return watch.start - 1
@@ -283,7 +287,7 @@ def _check_missed_events(log: Log, watch: Watch) -> Iterator[Anomaly]:
     events = [event for one in watch.notifications for event in one.events]
     delivered = {(event.revision, event.key) for event in events}
     last = max((event.revision for event in events), default=0)
-    for change in log.iter_changes(watch.selection, _revision_before_start(watch), last):
+    for change in log.iter_changes(watch.selection, _find_revision_before_start(watch), last):
         if (change.revision, change.key) not in delivered:
             passing = next(event for event in events if event.revision >= change.revision)
             kind = "partial revision" if passing.revision == change.revision else "missed event"
@@ -299,7 +303,7 @@ def _check_progress_and_cancellation(log: Log, watch: Watch) -> Iterator[Anomaly
     cancellation because of compaction is needless if the store still has the next revision that the watch
     needs.
     """
-    position, is_exact = _revision_before_start(watch), watch.start is not None
+    position, is_exact = _find_revision_before_start(watch), watch.start is not None
     for call, events, progress, oldest in watch.notifications:
         if events:
             position, is_exact = max(position, *(event.revision for event in events)), True

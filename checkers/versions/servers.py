@@ -236,12 +236,12 @@ class _EvidenceBuilder:
     def _build_evidence(self, kind: str, at: int, description: str, operations: list[int]) -> Evidence:
         words, node = self.words, self.nodes[at]
         version = int(self.known.registers.observed[at])
-        operations = words.add_observed_writes(operations, at)
+        operations = words.with_observed_writes(operations, at)
         return Evidence(
             kind=describe.slugify(kind),
             summary=f"{node} broke {kind}{words.format_key_suffix(version)}: {description}.",
-            operations=words.event_indices(operations),
-            accused=words.invocation_index(at),
+            operations=words.list_event_indices(operations),
+            accused=words.get_invocation_index(at),
             key=words.get_key(version),
             details={"kind": kind, "node": node, "operations": words.describe_operations(operations)},
         )

@@ -156,19 +156,19 @@ class _SessionCheck:
         versions."""
         from splitbrain.checkers.versions._graph import build_known_order_graph
 
-        text = build_known_order_graph(self.known)
-        if circle := text.find_short_cycle():
-            self._record_cycle("version order", circle)
+        base_graph = build_known_order_graph(self.known)
+        if cycle := base_graph.find_short_cycle():
+            self._record_cycle("version order", cycle)
             return
         open_ = [name for name in self.checker.promised if not self.broken.get(name)]
-        if not self._build_graph_with_guarantees(text, open_).find_short_cycle():
+        if not self._build_graph_with_guarantees(base_graph, open_).find_short_cycle():
             return
         for name in open_:
-            if circle := self._build_graph_with_guarantees(text, [name]).find_short_cycle():
-                self._record_cycle(name, circle)
+            if cycle := self._build_graph_with_guarantees(base_graph, [name]).find_short_cycle():
+                self._record_cycle(name, cycle)
         if not any(map(self.broken.get, open_)):
             self._record_cycle(
-                "guarantees together", self._build_graph_with_guarantees(text, open_).find_short_cycle()
+                "guarantees together", self._build_graph_with_guarantees(base_graph, open_).find_short_cycle()
             )
 
     def _build_graph_with_guarantees(self, base_graph: Graph, names: Sequence[str]) -> Graph:
@@ -327,7 +327,7 @@ class _SessionCheck:
         text = f"{knew}; and then {words.describe_operation(operation)}, which is older: {why}"
         return self._build_evidence(name, target, text, [writer, via, operation, *shown], operation)
 
-    def _record_cycle(self, name: str, circle: list[tuple[int, int]]) -> None:
+    def _record_cycle(self, name: str, cycle: list[tuple[int, int]]) -> None:
         """Record a cycle in the order of versions as a violation of the guarantee `name`."""
         words = self.words
 
@@ -344,11 +344,11 @@ class _SessionCheck:
                 operation,
             ]
 
-        text, operations = words.explain_cycle(circle, explain_constraint)
+        text, operations = words.explain_cycle(cycle, explain_constraint)
         self.broken[name] = 1
-        demanding = [operation for _, operation in circle if operation >= 0]
+        demanding = [operation for _, operation in cycle if operation >= 0]
         accused = demanding[-1] if demanding else operations[-1]
-        self.evidence[name] = [self._build_evidence(name, circle[-1][0], text, operations, accused)]
+        self.evidence[name] = [self._build_evidence(name, cycle[-1][0], text, operations, accused)]
 
     def _find_previous_access(self, operation: int, version: int) -> int:
         """Return the session's last earlier operation that wrote or observed the version, or -1."""
@@ -361,12 +361,12 @@ class _SessionCheck:
         self, kind: str, version: int, description: str, operations: list[int], accused: int
     ) -> Evidence:
         words = self.words
-        operations = words.add_observed_writes(operations, accused)
+        operations = words.with_observed_writes(operations, accused)
         return Evidence(
             kind=describe.slugify(kind),
             summary=f"{kind.capitalize()}{words.format_key_suffix(version)}: {description}.",
-            operations=words.event_indices(operations),
-            accused=words.invocation_index(accused),
+            operations=words.list_event_indices(operations),
+            accused=words.get_invocation_index(accused),
             key=words.get_key(version),
             details={"kind": kind, "operations": words.describe_operations(operations)},
         )

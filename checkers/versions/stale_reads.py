@@ -79,7 +79,7 @@ class StaleReads:
         if not fresh:
             validity, summary = "allowed", f"{_describe_forced_stale_reads(had)}{found.summary}"
         elif had.cut and self.seconds is None:
-            validity, summary = "unknown", _explain_no_stale_read(had)
+            validity, summary = "unknown", _explain_absence_of_stale_reads(had)
         verdict = msgspec.structs.replace(
             found,
             valid=validity,
@@ -96,7 +96,7 @@ def _describe_forced_stale_reads(had: ForcedStaleReads) -> str:
     return f"Reads from isolated servers that had to be stale: {count:,}. " if count else ""
 
 
-def _explain_no_stale_read(had: ForcedStaleReads) -> str:
+def _explain_absence_of_stale_reads(had: ForcedStaleReads) -> str:
     if len(had.reads):
         return (
             f"{len(had.reads):,} reads had to be stale, and none was: the servers that were cut off knew "

@@ -172,10 +172,10 @@ def _build_stale_read_evidence(known: Versions, measured: _ReadStaleness, at: in
             f"at least {seconds:.3f} s and {behind} "
             f"versions after that was overwritten: {words.describe_operation(witness)}."
         ),
-        operations=words.event_indices(
+        operations=words.list_event_indices(
             [words.get_writer(version), read, words.get_writer(successor), witness]
         ),
-        accused=words.invocation_index(read),
+        accused=words.get_invocation_index(read),
         key=words.get_key(version),
         details={
             "kind": "stale read",

@@ -344,10 +344,10 @@ class _WatchCheck:
         for version, one, other in find_number_conflicts(known):
             text, shown = words.explain_number_conflict(version, one, other)
             yield self._build_version_evidence("index", version, text, shown)
-        circle = build_known_order_graph(known).find_short_cycle()
-        if circle:
-            text, shown = words.explain_cycle(circle, lambda version, label: ("", []))
-            yield self._build_version_evidence("index", circle[-1][0], text, shown)
+        cycle = build_known_order_graph(known).find_short_cycle()
+        if cycle:
+            text, shown = words.explain_cycle(cycle, lambda version, label: ("", []))
+            yield self._build_version_evidence("index", cycle[-1][0], text, shown)
 
     # --- Evidence and metrics ----------------------------------------------------------------------------
 
@@ -374,7 +374,7 @@ class _WatchCheck:
         return Evidence(
             kind=describe.slugify(kind),
             summary=f"{kind.capitalize()}{words.format_key_suffix(version)}: {description}.",
-            operations=words.event_indices(operations),
+            operations=words.list_event_indices(operations),
             key=words.get_key(version),
             details={"kind": kind, "operations": words.describe_operations(operations)},
         )

@@ -72,17 +72,17 @@ def build_columns(ops: Sequence[Op]) -> Columns:
     keys: AutoNumbering[int | str | None] = AutoNumbering()
     nodes: AutoNumbering[str | None] = AutoNumbering()
 
-    def field_values(field: str) -> Iterable[Any]:
+    def iter_field_values(field: str) -> Iterable[Any]:
         return map(attrgetter(field), ops)
 
     return Columns(
-        time=np.fromiter(field_values("time"), np.int64, count),
-        type=np.fromiter(map(TYPE_CODES.__getitem__, field_values("type")), np.int8, count),
-        process=np.fromiter(map(encode_process, field_values("process")), np.int64, count),
-        f=np.fromiter(map(fs.__getitem__, field_values("f")), np.int32, count),
-        key=np.fromiter(map(keys.__getitem__, field_values("key")), np.int32, count),
-        node=np.fromiter(map(nodes.__getitem__, field_values("node")), np.int32, count),
-        version=np.fromiter([-1 if v is None else v for v in field_values("version")], np.int64, count),
+        time=np.fromiter(iter_field_values("time"), np.int64, count),
+        type=np.fromiter(map(TYPE_CODES.__getitem__, iter_field_values("type")), np.int8, count),
+        process=np.fromiter(map(encode_process, iter_field_values("process")), np.int64, count),
+        f=np.fromiter(map(fs.__getitem__, iter_field_values("f")), np.int32, count),
+        key=np.fromiter(map(keys.__getitem__, iter_field_values("key")), np.int32, count),
+        node=np.fromiter(map(nodes.__getitem__, iter_field_values("node")), np.int32, count),
+        version=np.fromiter([-1 if v is None else v for v in iter_field_values("version")], np.int64, count),
         fs=list(fs),
         keys=list(keys),
         nodes=list(nodes),

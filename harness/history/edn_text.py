@@ -89,7 +89,7 @@ def parse_log(path: Path, text: str) -> Records:
         process, type_, rest = parts
         try:
             f, value, error = parsed.get(rest) or parsed.setdefault(
-                rest, _parse_call(rest, f"{path}:{number}")
+                rest, _parse_function_and_value(rest, f"{path}:{number}")
             )
             if error is not None and type_.lower() == "invoke":
                 raise ValueError("text follows the value")
@@ -137,7 +137,7 @@ def _split_log_line(line: str) -> tuple[int | str, str, str] | None:
     return int(process) if is_number else process, type_, rest
 
 
-def _parse_call(text: str, place: str) -> tuple[Any, Any, str | None]:
+def _parse_function_and_value(text: str, place: str) -> tuple[Any, Any, str | None]:
     """Parse the end of a Jepsen log line, such as ":read 7", into (function, value, error or None).
 
     Raises ValueError if the text is malformed, and LimitExceeded.

@@ -79,7 +79,7 @@ def build_history(records: Records, options: ReadOptions) -> History:
     records.maps = records.maps if fields.unused else []  # frees most of the memory
     sort_events_by_time(table)
     _number_processes(table)
-    _add_invocations(table)
+    _add_missing_invocations(table)
     invocation = _match_invocations(table)
     _fill_in_functions_and_keys(table, invocation, options)
     clients = [process != NEMESIS for process in table.process]
@@ -292,7 +292,7 @@ def _build_pairing_key(f: str | None, key: Any, value: Any) -> str:
     return edn.dumps([key, value])
 
 
-def _add_invocations(table: EventTable) -> None:
+def _add_missing_invocations(table: EventTable) -> None:
     """Make up an invocation for each operation, if the history has only completions.
 
     Each operation is assumed to begin when the previous one of its process ended.
@@ -522,7 +522,7 @@ def _build_ops(table: EventTable) -> list[Op]:
         else list(map(normalize_transaction, table.value))
     )
     error, node = (
-        column if has_only_types(column, str) else [_to_text(one) for one in column]
+        column if has_only_types(column, str) else [_to_optional_string(one) for one in column]
         for column in (table.error, table.node)
     )
     names = {one: one and one.removeprefix(":") for one in set(node)}
@@ -541,5 +541,5 @@ def _build_ops(table: EventTable) -> list[Op]:
     return list(map(Op, range(len(table)), *columns))
 
 
-def _to_text(value: Any) -> str | None:
+def _to_optional_string(value: Any) -> str | None:
     return value if value is None or isinstance(value, str) else edn.dumps(value)

@@ -67,7 +67,7 @@ def find_runs(directory: Path) -> list[Path]:
     return sorted(found)
 
 
-class _TestRecord(msgspec.Struct):
+class _TestJsonFields(msgspec.Struct):
     """The fields by which a `test.json` is recognised as one that splitbrain wrote."""
 
     world: str
@@ -78,7 +78,7 @@ def is_stored_run(file: Path) -> bool:
     """Return whether the file is a `history.jsonl` with a splitbrain `test.json` in the same directory."""
     try:
         if file.name == NAMES[0]:
-            msgspec.json.decode(file.with_name("test.json").read_bytes(), type=_TestRecord)
+            msgspec.json.decode(file.with_name("test.json").read_bytes(), type=_TestJsonFields)
             return True
     except (OSError, ValueError, RecursionError, msgspec.MsgspecError):
         pass

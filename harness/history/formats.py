@@ -97,7 +97,9 @@ def read(
 def read_with(path: str | Path, options: ReadOptions, *, keep: bool = False) -> History:
     """Read the history in a file or in a run's directory. Like `read`, but it takes a `ReadOptions`."""
     with _pause_garbage_collection():
-        return _copy_written_values(_read_any_format(files.resolve_history_path(Path(path)), options, keep))
+        return _copy_written_values_to_invocations(
+            _read_any_format(files.resolve_history_path(Path(path)), options, keep)
+        )
 
 
 def _read_any_format(path: Path, options: ReadOptions, keep: bool) -> History:
@@ -209,7 +211,7 @@ def _parse_log(path: Path, data: bytes, notes: list[str]) -> Records:
     raise BrokenHistory(path, 1, f"none of the known formats ({_KNOWN}): {quote_briefly(text[:200].strip())}")
 
 
-def _copy_written_values(history: History) -> History:
+def _copy_written_values_to_invocations(history: History) -> History:
     """Return a history in which each write that was invoked without a value has the value of its completion.
 
     Knossos does the same in its function `complete`.

@@ -139,7 +139,7 @@ def _scan_lines(
             elif field == _VALUE:
                 end, kind[line], first[line], second[line] = _parse_value(data, value)
             elif field in (_INDEX, _TIME, _PROCESS, _VERSION):
-                end, integer = _parse_number(data, value, field)
+                end, integer = _parse_numeric_field(data, value, field)
                 if field == _INDEX:
                     number[line] = integer
                 elif field == _TIME:
@@ -149,7 +149,7 @@ def _scan_lines(
                 else:
                     version[line] = integer
             elif field == _TYPE:
-                end, type_[line] = _parse_type(data, value)
+                end, type_[line] = _parse_event_type(data, value)
             elif field == _F:
                 end = _find_string_end(data, value)
                 if end >= 0:
@@ -188,7 +188,7 @@ def _scan_lines(
 
 
 @njit(cache=True, nogil=True)
-def _parse_number(data: Bytes, at: int, field: int) -> tuple[int, int]:
+def _parse_numeric_field(data: Bytes, at: int, field: int) -> tuple[int, int]:
     """Parse the number at offset `at`, which is the value of the event field with the code `field`.
 
     Return the number's end offset (-1 if it is malformed) and its value.
@@ -209,7 +209,7 @@ def _parse_number(data: Bytes, at: int, field: int) -> tuple[int, int]:
 
 
 @njit(cache=True, nogil=True)
-def _parse_type(data: Bytes, at: int) -> tuple[int, int]:
+def _parse_event_type(data: Bytes, at: int) -> tuple[int, int]:
     """Parse an event's type. Return its end offset (-1 if it is malformed) and its code."""
     for code in range(len(_TYPES)):
         end = _find_word_end(data, at, _TYPE_BYTES[code], _TYPE_LENGTHS[code])

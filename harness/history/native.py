@@ -57,7 +57,7 @@ def read_file(path: Path, data: bytes, options: ReadOptions) -> History | None:
     Raises LimitExceeded.
     """
 
-    def check_lines(lines: bytes, first: int) -> None:
+    def check_limits_and_field_names(lines: bytes, first: int) -> None:
         json_text.check_limits(path, lines, first)
         try:
             names = [name for name, _ in json.loads(lines, object_pairs_hook=list)]
@@ -71,9 +71,11 @@ def read_file(path: Path, data: bytes, options: ReadOptions) -> History | None:
     warnings: list[str] = []
     try:
         first = data[: max(0, data.find(b"\n", 0, LARGE_BYTES))]
-        check_lines(first, 1)
+        check_limits_and_field_names(first, 1)
         decode(first)
-        history = History(stored.parse(path, data, warnings, check_lines), source=path, warnings=warnings)
+        history = History(
+            stored.parse(path, data, warnings, check_limits_and_field_names), source=path, warnings=warnings
+        )
     except (_ForeignFormat, NotAnEvent, BrokenHistory):
         return None
     return history if _is_already_normalized(history, options) else None

@@ -256,7 +256,7 @@ class Fields:
                 is_type = any(self.parse_event_type(one) for one in values)
             if is_type:
                 self._assign_role("type", self.find_unassigned_fields(re.escape(self._normal[name])))
-                self._record_renamed_fields("type")
+                self._record_field_aliases("type")
                 return
         if self.options.types:
             raise self.records.error_at(
@@ -288,9 +288,9 @@ class Fields:
                 if role == "f" and len(names) > 1:
                     names = [name for name in names if self._normal[name] not in ("type", "kind")] or names
                 self._assign_role(role, names)
-                self._record_renamed_fields(role)
+                self._record_field_aliases(role)
 
-    def _record_renamed_fields(self, role: str) -> None:
+    def _record_field_aliases(self, role: str) -> None:
         for name in self._sources.get(role, ()):
             if self._normal[name] != role:
                 self._customary[format_field_list([name])] = role
@@ -328,9 +328,13 @@ class Fields:
         column = self.read_raw_column(first)
         for name in others:
             for at, value in enumerate(self.read_raw_column(name)):
-                if self._is_empty(column[at]):
+                if self._is_empty_value(column[at]):
                     column[at] = value if value is not None else column[at]
-                elif role not in self.options.fields and not self._is_empty(value) and value != column[at]:
+                elif (
+                    role not in self.options.fields
+                    and not self._is_empty_value(value)
+                    and value != column[at]
+                ):
                     why = (
                         f"the fields {format_field_list(self._sources[role])} "
                         f"disagree about the {role}: choose one "
@@ -339,7 +343,7 @@ class Fields:
                     raise self.records.error_at(at, why)
         return column
 
-    def _is_empty(self, value: Any) -> bool:
+    def _is_empty_value(self, value: Any) -> bool:
         return value is None or (self.records.untyped and value == "")
 
     def check_unassigned_fields(
@@ -418,7 +422,7 @@ class Fields:
         found: dict[Any, int] = {}
         for at in rows:
             for name, value in self.records.maps[at].items():
-                if name in names and name not in found and not self._is_empty(value):
+                if name in names and name not in found and not self._is_empty_value(value):
                     found[name] = at
             if len(found) == len(names):
                 break

@@ -7,7 +7,7 @@ Rules
 2. The cache is used only if it has the current version, its own checksum matches, and it records the length
    and checksum of the JSON lines. Any other cache causes a warning, never an error.
 
-Format: a line with the name and version, a line of JSON (`_Header`), and then the arrays. Each array is
+Format: a line with the name and version, a line of JSON (`_CacheHeader`), and then the arrays. Each array is
 little-endian, in the narrowest integer type that fits. Times and line offsets are stored as differences.
 """
 
@@ -36,7 +36,7 @@ _FIRST_LINE = len(_MAGIC) + len("01234567\n")
 _CHUNK = 1 << 20
 
 
-class _Header(msgspec.Struct):
+class _CacheHeader(msgspec.Struct):
     lines: tuple[int, int]
     """Length and CRC-32 of history.jsonl."""
     arrays: list[tuple[str, str, int]]
@@ -64,7 +64,7 @@ def load(history: Path, warnings: list[str]) -> Events | None:
         data = path.read_bytes()
     except OSError:
         return None
-    lines = _file_checksum(history)
+    lines = _compute_file_checksum(history)
     try:
         events = _decode_cache(data, lines, history)
     except (_InvalidCache, KeyError, ValueError) as error:
@@ -96,7 +96,7 @@ class _InvalidCache(Exception):
     """The cache is damaged, has another format, or belongs to a different history."""
 
 
-def _file_checksum(path: Path) -> tuple[int, int]:
+def _compute_file_checksum(path: Path) -> tuple[int, int]:
     size = checksum = 0
     with path.open("rb") as file:
         while chunk := file.read(_CHUNK):
@@ -124,7 +124,7 @@ def _encode_cache(lines: tuple[int, int], events: Events) -> bytes:
         "partner": events.partner,
     }
     narrow = {name: _narrow_integers(array) for name, array in arrays.items()}
-    head = _Header(
+    head = _CacheHeader(
         lines=lines,
         arrays=[(name, array.dtype.str, len(array)) for name, array in narrow.items()],
         fs=columns.fs,
@@ -141,7 +141,7 @@ def _decode_cache(data: bytes, lines: tuple[int, int], history: Path) -> Events:
     if b"%08x\n" % zlib.crc32(memoryview(data)[_FIRST_LINE:]) != data[len(_MAGIC) : _FIRST_LINE]:
         raise _InvalidCache("it is damaged")
     at = data.index(b"\n", _FIRST_LINE) + 1
-    head = msgspec.json.decode(data[_FIRST_LINE:at], type=_Header)
+    head = msgspec.json.decode(data[_FIRST_LINE:at], type=_CacheHeader)
     if head.lines != lines:
         raise _InvalidCache(f"it was made of another {history.name}")
     arrays: dict[str, NDArray[Any]] = {}

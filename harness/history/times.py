@@ -55,7 +55,7 @@ def to_nanoseconds(
     types = set(map(type, times)) - {type(None)}
     if not types <= {int}:
         if _parse_timestamps(times, broken) != "a number":
-            return _shift_to_zero(times, broken, shift=True), None
+            return _shift_times_to_start_at_zero(times, broken, shift=True), None
         types = set(map(type, times))
     known = [time for time in times if time is not None]
     if not known:
@@ -69,7 +69,7 @@ def to_nanoseconds(
         assumed = _UNITS[unit_ns]
     if types != {int} or unit_ns not in (None, 1):
         times = [None if time is None else round(time * (unit_ns or 1)) for time in times]
-    return _shift_to_zero(times, broken, shift=False), assumed
+    return _shift_times_to_start_at_zero(times, broken, shift=False), assumed
 
 
 def _parse_timestamps(times: list[Any], broken: Callable[[int, str], BrokenHistory]) -> str:
@@ -176,7 +176,7 @@ def _parse_timestamp(time: Any) -> tuple[str, int | Decimal]:
     return kind, seconds * 10**9 + int((match["fraction"] or "")[:9].ljust(9, "0"))
 
 
-def _shift_to_zero(
+def _shift_times_to_start_at_zero(
     times: list[int | None], broken: Callable[[int, str], BrokenHistory], *, shift: bool
 ) -> list[int | None]:
     """Return the times, shifted so that the earliest is 0 if `shift` is true or any time is negative.

@@ -24,7 +24,7 @@ WRITERS: Mapping[str, Callable[[History, Path], None]] = {".edn": write_edn, ".j
 
 
 def _to_keyword(name: Any) -> Any:
-    """Convert a name to an EDN keyword, such as "read" to ":read". Return it unchanged if that is not legal."""
+    """Convert a name to an EDN keyword, such as "read" to ":read", if that keyword is legal."""
     return f":{name}" if isinstance(name, str) and edn.is_keyword(f":{name}") else name
 
 

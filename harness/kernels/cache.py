@@ -61,7 +61,7 @@ def cache_directory() -> Path:
     return Path(base) / "kernels" / _STATE[:32]
 
 
-def _prepare_directory(directory: Path) -> None:
+def _create_cache_directory(directory: Path) -> None:
     """Create a cache directory if it is missing. Raises OSError.
 
     Creating one also deletes the least recently used cache directories, so that `_STATES_KEPT` remain.
@@ -77,7 +77,7 @@ def _prepare_directory(directory: Path) -> None:
 def is_writable() -> bool:
     """Return whether the cache directory is writable, so that compiled kernels persist."""
     try:
-        _prepare_directory(cache_directory())
+        _create_cache_directory(cache_directory())
     except OSError:
         return False
     return os.access(cache_directory(), os.W_OK)
@@ -107,7 +107,9 @@ class _KernelCache(_Cache):
     def load_overload(self, signature: Any, target: Any) -> Any:
         target.refresh()
         with contextlib.suppress(OSError):  # missing or read-only
-            os.utime(cache_directory())  # mark it as used, so that `_prepare_directory` does not evict it
+            os.utime(
+                cache_directory()
+            )  # mark it as used, so that `_create_cache_directory` does not evict it
         file = self._build_cache_path(signature, target.codegen())
         if not file.exists():
             _link_from_other_cache(file)
@@ -123,7 +125,7 @@ class _KernelCache(_Cache):
         code: bytes = serialize.dumps(result._reduce())  # type: ignore[no-untyped-call]
         file = self._build_cache_path(signature, result.codegen)
         try:
-            _prepare_directory(file.parent)
+            _create_cache_directory(file.parent)
             with tempfile.NamedTemporaryFile(dir=file.parent, delete=False) as temporary:
                 try:
                     temporary.write(code)
@@ -159,7 +161,7 @@ def _link_from_other_cache(file: Path) -> None:
     """
     for other in file.parent.parent.glob(f"*/{file.name}"):
         with contextlib.suppress(OSError):  # just evicted, or another process linked it first
-            _prepare_directory(file.parent)
+            _create_cache_directory(file.parent)
             os.link(other, file)
             return
 

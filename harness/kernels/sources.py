@@ -29,7 +29,7 @@ def _list_source_files() -> list[Path]:
     return sorted(file for files in found for file in files if not file.name.startswith("."))
 
 
-def _read_file_stamp(file: Path) -> tuple[int, int, int] | None:
+def _read_file_metadata(file: Path) -> tuple[int, int, int] | None:
     """Return a file's modification time, size and inode, or None if it is missing."""
     try:
         status = file.stat()
@@ -38,16 +38,16 @@ def _read_file_stamp(file: Path) -> tuple[int, int, int] | None:
     return status.st_mtime_ns, status.st_size, status.st_ino
 
 
-def _read_file_stamps() -> dict[Path, tuple[int, int, int] | None]:
-    return {file: _read_file_stamp(file) for file in _list_source_files()}
+def _read_metadata_of_sources() -> dict[Path, tuple[int, int, int] | None]:
+    return {file: _read_file_metadata(file) for file in _list_source_files()}
 
 
-_STAMPS_AT_IMPORT = _read_file_stamps()
+_STAMPS_AT_IMPORT = _read_metadata_of_sources()
 
 
 def is_unchanged() -> bool:
     """Return whether no source file has changed since this module was imported."""
-    return _read_file_stamps() == _STAMPS_AT_IMPORT
+    return _read_metadata_of_sources() == _STAMPS_AT_IMPORT
 
 
 _KERNEL = re.compile(r"^ *@njit", re.MULTILINE)

@@ -241,8 +241,9 @@ def test_kernels_that_are_used_are_kept_however_many_others_are_compiled(
         folder.mkdir(exist_ok=True)
         os.utime(folder, (time.time() - 1000 * age,) * 2)
     assert not compiled(tmp_path)[0]
-    code = "from pathlib import Path; from splitbrain.harness.kernels.cache import _prepare_directory; "
-    said(code + f"_prepare_directory(Path({str(used.with_name('new'))!r}))", tmp_path)
+    code = "from pathlib import Path; "
+    code += "from splitbrain.harness.kernels.cache import _create_cache_directory; "
+    said(code + f"_create_cache_directory(Path({str(used.with_name('new'))!r}))", tmp_path)
     assert {folder.name for folder in used.parent.iterdir()} == {
         "new",
         used.name,
