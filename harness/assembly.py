@@ -39,10 +39,10 @@ if TYPE_CHECKING:
 
 
 def new_test_record(spec: Spec) -> TestRecord:
-    """Build the `TestRecord` for a run that has not started yet. Its start time, command, promise and marks
-    are empty.
+    """Build the `TestRecord` for a run that has not started yet.
 
-    Raises `registry.UnknownName` if the spec's workload is unknown.
+    The record's fields `started`, `command`, `promise` and `marks` are left empty. Raises
+    `registry.UnknownName` if the spec's workload is unknown.
     """
     name = re.sub(r"[^\w.-]+", "-", f"{find_workload(spec.workload).name}-{spec.nemesis}")
     return TestRecord(**msgspec.structs.asdict(spec), name=name, started="", command=[], promise="", marks=[])
@@ -108,8 +108,9 @@ def build_test(record: TestRecord, *, from_record: bool = False) -> Test:
 def build_test_for_recheck(record: TestRecord, *, untrusted: bool = False) -> Test:
     """Build a `Test` for checking a stored run again, with the same settings as its original check.
 
-    The result cannot be run. The record's fields `said` and `judging` must be set. With `untrusted`, no
-    module that the record names is imported. Raises `registry.UnknownName`.
+    The result cannot be run. The record must have the adapter's stored properties (`said`) and the stored
+    verdict settings (`judging`). With `untrusted`, no module that the record names is imported. Raises
+    `registry.UnknownName`.
     """
     from splitbrain import nemesis, workloads
     from splitbrain.harness import registry
@@ -146,10 +147,11 @@ def build_test_for_recheck(record: TestRecord, *, untrusted: bool = False) -> Te
 
 
 def probe_capabilities(world: World, nemesis: str) -> dict[str, Any]:
-    """Ask the world's hosts which optional faults they support, and return the answer as `TestRecord` fields.
+    """Ask the world's hosts which optional faults they support.
 
-    `besides` lists the supported capabilities, and `forbidden` gives the reason for each unsupported one. The
-    result is empty if `nemesis` needs no such capability. Raises SetupError.
+    Return the answer as values for two `TestRecord` fields: `besides` lists the supported capabilities, and
+    `forbidden` gives the reason for each unsupported one. Return `{}` if the world has fixed capabilities, or
+    if `nemesis` needs no optional one. Raises SetupError.
     """
     from splitbrain.harness.worlds import HostDependentWorld
 

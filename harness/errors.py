@@ -56,9 +56,10 @@ class Unanswered(Indeterminate):
 
 
 class ClientError(Exception):
-    """An error for a client whose process runs inside the cluster's network, and which failed unexpectedly.
+    """An error that reports an unexpected failure of a client which runs in a separate process.
 
-    If the client raised an exception, the message gives its type and location.
+    Such a process runs inside the cluster's network. If the client raised an exception, the message gives the
+    exception's type and location.
     """
 
 

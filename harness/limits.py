@@ -18,7 +18,11 @@ _MULTIPLES = {"": 1, "K": 1 << 10, "M": 1 << 20, "G": 1 << 30, "T": 1 << 40}
 
 
 class LimitExceeded(Exception):
-    """Input exceeds a limit. The message is one line that names the place, the limit and the remedy."""
+    """An error for input that exceeds a `Limit`.
+
+    The message is one line. It says where the input came from, which limit it exceeds, and how to raise the
+    limit if that is possible.
+    """
 
     def __init__(self, place: object, limit: Limit) -> None:
         super().__init__(place, limit)

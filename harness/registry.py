@@ -82,11 +82,11 @@ def create_system(name: str) -> System:
 
 
 def create_by_name(kind: str, name: str, table: Mapping[str, str], protocol: type) -> Any:
-    """Return a new instance of the class called `name`, which is a key of `table` or has the form
-    `module:Class`.
+    """Look up the class called `name`, and return a new instance of it.
 
-    `kind` is a word for error messages, such as "system". Raises UnknownName if there is no such class, or if
-    it lacks a member of `protocol`.
+    `name` is either `module:Class`, or a key of `table`, which maps built-in names to that form. `kind` is a
+    word for error messages, such as "system". Raises UnknownName if there is no such class, or if it lacks a
+    member of `protocol`.
     """
     if name not in table and ":" not in name:
         raise UnknownName(f"no {kind} {name!r}; there are {', '.join(table)}, or your own as module:Class")
@@ -112,18 +112,20 @@ def create_by_name(kind: str, name: str, table: Mapping[str, str], protocol: typ
 
 
 def is_implementation(named: object, protocol: type) -> bool:
-    """Return whether `named` is a class that has all methods of the protocol, without instantiating it."""
+    """Return whether `named` is a class that has all public methods of `protocol`.
+
+    The class is not instantiated.
+    """
     methods = [n for n, member in vars(protocol).items() if inspect.isfunction(member) and n[0] != "_"]
     return inspect.isclass(named) and all(hasattr(named, method) for method in methods)
 
 
 def import_class(kind: str, name: str, target: str | None = None, *, search_here: bool) -> Callable[[], Any]:
-    """Import and return the class that `target` names in the form `module:Class`. `target` defaults to
-    `name`.
+    """Import and return a class, given its location in the form `module:Class`.
 
-    With `search_here`, the module is also looked for in the current directory, which stays on `sys.path` if
-    it has the module. `kind` is a word for error messages, such as "system". Raises UnknownName if the import
-    fails.
+    The location is `target`, or `name` if there is no `target`. Error messages refer to the class by `kind`
+    and `name`, as in "system 'etcd'". With `search_here`, the module is also looked for in the current
+    directory, which stays on `sys.path` if it has the module. Raises UnknownName if the import fails.
     """
     module_name, _, class_name = (target or name).partition(":")
     here = os.getcwd()

@@ -165,7 +165,12 @@ class Workload(Protocol):
 
     @abstractmethod
     def probe(self) -> Operation:
-        """Return a read-only operation that shows whether a node is serving requests."""
+        """Return an operation that the harness can send to find out whether a node is serving requests.
+
+        The harness repeats the operation at start-up, where it is not recorded in the history, and after
+        faults. It must therefore not disturb the data that the checkers examine. Most workloads use a read. A
+        workload without reads can use an operation such as `pop` on a key that it uses for nothing else.
+        """
         ...
 
     def recovery_seconds(self, test: Test) -> float:
@@ -183,8 +188,11 @@ class Workload(Protocol):
 
     @abstractmethod
     def checkers(self, test: Test) -> Sequence[Checker]:
-        """Return the checkers of the history. They may depend only on `test`: stored runs are checked
-        again."""
+        """Return the checkers that examine the run's history.
+
+        The result must depend on nothing but `test`, because this method is also called to check a stored run
+        again.
+        """
         ...
 
 
@@ -253,8 +261,10 @@ class Nemesis(Protocol):
     """The operation functions that this nemesis handles."""
 
     async def invoke(self, environment: Environment, operation: Operation) -> Any:
-        """Start or stop a fault, and return the resolved value: exactly what was done. Raises
-        InjectionError."""
+        """Perform an operation that starts or stops a fault. Raises InjectionError if that fails.
+
+        Return a value that records exactly what was done, such as the nodes that were killed.
+        """
         ...
 
 
@@ -430,9 +440,7 @@ class Test:
 
     @property
     def fresh(self) -> bool:
-        """Whether a read of a single key must return the latest write. That is assumed if there is no
-        promise.
-        """
+        """Whether a read of a single key must return the latest write. True if the test has no promise."""
         return self.promise is None or self.promise.fresh
 
     def shaped_by(self, world: World) -> str | None:

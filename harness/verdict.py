@@ -23,7 +23,7 @@ _RANK: dict[Validity, int] = {"valid": 0, "allowed": 1, "unknown": 2, "invalid":
 
 
 def worst(validities: Iterable[Validity]) -> Validity:
-    """Return the worst of the validities, or `valid` if there are none."""
+    """Return the most severe of the checkers' results in `validities`, or `valid` if there are none."""
     return max(validities, key=_RANK.__getitem__, default="valid")
 
 

@@ -126,7 +126,10 @@ def _build_parser() -> argparse.ArgumentParser:
 
 
 def _run_test(words: Sequence[str]) -> int:
-    """Run the suite through pytest in the current directory. Suggest corrections for misspelled options."""
+    """Implement `splitbrain test`: run pytest with the arguments `words`, and return its exit code.
+
+    If an option is misspelled, suggest a correction.
+    """
     import pytest
 
     from splitbrain.harness import options as run_options

@@ -85,9 +85,10 @@ def advise_if_not_register(history: History) -> str | None:
 def _list_suitable_models(
     history: History, used: set[str], functions: Mapping[str, Collection[str]]
 ) -> list[str]:
-    """Return the names of the checkers and models that could check this history, the best guess first.
+    """Return the `--model` names that could check this history, the best guess first.
 
-    They must support the operations in `used`, and suit the history's values.
+    `used` has the history's types of operation, such as "read". `functions` maps each name to the types that
+    it supports. A name is listed if it supports all types in `used`, and suits the history's values.
     """
     names = [name for name in functions if used.issubset(functions[name])]
     values = (op.value for op in history.ops if op.type == "ok" and op.f in ("read", "txn"))

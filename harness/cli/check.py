@@ -296,7 +296,10 @@ def _suggest_model(history: History, model: str) -> str | None:
 
 
 def _check_path(path: Path, options: argparse.Namespace) -> tuple[Results, str | None]:
-    """Check one run, history or report. Return the results, and advice if the model did not fit."""
+    """Check the run directory, history file or HTML report at `path`.
+
+    Return the results, and advice on another `--model` if the chosen model does not suit the history.
+    """
     from splitbrain.harness.report import embedded_run
 
     if path.suffix.lower() not in (".html", ".htm") or path.is_dir():

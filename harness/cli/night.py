@@ -64,7 +64,7 @@ def add_night_command(commands: Any) -> None:
 
 
 def add_machine_options(parser: argparse.ArgumentParser, default_jobs: str = "one per core") -> None:
-    """Add the options that choose where entries run."""
+    """Add the options `--on` and `--jobs`, which choose where tests run and how many run at once."""
     parser.add_argument(
         "--on", metavar="ADDRESS", help="run on the workers of a Dask cluster: tcp://scheduler:8786"
     )
@@ -283,7 +283,7 @@ def _run_and_report(
 
 
 def format_entry(entry: EntryRecord) -> str:
-    """Return one line with an entry's outcome, or with the reason why it has none."""
+    """Format a plan entry's outcome as one line. If the entry has no outcome, give the reason instead."""
     from splitbrain.harness.store import KEPT
 
     if entry.state != "done" or entry.outcome is None:

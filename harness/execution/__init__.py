@@ -38,7 +38,10 @@ class MissingDependency(Exception):
 
 
 def find_missing(test: Test, world: World) -> str | None:
-    """Return what this machine lacks for the run and how to get it, or None."""
+    """Return a message that names a missing dependency of the world or the system, and how to install it.
+
+    Return None if nothing is missing.
+    """
     missing = world.missing()
     if missing is None and not world.foreign:  # on a remote node, a missing program shows at its start
         missing = test.system.missing(test.options)
@@ -131,7 +134,10 @@ def _run_with_progress(
     stop_on_violation: bool,
     crowding: CpuLoadMonitor | None = None,
 ) -> tuple[Sequence[Problem], PhaseRecorder]:
-    """Run the test with a progress display, and return its problems and the boundaries of its phases."""
+    """Run the test with a progress display.
+
+    Return the run's problems, and a `PhaseRecorder` that knows when each phase began.
+    """
     progress = Progress(test.name, test.nemesis.marks, terminal)
     if isinstance(world, ConfigurableWorld):
         world.tell = progress.print_line

@@ -12,9 +12,11 @@ from splitbrain.harness.worlds import Cluster, ClusterWithShell
 async def hold_for_inspection(
     broken: str, cluster: Cluster, say: Callable[[str], None], terminal: int
 ) -> None:
-    """Print the violation, the nodes and the commands to enter them, and wait until Enter is pressed.
+    """Keep the cluster running after a violation until the user presses Enter, so that it can be inspected.
 
-    Return at once if the file descriptor `terminal` is not a terminal.
+    First print, through `say`, the violation (`broken`), each node's state, and the commands that open a
+    shell on the nodes. Do not wait if the nodes have no shell, or if the file descriptor `terminal` is not a
+    terminal.
     """
     say(f"Stopped at the first violation, {broken}")
     for node in cluster.nodes:

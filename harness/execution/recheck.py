@@ -19,8 +19,9 @@ from splitbrain.harness.test import Test
 def load_stored_test(directory: Path, *, untrusted: bool = False, own_code_only: bool = False) -> Test:
     """Rebuild the `Test` of the stored run in `directory`, in order to check its history again.
 
-    The result cannot be run. test.json may name Python modules. With `untrusted`, none of them is imported.
-    With `own_code_only`, only the user's own are, as `harness.trust` defines them.
+    The returned test cannot be run. The run's test.json may name Python modules. With `untrusted`, no such
+    module is imported. With `own_code_only`, a module is imported only if `harness.trust` considers it the
+    user's own code.
 
     Raises StoreError, `trust.TrustRequired`, `registry.UnknownName` or `nemesis.NemesisError`.
     """
@@ -73,10 +74,10 @@ def _should_import_user_code(file: Path, record: TestRecord) -> bool:
 
 
 def _upgrade_record(record: TestRecord, results: Results | None, untrusted: bool) -> TestRecord:
-    """Upgrade a test.json record of format 1 by filling in the fields `said` and `judging`.
+    """Return a copy of a format 1 test.json record, with the fields that later formats added.
 
-    The values come from rebuilding the test, and are corrected to agree with the stored `results`, if there
-    are any.
+    Those are the adapter's properties (`said`) and the verdict settings (`judging`). The values come from
+    rebuilding the test, and are corrected to agree with the stored `results`, if there are any.
     """
     try:
         test = assembly.build_test(record, from_record=untrusted)

@@ -71,8 +71,7 @@ class WarmUp:
 
 @contextmanager
 def lock_unless_compiled(workload: str) -> Iterator[None]:
-    """Let only one trial at a time execute the `with` block while the workload's Numba functions are not
-    cached.
+    """Hold a lock during the `with` block, unless the workload's Numba functions are already cached.
 
     Without this lock, parallel trials on a new machine would all compile the same functions.
     """
@@ -82,7 +81,7 @@ def lock_unless_compiled(workload: str) -> Iterator[None]:
 
 
 def _kill_process_group(leader: int) -> None:
-    """Kill a process and the checkers' processes that it has started."""
+    """Kill the process `leader`, and its process group where the platform has those."""
     if hasattr(os, "killpg"):
         os.killpg(leader, signal.SIGKILL)
     else:
@@ -119,15 +118,17 @@ def _main(workloads: Sequence[str]) -> None:
 
 
 def _end_with_parent() -> None:
-    """Wait until standard input closes, and then kill this process and its children."""
+    """Kill this process and its children once the parent ends, which closes standard input."""
     os.read(0, 1)
     _kill_process_group(os.getpid())
 
 
 @contextmanager
 def _hold_compilation_lock(workload: str) -> Iterator[None]:
-    """Hold a file lock for `workload` within a block, so that parallel processes do not compile the same
-    kernels."""
+    """Hold the lock file for `workload` during the `with` block.
+
+    The lock keeps parallel processes from compiling the same Numba functions.
+    """
     try:
         import fcntl
     except ImportError:

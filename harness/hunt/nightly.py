@@ -52,9 +52,8 @@ def run_unfinished_hunts(
 ) -> list[Outcome]:
     """Run the night's unfinished hunts, and return the outcome of each hunt that ran a trial.
 
-    A hunt that had to stop early adds "setup failed". It stays unfinished, so a resumed night tries it again.
-
-    Raises StoreError and KeyboardInterrupt.
+    For a hunt that had to stop early, the result also has "setup failed". That hunt stays unfinished, so a
+    resumed night tries it again. Raises StoreError and KeyboardInterrupt.
     """
     outcomes: list[Outcome] = []
     for directory in night.list_hunts(writer.folder):

@@ -39,9 +39,9 @@ def create_record(space: TrialSpace, budget_seconds: float, seed: int, trials_ma
 def run(
     writer: RecordWriter, space: TrialSpace, root: Path, machines: Machines, say: Callable[[str], None]
 ) -> None:
-    """Run trials until the budget is spent, and pass each line of progress to `say`.
+    """Run a hunt's trials until its time budget is spent, and pass each line of progress to `say`.
 
-    Raises HuntAborted, PlanError, StoreError and KeyboardInterrupt. All trials have ended by then.
+    Raises HuntAborted, PlanError, StoreError or KeyboardInterrupt, but only after all trials have ended.
     """
     record, hunt = writer.record, writer.record.hunt
     assert hunt is not None

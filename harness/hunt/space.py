@@ -120,7 +120,10 @@ def build_placeholder_trials(fixed: Sequence[str]) -> list[EntryRecord]:
 
 
 def _get_search_space(system: System) -> SearchSpace:
-    """Return the adapter's search space, or the default one. Raises PlanError if it has a mistake."""
+    """Return the `SearchSpace` that the adapter declares for hunts, or else the default one.
+
+    Raises PlanError if the declaration is invalid.
+    """
     declared = getattr(system, "search_space", None) or SearchSpace()
     if (mistake := _find_search_space_error(system, declared)) is not None:
         raise PlanError(f"the search space of {system.name}: {mistake}")
@@ -168,8 +171,7 @@ def _build_test(options: Options, workload: str) -> Test:
 
 
 def _find_promises(options: Options, names: Sequence[str], *, is_named: bool) -> dict[str, str]:
-    """Map each workload that the hunt can usefully test to the text of the system's promise for that
-    workload.
+    """Return the system's promise, as text, for each workload in `names` that the hunt can usefully test.
 
     `is_named` says that the user chose the workloads. Raises PlanError if the system has no promise for a
     workload that the user chose, or none for any workload.

@@ -61,8 +61,10 @@ def exists(root: Path) -> bool:
 
 
 def refresh(root: Path, terminal: TextIO, *, again: bool = False) -> None:
-    """Call `update` after a run. Print any error instead of raising it, so that the run's outcome is not
-    lost."""
+    """Update the store's index like `update`, but print any error to `terminal` instead of raising it.
+
+    Call it after a run, whose outcome must not be lost to an error in the index.
+    """
     try:
         update(root, again=again)
     except StoreError as error:

@@ -54,7 +54,7 @@ Status = Literal["new", "back", "ongoing", "fixed", "not seen", "not looked for"
 
 @dataclass(frozen=True, slots=True)
 class Bug:
-    """A bug's status and the runs that showed it, as of the end of one night."""
+    """One kind of failure of one system, tracked across nights: its status, and the runs that showed it."""
 
     system: str
     symptom: str
@@ -92,7 +92,7 @@ class Bug:
 
 
 def track_bugs(nights: Sequence[Night]) -> list[Bug]:
-    """Return the bugs that are known after the last of these nights.
+    """Return the bugs that the runs of `nights` showed, each with its status after the last night.
 
     They are ordered by status (new, ongoing, absent, fixed), and then by how many runs show them.
     """
@@ -162,10 +162,10 @@ def _probability_of_clean_streak(seen: int, tried: int, quiet: int) -> float:
 
 
 def _count_runs_until_fixed(seen: int, tried: int, quiet: int) -> int | None:
-    """Return the number of consecutive clean runs after which a bug counts as fixed.
+    """Return how many passing runs in a row it took for a bug to count as fixed.
 
-    The bug showed in `seen` of `tried` runs, and `quiet` clean runs have followed. Return None if more than
-    `quiet` clean runs are needed.
+    The bug showed in `seen` of `tried` runs, and then stayed away for `quiet` runs. Return None if those
+    `quiet` runs are not enough.
     """
     if _probability_of_clean_streak(seen, tried, quiet) >= CHANCE:
         return None
@@ -177,10 +177,10 @@ def _count_runs_until_fixed(seen: int, tried: int, quiet: int) -> int | None:
 def _track_bug(
     system: str, symptom: str, runs: Sequence[Digest], hits: IntArray, tries: IntArray, night: Night
 ) -> Bug:
-    """Build the `Bug` for one symptom of one system.
+    """Build the `Bug` for one kind of failure (`symptom`) of one system, with its status after `night`.
 
-    `hits` has the positions in `runs` of the runs that showed the symptom. `tries` has those of the runs that
-    could have shown it.
+    `hits` and `tries` are indices into `runs`. `hits` has the runs that showed the symptom, and `tries` has
+    the runs that could have shown it.
     """
     shows = np.searchsorted(tries, hits).tolist()  # the positions of the hits within `tries`
     begun, seen, again = shows[0], 1, False

@@ -36,9 +36,10 @@ class ComparedRuns:
 
 
 def select_runs_to_compare(seen: StoreSnapshot, name: str) -> ComparedRuns:
-    """Return the runs that a name selects: the directory of a run or a night, a night's date, or a version.
+    """Return the runs that `name`, an argument of `splitbrain compare`, refers to.
 
-    Raises UnknownRunSelection; StoreError if the run cannot be read.
+    `name` is the directory of a run or a night, a night's date, or a version of the system. Raises
+    UnknownRunSelection if nothing matches, and StoreError if the run cannot be read.
     """
     path = Path(name)
     if (path / "test.json").is_file():
@@ -83,7 +84,7 @@ def _read_digest(folder: Path) -> Digest:
 
 
 def format_differences(before: ComparedRuns, after: ComparedRuns) -> Iterator[str]:
-    """Yield the differences between the two sides, as lines of text."""
+    """Yield lines of text that say how the failures and metrics of two sets of runs differ."""
     yield f"{_describe_compared_runs(before)} → {_describe_compared_runs(after)}"
     old, new = _group_by_series(before.runs), _group_by_series(after.runs)
     both = old.keys() & new.keys()

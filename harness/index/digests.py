@@ -83,7 +83,7 @@ heal until every node serves, and "detection" the longest time until a failure w
 
 
 def summarize_run(run: str, night: str, test: TestRecord, results: Results) -> Digest:
-    """Return the summary of a run."""
+    """Return a run's summary for runs.jsonl. `run` is its directory in the store, and `night` its night."""
     if _is_allowed_staleness(test, results):
         results = msgspec.structs.replace(results, outcome="allowed")
     return Digest(
@@ -106,10 +106,10 @@ def summarize_run(run: str, night: str, test: TestRecord, results: Results) -> D
 
 
 def _is_allowed_staleness(test: TestRecord, results: Results) -> bool:
-    """Return whether a run stored by the first release is `invalid` only for stale reads that the system
-    permits.
+    """Return whether an old run's stored outcome `invalid` should be read as `allowed`.
 
-    That release did not have the outcome `allowed`, which such a run gets today.
+    The first release did not have the outcome `allowed`. It stored `invalid` for stale reads, even if the
+    system did not promise fresh ones.
     """
     failed = {verdict.checker for verdict in results.verdicts if verdict.valid != "valid"}
     return (
@@ -154,7 +154,10 @@ def _list_non_default_options(test: TestRecord) -> Iterator[str]:
 
 
 def _read_metrics(results: Results) -> dict[str, float]:
-    """Return the metrics in the verdicts' details, or none if the details have an unexpected form."""
+    """Return the run's metrics, such as its latency, from the `details` of its verdicts.
+
+    Return `{}` if the details have an unexpected form.
+    """
     try:
         return dict(_extract_metrics(results))
     except (AttributeError, TypeError, ValueError):  # a user's checker, or one of another release

@@ -47,10 +47,10 @@ class MetricSeries:
 
     @property
     def is_worse(self) -> bool | None:
-        """Whether the last night's value is far worse (True) or far better (False) than those of all recent
-        nights.
+        """Whether the metric got much worse in the last night.
 
-        None if it is neither, or if there are too few values.
+        It is True if the last value is far worse than those of all recent nights, and False if it is far
+        better. It is None if it is neither, or if there are too few values.
         """
         if self.last is None or len(self.earlier_values) < 2:
             return None

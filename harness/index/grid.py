@@ -20,7 +20,7 @@ LOOKED_BACK = 10
 
 @dataclass(frozen=True, slots=True)
 class Cell:
-    """The results of one workload under one nemesis."""
+    """One cell of the outcome table: the recent results of one workload under one nemesis."""
 
     runs: Sequence[Digest]
     """The present night's runs, the most severe outcome first."""
@@ -99,7 +99,7 @@ def _build_cell(runs: Sequence[Digest], entry: EntryRecord | None, before: Seque
 
 
 def _severity_sort_key(cells: Iterable[Cell | None]) -> tuple[int, ...]:
-    """Return a sort key that puts the most severe outcomes of this night first."""
+    """Return a sort key for a row or table of `cells`. Those with the most severe outcomes sort first."""
     return tuple(sorted(WEIGHT.index(cell.outcome) for cell in cells if cell and cell.outcome)) or (99,)
 
 

@@ -40,8 +40,11 @@ class FailureGroup:
 
     @property
     def description(self) -> str:
-        """A description of this cause: how many trials had it, when it first appeared, and how often reruns
-        reproduced it."""
+        """A short text about the group, for the summary of the hunt.
+
+        It says how many trials are in the group, when the first one ended, and how often reruns reproduced
+        the failure.
+        """
         first = min(one.judged_seconds for one in self.trials)
         reruns = len(self.example.trial_runs) - 1
         repeats = (

@@ -162,7 +162,7 @@ def _list_nights_with_pages(root: Path) -> frozenset[str]:
 def _read_new_runs(
     root: Path, there: frozenset[str], known: dict[str, Digest]
 ) -> tuple[list[Digest], list[UncheckedRun]]:
-    """Read the runs that are not in runs.jsonl yet.
+    """Read the runs in `there` that have no summary in `known`. Both are keyed by run directory.
 
     Return two lists: summaries of the runs that have a verdict, and the runs that have none.
     """
@@ -198,8 +198,10 @@ def _explain_missing_verdict(folder: Path, missing: str) -> tuple[State, str]:
 
 
 def _describe_progress(history: Path) -> str:
-    """Return a run's progress from its last event, such as "12 s, 2,408 events"; "" before the first
-    event."""
+    """Describe how far a run has got, as in "12 s, 2,408 events", from the end of its history file.
+
+    Return "" if the file has no readable event.
+    """
     try:
         with paths.require_safe_path(history).open("rb") as file:
             file.seek(max(0, history.stat().st_size - _LINES_SEEN))
@@ -211,8 +213,11 @@ def _describe_progress(history: Path) -> str:
 
 
 def _make_night_finder(root: Path, known: Iterable[Digest]) -> Callable[[str], str]:
-    """Return a function that maps a run to its night. Call it for the runs in the order of their start
-    times."""
+    """Return a function that takes a run's directory, and returns the name of the night it belongs to.
+
+    `known` has the runs that are already indexed. Call the function for the other runs in the order of their
+    start times.
+    """
     records = [folder.name for folder in record.list_nights(root)]  # the newest first
     read: dict[str, frozenset[str]] = {}
     names = sorted({*records, *(one.night for one in known)})
@@ -258,8 +263,10 @@ def _get_date_of_previous_noon(stamp: str) -> str:
 
 
 def read_record(root: Path, night: Night) -> NightRecord | None:
-    """Return the night's record, or None if it was not planned or the record is damaged. Raises
-    NewerFormat."""
+    """Read the night's night.json. Raises NewerFormat.
+
+    Return None if the file is damaged, or if it is missing because the night's runs had no plan.
+    """
     try:
         return record.read(root / FOLDER / night.name)
     except NewerFormat:

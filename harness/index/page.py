@@ -76,7 +76,7 @@ def render_night_page(view: NightView, *, within: bool, live: bool = False) -> s
 
 @dataclass(frozen=True, slots=True)
 class CalendarSquare:
-    """The square that represents one night in the calendar."""
+    """One square in the calendar on the store's HTML page. Each square represents a night."""
 
     night: Night
     tone: Tone
@@ -92,7 +92,7 @@ def _build_calendar_square(seen: StoreSnapshot, night: Night, up: str) -> Calend
 
 
 def _group_by_month(seen: StoreSnapshot, up: str) -> Sequence[tuple[str, Sequence[CalendarSquare]]]:
-    """Return the squares of all nights, grouped by month, the newest month first."""
+    """Return the calendar's squares, one per night, grouped by month with the newest month first."""
     months = [
         (f"{month[:4]}-{month[4:]}", [_build_calendar_square(seen, night, up) for night in some])
         for month, some in groupby(seen.nights, key=lambda night: night.name[:6])

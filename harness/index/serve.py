@@ -37,7 +37,7 @@ _HERE = ("localhost", HOST)
 
 
 class PageCache:
-    """A cache of the store's current page."""
+    """A cache of the store's main HTML page, which limits how often the server renders it."""
 
     def __init__(self, root: Path) -> None:
         self.root = root

@@ -50,8 +50,10 @@ class NightView:
 
 
 def build_night_view(seen: StoreSnapshot, name: str | None = None) -> NightView:
-    """Return the data about the night `name`, or by default the last night. Raises KeyError for an unknown
-    name."""
+    """Collect the data for the overview page of the night `name`, or by default of the last night.
+
+    Raises KeyError for an unknown name.
+    """
     shown = list(seen.nights)
     if name is not None:
         shown = [night for night in shown if night.name <= name]

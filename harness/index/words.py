@@ -235,7 +235,7 @@ def format_system_version(run: Digest) -> str:
 
 
 def format_frequency(seen: int, tried: int) -> str:
-    """Return a phrase such as "3 of 8 runs that could show it"."""
+    """Say that a bug showed in `seen` of `tried` runs, as in "3 of 8 runs that could show it"."""
     if tried == 1:
         return "the only run that could show it"
     return f"{f'all {tried}' if seen == tried else f'{seen} of {tried}'} runs that could show it"
@@ -260,7 +260,7 @@ def format_day(stamp: str) -> str:
 
 
 def get_outcome_symbol(outcome: Outcome) -> str:
-    """Return a symbol for the outcome, which does not depend on colour."""
+    """Return "✓", "✗" or "?" for the outcome, so that it can be recognized without colour."""
     return {"good": "✓", "kept": "✓", "bad": "✗", "doubt": "?"}[TONES[outcome]]
 
 
@@ -295,12 +295,12 @@ def format_tested_versions(night: Night) -> str:
 
 
 def check_command(view: NightView, one: UncheckedRun) -> str:
-    """Return the command that checks a run which has no verdict."""
+    """Return the `splitbrain check` command line for a run that has no verdict yet."""
     return shlex.join(["splitbrain", "check", shorten_path(view.store.root / one.run)])
 
 
 def format_run_label(run: Digest) -> str:
-    """Return a run's name within its system and world, such as "set, partition, --reads=stale"."""
+    """Return a label with the run's workload, nemesis and options: "set, partition, --reads=stale"."""
     return ", ".join(filter(None, (run.workload, run.nemesis, run.options)))
 
 

@@ -53,7 +53,7 @@ class Cluster:
         self._client = dask.connect(address)
 
     def count_slots(self) -> int:
-        """Return the number of the workers' threads, or 1 while there is no worker."""
+        """Return how many plan entries may run at once: one per Dask worker thread, and at least 1."""
         return dask.count_worker_threads(self._client)
 
     def start_worker(self, job: Job, output: Path) -> RemoteWorker:
@@ -64,7 +64,7 @@ class Cluster:
 
 
 class RemoteWorker:
-    """An entry that runs on a Dask worker. Implements `harness.night.process.Worker`."""
+    """A handle on the Dask task that runs one plan entry. Implements `harness.night.process.Worker`."""
 
     def __init__(self, client: Any, job: Job) -> None:
         self._root = Path(job.store)
@@ -170,7 +170,7 @@ def _check_path_stays_inside(name: str) -> str:
 
 
 def _run_job(asked: bytes) -> bytes:
-    """Run an encoded `Job`, and return the encoded `Result`."""
+    """On a Dask worker, run the JSON-encoded `Job` in `asked`, and return its `Result` as MessagePack."""
     from distributed import get_worker
 
     worker: Any = get_worker()

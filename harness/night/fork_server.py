@@ -87,7 +87,10 @@ class ForkServer:
 
 
 class ForkedProcess:
-    """A worker, with the part of `subprocess.Popen`'s interface that the scheduler uses."""
+    """A handle on a worker process that the fork server started.
+
+    It has the part of `subprocess.Popen`'s interface that the scheduler uses.
+    """
 
     pid: int
 
@@ -161,7 +164,11 @@ def _preload_modules(system: str, world: str, workloads: Sequence[str]) -> None:
 
 
 def _fork_and_monitor_worker(main: Callable[[], None], descriptors: Sequence[int]) -> None:
-    """Fork a worker, and report its id and its exit code."""
+    """Fork a worker process that calls `main`, and wait for it to exit.
+
+    `descriptors` has the worker's standard streams, followed by a status socket. The worker's process id, and
+    later its exit code, are written to that socket.
+    """
     *streams, status = descriptors
     signal.signal(signal.SIGCHLD, signal.SIG_DFL)
     pid = os.fork()

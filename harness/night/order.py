@@ -20,7 +20,7 @@ _HARDEST = ("all", "swarm")
 
 
 class _LastResult(NamedTuple):
-    """The latest result of an entry in an earlier night."""
+    """The result of a plan entry in the most recent night that ran it."""
 
     nights_ago: int
     entry: EntryRecord
@@ -69,7 +69,7 @@ def _compute_priority(known: _LastResult | None) -> tuple[int, int]:
 
 
 def _count_fault_kinds(nemesis: str) -> int:
-    """Return the number of kinds of fault in a nemesis. `all` and `swarm` count as the most."""
+    """Return how many kinds of fault a `--nemesis` value names. `all` and `swarm` count as 99."""
     if nemesis == "none":
         return 0
     return 99 if nemesis in _HARDEST else len(nemesis.split(","))

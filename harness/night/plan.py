@@ -100,7 +100,10 @@ class PlanError(Exception):
 
 @dataclass(frozen=True)
 class PlannedHunt:
-    """One hunt of a night's plan. A [[hunts]] table gives one for each combination of its values."""
+    """The settings of one hunt in a night's plan.
+
+    A [[hunts]] table in the plan file expands to one hunt for each combination of its values.
+    """
 
     number: int
     """The table's place in the file, from 1."""
@@ -121,10 +124,10 @@ class Plan:
 
 
 def read(path: Path | None, given: Sequence[str], seed: int) -> Plan:
-    """Read the plan at `path`, or the built-in plan. Raises PlanError.
+    """Read a night's plan from the TOML file at `path`, or use the built-in plan if `path` is None.
 
-    `given` has the command line's options, which override the plan's in every run. `seed` is the
-    seed of every run.
+    `given` has the command line's options, which override the plan's in every run. `seed` is the seed of
+    every run. Raises PlanError.
     """
     name = "the built-in plan" if path is None else str(path)
     try:
@@ -205,7 +208,10 @@ def _describe_non_ascii_character(text: str, error: tomllib.TOMLDecodeError) -> 
 
 
 def _check_value_limits(item: object, name: str, depth: int) -> None:
-    """Raise LimitExceeded if a parsed value is nested too deeply or holds too long a number."""
+    """Raise LimitExceeded if the TOML value `item` is nested too deeply or contains too long a number.
+
+    `name` identifies the plan in the message, and `depth` is the nesting depth of `item` itself.
+    """
     if isinstance(item, dict | list):
         if depth > limits.NESTING.default:
             raise limits.LimitExceeded(name, limits.NESTING)
@@ -250,7 +256,11 @@ def parse_entry_options(entry: EntryRecord, store: Path) -> Options:
 
 
 def _expand_table(table: dict[str, Any], given: Sequence[str], seed: int) -> Iterator[EntryRecord]:
-    """Yield an entry for each combination of a [[runs]] table. Raises PlanError, WrongOption, UnknownName."""
+    """Yield a plan entry for each combination of the values in one [[runs]] table of the plan file.
+
+    `given` has the command line's options, which override the table's. Raises PlanError, WrongOption or
+    UnknownName.
+    """
     from splitbrain import workloads
 
     known = list_option_names("plan")
@@ -368,7 +378,7 @@ _FIELD_PREFIXES = tuple(f"--{name}=" for name in _KEYS)
 
 
 def _check_nemesis(options: Options) -> None:
-    """Raise PlanError if no world could run the nemesis."""
+    """Raise PlanError if `--nemesis` would be invalid even in a world that supports every fault."""
     from splitbrain import nemesis
     from splitbrain.harness.systems import ABILITIES, Operated
     from splitbrain.harness.worlds import CAPABILITIES

@@ -27,7 +27,7 @@ _OUTPUT_LINES = 3
 
 
 class Worker(Protocol):
-    """The scheduler's handle on the worker that runs one entry."""
+    """The scheduler's handle on a worker, which runs one entry of a night's plan."""
 
     @property
     def stdout(self) -> IO[bytes]:
@@ -54,7 +54,7 @@ class Worker(Protocol):
 
 
 class Machines(Protocol):
-    """The machines on which entries run."""
+    """A pool of local or remote workers that run a night's plan entries."""
 
     def count_slots(self) -> int:
         """Return how many entries may run at once."""
@@ -146,8 +146,7 @@ def _start_interpreter(stderr: IO[bytes]) -> subprocess.Popen[bytes]:
 
 
 def mark_ended(entry: EntryRecord, died: str | None) -> EntryRecord:
-    """Update and return an entry whose worker has exited. An entry that was still running becomes
-    interrupted.
+    """Mark `entry` as interrupted if its worker exited while the entry was running, and return the entry.
 
     `died` describes how the worker died, and is stored as the reason.
     """

@@ -76,7 +76,7 @@ class Scheduler:
         drawn: Iterator[EntryRecord] | None = None,
         on_change: Callable[[int], None] = lambda number: None,
     ) -> None:
-        """Prepare to run the night in `writer`.
+        """Prepare to run the night whose record `writer` holds, in the store at `root`.
 
         For a hunt, `drawn` supplies the random trials. `on_change` is called with an entry's index whenever
         that entry changes.
@@ -149,8 +149,10 @@ class Scheduler:
         self._is_saved = True
 
     def _save_change(self, entry: EntryRecord) -> None:
-        """Save night.json after an entry has changed. A hunt saves only periodically, or when the entry has
-        failed."""
+        """Save night.json after `entry` has changed.
+
+        During a hunt, the file is saved at once only if the entry has failed, and otherwise periodically.
+        """
         self.record.spent_seconds = round(self._compute_spent_seconds(), 1)
         self._is_saved = False
         if self.record.hunt is None or entry.failures or time.monotonic() >= self._next_save:
@@ -159,7 +161,10 @@ class Scheduler:
     # --- Starting entries
 
     def _start_entries(self) -> bool:
-        """Start as many entries as there is room for. Return whether any entry is running."""
+        """Start plan entries while there are free workers and enough disk space.
+
+        Return whether any entry is now running.
+        """
         while (
             len(self._workers) < self._machines.count_slots()
             and (number := self._choose_next_entry()) is not None

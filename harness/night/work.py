@@ -70,7 +70,7 @@ class TrialContext(msgspec.Struct, kw_only=True):
 
 
 class Job(msgspec.Struct, kw_only=True):
-    """The entry that a worker is to run, with its store and its time limit."""
+    """A request to a worker: the plan entry to run, the store for its results, and the remaining time."""
 
     entry: EntryRecord
     store: str
@@ -92,7 +92,7 @@ class EntryRunner:
         self._trial = job.trial
 
     def run(self) -> None:
-        """Run the entry with its reruns, and set its final state."""
+        """Run the plan entry, rerun it if necessary, and report its final state to the scheduler."""
         entry = self.entry
         try:
             if self._trial is not None:
@@ -188,7 +188,10 @@ class EntryRunner:
     # --- In a hunt
 
     def _recover_stored_failure(self, done: RunRecord) -> None:
-        """Record a trial's failure, and finish its report, if Ctrl-C came after the verdict was written."""
+        """Keep the failure of a hunt's trial that Ctrl-C interrupted after its verdict had been written.
+
+        If verdicts.json shows a failure, write the run's report, and record the outcome in `done`.
+        """
         if self._trial is None or done.folder is None:
             return
         directory = self._root / done.folder
@@ -205,7 +208,7 @@ class EntryRunner:
                 return
 
     def _has_new_symptom(self, run: RunRecord) -> bool:
-        """Return whether the run failed with a symptom that no trial before it had."""
+        """Return whether the run failed in a way that no earlier trial of the hunt did."""
         assert self._trial is not None
         if run.outcome not in store.FAILED or run.trial is None:
             return False
@@ -258,8 +261,9 @@ class EntryRunner:
         return None
 
     def _store_failure(self, test_record: TestRecord, failed: sweep.SeedRun) -> None:
-        """Save a sweep's failed run in the store, because rerunning its seed gave a different outcome.
+        """Save the run `failed` in the store, so that its failure is not lost.
 
+        This is needed when a seed failed in a simulator sweep, but had a different outcome when it was rerun.
         The failed run is inserted before the rerun in the entry's list of runs.
         """
         entry, result = self.entry, failed.result
@@ -294,7 +298,7 @@ class EntryRunner:
 
 
 def _explain_early_end(results: Results) -> str | None:
-    """Return why the run was cut short, if Ctrl-C or a full disk ended it before it showed a failure."""
+    """Return the reason if Ctrl-C or a full disk ended the run before it showed a failure, or else None."""
     whys = [problem.message for problem in results.problems if problem.kind in ("interrupted", "store")]
     return whys[0] if whys and results.outcome in ("unknown", *store.KEPT) else None
 

@@ -9,7 +9,11 @@ from splitbrain.harness.options import SIMULATED_WORLD
 
 
 def check_nodes(nodes: int, world: str, place: str) -> None:
-    """Raise LimitExceeded for too many nodes. The simulator's time and memory grow with their square."""
+    """Raise LimitExceeded if a run in `world` may not have this many nodes.
+
+    The simulator has a limit of its own, because its time and memory grow with the square of the node count.
+    `place` tells the user where the number came from.
+    """
     limits.NODES.check(nodes, place)
     if world == SIMULATED_WORLD:
         limits.SIMULATED_NODES.check(nodes, place)

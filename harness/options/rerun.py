@@ -88,7 +88,10 @@ def build_command_prefix() -> list[str]:
 
 
 def _find_script(name: str, module: str) -> list[str]:
-    """Return the shortest way to start a console script of this Python from the user's shell."""
+    """Return the shortest command that starts the console script `name` of this Python installation.
+
+    If the script is not installed, the command is `python -m module`.
+    """
     script = shutil.which(name, path=sysconfig.get_path("scripts"))
     if script is None:
         return [sys.executable, "-m", module]

@@ -142,10 +142,10 @@ def build_spec(options: Options, workload: str, nemesis: str) -> Spec:
 
 
 def build_test_record(options: Options, workload: str, nemesis: str) -> TestRecord:
-    """Build the `TestRecord` of a run that starts now. It adds the start time and the hosts' capabilities to
-    the `Spec`.
+    """Build the `TestRecord` of a run that starts now.
 
-    Raises WrongOption if the hosts have to be asked for their capabilities and do not respond.
+    The record has the run's `Spec`, its start time, and the faults that its hosts support. Raises WrongOption
+    if the hosts have to be asked for those and do not respond.
     """
     from splitbrain.harness import assembly
     from splitbrain.harness.store import format_current_time

@@ -43,8 +43,10 @@ def validate_options(options: Options) -> None:
 
 
 def check_night(options: Options) -> None:
-    """Raise WrongOption if `--plan` or `--budget` is given without `--nightly`, or `--stop-on-violation` with
-    it."""
+    """Raise WrongOption if the options conflict with the presence or absence of `--nightly`.
+
+    `--plan` and `--budget` require `--nightly`, and `--stop-on-violation` cannot be combined with it.
+    """
     if get_option_value(options, "nightly"):
         if get_option_value(options, "stop-on-violation"):
             raise WrongOption("--stop-on-violation: a night runs unattended; leave it out, or --nightly")
@@ -67,7 +69,10 @@ def explain_unused_interval(options: Options) -> str | None:
 
 
 def _check_limits(options: Options) -> None:
-    """Reject too many nodes, clients or faults, before anything is allocated for each of them."""
+    """Raise WrongOption if the options ask for too many nodes, clients or faults.
+
+    This must be checked before anything is allocated for each of them.
+    """
     nodes, datacenters, clients = (
         get_option_value(options, name) for name in ("nodes", "datacenters", "concurrency")
     )
@@ -103,7 +108,7 @@ def _check_faults(options: Options) -> None:
 
 
 def _check_settings(options: Options) -> None:
-    """Reject settings that the system does not have, and an upgrade to a program that does not exist."""
+    """Raise WrongOption if `--setting` or `--upgrade-to` names a setting or program that does not exist."""
     from splitbrain.harness import registry
     from splitbrain.harness.systems import is_setting, unknown_setting
 
@@ -145,7 +150,7 @@ def _explain_unrunnable_command(options: Options, command: str) -> str | None:
 
 
 def _check_datacenters(options: Options) -> None:
-    """Reject datacenters that the system or the world does not support."""
+    """Raise WrongOption if the system or the world cannot support `--datacenters` or `--wan-latency`."""
     from splitbrain.harness import registry
 
     number, latency = get_option_value(options, "datacenters"), get_option_value(options, "wan-latency")

@@ -80,7 +80,7 @@ def render_page(run: Run) -> str:
 
 
 def _build_content(run: Run) -> tuple[dict[str, Any], dict[str, Any]]:
-    """Return the data for the page's scripts, and the variables for its template."""
+    """Return the report's content as two dicts: the data for its JavaScript, and its template variables."""
     from splitbrain.harness.report import (
         cycle,
         evidence,
@@ -133,7 +133,11 @@ def _build_content(run: Run) -> tuple[dict[str, Any], dict[str, Any]]:
 
 
 def _build_history_content(run: Run, data: dict[str, Any]) -> dict[str, Any]:
-    """Add the history's charts and operations to `data`, and return the history's template variables."""
+    """Build the parts of the report that show the history.
+
+    Add the charts and operations to `data`, which the page's JavaScript reads, and return the variables for
+    the HTML template.
+    """
     from splitbrain.harness.report import charts, series, shades
 
     assert run.history is not None
@@ -213,5 +217,8 @@ def _encode_json(data: dict[str, Any]) -> bytes:
 
 
 def _compress(data: bytes) -> str:
-    """Compress with gzip and encode as base64. The result is a third of the size, and contains no markup."""
+    """Compress `data` with gzip, and encode it as base64 for embedding in the HTML page.
+
+    The result is about a third of the size, and contains no markup.
+    """
     return base64.b64encode(gzip.compress(data, compresslevel=6, mtime=0)).decode()

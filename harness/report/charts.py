@@ -52,7 +52,11 @@ def build_document(
     offsets: series.Offsets,
     nodes: Sequence[str],
 ) -> dict[str, Any]:
-    """Return all charts as a Bokeh document of JSON values. Each root has the name of its HTML element."""
+    """Draw all charts of a run, and return them as a Bokeh document of JSON values.
+
+    Each chart is named after the HTML element that shows it. `seconds` is the run's length, `bands` has the
+    members' statuses, `answers` has the datacenters that served queries, and `offsets` has the clock offsets.
+    """
     whole = max(seconds, 1e-6)
     span = Model(
         "Range1d", name="span", start=0, end=whole, bounds=(-0.02 * whole, 1.02 * whole), min_interval=2e-6
@@ -92,7 +96,7 @@ def build_document(
 
 
 def assign_datacenter_colours(bands: Sequence[series.StatusInterval]) -> dict[str, str]:
-    """Return the colour of each datacenter that responded to a query."""
+    """Choose a chart colour for each datacenter that served a query, and return the colours by name."""
     names = sorted({band.status for band in bands} - {series.NOWHERE})
     colours = {name: DATACENTERS[number % len(DATACENTERS)] for number, name in enumerate(names)}
     if any(band.status == series.NOWHERE for band in bands):
@@ -109,7 +113,7 @@ class _ChartFactory:
         self.fault_sources = fault_sources
 
     def draw_faults(self) -> Figure:
-        """Draw one lane for each kind of fault. The browser hides labels that do not fit."""
+        """Draw a timeline of the faults, with one row per kind. The browser hides labels that do not fit."""
         lanes = [number for number, source in enumerate(self.fault_sources) if len(source)]
         plot = Figure("faults", 24 * len(lanes) + 54, self.span, _make_axis_range(-0.5, len(lanes) - 0.5))
         drawn = []

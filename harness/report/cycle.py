@@ -92,7 +92,7 @@ class Cycle:
 
 
 def lay_out(history: History | None, evidence: Evidence) -> Cycle | None:
-    """Lay out the evidence's cycle. Return None if it has none."""
+    """Compute a diagram of the cycle of transactions in the evidence. Return None if there is no cycle."""
     try:
         steps = msgspec.convert(evidence.details.get("cycle"), list[_RecordedStep])
     except msgspec.ValidationError:
@@ -182,7 +182,10 @@ def _lay_out_arrow(
     *,
     bend: float,
 ) -> Arrow:
-    """Lay out an arrow between the borders of two boxes. It bends left, so opposite arrows do not overlap."""
+    """Compute the arrow between two boxes of size `width` by `height`, centred at `one` and `other`.
+
+    The arrow curves to its left by `bend` pixels, so that arrows in opposite directions do not overlap.
+    """
     dx, dy = other[0] - one[0], other[1] - one[1]
     within = _compute_fraction_inside_box(dx, dy, width, height)
     length = hypot(dx, dy)

@@ -58,7 +58,10 @@ def _add_file(archive: tarfile.TarFile, name: str, data: bytes) -> None:
 
 
 def unpack(page: Path, directory: Path) -> None:
-    """Write the page's run into the directory. Raises NoEmbeddedRun, NewerFormat, LimitExceeded, OSError."""
+    """Extract the run's files that are embedded in the HTML report `page` into `directory`.
+
+    Raises NoEmbeddedRun, NewerFormat, LimitExceeded or OSError.
+    """
     found = re.search(
         rb'<script type="text/plain" id="run">([A-Za-z0-9+/=]*)</script>', files.read_unpacked(page)
     )

@@ -163,7 +163,11 @@ def list_operation_indices(history: History, evidence: Evidence) -> list[int]:
 def _place_events(
     history: History, spans: list[tuple[int, int]], widths: list[float]
 ) -> tuple[dict[int, float], list[AxisBreak]]:
-    """Return the x coordinate of each event, and the breaks in the time axis."""
+    """Compute the horizontal layout of a timeline diagram.
+
+    `spans` has each operation's first and last event index, and `widths` has the least width of its bar.
+    Return the x coordinate of each event, and the markers for long gaps in the time axis.
+    """
     events = sorted({event for span in spans for event in span})
     horizon = len(history)
     x: dict[int, float] = {}

@@ -38,7 +38,10 @@ class Source(Model):
 
 
 def map_columns(*same: str, **others: str) -> Mapping[str, str]:
-    """Map glyph attributes to column names. Each positional name maps to the column of the same name."""
+    """Build the `fields` argument of `Figure.draw`, which maps a glyph's attributes to column names.
+
+    For example, `map_columns("x", y="middle")` gives `{"x": "x", "y": "middle"}`.
+    """
     return {name: name for name in same} | others
 
 
@@ -96,10 +99,10 @@ class Figure(Model):
         level: str = "glyph",
         **values: Any,
     ) -> Model:
-        """Draw one glyph for each row of the source, and return the renderer.
+        """Draw a Bokeh glyph, such as a "Line" or "Quad", for the rows of `source`, and return its renderer.
 
-        `fields` maps attributes to columns, and `values` sets the attributes that all rows share. `tag` names
-        the theme colour that `page.js` applies.
+        `fields` maps the glyph's attributes to columns, and `values` sets the attributes that all rows share.
+        `tag` names the theme colour that `page.js` applies.
         """
         given = {name: {"type": "field", "field": column} for name, column in fields.items()}
         one_for_all = glyph == "Line"

@@ -93,10 +93,9 @@ def _format_allowed_anomaly_headline(verdict: Verdict) -> str:
 
 
 def strip_evidence(summary: str, verdicts: Iterable[Verdict]) -> str:
-    """Return a run's summary without the evidence that it quotes, and without the time bounds that follow the
-    quote.
+    """Remove the quoted evidence from a run's summary, for a page that shows the evidence separately.
 
-    Use it where the evidence is shown separately.
+    A list of time bounds that follows the quote is removed too.
     """
     for verdict in verdicts:
         for one in verdict.evidence[:1]:
@@ -223,7 +222,7 @@ def format_outcome(outcome: int) -> str:
 
 
 def format_outcome_hint(outcome: int, error: str | None) -> str:
-    """Format the outcome and error of an operation that is not ok. Return "" for one that is."""
+    """Explain why an operation did not succeed, as in "info: timeout". Return "" if it succeeded."""
     if outcome == OK:
         return ""
     if outcome == OPEN:
@@ -267,8 +266,11 @@ def get_fault_statistics(results: Results | None) -> list[dict[str, Any]]:
 
 
 def summarize_fault(fault: Mapping[str, Any]) -> str:
-    """Summarize a fault in one line: its name, its length, each side's successful operations, and the
-    leaders."""
+    """Summarize a fault's statistics in one line.
+
+    The line has the fault's name and length, how many operations succeeded on each group of nodes, and which
+    nodes were the leader.
+    """
     sides = ", ".join(
         f"{side['side']} ({_format_nodes(side['nodes'])}) {side['ok']:,} of {side['begun']:,} ok"
         + (f" ({_format_nodes(side['down'])} down meanwhile)" if "down" in side else "")
@@ -288,7 +290,10 @@ def format_fault_name(fault: Mapping[str, Any]) -> str:
 
 
 def format_leaders(leaders: Sequence[tuple[float, str | None]]) -> str:
-    """Format the leaders during a fault: "n3 led, n1 after 1.3 s". Return "" if they are unknown."""
+    """Format the changes of leader during a fault, as in "n3 led, n1 after 1.3 s".
+
+    `leaders` has (seconds since the fault began, leader) pairs. Return "" if it is empty.
+    """
     if not leaders:
         return ""
     (_, first), *later = leaders
@@ -298,8 +303,11 @@ def format_leaders(leaders: Sequence[tuple[float, str | None]]) -> str:
 
 
 def describe_fault_effect(nodes: Sequence[str], value: Any) -> str:
-    """Describe a fault from its completion's value: the cut or shaped links, skewed clocks, or affected
-    nodes."""
+    """Describe what a fault did, given the `value` of its completion event.
+
+    The text names the links that were cut or degraded, the clocks that were skewed, or the nodes that were
+    hit.
+    """
     if isinstance(value, dict):
         links = value.get("cut")
         if isinstance(links, list) and all(isinstance(link, list) and len(link) == 2 for link in links):
@@ -362,10 +370,10 @@ def _describe_clock_skew(clock: Mapping[str, Any]) -> str:
 
 
 def describe_partition(nodes: Sequence[str], links: Sequence[tuple[str, str]]) -> str:
-    """Describe the directed links that a partition cuts.
+    """Describe a network partition, given the directed `links` that it cuts.
 
-    Separate groups give "n1 n2 | n3 n4 n5", and a few links give "n1 ↛ n3". Otherwise the text lists the
-    remaining links, or only counts the cut ones.
+    If the nodes fall into separate groups, the text is like "n1 n2 | n3 n4 n5". If few links are cut, it is
+    like "n1 ↛ n3". Otherwise it lists the remaining links, or only counts the cut ones.
     """
     cut = set(links)
     if not cut:

@@ -58,7 +58,7 @@ class _Operation(msgspec.Struct):
 
 
 class _RecordedLinearization(msgspec.Struct):
-    """The partial linearization, as the checker recorded it."""
+    """The order in which the checker linearized operations until it got stuck, as stored in its evidence."""
 
     operations: list[_Operation]
     kind: str = "linearization"
@@ -116,7 +116,10 @@ class Linearization:
 def lay_out(
     history: History | None, evidence: Evidence, faults: Sequence[LabelledFault] = ()
 ) -> Linearization | None:
-    """Lay out the evidence's partial linearization. Return None if it has none."""
+    """Compute a diagram of how far the checker could linearize the operations in the evidence.
+
+    Return None if the evidence does not record such a partial linearization.
+    """
     try:
         given = msgspec.convert(evidence.details.get("picture"), _RecordedLinearization)
     except msgspec.ValidationError:
@@ -203,7 +206,10 @@ class _LinearizationLayout:
         )
 
     def _list_times_and_positions(self, x: dict[_Moment, float]) -> Iterator[tuple[int, float]]:
-        """Yield (time, x) for each start and end that is drawn, unless the history has no times."""
+        """Yield (time, x coordinate) for the start and end of each operation in the diagram.
+
+        Yield nothing if the history has no times.
+        """
         for at in self.shown if self.timed else ():
             for moment in self.moments[at]:
                 if moment is not None and (time := self._get_event_time(moment, at)) is not None:
@@ -279,8 +285,10 @@ class _LinearizationLayout:
     def _seconds_between_events(
         self, one: _Moment | None, other: _Moment, owner: dict[_Moment, int]
     ) -> float:
-        """Return the seconds between two consecutive events, each an operation's start or end. Return 0 if a
-        time is unknown."""
+        """Return the seconds from event `one` to event `other`, or 0 if either time is unknown.
+
+        An event is an operation's start or end. `owner` maps each event to the index of its operation.
+        """
         if one is None:
             return 0.0
         before, after = (self._get_event_time(moment, owner[moment]) for moment in (one, other))
@@ -349,7 +357,11 @@ def _find_operation_indices(history: History | None, operations: list[_Operation
 def _build_event_sort_keys(
     history: History | None, operations: list[_Operation], places: list[int | None]
 ) -> list[tuple[_Moment, _Moment | None]]:
-    """Return the sort keys of each operation's start and end. An indeterminate operation's end is None."""
+    """Return a (start, end) pair of keys for each operation, which sort these events in order of occurrence.
+
+    The end is None if the operation's outcome is unknown. `places` has each operation's index in the history,
+    or None if it is not there.
+    """
     made: list[tuple[_Moment, _Moment | None]] = []
     if history is not None and None not in places and len(set(places)) == len(places):
         for number, (one, place) in enumerate(zip(operations, places, strict=True)):

@@ -22,7 +22,10 @@ _TERM_EVENTS = ("role", "vote", "leader")
 
 
 def extract_steps(logs: Iterable[Log], history: History | None) -> Sequence[Step]:
-    """Return the protocol steps in the logs, sorted by time. Kills are taken from the history."""
+    """Parse the nodes' logs for protocol events, such as elections, and return them sorted by time.
+
+    If there are any, the kills of nodes are added from the history.
+    """
     logs = list(logs)
     ids = {
         found[1]: log.node for log in logs for line in log.lines if (found := _match_event("started", line))

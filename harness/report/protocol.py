@@ -58,7 +58,7 @@ def build_view(
 
 
 def _explain_violation(results: Results | None) -> str:
-    """Return an explanation of the violation, or "" if there is none."""
+    """Return a text that explains which rule or promise the run violated, or "" if it violated none."""
     if results is None:
         return ""
     for problem in results.problems:
@@ -70,7 +70,11 @@ def _explain_violation(results: Results | None) -> str:
 
 
 def _select_steps_to_draw(steps: Sequence[Step], broken: float | None) -> Sequence[Step]:
-    """Return at most MESSAGES_MAX steps: those that lead up to the violation, or else the first ones."""
+    """Choose at most MESSAGES_MAX consecutive protocol steps for the diagram.
+
+    `broken` is the time of the violation, and the steps that lead up to it are chosen. If it is None, the
+    first steps are.
+    """
     end = 0 if broken is None else bisect_right(steps, broken, key=lambda step: step.at) + MESSAGES_MAX // 10
     start = max(0, min(end, len(steps)) - MESSAGES_MAX)
     return steps[start : start + MESSAGES_MAX]

@@ -56,10 +56,11 @@ class Run:
 
     @property
     def start_time(self) -> datetime | None:
-        """The wall-clock time of the history's time 0, which aligns the logs with the history.
+        """The wall-clock time at which the history began. It is used to align the logs with the history.
 
-        It is derived from the history file's modification time, which is the time of the last event. If a
-        copy has lost that time, the run's start time is used, although that is before the setup.
+        It is derived from the history file's modification time, which is the time of the last event. If
+        copying the file has changed that time, the start time in test.json is used, although that is before
+        the set-up.
         """
         try:
             started = datetime.fromisoformat(self.test.started if self.test is not None else "")

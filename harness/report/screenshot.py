@@ -51,7 +51,10 @@ def find_missing_dependency() -> str | None:
 
 @contextmanager
 def start_browser() -> Iterator[Chrome]:
-    """Start a headless Chromium with a temporary profile. It logs its console and every request."""
+    """Run a headless Chromium with a temporary profile during the `with` block, and yield its driver.
+
+    The browser records its console messages and every request.
+    """
     from selenium.webdriver import Chrome, ChromeOptions
     from selenium.webdriver.chrome.service import Service
 

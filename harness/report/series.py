@@ -81,7 +81,7 @@ class Rates:
 
 @dataclass(frozen=True, slots=True)
 class Latencies:
-    """One function's row in the table of outcomes and latencies."""
+    """One row of the report's latency table: the counts and latencies of one type of operation."""
 
     f: str
     ok: int
@@ -93,7 +93,7 @@ class Latencies:
 
 @dataclass(frozen=True, slots=True)
 class StatusInterval:
-    """An interval during which an observer reported the same status for a target."""
+    """An interval during which the node `observer` kept reporting the same `status` for `target`."""
 
     observer: str
     target: str
@@ -333,6 +333,9 @@ def _merge_worst_status(bands: list[StatusInterval]) -> list[StatusInterval]:
 
 
 def _round_up_bin_width(least: float) -> float:
-    """Round up to 1, 2 or 5 times a power of ten."""
+    """Return the smallest width of a chart's time bins that is at least `least`, and a round number.
+
+    A round number is 1, 2 or 5 times a power of ten.
+    """
     power = 10.0 ** np.floor(np.log10(least))
     return float(next(step * power for step in (1, 2, 5, 10) if step * power >= least * 0.999999))

@@ -183,7 +183,10 @@ class FaultVerifier:
             await asyncio.sleep(_RETRY_SECONDS)
 
     def _filter_links_between_running_nodes(self, links: Set[Link]) -> set[Link]:
-        """Return the links between running nodes. A node without power neither sends nor receives."""
+        """Return those of `links` whose two nodes are both running.
+
+        The other links cannot be tested, because a node without power neither sends nor receives.
+        """
         return {link for link in links if all(map(self._cluster.running, link))}
 
     def _new_probe_token(self) -> str:

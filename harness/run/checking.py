@@ -176,9 +176,10 @@ def verdict_to_outcome(verdict: Verdict) -> Outcome:
 
 
 def check(checker: Checker, history: History, timeout: float) -> Verdict:
-    """Return the checker's verdict, or `unknown` if it raises or takes longer than `timeout` seconds.
+    """Run one checker on the history, and return its verdict.
 
-    The time for compiling kernels does not count.
+    The verdict is `unknown` if the checker raises an exception, or takes longer than `timeout` seconds. The
+    time for compiling Numba functions does not count.
     """
     from splitbrain.harness.kernels.cache import HEARD
 
@@ -206,7 +207,7 @@ def _make_unknown_verdict(checker: Checker, summary: str, trace: str) -> Verdict
 
 
 def _count_outcomes(history: History) -> dict[str, dict[str, int]]:
-    """Count the clients' operations by function and by outcome."""
+    """For each type of client operation, such as "read", count the ok, fail, info and unfinished ones."""
     counts: dict[str, dict[str, int]] = {}
     for invocation, completion in history.pairs():
         if isinstance(invocation.process, str):

@@ -46,7 +46,7 @@ def list_nodes_without_clients(test: Test) -> tuple[str, ...]:
 
 
 def build_final_operations(test: Test, running: Set[str]) -> Generator:
-    """Return the workload's final operations, on the clients of the running nodes."""
+    """Return a generator of the workload's final operations, for the clients of the `running` nodes only."""
     source = test.workload.final_generator(test)
     if len(running) < len(test.nodes):
         source = gen.on_threads(

@@ -115,8 +115,10 @@ class Injector:
         return Operation(self._events[-1].f, self._describe_progress())
 
     def _describe_progress(self) -> dict[str, Any]:
-        """Return the planned steps and leader lookups of the nemesis operation in progress, so that a replay
-        can repeat it."""
+        """Return what a replay needs in order to repeat the nemesis operation that is in progress.
+
+        That is the steps which the operation has planned, and the queries for the leader which it has made.
+        """
         plans = [[round(at - self._began, 9), f, value] for at, f, value in self._environment.plans]
         return {PLANNED: plans, "lookups": self._environment.lookups.drain_recorded()}
 

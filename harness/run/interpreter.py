@@ -73,7 +73,7 @@ _Outcome = tuple[OpType, Any, str | None]
 
 
 class FailedFault(InjectionError):
-    """An error for a fault that failed after its injection began. `value` goes into the completion event."""
+    """An error for a fault injection that failed partway. `value` is recorded in its completion event."""
 
     def __init__(self, message: str, value: Any) -> None:
         super().__init__(message)
@@ -343,14 +343,14 @@ class Interpreter:
         return event
 
     def _on_thread_freed(self) -> None:
-        """Continue the run after a thread has become free."""
+        """React to a thread becoming free: schedule the next operations, or finish if `run` is ending."""
         if self._ending:
             self._finish_if_idle()
         else:
             self._schedule_dispatch()
 
     def _start_draining(self) -> None:
-        """Begin no further operations, and finish once those under way have ended."""
+        """Stop starting operations, and let `run` return once those in progress have ended."""
         self._ending = True
         self._cancel_timer()
         for thread in list(self._sleeps):
@@ -365,7 +365,7 @@ class Interpreter:
     # --- Performing operations -------------------------------------------------------------------------
 
     def _start_worker(self, thread: Thread) -> None:
-        """Start a new worker for the thread."""
+        """Start an asyncio task that performs the operations of a client thread or of the nemesis."""
         work = self._run_nemesis_worker() if isinstance(thread, str) else self._run_client_worker(thread)
         worker = asyncio.create_task(work, name=f"worker {thread}")
         self._workers[worker] = None
@@ -470,7 +470,10 @@ class Interpreter:
             return ("info", operation.value, f"bug in the client: {type(bug).__name__}: {bug}"), False
 
     async def _open_thread_client(self, thread: int) -> tuple[Client | None, str | None]:
-        """Open a client for the thread. Return it, or None and the reason, in which case nothing was sent."""
+        """Open a client for the thread's node, and return (client, None).
+
+        If that fails, return (None, reason). No operation has been sent in that case.
+        """
         node = self._nodes[thread]
         try:
             async with asyncio.timeout(self._operation_timeout):

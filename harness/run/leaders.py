@@ -17,7 +17,7 @@ POLL = 0.25
 
 
 class LeaderPoller:
-    """A poller of the system's leader, which runs while any fault lasts."""
+    """A monitor that keeps asking the system for its leader during faults, and records each change."""
 
     def __init__(
         self,

@@ -121,7 +121,7 @@ class Phases:
                 await self.driver.drive(gen.nemesis(Operation(COMPARE)))
 
     async def _run_main_phase(self) -> Generator | None:
-        """Run the clients and the nemesis together, and return what is left of the clients' generator."""
+        """Run the clients and the nemesis together. Return a generator of the clients' remaining work."""
         test = self.test
         self.driver.begin_phase("main")
         script = test.script
@@ -142,10 +142,9 @@ class Phases:
         return None if left is None else gen.clients(left)
 
     async def _inject_extra_faults(self, clients: Generator, kind: str, attempt: int) -> Generator | None:
-        """Inject extra faults of a type that has not taken effect yet, while the clients keep running. Then
-        heal them.
+        """Inject and then heal extra faults of type `kind`, because no scheduled one has taken effect.
 
-        Returns the generator of the clients' remaining operations.
+        The clients keep running meanwhile. Return the generator of their remaining operations.
         """
         self.driver.begin_phase("redraw")
         spare, now = self.test.nemesis.spare[kind], self.driver.now()
@@ -160,8 +159,10 @@ class Phases:
         return None if left is None else gen.clients(left)
 
     async def _heal_all_faults(self) -> None:
-        """Undo all faults. This continues after a failed step or a first Ctrl-C; only cancellation stops
-        it."""
+        """Undo all faults, unless a violation has stopped the run.
+
+        A failed step or a first Ctrl-C does not stop the healing. Only cancellation does.
+        """
         if self.problems.has("violation"):
             return
         self.driver.begin_phase("heal")

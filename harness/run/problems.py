@@ -25,7 +25,10 @@ ProblemKind = Literal[
 
 @dataclass(frozen=True, slots=True)
 class Problem:
-    """A failure that was seen during a run. Any kind but "interrupted" keeps the run from passing."""
+    """Something that went wrong during a run, such as a crashed node or a failed fault injection.
+
+    A run with a problem does not pass, unless the problem's kind is "interrupted".
+    """
 
     kind: ProblemKind
     """The category of the problem:
@@ -60,9 +63,9 @@ class Problems:
         self._problems.append(Problem(kind, message, at))
 
     def add_bug(self, message: str) -> None:
-        """Record a bug in a client, adapter or nemesis as a problem, unless the same bug is already recorded.
+        """Record a bug in a client, adapter or nemesis as a problem.
 
-        A client may hit one bug a thousand times.
+        Repeats of the same bug are ignored, because a client may hit one bug a thousand times.
         """
         signature = re.sub(r"'[^']*'|\b\d+\b(?!\))", "", message)  # drops keys and values, keeps the line
         if signature not in self._bugs:
@@ -74,7 +77,8 @@ class Problems:
     ) -> None:
         """Add a problem for each type of operation, such as "read", that never succeeded during the run.
 
-        `counts` has each type's numbers of events, and `errors` has its last error.
+        `counts` maps each type to its numbers of "invoke", "ok" and other events. `errors` maps each type to
+        its last error.
         """
         if not counts and not self.has("setup"):
             self.add("no-success", "no operation was attempted")

@@ -84,7 +84,7 @@ class Progress:
         self._print_status()
 
     def _print_status(self) -> None:
-        """Print the status line, unless the output is a terminal, which redraws it by itself."""
+        """Print the status line if the output is not a terminal. On a terminal, the live display shows it."""
         if not self._console.is_terminal:
             self._printed = time.monotonic()
             self._console.print(self.render_status(), soft_wrap=True)
@@ -182,7 +182,10 @@ def show_compilation(name: str, file: TextIO) -> Iterator[None]:
 
 
 class PhaseRecorder:
-    """An observer that records where each phase begins, and forwards everything to another observer."""
+    """An `Observer` that records the time and the event index at which each phase of a run begins.
+
+    It passes all calls on to the observer `other`, if there is one.
+    """
 
     def __init__(self, other: Observer | None = None) -> None:
         self.first: dict[str, int] = {}

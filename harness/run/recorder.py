@@ -78,7 +78,10 @@ class Recorder:
         error: str | None,
         node: str | None,
     ) -> Op:
-        """Write an event that happens now. Raises UnrecordableValue."""
+        """Append an event with the current time to the history, and return it.
+
+        Raises UnrecordableValue if the event cannot be encoded as JSON.
+        """
         version = None
         if value.__class__ is Versioned:
             value, version = value
@@ -117,7 +120,7 @@ class Recorder:
             self._on_error(self._failure)
 
     def close(self) -> None:
-        """Flush and close. Raises UnwritableHistory if anything was not written."""
+        """Flush and close the history file. Raises UnwritableHistory if any event could not be written."""
         self.flush()
         os.close(self._file)
         if self._failure is not None:

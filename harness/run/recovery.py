@@ -44,7 +44,7 @@ class Recovery:
         self.left_out = left_out
 
     async def run(self, clients: Generator) -> Generator | None:
-        """Run the clients until the system has recovered, and return what is left of their generator."""
+        """Run the clients until the system has recovered. Return a generator of their remaining work."""
         self.driver.begin_phase("recovery")
         if self.crowding is not None:
             self.crowding.begin_wait()
@@ -101,7 +101,7 @@ class Recovery:
             return has_recovered(event)
 
         async def probe_silent_nodes() -> None:
-            """Send read-only probes to each node that has not served a client yet, until it does."""
+            """Repeat the workload's probe on each node that has not served a client yet, until it does."""
             one = gen.each_thread(gen.until_ok(gen.repeat(test.workload.probe())))
             paced = gen.stagger(1 / test.rate, gen.on_threads(self._make_thread_filter(silent), one))
             await self.driver.drive(paced, deadline=deadline, stop_when=has_recovered_by_probe)

@@ -78,7 +78,7 @@ async def compare_replicas(
 
 
 def find_differences(copies: Mapping[str, Copy]) -> dict[str, dict[str, Versioned]]:
-    """Return the keys on which the copies differ, each with every node's value."""
+    """Compare the nodes' copies of the data. Map each key on which they differ to every node's value."""
     if not copies:
         return {}
     first = next(iter(copies.values()))

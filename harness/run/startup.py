@@ -61,8 +61,10 @@ async def _call_adapter(system: System, step: str, *given: object) -> None:
 
 
 async def _probe_node(test: Test, cluster: Cluster, node: str, began: float) -> str:
-    """Send the workload's probe to the node, and return "" if it is served. `await_nodes` retries on
-    errors."""
+    """Send the workload's probe operation to the node, and return "" if the node is serving requests.
+
+    Otherwise the client's error propagates, and the caller, `await_nodes`, tries again.
+    """
     operation = test.workload.probe()
     try:
         client = await test.workload.open(test, cluster, node)

@@ -37,7 +37,10 @@ class Batch(msgspec.Struct):
 
 
 def run_all(address: str, plan: Plan, work: Iterator[tuple[str, int]]) -> Iterator[SeedResult]:
-    """Run all seeds on the cluster, and yield each result as it arrives. Raises `dask.NoCluster`."""
+    """Simulate each (workload, seed) pair in `work` on the Dask cluster at `address`.
+
+    Yield the results as they arrive. Raises `dask.NoCluster`.
+    """
     client = dask.connect(address)
     try:
         from distributed import as_completed
@@ -60,7 +63,10 @@ def run_all(address: str, plan: Plan, work: Iterator[tuple[str, int]]) -> Iterat
 
 
 def _run_batch(encoded: bytes) -> bytes:
-    """Run an encoded batch in subprocesses, and return the encoded results."""
+    """Simulate the seeds of a JSON-encoded `Batch` in a subprocess, and return the results as JSON.
+
+    If the subprocess dies, its current seed counts as failed, and a new subprocess runs the rest.
+    """
     batch = msgspec.json.decode(encoded, type=Batch)
     done: list[SeedResult] = []
     while left := batch.work[len(done) :]:

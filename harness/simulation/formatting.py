@@ -15,7 +15,10 @@ from splitbrain.harness.terminal import make_printable
 
 
 def format_timeline(scenario: Scenario, played: SimulatedRun | None = None) -> str:
-    """Format the scenario as a timeline with one line per step, followed by its result."""
+    """Format the scenario as text, with one line for each operation or fault, in order of time.
+
+    The recorded failure follows. If `played` is given, so do that run's summary and evidence.
+    """
     lines = [f"{scenario.system}: {scenario.workload}, reads {scenario.reads}: {scenario.size()}"]
     if scenario.bug:
         lines.append(f"with the bug {scenario.bug}")
@@ -89,7 +92,10 @@ def _format_links(links: Any) -> str:
 
 
 def _is_list_of_length(value: Any, length: int) -> bool:
-    """Return whether the value is a list of that length. A hand-written scenario may have any value."""
+    """Return whether `value` is a list or tuple of `length` items.
+
+    The check is needed because a hand-written scenario may contain any value.
+    """
     return isinstance(value, list | tuple) and len(value) == length
 
 

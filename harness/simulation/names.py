@@ -12,9 +12,10 @@ _STEM_BYTES_MAX = 150
 
 
 def make_file_stem(workload: str) -> str:
-    """Return the workload's name as one ordinary path component. Raises `registry.UnknownName`.
+    """Convert a workload's name to a string that is safe to use as a file name.
 
-    A name that has to be changed gets a checksum, so that two workloads do not overwrite each other's files.
+    If the name has to be changed, a checksum is appended, so that two workloads do not overwrite each other's
+    files. Raises `registry.UnknownName`.
     """
     name = workload_of(workload).name
     stem = re.sub(r"[^\w.-]+", "-", name).lstrip(".-").encode()[:_STEM_BYTES_MAX].decode(errors="ignore")

@@ -20,7 +20,8 @@ RecordedFault = tuple[int, str, Any]
 class PhaseTimes:
     """The times at which a run's phases changed, in seconds since its first operation.
 
-    A replay uses these times, because a scenario does not list the events that the original run waited for.
+    The original run changed phase when some event happened, such as the system's recovery. A scenario does
+    not list those events, so a replay changes phase at these times instead.
     """
 
     heal_event: int
@@ -86,6 +87,6 @@ def _convert_to_scenario_faults(begun: Op, completed: Op | None) -> Iterator[Rec
 
 
 def extract_leader_lookups(history: History) -> list[Lookup]:
-    """Return the leader lookups that the nemesis made."""
+    """Return the recorded queries with which the nemesis asked the nodes who the leader is."""
     values = [end.value for _, end in history.nemesis if end is not None and isinstance(end.value, dict)]
     return [Lookup(*lookup) for value in values for lookup in value.get("lookups", ())]

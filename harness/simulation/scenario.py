@@ -68,8 +68,8 @@ class BrokenScenario(Exception):
 class Fault(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
     """A nemesis operation in a scenario, stored as `[at, f, value]`.
 
-    `at` is in seconds. `value` is resolved: it names the exact nodes or links, as `splitbrain.nemesis`
-    describes.
+    `at` is the time in seconds, and `f` is the operation's name, such as "start-kill". `value` names the
+    exact nodes or links to hit, in the format that `splitbrain.nemesis` describes.
     """
 
     at: Annotated[float, msgspec.Meta(ge=0)]
@@ -241,7 +241,10 @@ def _check_version(path: Path, data: bytes) -> None:
 
 
 def _check_limits(path: Path, scenario: Scenario) -> None:
-    """Raise LimitExceeded for too many nodes or clients, too late a time, or too long a schedule."""
+    """Raise LimitExceeded if the scenario exceeds an input limit.
+
+    The limits cover the numbers of nodes and clients, all times, and the length of the fault schedule.
+    """
     run_limits.check_nodes(scenario.nodes, scenario.world, f"{path}: nodes")
     limits.CLIENTS.check(scenario.concurrency, f"{path}: concurrency")
     seconds = {
@@ -318,9 +321,10 @@ def write(scenario: Scenario, path: Path) -> None:
 
 
 def check_trust(scenario: Scenario, path: Path, world: str | None = None) -> None:
-    """Check that the scenario in `path` may run without `--trust`, in its own world or in the user's `world`.
+    """Raise `trust.TrustRequired` if the scenario, read from `path`, may run only with `--trust`.
 
-    Raises `trust.TrustRequired` or `registry.UnknownName`.
+    `world` is the world that the user chose, or None to use the one that the scenario names. Also raises
+    `registry.UnknownName`.
     """
     trust.check_run(path, scenario, scenario.workload, None if world else scenario.world)
     operations = getattr(registry.create_system(scenario.system), "operations", ())
@@ -364,7 +368,10 @@ class RunResult:
 
     @property
     def failure(self) -> str | None:
-        """The failure signature, or None if the run was valid or showed only an allowed anomaly."""
+        """A short name for the run's failure, such as "invalid: linearizable".
+
+        It is None if the run was valid, or showed only an allowed anomaly.
+        """
         return None if self.results.outcome in KEPT else self.shown
 
     @property
@@ -401,7 +408,10 @@ class SimulatedRun(RunResult):
 
 
 def run_scenario(scenario: Scenario) -> RunResult:
-    """Run the scenario in its own world, without keeping files. Raises the same exceptions as `simulate`."""
+    """Run the scenario in the world that it names, and check its history. Nothing is saved in the store.
+
+    Raises the same exceptions as `simulate`.
+    """
     if scenario.world == Sim.name:
         return simulate(scenario)
     return _run_and_check(
@@ -482,7 +492,10 @@ def failure_signature(results: Results, safety_only: bool = False) -> str | None
 def record_scenario(
     record: TestRecord, test: Test, history: History, phases: PhaseRecorder, world: World, shown: str | None
 ) -> Scenario:
-    """Build the scenario that repeats a finished run."""
+    """Build a scenario that repeats the operations and faults of a finished run.
+
+    `shown` is the run's `failure_signature`, which is stored as the scenario's `failure`.
+    """
     departures = world.cluster.departures.happened if isinstance(world, Sim) and world.cluster else {}
     course = PhaseTimes.from_run(phases, history)
     faults, left_out = extract_faults(history, course.heal_event)

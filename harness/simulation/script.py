@@ -21,9 +21,10 @@ class Invocation(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fi
 
 
 class ScriptedGenerator(msgspec.Struct, frozen=True):
-    """A generator of the remaining invocations, sorted by time.
+    """A generator that replays a scenario's client operations at their recorded times.
 
-    An invocation waits while its thread is busy, without blocking those of other threads.
+    `left` has the operations that have not started yet, sorted by time. An operation waits while its thread
+    is busy, without blocking those of other threads.
     """
 
     left: tuple[Invocation, ...]

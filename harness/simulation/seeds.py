@@ -87,7 +87,10 @@ class SeedResult(msgspec.Struct, frozen=True):
 
     @property
     def failure(self) -> str | None:
-        """The failure signature, or None if the run was valid or showed only an allowed anomaly."""
+        """A short name for the run's failure, such as "invalid: linearizable".
+
+        It is None if the run was valid, or showed only an allowed anomaly.
+        """
         return None if self.outcome in KEPT else self.shown
 
 

@@ -168,7 +168,10 @@ def shrink(
 
 
 def _reproduce_on_real_processes(scenario: Scenario) -> RunResult:
-    """Run the scenario on real processes until its recorded failure returns. Raises ScenarioDoesNotFail."""
+    """Run the scenario on real processes until its recorded failure happens again, and return that run.
+
+    Raises ScenarioDoesNotFail after REAL_ATTEMPTS runs without the failure.
+    """
     for _ in range(REAL_ATTEMPTS):
         played = run_scenario(scenario)
         if played.shown is not None and scenario.failure in (None, played.shown):
@@ -252,7 +255,10 @@ def _keep_only_evidence_operations(state: Shrinker) -> None:
 
 
 def _keep_operations_near_evidence(state: Shrinker) -> None:
-    """Try keeping only the operations near the evidence, or else all operations up to shortly after it."""
+    """Try removing the operations that are far in time from those which show the failure.
+
+    If the failure then disappears, try removing only the later ones.
+    """
     played, scenario = state.played, state.best
     if played.evidence is None or not played.evidence.operations:
         return
@@ -329,7 +335,12 @@ def _drop_operations(state: Shrinker) -> None:
 
 
 def _remove_chunks(state: Shrinker, field: str, leave_out: Callable[..., bool], size_min: int = 0) -> None:
-    """Try removing chunks of a list: the whole list, then halves, and so on while they exceed `size_min`."""
+    """Shrink the list `field` of the best scenario by removing chunks of decreasing size.
+
+    First try removing the whole list, then each half, and so on while the chunks are longer than `size_min`.
+    `leave_out` takes the shortened list as the keyword argument `field`, and returns whether the scenario
+    still fails.
+    """
     if not getattr(state.best, field) or leave_out(**{field: []}):
         return
     size = (len(getattr(state.best, field)) + 1) // 2
@@ -355,7 +366,11 @@ def _reduce_fault_targets(state: Shrinker) -> None:
 
 
 def _reduce_clock_skew(state: Shrinker, position: int, node: str) -> None:
-    """Try removing a node's clock skew, or else only its drift or its offset. Real clocks cannot drift."""
+    """Try to simplify the clock skew of `node` in the fault at index `position`.
+
+    Remove the skew entirely, or else only its drift or only its offset. Removing the drift is useful because
+    real clocks cannot be made to drift.
+    """
     for right in ({"offset": 0.0, "rate": 1.0}, {"rate": 1.0}, {"offset": 0.0}):
         faults = list(state.best.faults)
         at, f, value = faults[position].at, faults[position].f, faults[position].value
@@ -383,7 +398,7 @@ def _drop_fault_targets(state: Shrinker, position: int, name: str) -> None:
 
 
 def _drop_nodes(state: Shrinker) -> None:
-    """Remove nodes while the failure remains, down to three."""
+    """Remove nodes from the scenario for as long as it still fails and has more than three."""
     while state.best.nodes > 3 and state.best.datacenters == 1:  # datacenters must have equal sizes
         if not any(
             state.try_candidate_with_reseeding(smaller)
@@ -408,7 +423,11 @@ def _generate_candidates_with_fewer_nodes(scenario: Scenario) -> Iterator[Scenar
 
 
 def _restrict_to_nodes(scenario: Scenario, kept: Sequence[str], servers: int) -> Scenario:
-    """Return the scenario with only the `kept` nodes, renamed n1, n2, ..., and without the others' events."""
+    """Return a copy of the scenario that has only the `kept` nodes, of which `servers` are servers.
+
+    Those nodes are renamed n1, n2 and so on. The other nodes lose their operations, and are removed from the
+    faults.
+    """
     new = {name: f"n{number}" for number, name in enumerate(kept, 1)}
     count = len(kept)
     threads: dict[int, int] = {}
@@ -442,12 +461,18 @@ def _restrict_to_nodes(scenario: Scenario, kept: Sequence[str], servers: int) ->
 
 
 def _find_unassigned_thread(threads: dict[int, int], place: int, nodes: int) -> int:
-    """Return the lowest unassigned thread that connects to the node at index `place`."""
+    """Return the lowest thread number that connects to the node at index `place`, and is not taken yet.
+
+    The values of `threads` are the numbers that are taken. Thread t connects to node t mod `nodes`.
+    """
     return place + nodes * sum(thread % nodes == place for thread in threads.values())
 
 
 def _rename_nodes_in_value(value: Any, new: dict[str, str]) -> Any:
-    """Return a fault's value with nodes renamed according to `new`, and all other nodes removed."""
+    """Return a copy of a fault's `value` with its nodes renamed by the mapping `new`.
+
+    Nodes that are not in `new` are removed.
+    """
     if not isinstance(value, dict):
         return value
     renamed = dict(value)

@@ -121,12 +121,14 @@ def sweep(
     on_seed: Callable[[SeedResult, SweepTotals], None] = lambda seed, tally: None,
     tally: SweepTotals | None = None,
 ) -> SweepTotals:
-    """Run every seed with every workload of the plan, and return the tally.
+    """Simulate every seed with every workload of the plan, and return the totals.
 
     The scenario of each failure or allowed anomaly is written at once into the directory `failures`. If `on`
-    is the address of a Dask scheduler, its workers run the seeds instead of `jobs` local processes.
+    is the address of a Dask scheduler, its workers run the seeds instead of `jobs` local processes. `on_seed`
+    is called after each result.
 
-    Raises `harness.workers.dask.NoCluster` or KeyboardInterrupt. Pass a `tally` to keep the partial results.
+    Raises `harness.workers.dask.NoCluster` or KeyboardInterrupt. To keep the partial results in that case,
+    pass your own `SweepTotals` as `tally`.
     """
     tally = SweepTotals() if tally is None else tally
     work = ((workload, seed) for seed in seeds for workload in plan.workloads)
@@ -169,8 +171,10 @@ def _watch_ctrl_c() -> Iterator[Event]:
 
 
 def _save_scenario(scenario: Scenario, path: Path, tally: SweepTotals) -> None:
-    """Write the scenario. A write error, such as a full disk, goes into the tally and does not end the
-    sweep."""
+    """Write the scenario to `path`, and count it in `tally`.
+
+    A write error, such as a full disk, is recorded in `tally` and does not end the sweep.
+    """
     try:
         path.parent.mkdir(parents=True, exist_ok=True)
         write(scenario, path)
@@ -265,8 +269,10 @@ def _init_worker() -> None:
 
 
 def _exit_with_parent() -> None:
-    """Exit when the parent dies. The worker would otherwise wait forever: its siblings keep the queue
-    open."""
+    """Wait for the parent process to die, and then end this worker process.
+
+    The worker would otherwise wait for work forever, because the other workers keep the queue open.
+    """
     parent = multiprocessing.parent_process()
     assert parent is not None
     parent.join()

@@ -136,7 +136,7 @@ def hold_run_lock(directory: Path) -> Iterator[None]:
 
 
 def write_test(directory: Path, record: TestRecord) -> None:
-    """Write test.json, without the secrets among its settings. Raises StoreError."""
+    """Write the record to the run's test.json, with secret settings redacted. Raises StoreError."""
     shown = msgspec.structs.replace(
         record,
         extra={name: redaction.redact_setting(name, value) for name, value in record.extra.items()},

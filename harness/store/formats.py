@@ -45,10 +45,10 @@ def reject_newer_format(place: object, data: bytes, known: int) -> None:
 
 
 def check_file(path: Path, data: bytes) -> None:
-    """Raise NewerFormat if a store file, such as test.json, was written in a newer format than this release
-    reads.
+    """Raise NewerFormat if the store file at `path`, whose content is `data`, has too new a format.
 
-    The file may also give the formats of history.jsonl and protocol.jsonl, which are checked too.
+    A file such as test.json may also state the formats of history.jsonl and protocol.jsonl. Those are checked
+    too.
     """
     if path.name not in _BY_FILE:
         return

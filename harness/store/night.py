@@ -144,7 +144,7 @@ class EntryRecord(msgspec.Struct, kw_only=True):
 
     @property
     def failures(self) -> list[Outcome]:
-        """The outcomes that fail the night. A system's known weakness is not among them."""
+        """The outcomes of the entry's failed runs, except for those that the adapter expects to fail."""
         unexpected = (run.outcome for run in self.runs if not run.expected)
         return [outcome for outcome in unexpected if outcome is not None and outcome not in store.KEPT]
 
@@ -244,7 +244,7 @@ def list_nights(root: Path) -> list[Path]:
 
 
 def list_hunts(folder: Path) -> list[Path]:
-    """Return the directories of the hunts of a night's plan, in the plan's order."""
+    """Return the directories of the hunts that belong to the night in `folder`, in the plan's order."""
     found = [path.parent for path in folder.glob(f"{_HUNTS}/*/night.json")]
     return sorted(one for one in found if not one.is_symlink() and not one.parent.is_symlink())
 
@@ -268,10 +268,10 @@ def read_recent_nights(root: Path) -> list[NightRecord]:
 
 
 def read(folder: Path) -> NightRecord:
-    """Read a night's record. If its process was killed, entries stored as running are returned as
-    interrupted.
+    """Read the night.json in `folder`.
 
-    Raises StoreError, or FileNotFoundError if there is no record.
+    If the night's process was killed, entries that are stored as running are returned as interrupted. Raises
+    StoreError, or FileNotFoundError if there is no such file.
     """
     before = is_running(folder)
     record = _load_night_record(folder)
@@ -302,9 +302,10 @@ class RecordWriter:
     """The only writer of a night's record. It holds the night's lock until it is closed."""
 
     def __init__(self, folder: Path, record: NightRecord | None = None) -> None:
-        """Lock the night, and save `record`, or by default load the stored one.
+        """Lock the night's directory `folder`, and write `record` to its night.json.
 
-        Raises StoreError if another process runs the night, or if it cannot be read or written.
+        If `record` is None, continue with the record that is stored there. Raises StoreError if another
+        process runs the night, or if the record cannot be read or written.
         """
         self.folder = folder
         for directory in (folder, folder / "output"):

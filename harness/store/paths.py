@@ -41,8 +41,10 @@ def is_inside(path: Path, directory: Path) -> bool:
 
 
 def may_follow(path: Path, directory: Path) -> bool:
-    """Return whether the path may be opened: it resolves to a place in `directory`, or `trust_links` is in
-    force."""
+    """Return whether `path` may be opened, given that it might be a symbolic link.
+
+    It may if it resolves to a place inside `directory`, or if `trust_links` has allowed all links.
+    """
     return _is_trusted or is_inside(path, directory)
 
 
@@ -69,7 +71,10 @@ def _is_pipe_or_device(path: Path) -> bool:
 
 
 def check_entries(directory: Path) -> None:
-    """Apply `require_safe_path` to each entry of a directory, which need not exist. Raises StoreError."""
+    """Raise StoreError if any file directly in `directory` is unsafe to open (see `require_safe_path`).
+
+    A directory that does not exist passes.
+    """
     try:
         entries = sorted(directory.iterdir())
     except OSError:

@@ -59,10 +59,13 @@ class Step(msgspec.Struct, frozen=True, omit_defaults=True):
 
 @runtime_checkable
 class ReportsProtocolSteps(Protocol):
-    """A cluster or an adapter that can report its nodes' protocol steps."""
+    """A cluster or an adapter that traces its nodes' protocol events, such as Raft messages and elections."""
 
     def steps(self) -> Sequence[Mapping[str, Any]]:
-        """Return the steps so far, with the fields of `Step` and with times of the event loop's clock."""
+        """Return the protocol events so far, each as a mapping with the fields of `Step`.
+
+        Their times are readings of the event loop's clock.
+        """
         ...
 
 

@@ -40,8 +40,10 @@ def redact_argument(word: str) -> str:
 
 
 def redact_configuration(text: str) -> str:
-    """Return a configuration file with its secrets hidden. It may be JSON, or lines that begin with a
-    name."""
+    """Return the text of a configuration file with its secrets hidden.
+
+    The file may be JSON, or have one setting per line with the name first.
+    """
     try:
         given = json.loads(text)
     except ValueError:

@@ -68,7 +68,7 @@ def list_failure_signatures(results: Results) -> list[str]:
 
 
 def list_verdict_symptoms(verdict: Verdict) -> list[str]:
-    """Return the symptoms of an invalid verdict, one for each kind of its evidence."""
+    """Return a short name for each kind of anomaly in an invalid verdict's evidence."""
     kinds = [str(one.details["kind"]) for one in verdict.evidence if "kind" in one.details] or [""]
     names = [
         BROKEN.get(f"{verdict.checker} {kind}")

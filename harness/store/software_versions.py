@@ -23,7 +23,10 @@ def collect_versions() -> dict[str, str]:
 
 @cache
 def _describe_checkout() -> dict[str, str]:
-    """Return the checked-out commit, which serves as the version of the user's own system."""
+    """Return `{CHECKOUT: commit}` for the current directory's Git checkout, or `{}` if there is none.
+
+    The commit serves as the version of the user's own system.
+    """
     commit = _run_git("describe", "--always", "--tags")
     if commit is None:
         return {}

@@ -91,7 +91,10 @@ class Spec(BaseSpec, frozen=True, kw_only=True):
 
 
 def node_names(count: int, datacenters: int = 1) -> list[str]:
-    """Return n1, n2, ...; with several datacenters, n11, n12, ..., n21, n22, ..."""
+    """Return the names of `count` nodes: "n1", "n2" and so on.
+
+    With several datacenters, the first digit is the datacenter's number: "n11", "n12", ..., "n21", "n22", ...
+    """
     size = count // datacenters
     homes = [""] if datacenters == 1 else [str(number) for number in range(1, datacenters + 1)]
     return [f"n{home}{number}" for home in homes for number in range(1, size + 1)]

@@ -45,7 +45,10 @@ class Night:
         ]
 
     def wait(self, entry: EntryRecord, session: pytest.Session) -> EntryRecord:
-        """Run the night until the entry has finished, and return its record. Raises StoreError."""
+        """Run the night's plan until `entry` has finished, and return the entry with its results.
+
+        The first call starts the night. Raises StoreError.
+        """
         if self._finished is None:
             selected = [getattr(item, "callspec", None) for item in session.items]
             ids = {one for spec in selected if spec is not None for one in spec.params.values()}

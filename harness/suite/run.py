@@ -154,7 +154,7 @@ def explain_failure(record: TestRecord, directory: Path, results: Results) -> st
 
 
 def _read_promise(directory: Path) -> str | None:
-    """Return the promise in the run's record, or None if the record cannot be read."""
+    """Return the text of the system's promise from the run's test.json, or None if that cannot be read."""
     from splitbrain.harness import store
 
     with suppress(store.StoreError, FileNotFoundError):

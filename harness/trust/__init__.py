@@ -54,10 +54,10 @@ class TrustRequired(Exception):
 
 
 def compute_trust_flag(check: Callable[[], object]) -> list[str]:
-    """Return `["--trust"]` if a command on a file needs that flag, and otherwise `[]`.
+    """Return `["--trust"]` if calling `check` shows that a file needs that flag, and otherwise `[]`.
 
-    `check` runs the trust checks on the file. They are evaluated as they would be in a newly started process.
-    Use this function only to print a command for a file that the user has just made.
+    `check` must run the trust checks on the file. They are evaluated as they would be in a newly started
+    process. Use this function only to print a command for a file that the user has just made.
     """
     try:
         with modules.assume_new_process():
@@ -87,10 +87,10 @@ def check_nemesis(file: Path, names: str) -> None:
 
 
 def check_run(file: Path, spec: BaseSpec, workload: str, world: str | None) -> None:
-    """Check that the run described by the untrusted `file` may be started without `--trust`.
+    """Raise TrustRequired if the run that the untrusted `file` describes may be started only with `--trust`.
 
-    The nemesis is left to `check_nemesis`. `world` is None if it comes from the command line and not the
-    file. Raises TrustRequired or `registry.UnknownName`.
+    The nemesis is not checked here: call `check_nemesis` for that. Pass None as `world` if the command line
+    chose the world, and not the file. Also raises `registry.UnknownName`.
     """
     if spec.agent:
         raise TrustRequired(file, "agent", " ".join(spec.agent), "is a command")

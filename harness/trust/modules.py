@@ -50,7 +50,7 @@ class ModuleLocation:
 
 
 def find(name: str) -> ModuleLocation | None:
-    """Find a module as `registry.import_class` would.
+    """Locate the module `name` without importing it, searching where `registry.import_class` would.
 
     Return None if even its outermost package is missing.
     """
@@ -172,7 +172,10 @@ def _has_splitbrain_import(start: ModuleLocation) -> bool:
 
 
 def _list_imported_names(found: ModuleLocation) -> Iterator[str]:
-    """Yield the absolute names that the module's source imports. Some of them are not modules."""
+    """Yield the absolute names of everything that the module's source imports.
+
+    `from a import b` yields both "a" and "a.b", although `b` may not be a module.
+    """
     spec = found.specs[-1]
     try:
         tree = ast.parse(Path(spec.origin or "").read_bytes())

@@ -39,10 +39,10 @@ def allow_imports_near(file: Path, *, is_trusted: bool) -> Iterator[None]:
 
 
 def build_pythonpath_prefix(file: Path) -> list[str]:
-    """Return the words `env PYTHONPATH=...` to put before a printed command that opens `file`.
+    """Return the words `env PYTHONPATH=...` if a suggested command on `file` needs them, or else `[]`.
 
-    They list the directories near other files from which this process has imported modules, and which the
-    command would not search by itself. The result is `[]` if there are none.
+    This process may have imported a user's modules from the directories near another file. The command would
+    only search the directories near `file`, so the prefix adds the others.
     """
     missed = [
         str(one)

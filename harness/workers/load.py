@@ -34,7 +34,7 @@ class CpuSample:
 
 
 def take_sample() -> CpuSample:
-    """Read the counters. They stay at 0 on systems other than Linux."""
+    """Read the operating system's CPU time counters. They stay at 0 on systems other than Linux."""
     return CpuSample(time.monotonic(), *_read_ticks(), _read_quota_seconds())
 
 
