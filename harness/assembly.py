@@ -227,7 +227,7 @@ def complete_record(record: TestRecord, test: Test, world: World) -> TestRecord:
         skipped={**record.skipped, **test.nemesis.skipped},
         versions=collect_versions(),
         said=collect_declared_properties(test, world),
-        judging=build_judging_record(test),
+        judging=collect_verdict_settings(test),
     )
 
 
@@ -246,7 +246,7 @@ def collect_declared_properties(test: Test, world: World) -> DeclaredPropertiesR
     )
 
 
-def build_judging_record(test: Test) -> VerdictSettingsRecord:
+def collect_verdict_settings(test: Test) -> VerdictSettingsRecord:
     """Collect the settings of the test's script and nemesis that affect the verdict, for storing in
     test.json."""
     return VerdictSettingsRecord(

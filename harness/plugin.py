@@ -70,7 +70,7 @@ def pytest_configure(config: pytest.Config) -> None:
     config.add_cleanup(cleanup.close)
     try:
         cleanup.enter_context(apply_limit_option(config.option))
-        validate.check_night(config.option)
+        validate.check_nightly_options(config.option)
     except (InvalidSetting, WrongOption) as error:
         raise pytest.UsageError(str(error)) from error
     if get_option_value(config.option, "seed") is None:
@@ -106,7 +106,7 @@ def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
         tests = list(metafunc.config.stash[_NIGHT].tests)
         metafunc.parametrize(FIXTURE, tests, ids=tests, indirect=True)
         return
-    plans = _list_selected_runs(metafunc.config)
+    plans = _list_workload_nemesis_pairs(metafunc.config)
     metafunc.parametrize(FIXTURE, plans, ids=["-".join(plan) for plan in plans], indirect=True)
 
 
@@ -147,7 +147,7 @@ def pytest_collection_modifyitems(config: pytest.Config, items: Sequence[pytest.
 def pytest_xdist_node_collection_finished(node: Any, ids: Sequence[str]) -> None:
     """Validate the options and print the header in the pytest-xdist controller, which collects no tests."""
     config: pytest.Config = node.config
-    plans = {"-".join(plan) for plan in _list_selected_runs(config)}
+    plans = {"-".join(plan) for plan in _list_workload_nemesis_pairs(config)}
     if _HEADER in config.stash or not any(plan in one.partition("[")[2] for one in ids for plan in plans):
         return
     _choose_world(config)
@@ -158,7 +158,7 @@ def pytest_xdist_node_collection_finished(node: Any, ids: Sequence[str]) -> None
         terminal.write_line(line)
 
 
-def _list_selected_runs(config: pytest.Config) -> list[tuple[str, str]]:
+def _list_workload_nemesis_pairs(config: pytest.Config) -> list[tuple[str, str]]:
     return [
         (workload, get_option_value(config.option, "nemesis"))
         for workload in _list_selected_workloads(config)
@@ -183,9 +183,11 @@ def _check_options(config: pytest.Config) -> None:
 
     try:
         validate.validate_options(config.option)
-        for number, (workload, nemesis) in enumerate(_list_selected_runs(config)):
+        for number, (workload, nemesis) in enumerate(_list_workload_nemesis_pairs(config)):
             test = _build_test(config, workload, nemesis)
-            if number == 0 and (missing := execution.find_missing(test, resolve.build_world(config.option))):
+            if number == 0 and (
+                missing := execution.find_missing_run_dependency(test, resolve.build_world(config.option))
+            ):
                 raise pytest.UsageError(missing)
             unpromised = assembly.explain_missing_promise(test)
             if unpromised and get_option_value(config.option, "workload") not in (None, "all"):
@@ -257,7 +259,7 @@ def _format_header_lines(config: pytest.Config) -> list[str]:
             f"start or initialize it{setting}"
         )
     with suppress(SetupError):  # the run reports it
-        shaped_by = _build_test(config, *_list_selected_runs(config)[0]).shaped_by(
+        shaped_by = _build_test(config, *_list_workload_nemesis_pairs(config)[0]).shaped_by(
             resolve.build_world(config.option)
         )
         lines += [f"splitbrain: links are shaped by {shaped_by}"] * (shaped_by is not None)
@@ -281,7 +283,7 @@ def _format_header_lines(config: pytest.Config) -> list[str]:
         for name in _list_selected_workloads(config)
     }
     skipped = {name: why for name, why in unpromised.items() if why is not None}
-    skipped.update(_build_test(config, *_list_selected_runs(config)[0]).nemesis.skipped)
+    skipped.update(_build_test(config, *_list_workload_nemesis_pairs(config)[0]).nemesis.skipped)
     return lines + [f"splitbrain: skipping {name}: {why}" for name, why in skipped.items()]
 
 

@@ -111,7 +111,7 @@ def create_by_name(kind: str, name: str, table: Mapping[str, str], protocol: typ
     return made
 
 
-def is_implementation(named: object, protocol: type) -> bool:
+def has_protocol_methods(named: object, protocol: type) -> bool:
     """Return whether `named` is a class that has all public methods of `protocol`.
 
     The class is not instantiated.

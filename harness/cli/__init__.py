@@ -47,7 +47,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
     """Run the command line, and return the exit code."""
     words = list(sys.argv[1:] if arguments is None else arguments)
     if words[:1] == ["test"] and not {"-h", "--help"} & set(words):
-        return _run_test(words[1:])
+        return _run_test_command(words[1:])
     from splitbrain.harness.options import apply_limit_option
 
     options = _build_parser().parse_args(words)
@@ -111,7 +111,7 @@ def _build_parser() -> argparse.ArgumentParser:
         metavar="SYSTEM",
         help="the system's name (default: proconsul)",
     )
-    bugs.set_defaults(run=_list_bugs)
+    bugs.set_defaults(run=_run_bugs_command)
 
     check.add_export_command(commands)
     index.add_index_commands(commands)
@@ -125,7 +125,7 @@ def _build_parser() -> argparse.ArgumentParser:
 # --- splitbrain test -----------------------------------------------------------------------------------
 
 
-def _run_test(words: Sequence[str]) -> int:
+def _run_test_command(words: Sequence[str]) -> int:
     """Implement `splitbrain test`: run pytest with the arguments `words`, and return its exit code.
 
     If an option is misspelled, suggest a correction.
@@ -148,7 +148,7 @@ def _run_test(words: Sequence[str]) -> int:
 # --- splitbrain bugs -----------------------------------------------------------------------------------
 
 
-def _list_bugs(options: argparse.Namespace) -> int:
+def _run_bugs_command(options: argparse.Namespace) -> int:
     from splitbrain.harness import registry
 
     try:

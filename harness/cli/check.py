@@ -67,7 +67,7 @@ def add_check_command(commands: Any) -> None:
     arguments.add_arguments(check)
     add_trust_option(
         check,
-        partial(_run_with_limits, "check", _run_check),
+        partial(_run_with_limit_overrides, "check", _run_check),
         "import any code that a run names, and follow its symbolic links",
     )
 
@@ -88,11 +88,13 @@ def add_export_command(commands: Any) -> None:
     )
     arguments.add_arguments(export)
     add_trust_option(
-        export, partial(_run_with_limits, "export", _run_export), "follow symbolic links that leave a run"
+        export,
+        partial(_run_with_limit_overrides, "export", _run_export),
+        "follow symbolic links that leave a run",
     )
 
 
-def _run_with_limits(
+def _run_with_limit_overrides(
     name: str, command: Callable[[argparse.Namespace], int], options: argparse.Namespace
 ) -> int:
     try:
@@ -155,7 +157,7 @@ def _run_check(options: argparse.Namespace) -> int:
                     show_compilation("splitbrain check:", sys.stderr),
                     search_path.allow_imports_near(history, is_trusted=options.trust),
                 ):
-                    results, advice = _check_path(history, options)
+                    results, advice = _check_run_history_or_report(history, options)
             except (
                 BrokenHistory,
                 limits.LimitExceeded,
@@ -202,8 +204,8 @@ def _validate_stored_run(path: Path) -> None:
 
     directory = path.parent if path.name == "history.jsonl" else path
     if os.path.lexists(directory / "test.json"):
-        paths.check_entries(directory)
-        formats.check_directory(directory)
+        paths.require_safe_directory_entries(directory)
+        formats.check_directory_formats(directory)
 
 
 def _format_summary_lines(results: Results) -> list[str]:
@@ -295,7 +297,7 @@ def _suggest_model(history: History, model: str) -> str | None:
     )
 
 
-def _check_path(path: Path, options: argparse.Namespace) -> tuple[Results, str | None]:
+def _check_run_history_or_report(path: Path, options: argparse.Namespace) -> tuple[Results, str | None]:
     """Check the run directory, history file or HTML report at `path`.
 
     Return the results, and advice on another `--model` if the chosen model does not suit the history.

@@ -56,7 +56,7 @@ def _run_clean(options: argparse.Namespace) -> int:
         print_error(f"splitbrain clean: {options.store}: there is no such directory")
         return USAGE_ERROR
     try:
-        formats.check_store(options.store)
+        formats.check_store_formats(options.store)
     except NewerFormat as error:
         print_error(make_printable(f"splitbrain clean: {error}; nothing was deleted"))
         return BROKEN_INPUT

@@ -25,10 +25,10 @@ def add_hosts_command(commands: Any) -> None:
         "selects one group",
     )
     add_limit_option(parser.add_argument)
-    parser.set_defaults(run=_list_hosts)
+    parser.set_defaults(run=_run_hosts_command)
 
 
-def _list_hosts(options: argparse.Namespace) -> int:
+def _run_hosts_command(options: argparse.Namespace) -> int:
     from splitbrain.harness.worlds import SetupError
     from splitbrain.harness.worlds.ssh import hosts
 

@@ -67,7 +67,7 @@ def _run_hunt_command(options: argparse.Namespace) -> int:
         return _print_error(str(error), USAGE_ERROR)
     signal.signal(signal.SIGTERM, night.interrupt_on_sigterm)
     with closing(writer):
-        return _run_and_report(writer, space, root, machines)
+        return _run_hunt_and_print_summary(writer, space, root, machines)
 
 
 def _list_options_for_every_trial(options: argparse.Namespace) -> list[str]:
@@ -142,7 +142,9 @@ def _format_resume_hint(writer: RecordWriter, root: Path) -> str:
     return night.format_resume_hint("hunt", root, lambda: _check_hunt_trust(writer))
 
 
-def _run_and_report(writer: RecordWriter, space: TrialSpace, root: Path, machines: Machines) -> int:
+def _run_hunt_and_print_summary(
+    writer: RecordWriter, space: TrialSpace, root: Path, machines: Machines
+) -> int:
     from splitbrain.harness.hunt import session
     from splitbrain.harness.hunt.obstacles import HuntAborted
     from splitbrain.harness.index.hunt import summarize

@@ -64,7 +64,7 @@ def _rebuild_index(options: argparse.Namespace) -> int:
     if not options.store.is_dir():
         return _report_missing_store("index", options.store)
     try:
-        formats.check_store(options.store)
+        formats.check_store_formats(options.store)
         _print_line(str(index.update(options.store, again=True)))
     except StoreError as error:
         return _report_error(f"splitbrain index: {format_without_store_advice(error)}", BROKEN_INPUT)
@@ -78,7 +78,7 @@ def _run_serve(options: argparse.Namespace) -> int:
     if not options.store.is_dir():
         return _report_missing_store("serve", options.store)
     try:
-        formats.check_store(options.store)
+        formats.check_store_formats(options.store)
         serving = create_server(options.store, options.port)
     except NewerFormat as error:
         return _report_error(f"splitbrain serve: {error}", BROKEN_INPUT)
@@ -106,7 +106,7 @@ def _run_compare(options: argparse.Namespace) -> int:
     from splitbrain.harness.store import StoreError, formats
 
     try:
-        formats.check_store(options.store)
+        formats.check_store_formats(options.store)
         seen = nights.read_store(options.store)
         sides = [select_runs_to_compare(seen, name) for name in (options.before, options.after)]
     except UnknownRunSelection as error:

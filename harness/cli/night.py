@@ -124,7 +124,7 @@ def _run_night_command(options: argparse.Namespace) -> int:
         run_hunts = partial(
             nightly.run_unfinished_hunts, writer, root, machines, _print_line, is_local=options.on is None
         )
-        return _run_and_report(scheduler, writer, root, run_hunts)
+        return _run_night_and_print_outcomes(scheduler, writer, root, run_hunts)
     finally:
         writer.close()
 
@@ -254,7 +254,7 @@ def _format_night_resume_hint(writer: RecordWriter, root: Path) -> str:
     return format_resume_hint("night", root, lambda: _check_night_trust(writer))
 
 
-def _run_and_report(
+def _run_night_and_print_outcomes(
     scheduler: Scheduler, writer: RecordWriter, root: Path, run_hunts: Callable[[], list[Outcome]]
 ) -> int:
     from splitbrain.harness.run.checking import pick_most_severe
@@ -265,7 +265,7 @@ def _run_and_report(
     try:
         of_hunts = run_hunts()
         for entry in scheduler.run_entries():
-            _print_line(format_entry(entry))
+            _print_line(format_entry_outcome(entry))
     except KeyboardInterrupt:
         return _print_error(f"stopped by Ctrl-C: {_format_night_resume_hint(writer, root)}", INTERRUPTED)
     except StoreError as error:
@@ -282,7 +282,7 @@ def _run_and_report(
     return EXIT_CODES[pick_most_severe(["valid", *outcomes])]
 
 
-def format_entry(entry: EntryRecord) -> str:
+def format_entry_outcome(entry: EntryRecord) -> str:
     """Format a plan entry's outcome as one line. If the entry has no outcome, give the reason instead."""
     from splitbrain.harness.store import KEPT
 

@@ -323,15 +323,14 @@ def _run_shrink(options: argparse.Namespace) -> int:
         sys.stderr.write(f"\r{runs:5} runs: {scenario.size()}".ljust(79))
         sys.stderr.flush()
 
-    def format_command(name: str) -> str:
+    def format_command_on_shrunk_scenario(name: str) -> str:
         # The result names only what this process has run: the user's options, or a scenario that passed.
         flag = ["--trust"] if options.trust else suggest_trust_flag(out, small or scenario)
         return shlex.join([*search_path.build_pythonpath_prefix(out), "splitbrain", name, *flag, str(out)])
 
     def report_run_limit(runs: int) -> None:
-        sys.stderr.write(
-            f"\nstopped after {runs} runs (--runs); to go on: {make_printable(format_command('shrink'))}"
-        )
+        command = make_printable(format_command_on_shrunk_scenario("shrink"))
+        sys.stderr.write(f"\nstopped after {runs} runs (--runs); to go on: {command}")
 
     path, record, interrupted = Path(options.scenario), None, False
     try:
@@ -386,7 +385,7 @@ def _run_shrink(options: argparse.Namespace) -> int:
     else:
         _print_lines(formatting.format_timeline(small))
     _print_line(kept)
-    _print_line(f"for its report: {format_command('replay')}")
+    _print_line(f"for its report: {format_command_on_shrunk_scenario('replay')}")
     if interrupted:
         _print_line("stopped by Ctrl-C: the scenario may shrink further")
         return INTERRUPTED

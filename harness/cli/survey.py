@@ -234,11 +234,11 @@ def save_row(new: SurveyRow, root: Path, table: Path) -> None:
         links = [_format_report_links(row, relpath(root, table.parent)) for row in rows]
     else:
         reports = table.with_stem(f"{table.stem}-reports")
-        reports.write_text("\n".join(_format_reports(rows, table)) + "\n")
+        reports.write_text("\n".join(_format_markdown_reports(rows, table)) + "\n")
         links = [f"[report]({reports.name}#{number}-{row.system})" for number, row in enumerate(rows, 1)]
     before, mark, rest = table.read_text().partition(_TABLE_HEADER) if table.exists() else ("", "", "")
     after = "".join(dropwhile(lambda line: line.startswith("|"), (mark + rest).splitlines(keepends=True)))
-    table.write_text(before + "\n".join(_format_table(rows, links)) + "\n" + after)
+    table.write_text(before + "\n".join(_format_markdown_table(rows, links)) + "\n" + after)
 
 
 def _read_rows(root: Path) -> list[SurveyRow]:
@@ -253,7 +253,7 @@ def _format_report_links(row: SurveyRow, root: str) -> str:
     return " ".join(f"[{seed}]({root}/{run.folder}/report.html)" for seed, run in enumerate(row.runs, 1))
 
 
-def _format_table(rows: Sequence[SurveyRow], links: Sequence[str]) -> Iterator[str]:
+def _format_markdown_table(rows: Sequence[SurveyRow], links: Sequence[str]) -> Iterator[str]:
     yield f"{_TABLE_HEADER} options | expected | found, run by run | report |"
     yield "|---|---|---|---|---|---|"
     for row, link in zip(rows, links, strict=True):
@@ -283,7 +283,7 @@ def _format_outcomes(row: SurveyRow) -> str:
     return outcomes if row.is_confirmed else f"**{outcomes}; expected {row.known.expected}**"
 
 
-def _format_reports(rows: Sequence[SurveyRow], table: Path) -> Iterator[str]:
+def _format_markdown_reports(rows: Sequence[SurveyRow], table: Path) -> Iterator[str]:
     yield "# Reports of the survey\n"
     yield f"`splitbrain survey` writes this page: the verdicts of each run in [the table]({table.name})."
     for number, row in enumerate(rows, 1):

@@ -20,7 +20,7 @@ from splitbrain.harness.assembly import (
 )
 from splitbrain.harness.execution.inspection import hold_for_inspection
 from splitbrain.harness.execution.recheck import suggest_trust_flag
-from splitbrain.harness.execution.warmup import WarmUp, lock_unless_compiled
+from splitbrain.harness.execution.warmup import CheckerWarmUpProcess, lock_unless_compiled
 from splitbrain.harness.history import History
 from splitbrain.harness.run.checking import decide_outcome, judge, write_results_and_report
 from splitbrain.harness.run.crowding import CROWDED, CpuLoadMonitor
@@ -37,7 +37,7 @@ class MissingDependency(Exception):
     """A dependency of the world or the system is missing. The message says how to install it."""
 
 
-def find_missing(test: Test, world: World) -> str | None:
+def find_missing_run_dependency(test: Test, world: World) -> str | None:
     """Return a message that names a missing dependency of the world or the system, and how to install it.
 
     Return None if nothing is missing.
@@ -71,7 +71,7 @@ def execute(
     Raises MissingDependency if a dependency is not installed, and StoreError or UnwritableHistory if no event
     can be written. Raises KeyboardInterrupt on Ctrl-C before the first operation, and on a second Ctrl-C.
     """
-    if (missing := find_missing(test, world)) is not None:
+    if (missing := find_missing_run_dependency(test, world)) is not None:
         raise MissingDependency(missing)
     try:
         record = msgspec.structs.replace(record, shaped_by=test.shaped_by(world))
@@ -83,7 +83,7 @@ def execute(
         record = complete_record(record, test, world)
         store.write_test(directory, record)
         write_sources(directory, test)
-        with nullcontext() if is_trial else closing(WarmUp([record.workload, *soon])):
+        with nullcontext() if is_trial else closing(CheckerWarmUpProcess([record.workload, *soon])):
             problems, phases = _run_with_progress(
                 record, test, world, directory, terminal, stop_on_violation, crowding
             )

@@ -86,7 +86,7 @@ def _upgrade_record(record: TestRecord, results: Results | None, untrusted: bool
             raise
         test = assembly.build_test(record, from_record=True)
     said = record.said or assembly.collect_declared_properties(test, registry.create_world(record.world))
-    judging = assembly.build_judging_record(test)
+    judging = assembly.collect_verdict_settings(test)
     if results is not None:
         verdicts = {verdict.checker: verdict.valid for verdict in results.verdicts}
         if said.replicated and "replicas" not in verdicts:

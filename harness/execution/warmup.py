@@ -32,7 +32,7 @@ _SEARCH = "search"
 last."""
 
 
-class WarmUp:
+class CheckerWarmUpProcess:
     """A background process that compiles the Numba functions which the given workloads' checkers need.
 
     No process is started if all of them are already cached.
@@ -96,7 +96,7 @@ def _get_compiled_marker_path(workload: str) -> Path:
 
 
 def _main(workloads: Sequence[str]) -> None:
-    threading.Thread(target=_end_with_parent, daemon=True).start()
+    threading.Thread(target=_exit_when_parent_ends, daemon=True).start()
     if sys.platform == "linux":
         from splitbrain.harness.worlds import linux
 
@@ -117,7 +117,7 @@ def _main(workloads: Sequence[str]) -> None:
                     _get_compiled_marker_path(workload).touch()
 
 
-def _end_with_parent() -> None:
+def _exit_when_parent_ends() -> None:
     """Kill this process and its children once the parent ends, which closes standard input."""
     os.read(0, 1)
     _kill_process_group(os.getpid())

@@ -67,14 +67,14 @@ def run_unfinished_hunts(
                 finally:
                     writer.record.spent_seconds += record.spent_seconds - spent_before
                     writer.save()
-            if _has_begun_trial(record):
+            if _has_started_any_trial(record):
                 outcomes.append(summarize(record).outcome)
             if record.finished is None:
                 outcomes.append("setup failed")
     return outcomes
 
 
-def _has_begun_trial(record: NightRecord) -> bool:
+def _has_started_any_trial(record: NightRecord) -> bool:
     return any(entry.state != "skipped" for entry in record.entries)
 
 
@@ -95,7 +95,7 @@ def _run_hunt(
                 for name in ("system", "world", "workload", "nemesis")
             }
             record.entries.append(EntryRecord(**names, seed=hunt.seed, state="skipped", reason=str(error)))
-        if not _has_begun_trial(record):
+        if not _has_started_any_trial(record):
             record.finished = store.format_current_time()
         writer.save()
         if not summarize(record).conclusive_trial_count:

@@ -9,12 +9,12 @@ from contextlib import ExitStack, closing
 from pathlib import Path
 
 from splitbrain.harness import index, store
-from splitbrain.harness.execution.warmup import WarmUp
+from splitbrain.harness.execution.warmup import CheckerWarmUpProcess
 from splitbrain.harness.hunt import trials
 from splitbrain.harness.hunt.obstacles import StartFailureDetector
 from splitbrain.harness.hunt.space import TrialSpace
 from splitbrain.harness.index import hunt as result
-from splitbrain.harness.night.admission import SharedMachine
+from splitbrain.harness.night.admission import AdaptiveLocalPool
 from splitbrain.harness.night.process import Machines, ThisMachine
 from splitbrain.harness.night.scheduler import Scheduler
 from splitbrain.harness.store.night import HuntRecord, NightRecord, PlanRecord, RecordWriter
@@ -48,8 +48,8 @@ def run(
     hunt.features, hunt.events, hunt.left_out = space.features, dict(space.events), dict(space.left_out)
     with ExitStack() as stack:
         if isinstance(machines, ThisMachine):
-            machines = stack.enter_context(closing(SharedMachine(space.workloads, machines.jobs)))
-            stack.enter_context(closing(WarmUp(space.workloads)))
+            machines = stack.enter_context(closing(AdaptiveLocalPool(space.workloads, machines.jobs)))
+            stack.enter_context(closing(CheckerWarmUpProcess(space.workloads)))
         drawn, progress = trials.draw_trials(space, record), _ProgressPrinter(record, say)
         scheduler = Scheduler(writer, root, machines, drawn=drawn, on_change=progress.print_new_verdicts)
         budget = result.format_duration(scheduler.remaining_seconds())

@@ -11,7 +11,7 @@ from dataclasses import dataclass, replace
 
 from splitbrain import workloads
 from splitbrain.harness import assembly, registry
-from splitbrain.harness.execution import find_missing
+from splitbrain.harness.execution import find_missing_run_dependency
 from splitbrain.harness.faults.kinds import MAINTENANCE
 from splitbrain.harness.night.plan import PlanError
 from splitbrain.harness.options import (
@@ -83,7 +83,7 @@ def build_space(fixed: Sequence[str], *, is_local: bool = True) -> TrialSpace:
     promised, sentences = [*promises], [*promises.values()]
     tests = {count: _build_test(options, promised[0]) for count, options in widest.items()}
     test, world = _build_test(largest, promised[0]), resolve.build_world(largest)
-    if is_local and (missing := find_missing(test, world)) is not None:
+    if is_local and (missing := find_missing_run_dependency(test, world)) is not None:
         raise PlanError(missing)
     settings, left_out = _select_settings(test, declared, can_ask=is_local and not world.foreign)
     return TrialSpace(

@@ -106,7 +106,7 @@ def _write_pages(seen: StoreSnapshot, names: Sequence[str]) -> None:
 
     folders = [seen.root / nights.FOLDER / name for name in names]
     for folder in folders:
-        formats.check_directory(paths.require_safe_path(folder))
+        formats.check_directory_formats(paths.require_safe_path(folder))
     for folder in folders:
         folder.mkdir(parents=True, exist_ok=True)
     seen = seen.with_pages(names)

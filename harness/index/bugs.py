@@ -111,7 +111,7 @@ def track_bugs(nights: Sequence[Night]) -> list[Bug]:
         could = judged & np.isin(series, np.unique(series[mine]))  # rule 2
         could[mine] = True
         tries = np.flatnonzero(could)
-        bug = _track_bug(system, symptom, runs, mine, tries, nights[-1])
+        bug = _build_bug(system, symptom, runs, mine, tries, nights[-1])
         failed = any(runs[at].outcome in FAILED for at in mine)
         if failed or not _is_inconclusive_cause_resolved(bug, runs[mine[-1] + 1 :]):
             found.append(bug)
@@ -149,7 +149,7 @@ def _bug_sort_key(bug: Bug) -> tuple[object, ...]:
     )
 
 
-def _probability_of_clean_streak(seen: int, tried: int, quiet: int) -> float:
+def _compute_clean_streak_probability(seen: int, tried: int, quiet: int) -> float:
     """Return the probability that a bug which is still present stays hidden for `quiet` runs in a row.
 
     The bug's rate is estimated from the past, when it showed in `seen` of `tried` runs. See rule 3 of this
@@ -167,14 +167,14 @@ def _count_runs_until_fixed(seen: int, tried: int, quiet: int) -> int | None:
     The bug showed in `seen` of `tried` runs, and then stayed away for `quiet` runs. Return None if those
     `quiet` runs are not enough.
     """
-    if _probability_of_clean_streak(seen, tried, quiet) >= CHANCE:
+    if _compute_clean_streak_probability(seen, tried, quiet) >= CHANCE:
         return None
     return bisect_left(
-        range(quiet), True, key=lambda less: _probability_of_clean_streak(seen, tried, less) < CHANCE
+        range(quiet), True, key=lambda less: _compute_clean_streak_probability(seen, tried, less) < CHANCE
     )
 
 
-def _track_bug(
+def _build_bug(
     system: str, symptom: str, runs: Sequence[Digest], hits: IntArray, tries: IntArray, night: Night
 ) -> Bug:
     """Build the `Bug` for one kind of failure (`symptom`) of one system, with its status after `night`.
@@ -215,7 +215,7 @@ def _track_bug(
         tried=tried,
         silent=runs[tries[last + 1]] if quiet else None,
         quiet=quiet,
-        chance=_probability_of_clean_streak(seen, tried, quiet),
+        chance=_compute_clean_streak_probability(seen, tried, quiet),
         lately=[(runs[tries[at]], at in shows[-LATELY:]) for at in lately],
         fixed_in="" if enough is None else runs[tries[last + enough]].night,
     )

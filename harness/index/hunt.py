@@ -134,7 +134,7 @@ def summarize(record: NightRecord) -> HuntSummary:
                 outcomes["unknown"] += 1
                 doubts[entry.reason].append(entry)
             continue
-        outcome, trial = entry.trial_runs[0].outcome or "unknown", _get_first_trial(entry)
+        outcome, trial = entry.trial_runs[0].outcome or "unknown", _get_first_run_statistics(entry)
         outcomes[outcome] += 1
         if outcome not in KEPT:
             (failures if outcome in FAILED else doubts)[trial.cause].append(entry)
@@ -236,7 +236,7 @@ def _list_option_values(entry: EntryRecord, option: str) -> list[str]:
     return [word.partition("=")[2] for word in entry.shown if word.startswith(f"--{option}=")]
 
 
-def _get_first_trial(entry: EntryRecord) -> TrialRecord:
+def _get_first_run_statistics(entry: EntryRecord) -> TrialRecord:
     trial = entry.trial_runs[0].trial
     assert trial is not None
     return trial
@@ -245,7 +245,7 @@ def _get_first_trial(entry: EntryRecord) -> TrialRecord:
 def _count_reproductions(entry: EntryRecord) -> int:
     """Count the reruns of a failed trial that failed with the same cause."""
     reruns = [run.trial for run in entry.trial_runs[1:] if run.trial is not None]
-    return sum(_get_first_trial(entry).cause in trial.symptoms for trial in reruns)
+    return sum(_get_first_run_statistics(entry).cause in trial.symptoms for trial in reruns)
 
 
 def _build_failure_groups(trials: Mapping[str, Sequence[EntryRecord]]) -> list[FailureGroup]:

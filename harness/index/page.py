@@ -63,7 +63,7 @@ def render_night_page(view: NightView, *, within: bool, live: bool = False) -> s
             (key, line) for key, mine in view.lines.items() for line in mine if line.is_worse is not None
         ],
         figures={name: said for name, said in FIGURES.items() if any(name in drawn for _, drawn in trends)},
-        months=_group_by_month(view.store, up),
+        months=_build_calendar_by_month(view.store, up),
         latest=[
             _build_calendar_square(view.store, night, up) for night in reversed(view.store.nights[-_LATE:])
         ],
@@ -91,7 +91,7 @@ def _build_calendar_square(seen: StoreSnapshot, night: Night, up: str) -> Calend
     return CalendarSquare(night, tone, words.format_outcome_counts(night.runs), href)
 
 
-def _group_by_month(seen: StoreSnapshot, up: str) -> Sequence[tuple[str, Sequence[CalendarSquare]]]:
+def _build_calendar_by_month(seen: StoreSnapshot, up: str) -> Sequence[tuple[str, Sequence[CalendarSquare]]]:
     """Return the calendar's squares, one per night, grouped by month with the newest month first."""
     months = [
         (f"{month[:4]}-{month[4:]}", [_build_calendar_square(seen, night, up) for night in some])

@@ -119,7 +119,7 @@ class _Handler(SimpleHTTPRequestHandler):
         except (OSError, ValueError):  # too long a name, or a null byte
             return None
         is_public = file.name in (REPORT, nights.PAGE) or file.match("nodes/*/log")
-        return file if is_public and paths.may_follow(file, self._pages.root) else None
+        return file if is_public and paths.may_open_path(file, self._pages.root) else None
 
     def _check_host_header(self) -> bool:
         """Return whether the request's Host header names this machine. If it does not, respond with 403."""
@@ -153,7 +153,7 @@ class _Handler(SimpleHTTPRequestHandler):
         """
         if file.name != REPORT or file.exists() or not (file.parent / "test.json").is_file():
             return False
-        return all(paths.may_follow(part, self._pages.root) for part in file.parent.iterdir())
+        return all(paths.may_open_path(part, self._pages.root) for part in file.parent.iterdir())
 
     def _send_html(self, text: bytes, tag: str | None = None) -> None:
         self.send_response(HTTPStatus.OK)

@@ -28,7 +28,7 @@ TRIALS_PER_CORE_MAX = 12
 MEMORY_RESERVE_BYTES = 2 << 30
 
 
-class SharedMachine:
+class AdaptiveLocalPool:
     """The local machine as a pool of workers for a hunt. It runs more trials at once while it has spare
     capacity.
 
@@ -43,7 +43,7 @@ class SharedMachine:
         self._least = ThisMachine(jobs).count_slots()
         self._cores = capacity.usable_cores()
         self._workers: list[Process] = []
-        self._samples = deque([load.take_sample()])
+        self._samples = deque([load.sample_cpu_counters()])
         self._last_start = -math.inf
         self._server: ForkServer | None = None
 
@@ -55,23 +55,23 @@ class SharedMachine:
         return max(self._least, min(len(self._workers) + 1, TRIALS_PER_CORE_MAX * self._cores))
 
     def _has_spare_capacity(self) -> bool:
-        now = load.take_sample()
+        now = load.sample_cpu_counters()
         self._samples.append(now)
         while len(self._samples) > 2 and now.seconds - self._samples[1].seconds >= WINDOW_SECONDS:
             self._samples.popleft()
-        measured = now.load_since(self._samples[0])
+        measured = now.compute_load_since(self._samples[0])
         return (
             measured is not None
             and measured < LOAD_MAX
             and now.seconds - self._last_start >= SPACING_CORE_SECONDS / self._cores
-            and capacity.available_memory_bytes() >= MEMORY_RESERVE_BYTES
+            and capacity.read_available_memory_bytes() >= MEMORY_RESERVE_BYTES
         )
 
     def start_worker(self, job: Job, output: Path) -> Process:
         if job.trial is not None:
             job.trial.is_overbooked = self._is_fixed and self._least > self._cores
         self._workers.append(self._spawn_process(job, output))
-        self._last_start = load.take_sample().seconds
+        self._last_start = load.sample_cpu_counters().seconds
         return self._workers[-1]
 
     def _spawn_process(self, job: Job, output: Path) -> Process:

@@ -24,7 +24,7 @@ from typing import IO, Any
 import msgspec
 
 from splitbrain.harness import store
-from splitbrain.harness.night.process import Process, mark_ended
+from splitbrain.harness.night.process import Process, mark_interrupted_if_running
 from splitbrain.harness.night.work import Job
 from splitbrain.harness.store.night import EntryRecord
 from splitbrain.harness.workers import dask
@@ -191,7 +191,7 @@ def _run_job(asked: bytes) -> bytes:
             elif wanted and task.state != "executing":
                 wanted = False
                 process.interrupt()
-        mark_ended(entry, process.wait_for_exit())
+        mark_interrupted_if_running(entry, process.wait_for_exit())
         packed = io.BytesIO()
         with tarfile.open(fileobj=packed, mode="w:gz", compresslevel=1) as archive:
             for run in entry.runs:

@@ -21,7 +21,7 @@ def build_worker_environment() -> dict[str, str]:
     return os.environ | {"PYTHONPATH": path, _SAVED: os.environ.get("PYTHONPATH", "")}
 
 
-def restore_user_path() -> None:
+def restore_user_pythonpath() -> None:
     """Put the user's PYTHONPATH back into a worker's environment. The worker's `sys.path` is unchanged."""
     if saved := os.environ.get(_SAVED):
         os.environ["PYTHONPATH"] = saved

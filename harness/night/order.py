@@ -19,7 +19,7 @@ from splitbrain.harness.store.night import NOT_VALID_BEFORE, EntryRecord, NightR
 _HARDEST = ("all", "swarm")
 
 
-class _LastResult(NamedTuple):
+class _PreviousEntryResult(NamedTuple):
     """The result of a plan entry in the most recent night that ran it."""
 
     nights_ago: int
@@ -43,11 +43,11 @@ def order_entries(entries: Iterable[EntryRecord], earlier: Sequence[NightRecord]
     `earlier` has the previous nights, the newest first. An entry that failed in its last night gets the seed
     that failed. An entry's `because` is set to the reason for its priority, if there is one.
     """
-    last: dict[tuple[str, ...], _LastResult] = {}
+    last: dict[tuple[str, ...], _PreviousEntryResult] = {}
     for ago, night in enumerate(earlier, 1):
         for entry in night.entries:
             if entry.outcomes:  # even if it was killed during a rerun
-                last.setdefault(entry.key, _LastResult(ago, entry))
+                last.setdefault(entry.key, _PreviousEntryResult(ago, entry))
     arranged = []
     for entry in entries:
         known = last.get(entry.key)
@@ -58,11 +58,11 @@ def order_entries(entries: Iterable[EntryRecord], earlier: Sequence[NightRecord]
             entry.because = "never done before"
         elif known is not None and known.nights_ago > 1:
             entry.because = f"not done for {known.nights_ago - 1} night{'s' * (known.nights_ago > 2)}"
-        arranged.append((_compute_priority(known), -_count_fault_kinds(entry.nemesis), entry))
+        arranged.append((_compute_entry_priority(known), -_count_fault_kinds(entry.nemesis), entry))
     return [entry for *_, entry in sorted(arranged, key=lambda one: one[:2])]
 
 
-def _compute_priority(known: _LastResult | None) -> tuple[int, int]:
+def _compute_entry_priority(known: _PreviousEntryResult | None) -> tuple[int, int]:
     if known is None:
         return 1, 0
     return (0, 0) if known.failed else (2, -known.nights_ago)

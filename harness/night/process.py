@@ -72,7 +72,7 @@ class ThisMachine:
         """Allow `jobs` entries at a time; by default one for each core, if there is enough memory."""
         self.jobs = jobs
         self._room = jobs or max(
-            1, min(capacity.usable_cores(), int(capacity.available_memory_bytes() // _MEMORY_BYTES))
+            1, min(capacity.usable_cores(), int(capacity.read_available_memory_bytes() // _MEMORY_BYTES))
         )
 
     def count_slots(self) -> int:
@@ -89,7 +89,7 @@ class Process:
         self._output = output
         self.has_ended = False
         with output.open("wb") as file:
-            self._process = _start_interpreter(file) if server is None else server.fork(file)
+            self._process = _start_worker_process(file) if server is None else server.fork(file)
         if job.entry.world == SIMULATED_WORLD:
             niceness = max(_NICE, os.getpriority(os.PRIO_PROCESS, 0))  # only root may lower it
             os.setpriority(os.PRIO_PROCESS, self._process.pid, niceness)
@@ -133,7 +133,7 @@ class Process:
         return f"its process {how}: {' / '.join(last) or 'no output'}"
 
 
-def _start_interpreter(stderr: IO[bytes]) -> subprocess.Popen[bytes]:
+def _start_worker_process(stderr: IO[bytes]) -> subprocess.Popen[bytes]:
     return subprocess.Popen(
         [sys.executable, "-P", "-m", "splitbrain.harness.night.work"],
         stdin=subprocess.PIPE,
@@ -145,7 +145,7 @@ def _start_interpreter(stderr: IO[bytes]) -> subprocess.Popen[bytes]:
     )
 
 
-def mark_ended(entry: EntryRecord, died: str | None) -> EntryRecord:
+def mark_interrupted_if_running(entry: EntryRecord, died: str | None) -> EntryRecord:
     """Mark `entry` as interrupted if its worker exited while the entry was running, and return the entry.
 
     `died` describes how the worker died, and is stored as the reason.

@@ -32,7 +32,7 @@ from typing import TextIO
 
 from splitbrain.harness import index, store
 from splitbrain.harness.night import plan
-from splitbrain.harness.night.process import Machines, Worker, mark_ended
+from splitbrain.harness.night.process import Machines, Worker, mark_interrupted_if_running
 from splitbrain.harness.night.work import Job, TrialContext
 from splitbrain.harness.options import IN_MEMORY, SIMULATED_WORLD, resolve
 from splitbrain.harness.store import StoreError
@@ -148,7 +148,7 @@ class Scheduler:
         self._next_save = time.monotonic() + _SAVE_SPACING * (time.process_time() - began)
         self._is_saved = True
 
-    def _save_change(self, entry: EntryRecord) -> None:
+    def _save_after_entry_change(self, entry: EntryRecord) -> None:
         """Save night.json after `entry` has changed.
 
         During a hunt, the file is saved at once only if the entry has failed, and otherwise periodically.
@@ -176,7 +176,7 @@ class Scheduler:
                     break
                 raise StoreError(f"{self._root}: only {free >> 20} MB are free, too few for another run")
             entry.state = "running"
-            self._save_change(entry)
+            self._save_after_entry_change(entry)
             output = self._writer.folder / "output" / f"{number}.txt"
             job = Job(
                 entry=entry,
@@ -266,7 +266,7 @@ class Scheduler:
         for number, worker in self._receive_updates():
             if worker is None:
                 self._prioritize_simulation(self.record.entries[number])
-            self._save_change(self.record.entries[number])
+            self._save_after_entry_change(self.record.entries[number])
             if worker is not None:
                 worker.acknowledge()
                 self._on_change(number)
@@ -294,7 +294,9 @@ class Scheduler:
                 continue
             self._selector.unregister(worker.stdout)
             del self._workers[number]
-            self.record.entries[number] = mark_ended(self.record.entries[number], worker.wait_for_exit())
+            self.record.entries[number] = mark_interrupted_if_running(
+                self.record.entries[number], worker.wait_for_exit()
+            )
             yield number, None
 
     def _stop_workers(self) -> None:

@@ -165,11 +165,11 @@ class EntryRunner:
                 self._mark_interrupted(why)
             else:
                 if failed is not None and failed.result.outcome != results.outcome:
-                    self._store_failure(test_record, failed)
+                    self._store_unreproduced_failure(test_record, failed)
                 self._record_outcome(done, directory, results)
         except KeyboardInterrupt:
             done.seconds = round(time.monotonic() - began, 3)
-            self._recover_stored_failure(done)
+            self._record_failure_after_ctrl_c(done)
             raise
         self._send_update(entry)
         if self._trial is not None:
@@ -187,7 +187,7 @@ class EntryRunner:
 
     # --- In a hunt
 
-    def _recover_stored_failure(self, done: RunRecord) -> None:
+    def _record_failure_after_ctrl_c(self, done: RunRecord) -> None:
         """Keep the failure of a hunt's trial that Ctrl-C interrupted after its verdict had been written.
 
         If verdicts.json shows a failure, write the run's report, and record the outcome in `done`.
@@ -251,7 +251,7 @@ class EntryRunner:
         for seed in range(entry.seed, entry.seed + entry.seeds):
             if entry.tried and not self._has_time_left():
                 break
-            tried = sweep.play_seed(common, entry.workload, seed)
+            tried = sweep.run_seed_with_history(common, entry.workload, seed)
             entry.tried += 1
             if tried.result.failure is not None:
                 return tried
@@ -260,7 +260,7 @@ class EntryRunner:
                 told = time.monotonic()
         return None
 
-    def _store_failure(self, test_record: TestRecord, failed: sweep.SeedRun) -> None:
+    def _store_unreproduced_failure(self, test_record: TestRecord, failed: sweep.SeedRun) -> None:
         """Save the run `failed` in the store, so that its failure is not lost.
 
         This is needed when a seed failed in a simulator sweep, but had a different outcome when it was rerun.
@@ -282,12 +282,14 @@ class EntryRunner:
         smallest = scenario.read(folder / "scenario.json")
         deadline = min(self._deadline, time.monotonic() + SHRINK_SECONDS)
 
-        def remember_smallest(found: scenario.Scenario, runs: int) -> None:
+        def remember_smallest_scenario(found: scenario.Scenario, runs: int) -> None:
             nonlocal smallest
             smallest = found
 
         try:
-            shrink.shrink(smallest, on_progress=remember_smallest, enough=lambda: time.monotonic() > deadline)
+            shrink.shrink(
+                smallest, on_progress=remember_smallest_scenario, enough=lambda: time.monotonic() > deadline
+            )
         except shrink.ScenarioDoesNotFail:  # the scenario lacks some of the run's random choices
             return
         except KeyboardInterrupt:
@@ -311,7 +313,7 @@ def main() -> None:
     output.
     """
     signal.signal(signal.SIGINT, signal.default_int_handler)  # a script's background job ignores it
-    import_path.restore_user_path()
+    import_path.restore_user_pythonpath()
     told = os.fdopen(os.dup(1), "wb")
     os.dup2(2, 1)
     # Unbuffered, because Python cannot exit while a daemon thread holds the lock of a buffer.

@@ -45,12 +45,12 @@ class WrongOption(Exception):
     """An error for an invalid command-line option. The message names the option and gives the reason."""
 
 
-def default_nodes(datacenters: int) -> int:
+def get_default_node_count(datacenters: int) -> int:
     """Return the default number of nodes in each datacenter."""
     return 5 if datacenters == 1 else 3
 
 
-def default_servers(nodes: int) -> int:
+def get_default_server_count(nodes: int) -> int:
     """Return the default number of servers in a datacenter of `nodes` nodes."""
     return min(nodes, 5)
 
@@ -190,8 +190,8 @@ TABLE: Sequence[Option] = (
     ),
     Option(
         "nodes",
-        f"how many nodes in each datacenter (default: {default_nodes(1)}; with several datacenters: "
-        f"{default_nodes(2)})",
+        f"how many nodes in each datacenter (default: {get_default_node_count(1)}; with several datacenters: "
+        f"{get_default_node_count(2)})",
         field="nodes",
         parse=parse_count,
     ),

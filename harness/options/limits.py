@@ -8,7 +8,7 @@ from splitbrain.harness import limits
 from splitbrain.harness.options import SIMULATED_WORLD
 
 
-def check_nodes(nodes: int, world: str, place: str) -> None:
+def check_node_count(nodes: int, world: str, place: str) -> None:
     """Raise LimitExceeded if a run in `world` may not have this many nodes.
 
     The simulator has a limit of its own, because its time and memory grow with the square of the node count.
@@ -19,7 +19,7 @@ def check_nodes(nodes: int, world: str, place: str) -> None:
         limits.SIMULATED_NODES.check(nodes, place)
 
 
-def check_schedule(seconds: float, interval: float | None, place: str) -> None:
+def check_fault_count(seconds: float, interval: float | None, place: str) -> None:
     """Raise LimitExceeded if a run of `seconds` with a fault every `interval` seconds would have too many
     faults.
 

@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from splitbrain.harness import limits
-from splitbrain.harness.options import TABLE, build_parser, default_nodes, default_servers
+from splitbrain.harness.options import TABLE, build_parser, get_default_node_count, get_default_server_count
 
 if TYPE_CHECKING:
     from splitbrain.harness.store.spec import Spec
@@ -39,8 +39,8 @@ def spec_to_arguments(spec: Spec) -> list[str]:
     # With --hosts or --containers, the default is one node for each of them.
     placed = any(getattr(spec, option.field) for option in TABLE if option.world and option.field)
     implied = {
-        "nodes": None if placed else default_nodes(spec.datacenters),
-        "servers": default_servers(nodes),
+        "nodes": None if placed else get_default_node_count(spec.datacenters),
+        "servers": get_default_server_count(nodes),
         "rate": defaults.rate,
         "time_limit": defaults.time_limit,
     }
@@ -79,15 +79,19 @@ def recover_pytest_command(arguments: Sequence[str], *, load_plugin: bool) -> li
     if list(arguments[: len(ours)]) == ours:
         return [*build_command_prefix(), *build_parser().parse_known_args(arguments[len(ours) :])[1]]
     plugin = ["-p", "splitbrain.harness.plugin"] if load_plugin else []
-    return [*_find_script("pytest", "pytest"), *plugin, *build_parser().parse_known_args(arguments)[1]]
+    return [
+        *_find_script_command("pytest", "pytest"),
+        *plugin,
+        *build_parser().parse_known_args(arguments)[1],
+    ]
 
 
 def build_command_prefix() -> list[str]:
     """Return the argv prefix that invokes `splitbrain test` from the current directory."""
-    return [*_find_script("splitbrain", "splitbrain.harness.cli"), "test"]
+    return [*_find_script_command("splitbrain", "splitbrain.harness.cli"), "test"]
 
 
-def _find_script(name: str, module: str) -> list[str]:
+def _find_script_command(name: str, module: str) -> list[str]:
     """Return the shortest command that starts the console script `name` of this Python installation.
 
     If the script is not installed, the command is `python -m module`.

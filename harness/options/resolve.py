@@ -18,8 +18,8 @@ from splitbrain.harness.options import (
     TABLE,
     Options,
     WrongOption,
-    default_nodes,
-    default_servers,
+    get_default_node_count,
+    get_default_server_count,
     get_option_value,
     rerun,
 )
@@ -49,14 +49,14 @@ def choose_world(options: Options) -> str | None:
     elif get_option_value(options, "system") == IN_MEMORY:
         chosen = IN_MEMORY
     else:
-        missing = _find_missing_for_real_world()
+        missing = _find_missing_real_world_dependency()
         chosen = REAL_WORLD if missing is None else SIMULATED_WORLD
     options.splitbrain_world = chosen
     return missing
 
 
 @cache
-def _find_missing_for_real_world() -> str | None:
+def _find_missing_real_world_dependency() -> str | None:
     """Return what this machine lacks to run nodes as real processes, or None if it lacks nothing."""
     from splitbrain.harness import registry
 
@@ -103,7 +103,7 @@ def list_node_names(options: Options) -> list[str]:
     if (number := get_option_value(options, "nodes")) is not None:
         return node_names(number * datacenters, datacenters)
     if there is None:
-        return node_names(default_nodes(datacenters) * datacenters, datacenters)
+        return node_names(get_default_node_count(datacenters) * datacenters, datacenters)
     if len(there) % datacenters:
         raise SetupError(
             f"--datacenters={datacenters}: {len(there)} nodes cannot be divided evenly among them"
@@ -120,7 +120,7 @@ def build_spec_fields(options: Options) -> dict[str, Any]:
         if option.field is not None and (parsed := get_option_value(options, option.name)) is not None
     }
     names = list_node_names(options)
-    return {"servers": default_servers(len(names) // given["datacenters"]), **given, "nodes": names}
+    return {"servers": get_default_server_count(len(names) // given["datacenters"]), **given, "nodes": names}
 
 
 def build_spec(options: Options, workload: str, nemesis: str) -> Spec:

@@ -11,7 +11,7 @@ from splitbrain.harness.options import (
     TABLE,
     Options,
     WrongOption,
-    default_nodes,
+    get_default_node_count,
     get_option_value,
     resolve,
 )
@@ -28,13 +28,13 @@ def validate_options(options: Options) -> None:
     from splitbrain.harness.worlds import SetupError
 
     _check_limits(options)
-    _check_faults(options)
+    _check_fault_options(options)
     try:
-        _check_world(options)
+        _check_world_options(options)
         nodes = len(resolve.list_node_names(options)) // get_option_value(options, "datacenters")
         _check_datacenters(options)
         _check_settings(options)
-        _check_bug(options)
+        _check_bug_option(options)
     except (registry.UnknownName, SetupError) as error:
         raise WrongOption(str(error)) from error
     if (servers := get_option_value(options, "servers")) is not None and servers > nodes:
@@ -42,7 +42,7 @@ def validate_options(options: Options) -> None:
         raise WrongOption(f"--servers={servers}: there are only {nodes} nodes{where}")
 
 
-def check_night(options: Options) -> None:
+def check_nightly_options(options: Options) -> None:
     """Raise WrongOption if the options conflict with the presence or absence of `--nightly`.
 
     `--plan` and `--budget` require `--nightly`, and `--stop-on-violation` cannot be combined with it.
@@ -78,14 +78,14 @@ def _check_limits(options: Options) -> None:
     )
     given = [f"--nodes={nodes}"] * (nodes is not None) + [f"--datacenters={datacenters}"] * (datacenters > 1)
     try:
-        total = (nodes or default_nodes(datacenters)) * datacenters
-        run_limits.check_nodes(total, get_option_value(options, "world"), " ".join(given) or "--nodes")
+        total = (nodes or get_default_node_count(datacenters)) * datacenters
+        run_limits.check_node_count(total, get_option_value(options, "world"), " ".join(given) or "--nodes")
         limits.CLIENTS.check(clients, f"--concurrency={clients}")
         if _list_nemeses(options) != {"none"}:
             times = {name: get_option_value(options, name) for name in ("time-limit", "interval")}
             place = " ".join(f"--{name}={seconds:g}" for name, seconds in times.items() if seconds)
             seconds = times["time-limit"] or _USUAL_TIME_LIMIT_SECONDS
-            run_limits.check_schedule(seconds, times["interval"], place or "--time-limit")
+            run_limits.check_fault_count(seconds, times["interval"], place or "--time-limit")
     except (limits.LimitExceeded, limits.InvalidSetting) as error:
         raise WrongOption(str(error)) from error
 
@@ -94,7 +94,7 @@ def _list_nemeses(options: Options) -> set[str]:
     return {name.strip().partition(":")[0] for name in get_option_value(options, "nemesis").split(",")}
 
 
-def _check_faults(options: Options) -> None:
+def _check_fault_options(options: Options) -> None:
     """Raise WrongOption if an option about faults, such as `--moment`, conflicts with `--nemesis` or
     `--interval`."""
     nemeses = _list_nemeses(options)
@@ -125,7 +125,7 @@ def _check_settings(options: Options) -> None:
             raise WrongOption(f"--upgrade-to={change}: {why}")
 
 
-def _check_bug(options: Options) -> None:
+def _check_bug_option(options: Options) -> None:
     """Raise WrongOption if `--bug` names a bug that cannot be injected into the selected system."""
     from splitbrain.harness import registry
     from splitbrain.harness.systems import unknown_bug
@@ -165,7 +165,7 @@ def _check_datacenters(options: Options) -> None:
         raise WrongOption(f"--wan-latency: the {chosen.name} world cannot delay traffic between nodes")
 
 
-def _check_world(options: Options) -> None:
+def _check_world_options(options: Options) -> None:
     """Raise WrongOption if the options do not suit the selected world.
 
     They do not suit it if an option belongs to another world, if `--nodes` exceeds the listed hosts or

@@ -53,7 +53,7 @@ def render_page(run: Run) -> str:
     """Render the run's report as HTML."""
     from splitbrain.harness.report import figures
 
-    data, shown = _build_content(run)
+    data, shown = _build_report_content(run)
     bokeh = figures.read_bokeh_script() if "charts" in data else ""
     word, tone, why = formatting.build_headline(run.results)
     scripts = {name: (_HERE / f"{name}.js").read_text(encoding="utf-8") for name in ("page", "protocol")}
@@ -70,8 +70,8 @@ def render_page(run: Run) -> str:
         faults=formatting.get_fault_statistics(run.results),
         models=list(formatting.describe_consistency_models(run.results)),
         command=shlex.join(run.test.command) if run.test is not None else "",
-        bokeh=_compress(bokeh.encode()),
-        data=_compress(_encode_json(data)),
+        bokeh=_compress_to_base64(bokeh.encode()),
+        data=_compress_to_base64(_encode_json(data)),
         protocol=data.get("protocol"),
         carried=embedded_run.pack(run.directory),
         texts=read_source_files(run),
@@ -79,7 +79,7 @@ def render_page(run: Run) -> str:
     )
 
 
-def _build_content(run: Run) -> tuple[dict[str, Any], dict[str, Any]]:
+def _build_report_content(run: Run) -> tuple[dict[str, Any], dict[str, Any]]:
     """Return the report's content as two dicts: the data for its JavaScript, and its template variables."""
     from splitbrain.harness.report import (
         cycle,
@@ -93,7 +93,7 @@ def _build_content(run: Run) -> tuple[dict[str, Any], dict[str, Any]]:
     )
 
     history = run.history
-    seconds = series.duration_seconds(history) if history is not None else 0.0
+    seconds = series.get_duration_seconds(history) if history is not None else 0.0
     data: dict[str, Any] = {"seconds": seconds}
     shown: dict[str, Any] = {
         "seconds": seconds, "marks": [], "functions": [], "latencies": [], "operations": 0, "ended": {},
@@ -151,7 +151,7 @@ def _build_history_content(run: Run, data: dict[str, Any]) -> dict[str, Any]:
     latencies = series.build_latency_table(history)
     if len(history):
         data["charts"] = charts.build_document(
-            series.duration_seconds(history),
+            series.get_duration_seconds(history),
             operations,
             faults,
             marks,
@@ -216,7 +216,7 @@ def _encode_json(data: dict[str, Any]) -> bytes:
     return msgspec.json.encode(data)
 
 
-def _compress(data: bytes) -> str:
+def _compress_to_base64(data: bytes) -> str:
     """Compress `data` with gzip, and encode it as base64 for embedding in the HTML page.
 
     The result is about a third of the size, and contains no markup.

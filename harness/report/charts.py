@@ -82,8 +82,8 @@ def build_document(
     if len(operations.start):
         roots += [
             charts.draw_latency(operations),
-            charts.draw_quantiles(rates),
-            charts.draw_rate(rates),
+            charts.draw_latency_quantiles(rates),
+            charts.draw_throughput(rates),
             charts.draw_timeline(operations),
         ]
     if offsets:
@@ -161,7 +161,7 @@ class _ChartFactory:
         plot.add_tooltips(points, _TIP)
         return plot
 
-    def draw_quantiles(self, rates: series.Rates) -> Figure:
+    def draw_latency_quantiles(self, rates: series.Rates) -> Figure:
         finite = np.concatenate(
             [values[np.isfinite(values) & (values > 0)] for values in rates.quantiles.values()]
         )
@@ -175,7 +175,7 @@ class _ChartFactory:
             plot.draw("Scatter", source, map_columns("x", "y"), tag=name, size=3)
         return plot
 
-    def draw_rate(self, rates: series.Rates) -> Figure:
+    def draw_throughput(self, rates: series.Rates) -> Figure:
         high = max(1.0, *(float(values.max()) for values in (rates.ok, rates.fail, rates.info)))
         plot = self._new_figure("rate", 190, _make_axis_range(0, high * 1.08), label="operations per second")
         edges = np.repeat(rates.edges, 2)[1:-1]
@@ -336,7 +336,7 @@ class _ChartFactory:
         plot = Figure(name, height, self.span, y_range, label=label, log=log)
         if log:
             decades = [10.0**power for power in range(-9, 5)]
-            plot.set_ticks(decades, {decade: _format_tick(decade) for decade in decades})
+            plot.set_ticks(decades, {decade: _format_duration_tick(decade) for decade in decades})
         for mark, source in zip(self.marks, self.fault_sources, strict=True):
             if len(source):
                 plot.draw(
@@ -394,7 +394,7 @@ def _normalize_status(status: str) -> str:
     return status if status in series.STATUSES else "unknown"
 
 
-def _format_tick(decade: float) -> str:
+def _format_duration_tick(decade: float) -> str:
     unit, size = next(
         one for one in (("s", 1.0), ("ms", 1e-3), ("µs", 1e-6), ("ns", 1e-9)) if decade >= one[1] * 0.99
     )

@@ -110,7 +110,7 @@ def lay_out(history: History | None, evidence: Evidence) -> Cycle | None:
     characters = max(4, *(len(line) for each in lines for line in each)) if any(lines) else 4
     width = characters * CHARACTER_WIDTH + 2 * _PAD
     height = (1 + max(map(len, lines))) * _LINE + _PAD
-    centres = _place_boxes(len(words), width, height)
+    centres = _compute_box_centres(len(words), width, height)
     left, top = min(x for x, _ in centres) - width / 2 - 2, min(y for _, y in centres) - height / 2 - 2
     if len(words) == 2:
         top -= _BEND
@@ -147,7 +147,7 @@ def _wrap_text(text: str) -> list[str]:
     return lines if len(lines) <= _LINES_MAX else [*lines[: _LINES_MAX - 1], "…"]
 
 
-def _place_boxes(count: int, width: float, height: float) -> list[tuple[float, float]]:
+def _compute_box_centres(count: int, width: float, height: float) -> list[tuple[float, float]]:
     if count == 2:
         return [(0.0, 0.0), (width + 1.4 * _ARROW, 0.0)]
     across, down = width * 0.6 + 40, height + 40.0

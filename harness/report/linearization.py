@@ -49,7 +49,7 @@ _Moment = tuple[float, int, int]
 """The sort key of an operation's start or end: (event or time, 0 for a start or 1 for an end, operation)."""
 
 
-class _Operation(msgspec.Struct):
+class _RecordedOperation(msgspec.Struct):
     event: int = -1
     process: int | str = "?"
     text: str = "?"
@@ -60,7 +60,7 @@ class _Operation(msgspec.Struct):
 class _RecordedLinearization(msgspec.Struct):
     """The order in which the checker linearized operations until it got stuck, as stored in its evidence."""
 
-    operations: list[_Operation]
+    operations: list[_RecordedOperation]
     kind: str = "linearization"
     order: list[int] = []
     states: list[Any] = []
@@ -274,12 +274,12 @@ class _LinearizationLayout:
         ends = [
             x[self.moments[at][0]] + _measure_label(labels[at])
             for at in self.shown
-            if not self._has_ended(at)
+            if not self._has_known_end(at)
         ]
         open_end = max([*x.values(), *ends]) + 40 if ends else 0.0
         return x, dots, breaks, max([*x.values(), open_end, lane])
 
-    def _has_ended(self, at: int) -> bool:
+    def _has_known_end(self, at: int) -> bool:
         return self.moments[at][1] is not None
 
     def _seconds_between_events(
@@ -300,7 +300,7 @@ class _LinearizationLayout:
 
     def _format_bar_label(self, at: int) -> str:
         text = format_value(self.operations[at].text, LABEL_MAX)
-        return f"✕ {text}" if at == self.stuck else text if self._has_ended(at) else f"{text} (unknown)"
+        return f"✕ {text}" if at == self.stuck else text if self._has_known_end(at) else f"{text} (unknown)"
 
     def _format_state_label(self, number: int) -> str:
         """Return the label of the state after `number` steps, or "" if the evidence has no states."""
@@ -341,7 +341,9 @@ def _format_states(states: list[Any], steps: int) -> list[str]:
     return texts if len(texts) == steps + 1 else []
 
 
-def _find_operation_indices(history: History | None, operations: list[_Operation]) -> list[int | None]:
+def _find_operation_indices(
+    history: History | None, operations: list[_RecordedOperation]
+) -> list[int | None]:
     """Return each operation's index in `History.operations`, or None for one that is not there."""
     if history is None or not len(history.operations):
         return [None] * len(operations)
@@ -355,7 +357,7 @@ def _find_operation_indices(history: History | None, operations: list[_Operation
 
 
 def _build_event_sort_keys(
-    history: History | None, operations: list[_Operation], places: list[int | None]
+    history: History | None, operations: list[_RecordedOperation], places: list[int | None]
 ) -> list[tuple[_Moment, _Moment | None]]:
     """Return a (start, end) pair of keys for each operation, which sort these events in order of occurrence.
 
@@ -377,7 +379,9 @@ def _build_event_sort_keys(
     return made
 
 
-def _row_sort_key(history: History | None, one: _Operation, place: int | None) -> tuple[str, int, str]:
+def _row_sort_key(
+    history: History | None, one: _RecordedOperation, place: int | None
+) -> tuple[str, int, str]:
     """Return (node, process, label) for an operation's row. Rows are sorted by this tuple."""
     node = history.ops[int(history.operations.invoke[place])].node if history and place is not None else None
     number = one.process if isinstance(one.process, int) else -1

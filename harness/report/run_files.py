@@ -91,7 +91,7 @@ def load(directory: Path) -> Run:
     """Load all readable files of the run. Raises NotADirectoryError or NewerFormat."""
     if not directory.is_dir():
         raise NotADirectoryError(f"{directory}: no such run directory")
-    formats.check_directory(directory)
+    formats.check_directory_formats(directory)
     warnings: list[str] = []
     test = _read_record(directory / "test.json", TestRecord, "the run's settings are unknown", warnings)
     results = _read_record(
@@ -106,7 +106,7 @@ def load(directory: Path) -> Run:
     for path in directory.glob("nodes/*/log"):
         if not path.is_file():
             warnings.append(f"{path.relative_to(directory)} is not shown: it is not a regular file.")
-        elif paths.may_follow(path, directory):
+        elif paths.may_open_path(path, directory):
             logs.append((path.parent.name, path))
         else:
             warnings.append(
@@ -132,7 +132,11 @@ def read_source_files(run: Run) -> Sequence[tuple[str, str]]:
     found = []
     for path in [*sources, *configuration]:
         try:
-            if paths.may_follow(path, run.directory) and path.is_file() and path.stat().st_size <= _TEXT_MAX:
+            if (
+                paths.may_open_path(path, run.directory)
+                and path.is_file()
+                and path.stat().st_size <= _TEXT_MAX
+            ):
                 text = path.read_text(encoding="utf-8")
                 shown = text if path in sources else redaction.redact_configuration(text)
                 found.append((path.relative_to(run.directory).as_posix(), shown))

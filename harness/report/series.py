@@ -102,7 +102,7 @@ class StatusInterval:
     end: float
 
 
-def duration_seconds(history: History) -> float:
+def get_duration_seconds(history: History) -> float:
     """Return the time of the history's last event, in seconds."""
     return float(history.time[-1]) / 1e9 if len(history) else 0.0
 
@@ -111,7 +111,7 @@ def build_operation_columns(history: History, test: TestRecord | None, nodes: Se
     columns = history.operations
     start = history.time[columns.invoke] / 1e9
     completed = columns.complete >= 0
-    end = np.where(completed, history.time[columns.complete] / 1e9, duration_seconds(history))
+    end = np.where(completed, history.time[columns.complete] / 1e9, get_duration_seconds(history))
     row, rows = _assign_rows(history, test, nodes)
     text: list[str] = []
     hints: dict[int, str] = {}
@@ -182,7 +182,7 @@ def extract_fault_intervals(
             began = get_effect_time_ns(order, done) / 1e9
             since = (began, describe_fault_effect(nodes, done.value)) if order.f in mark.start else None
         if since is not None:
-            found.append(FaultInterval(number, since[0], duration_seconds(history), since[1]))
+            found.append(FaultInterval(number, since[0], get_duration_seconds(history), since[1]))
     return sorted(found, key=lambda fault: fault.start)
 
 
@@ -204,7 +204,7 @@ def extract_clock_offsets(history: History) -> Offsets:
 
 def compute_rates(history: History) -> Rates:
     columns = history.operations
-    total = max(duration_seconds(history), 1e-6)
+    total = max(get_duration_seconds(history), 1e-6)
     width = _round_up_bin_width(total / min(max(len(columns) / BIN_OPERATIONS_MIN, 10), BINS_MAX))
     count = max(1, round(total / width))
     edges = np.append(np.arange(count, dtype=np.float64) * width, total)  # the last bin takes the remainder
@@ -260,7 +260,7 @@ def extract_membership_intervals(history: History, nodes: Sequence[str]) -> list
         return []
     columns = history.operations
     chosen = columns.take(columns.f == history.fs.index("members"))
-    end = duration_seconds(history)
+    end = get_duration_seconds(history)
     held: dict[str, dict[str, tuple[str, float]]] = {}
     bands: list[StatusInterval] = []
     order = np.argsort(np.where(chosen.complete >= 0, chosen.complete, chosen.invoke), kind="stable").tolist()

@@ -31,19 +31,19 @@ class CpuLoadMonitor:
         """Start measuring. `is_overbooked` means that the hunt is set to run more trials at once than there
         are cores."""
         self.is_overbooked = is_overbooked
-        self._first = self._sample = load.take_sample()
+        self._first = self._sample = load.sample_cpu_counters()
         self._has_saturated_wait = False
         self._waits_left = EXTRA_WAITS
 
-    def begin_wait(self) -> None:
-        self._sample, self._waits_left = load.take_sample(), EXTRA_WAITS
+    def begin_measuring_wait(self) -> None:
+        self._sample, self._waits_left = load.sample_cpu_counters(), EXTRA_WAITS
 
     def should_wait_again(self) -> bool:
         """Return whether to retry a wait that has just timed out.
 
         A wait is retried if the CPUs were saturated while it lasted, at most EXTRA_WAITS times.
         """
-        earlier, self._sample = self._sample, load.take_sample()
+        earlier, self._sample = self._sample, load.sample_cpu_counters()
         is_saturated = _is_saturated(earlier, self._sample)
         self._has_saturated_wait |= is_saturated
         self._waits_left -= 1
@@ -51,8 +51,8 @@ class CpuLoadMonitor:
 
     def was_saturated(self) -> bool:
         """Return whether the processors were saturated over the whole run, or over a wait that timed out."""
-        return self._has_saturated_wait or _is_saturated(self._first, load.take_sample())
+        return self._has_saturated_wait or _is_saturated(self._first, load.sample_cpu_counters())
 
 
 def _is_saturated(earlier: load.CpuSample, later: load.CpuSample) -> bool:
-    return (later.load_since(earlier) or 0.0) >= SATURATED
+    return (later.compute_load_since(earlier) or 0.0) >= SATURATED

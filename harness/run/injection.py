@@ -20,7 +20,7 @@ from splitbrain.harness.faults.timeline import (
 from splitbrain.harness.generator import Operation
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.run.audit import FaultVerifier
-from splitbrain.harness.run.interpreter import FailedFault
+from splitbrain.harness.run.interpreter import PartialInjectionError
 from splitbrain.harness.run.leaders import LeaderPoller
 from splitbrain.harness.systems.lookups import Lookup
 from splitbrain.harness.test import Environment, Package
@@ -96,7 +96,7 @@ class Injector:
             unverified = await self._audit.verify(f, value)
         except InjectionError as error:
             self._environment.plans[:] = [(self._began if "deposed" in value else acted, f, value)]
-            raise FailedFault(str(error), self._describe_progress()) from error
+            raise PartialInjectionError(str(error), self._describe_progress()) from error
         observed = {
             "restarted": [node for node in cluster.nodes if node in started and cluster.running(node)],
             "lookups": self._environment.lookups.drain_recorded(),

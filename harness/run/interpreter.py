@@ -72,7 +72,7 @@ _Outcome = tuple[OpType, Any, str | None]
 """The type, value and error of an operation's completion."""
 
 
-class FailedFault(InjectionError):
+class PartialInjectionError(InjectionError):
     """An error for a fault injection that failed partway. `value` is recorded in its completion event."""
 
     def __init__(self, message: str, value: Any) -> None:
@@ -345,7 +345,7 @@ class Interpreter:
     def _on_thread_freed(self) -> None:
         """React to a thread becoming free: schedule the next operations, or finish if `run` is ending."""
         if self._ending:
-            self._finish_if_idle()
+            self._finish_run_if_idle()
         else:
             self._schedule_dispatch()
 
@@ -355,9 +355,9 @@ class Interpreter:
         self._cancel_timer()
         for thread in list(self._sleeps):
             self._end_sleep(thread)
-        self._finish_if_idle()
+        self._finish_run_if_idle()
 
-    def _finish_if_idle(self) -> None:
+    def _finish_run_if_idle(self) -> None:
         idle = not self._awaited & ~self._context.free and not (self._await_clients and self._overdue)
         if idle and self._finished is not None and not self._finished.done():
             self._finished.set_result(None)
@@ -381,7 +381,9 @@ class Interpreter:
         try:
             while True:
                 operation = await self._await_next_operation(NEMESIS)
-                self._end_operation(NEMESIS, operation, await self._perform_nemesis_operation(operation))
+                self._record_completion_or_encoding_error(
+                    NEMESIS, operation, await self._perform_nemesis_operation(operation)
+                )
         except Exception as failure:  # a worker must not die silently; `run` raises this
             self.fail(failure)
 
@@ -413,7 +415,7 @@ class Interpreter:
                 if client is not None and (not usable or overdue):
                     self._discard_client(thread, client)
                     client = None
-                attempt.complete(self._end_operation(thread, operation, ended))
+                attempt.complete(self._record_completion_or_encoding_error(thread, operation, ended))
                 if overdue:
                     return
         except Exception as failure:  # as above
@@ -434,7 +436,9 @@ class Interpreter:
         self._start_worker(thread)
         self._on_thread_freed()
 
-    def _end_operation(self, thread: Thread, operation: Operation, ended: _Outcome) -> Op:
+    def _record_completion_or_encoding_error(
+        self, thread: Thread, operation: Operation, ended: _Outcome
+    ) -> Op:
         try:
             return self._record_completion(thread, operation, *ended)
         except UnrecordableValue as bug:
@@ -493,7 +497,7 @@ class Interpreter:
         try:
             return "info", await self._nemesis(operation), None
         except InjectionError as failure:
-            value = failure.value if isinstance(failure, FailedFault) else value
+            value = failure.value if isinstance(failure, PartialInjectionError) else value
             error = f"{operation.f}: {failure}"
         except Exception as bug:  # a fault that did not happen must end the run, whatever the reason
             error = f"nemesis, {operation.f}: {describe_exception(bug)}"

@@ -175,7 +175,7 @@ class _Run:
                 await self._run_on_cluster(recorder)
         finally:
             recorder.close()
-        self.problems.add_functions_without_success(recorder.counts, self.errors)
+        self.problems.add_never_successful_operations(recorder.counts, self.errors)
         return Result(recorder.counts, tuple(self.problems), recorder.now() / 1e9)
 
     async def _run_on_cluster(self, recorder: Recorder) -> None:

@@ -211,7 +211,7 @@ class Phases:
         assert isinstance(system, Replicated)
         bound = system.recovery_bound(options)
         if self.crowding is not None:
-            self.crowding.begin_wait()
+            self.crowding.begin_measuring_wait()
         waited = 0.0
         while True:
             value = await replicas.compare_replicas(

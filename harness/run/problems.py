@@ -72,7 +72,7 @@ class Problems:
             self._bugs.add(signature)
             self.add("harness", message)
 
-    def add_functions_without_success(
+    def add_never_successful_operations(
         self, counts: Mapping[str, Mapping[str, int]], errors: Mapping[str, str]
     ) -> None:
         """Add a problem for each type of operation, such as "read", that never succeeded during the run.

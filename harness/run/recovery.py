@@ -47,7 +47,7 @@ class Recovery:
         """Run the clients until the system has recovered. Return a generator of their remaining work."""
         self.driver.begin_phase("recovery")
         if self.crowding is not None:
-            self.crowding.begin_wait()
+            self.crowding.begin_measuring_wait()
         settling = asyncio.create_task(self._await_system_settled())
         try:
             return await self._await_recovery(settling, clients)
@@ -89,7 +89,7 @@ class Recovery:
         bound = test.system.recovery_bound(test.options) + test.operation_timeout
         deadline = max(earliest, healed + max(lasting, gen.nanoseconds(bound)))
 
-        def has_recovered_by_probe(event: Op) -> bool:
+        def has_recovered_after_probe(event: Op) -> bool:
             system = test.system
             if (
                 event.node
@@ -104,7 +104,7 @@ class Recovery:
             """Repeat the workload's probe on each node that has not served a client yet, until it does."""
             one = gen.each_thread(gen.until_ok(gen.repeat(test.workload.probe())))
             paced = gen.stagger(1 / test.rate, gen.on_threads(self._make_thread_filter(silent), one))
-            await self.driver.drive(paced, deadline=deadline, stop_when=has_recovered_by_probe)
+            await self.driver.drive(paced, deadline=deadline, stop_when=has_recovered_after_probe)
 
         quiet = (
             test.script is None
@@ -153,9 +153,9 @@ class Recovery:
                 what = f"no operation succeeded on {', '.join(sorted(silent))}"
                 if self.driver.last_success_ns < healed:
                     what = f"all nodes stopped serving at {self.driver.last_success_ns / 1e9:.0f} s: {what}"
-                self._report_no_recovery(what, healed)
+                self._add_recovery_problem(what, healed)
             elif not settling.done():
-                self._report_no_recovery(f"{test.system.name} did not settle", healed)
+                self._add_recovery_problem(f"{test.system.name} did not settle", healed)
         return gen.clients(left)
 
     def _should_wait_again(self, deadline: int) -> bool:
@@ -165,7 +165,7 @@ class Recovery:
         has_crashed = not all(map(self.cluster.running, set(self.test.nodes) - self.left_out))
         return not has_crashed and self.crowding.should_wait_again()
 
-    def _report_no_recovery(self, what: str, healed: int) -> None:
+    def _add_recovery_problem(self, what: str, healed: int) -> None:
         seconds = (self.driver.now() - healed) / 1e9
         without = f", without {', '.join(sorted(self.left_out))}" if self.left_out else ""
         system, bound = self.test.system.name, self.test.system.recovery_bound(self.test.options)

@@ -45,7 +45,7 @@ async def compare_replicas(
         copies: dict[str, Copy] = {}
         silent: dict[str, str] = {}
 
-        async def read_copy(
+        async def read_replica(
             node: str, copies: dict[str, Copy] = copies, silent: dict[str, str] = silent
         ) -> None:
             try:
@@ -59,7 +59,7 @@ async def compare_replicas(
 
         homes = [system.replicas(one) for one in options.apart()]  # each datacenter has its own keys
         nodes = [node for home in homes for node in home]
-        await asyncio.gather(*map(read_copy, nodes))
+        await asyncio.gather(*map(read_replica, nodes))
         known = [{node: copies[node] for node in home if node in copies} for home in homes]
         differing = {key: had for home in known for key, had in find_differences(home).items()}
         # Do not wait for a node whose process has exited.

@@ -221,7 +221,7 @@ def read(path: Path) -> Scenario:
             raise BrokenScenario(f"{path}: {error}") from error
         line = data.count(b"\n", 0, int(offset[1])) + 1
         raise BrokenScenario(f"{path}:{line}: {str(error).removesuffix(offset[0])}") from error
-    for wrong in _find_errors(scenario):
+    for wrong in _find_invalid_values(scenario):
         raise BrokenScenario(f"{path}: {wrong}")
     return scenario
 
@@ -245,7 +245,7 @@ def _check_limits(path: Path, scenario: Scenario) -> None:
 
     The limits cover the numbers of nodes and clients, all times, and the length of the fault schedule.
     """
-    run_limits.check_nodes(scenario.nodes, scenario.world, f"{path}: nodes")
+    run_limits.check_node_count(scenario.nodes, scenario.world, f"{path}: nodes")
     limits.CLIENTS.check(scenario.concurrency, f"{path}: concurrency")
     seconds = {
         name: abs(getattr(scenario, name))
@@ -258,10 +258,10 @@ def _check_limits(path: Path, scenario: Scenario) -> None:
     for name, time in seconds.items():
         limits.SCENARIO_TIME.check(math.ceil(time), f"{path}: {name}")
     if scenario.nemesis != "none":
-        run_limits.check_schedule(scenario.time_limit, None, f"{path}: time_limit")
+        run_limits.check_fault_count(scenario.time_limit, None, f"{path}: time_limit")
 
 
-def _find_errors(scenario: Scenario) -> Iterator[str]:
+def _find_invalid_values(scenario: Scenario) -> Iterator[str]:
     """Yield a message for each value that has the right type but is invalid."""
     for name, least in (("nodes", 1), ("servers", 1), ("concurrency", 1)):
         if getattr(scenario, name) < least:

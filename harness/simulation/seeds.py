@@ -96,7 +96,7 @@ class SeedResult(msgspec.Struct, frozen=True):
 
 def run_seed(plan: Plan, workload: str, seed: int) -> SeedResult:
     """Simulate one seed in this process. An exception in the simulator counts as a failure."""
-    return play_seed(plan, workload, seed).result
+    return run_seed_with_history(plan, workload, seed).result
 
 
 class SeedRun(NamedTuple):
@@ -107,7 +107,7 @@ class SeedRun(NamedTuple):
     """None if the simulator raised an exception."""
 
 
-def play_seed(plan: Plan, workload: str, seed: int) -> SeedRun:
+def run_seed_with_history(plan: Plan, workload: str, seed: int) -> SeedRun:
     """Simulate one seed like `run_seed`, but also return the history and the verdicts."""
     began = time.monotonic()
     try:

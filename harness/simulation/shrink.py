@@ -153,15 +153,15 @@ def shrink(
         msgspec.structs.replace(scenario, failure=played.shown), played, runs_max, on_progress, enough
     )
     if real:
-        _run_passes(state, _ON_REAL_PROCESSES)
+        _repeat_passes_until_stable(state, _ON_REAL_PROCESSES)
     else:
         _drop_steps_after_evidence(state)
         _drop_keys_outside_evidence(state)
-        _run_passes(state, _REDUCTIONS)
+        _repeat_passes_until_stable(state, _REDUCTIONS)
         state.entropies = range(ENTROPIES)
-        _run_passes(state, _REDUCTIONS)
+        _repeat_passes_until_stable(state, _REDUCTIONS)
         state.entropies = range(0)
-        _run_passes(state, (*_SIMPLIFICATIONS, *_REDUCTIONS))
+        _repeat_passes_until_stable(state, (*_SIMPLIFICATIONS, *_REDUCTIONS))
     if state.runs >= runs_max:
         on_exhausted(state.runs)
     return state.best
@@ -183,7 +183,7 @@ def _reproduce_on_real_processes(scenario: Scenario) -> RunResult:
     )
 
 
-def _run_passes(state: Shrinker, passes: Sequence[Callable[[Shrinker], None]]) -> None:
+def _repeat_passes_until_stable(state: Shrinker, passes: Sequence[Callable[[Shrinker], None]]) -> None:
     before = None
     while state.best != before and state.runs < state.runs_max:
         before = state.best

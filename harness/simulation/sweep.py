@@ -29,8 +29,8 @@ from splitbrain.harness.simulation.seeds import SeedResult as SeedResult
 from splitbrain.harness.simulation.seeds import SeedRun as SeedRun
 from splitbrain.harness.simulation.seeds import count_faults as count_faults
 from splitbrain.harness.simulation.seeds import make_dead_process_result
-from splitbrain.harness.simulation.seeds import play_seed as play_seed
 from splitbrain.harness.simulation.seeds import run_seed as run_seed
+from splitbrain.harness.simulation.seeds import run_seed_with_history as run_seed_with_history
 from splitbrain.harness.store import Outcome
 from splitbrain.harness.workers import capacity
 

@@ -183,7 +183,7 @@ def read(path: Path, kind: type[_Record]) -> _Record:
     """
     try:
         data = paths.require_safe_path(path).read_bytes()
-        formats.check_file(path, data)
+        formats.check_file_format(path, data)
         return msgspec.json.decode(data, type=kind)
     except FileNotFoundError:
         raise

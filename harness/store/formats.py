@@ -44,7 +44,7 @@ def reject_newer_format(place: object, data: bytes, known: int) -> None:
         raise NewerFormat(place, found, known)
 
 
-def check_file(path: Path, data: bytes) -> None:
+def check_file_format(path: Path, data: bytes) -> None:
     """Raise NewerFormat if the store file at `path`, whose content is `data`, has too new a format.
 
     A file such as test.json may also state the formats of history.jsonl and protocol.jsonl. Those are checked
@@ -62,19 +62,19 @@ def check_file(path: Path, data: bytes) -> None:
             raise NewerFormat(file, found, known)
 
 
-def check_directory(directory: Path) -> None:
+def check_directory_formats(directory: Path) -> None:
     """Raise NewerFormat if the directory of a run or a night has a file that a newer release wrote."""
     for name in _BY_FILE:
-        check_file(directory / name, _read_bytes(directory / name))
+        check_file_format(directory / name, _read_bytes(directory / name))
 
 
-def check_store(root: Path) -> None:
+def check_store_formats(root: Path) -> None:
     """Raise NewerFormat if a newer release wrote any of the store's runs, nights or lines of runs.jsonl."""
     for line in _read_bytes(root / "runs.jsonl").splitlines():
         reject_newer_format(root / "runs.jsonl", line, DIGEST)
     for directory in sorted(root.glob("*/*/")):
         if not directory.is_symlink() and not directory.parent.is_symlink():
-            check_directory(directory)
+            check_directory_formats(directory)
 
 
 def _read_bytes(path: Path) -> bytes:

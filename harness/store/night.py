@@ -224,7 +224,7 @@ class NightRecord(msgspec.Struct, kw_only=True):
         return symptoms
 
 
-class _HuntOnlyRecord(msgspec.Struct):
+class _HuntFieldOfNightRecord(msgspec.Struct):
     hunt: HuntRecord | None = None
 
 
@@ -232,7 +232,7 @@ def is_hunt(folder: Path) -> bool:
     """Return whether the directory holds a hunt instead of a planned night. Return False if its record is
     unreadable."""
     try:
-        return store.read(folder / "night.json", _HuntOnlyRecord).hunt is not None
+        return store.read(folder / "night.json", _HuntFieldOfNightRecord).hunt is not None
     except (StoreError, FileNotFoundError):
         return False
 
@@ -309,8 +309,8 @@ class RecordWriter:
         """
         self.folder = folder
         for directory in (folder, folder / "output"):
-            paths.check_entries(directory)
-        formats.check_directory(folder)
+            paths.require_safe_directory_entries(directory)
+        formats.check_directory_formats(folder)
         try:
             self._file = (folder / "lock").open("wb")
         except OSError as error:

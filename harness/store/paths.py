@@ -40,7 +40,7 @@ def is_inside(path: Path, directory: Path) -> bool:
     return Path(os.path.realpath(path)).is_relative_to(os.path.realpath(directory))
 
 
-def may_follow(path: Path, directory: Path) -> bool:
+def may_open_path(path: Path, directory: Path) -> bool:
     """Return whether `path` may be opened, given that it might be a symbolic link.
 
     It may if it resolves to a place inside `directory`, or if `trust_links` has allowed all links.
@@ -54,7 +54,7 @@ def require_safe_path(path: Path) -> Path:
     Raises StoreError if the path is an untrusted symbolic link that points outside its directory, or if it is
     a pipe or a device, which could block.
     """
-    if os.path.islink(path) and not may_follow(path, path.parent):
+    if os.path.islink(path) and not may_open_path(path, path.parent):
         raise StoreError(
             f"{path}: it is a link that leaves its directory; if you trust this store, add --trust"
         )
@@ -70,7 +70,7 @@ def _is_pipe_or_device(path: Path) -> bool:
         return False
 
 
-def check_entries(directory: Path) -> None:
+def require_safe_directory_entries(directory: Path) -> None:
     """Raise StoreError if any file directly in `directory` is unsafe to open (see `require_safe_path`).
 
     A directory that does not exist passes.

@@ -73,12 +73,15 @@ def write(directory: Path, steps: Iterable[Mapping[str, Any]], began: float) -> 
     """Write the trace into a run's directory. `began` is the event loop's time at the run's time 0. Raises
     OSError."""
 
-    def to_run_time(time: float | None) -> float | None:
+    def to_seconds_since_run_start(time: float | None) -> float | None:
         return None if time is None else round(time - began, 9)
 
     lines = []
     for step in steps:
-        moments = {"at": to_run_time(step["at"]), "arrived": to_run_time(step.get("arrived"))}
+        moments = {
+            "at": to_seconds_since_run_start(step["at"]),
+            "arrived": to_seconds_since_run_start(step.get("arrived")),
+        }
         lines.append(msgspec.json.encode(msgspec.convert({**step, **moments}, Step)) + b"\n")
     (directory / FILE).write_bytes(b"".join(lines))
 

@@ -127,5 +127,5 @@ def _check_class_may_load(file: Path, kind: str, name: str, protocol: type) -> N
     if (reason := modules.explain_import_refusal(found, file)) is not None:
         raise TrustRequired(file, kind, name, reason)
     named = registry.import_class(kind, name, search_here=found.needs_current_directory)
-    if not registry.is_implementation(named, protocol):
+    if not registry.has_protocol_methods(named, protocol):
         raise TrustRequired(file, kind, name, f"is not a class with the methods of a {kind}")

@@ -54,11 +54,13 @@ def find(name: str) -> ModuleLocation | None:
 
     Return None if even its outermost package is missing.
     """
-    found = ModuleLocation(name, tuple(_find_specs(name)))
+    found = ModuleLocation(name, tuple(_find_module_and_package_specs(name)))
     if not found.is_complete:
         sys.path.append(os.getcwd())
         try:
-            here = ModuleLocation(name, tuple(_find_specs(name)), needs_current_directory=True)
+            here = ModuleLocation(
+                name, tuple(_find_module_and_package_specs(name)), needs_current_directory=True
+            )
         finally:
             sys.path.pop()
         found = here if len(here.specs) > len(found.specs) else found
@@ -99,7 +101,7 @@ def explain_import_refusal(found: ModuleLocation, file: Path) -> str | None:
     return None
 
 
-def _find_specs(name: str) -> Iterator[ModuleSpec]:
+def _find_module_and_package_specs(name: str) -> Iterator[ModuleSpec]:
     top, *rest = parts = name.split(".")
     if not all(parts):
         return

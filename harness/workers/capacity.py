@@ -22,7 +22,7 @@ def usable_cores() -> int:
     return max(seen, 1)
 
 
-def available_memory_bytes() -> float:
+def read_available_memory_bytes() -> float:
     """Return the bytes that can be allocated without swapping or an OOM kill; infinity if that is unknown."""
     free = math.inf
     with suppress(OSError, ValueError):

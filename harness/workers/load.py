@@ -24,7 +24,7 @@ class CpuSample:
     quota_seconds: float = 0.0
     """The container's processor time, divided by the cores that its quota allows; 0 without a quota."""
 
-    def load_since(self, earlier: CpuSample) -> float | None:
+    def compute_load_since(self, earlier: CpuSample) -> float | None:
         """Return the share of processor time that was used since `earlier`, or None if it is unknown."""
         ticks, seconds = self.total_ticks - earlier.total_ticks, self.seconds - earlier.seconds
         if ticks <= 0 or seconds <= 0:
@@ -33,12 +33,12 @@ class CpuSample:
         return max((self.busy_ticks - earlier.busy_ticks) / ticks, of_quota)
 
 
-def take_sample() -> CpuSample:
+def sample_cpu_counters() -> CpuSample:
     """Read the operating system's CPU time counters. They stay at 0 on systems other than Linux."""
-    return CpuSample(time.monotonic(), *_read_ticks(), _read_quota_seconds())
+    return CpuSample(time.monotonic(), *_read_busy_and_total_ticks(), _read_container_cpu_seconds_per_core())
 
 
-def _read_ticks() -> tuple[int, int]:
+def _read_busy_and_total_ticks() -> tuple[int, int]:
     busy = total = 0
     with suppress(OSError, ValueError):
         lines = STAT.read_text().splitlines()
@@ -51,7 +51,7 @@ def _read_ticks() -> tuple[int, int]:
     return busy, total
 
 
-def _read_quota_seconds() -> float:
+def _read_container_cpu_seconds_per_core() -> float:
     with suppress(OSError, ValueError, KeyError):  # the quota is "max" if there is none
         quota, period = map(int, (capacity.CGROUP / "cpu.max").read_text().split())
         counters = dict(map(str.split, (capacity.CGROUP / "cpu.stat").read_text().splitlines()))

@@ -15,9 +15,9 @@ BEGUN = """
 import os, sys, time
 from splitbrain.harness.execution import warmup
 from splitbrain.harness.kernels import cache
-from splitbrain.harness.execution.warmup import WarmUp
+from splitbrain.harness.execution.warmup import CheckerWarmUpProcess
 
-process = WarmUp(["register"])
+process = CheckerWarmUpProcess(["register"])
 print(process._process.pid if process._process else 0, flush=True)
 """
 
@@ -70,7 +70,7 @@ while not warmup._get_compiled_marker_path("register").exists():
 process.close()
 print(cache.done(), cache.HEARD.kernels)
 warmup._get_compiled_marker_path("search").touch()
-print(WarmUp(["register"])._process)
+print(CheckerWarmUpProcess(["register"])._process)
 """
     _, done, here, begun = ended(begin(tmp_path, then)).split()
     assert int(done) >= 3 and here == "0"

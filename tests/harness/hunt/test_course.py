@@ -281,7 +281,9 @@ def test_a_night_does_not_resume_a_hunt_of_a_stored_command_without_trust(script
 def test_a_night_skips_the_hunt_of_a_system_that_is_not_installed(tmp_path, monkeypatch, capsys):
     (tmp_path / "night.toml").write_text(PLAN)
     reasons = [None, "not installed"]
-    monkeypatch.setattr("splitbrain.harness.hunt.space.find_missing", lambda test, world: reasons.pop())
+    monkeypatch.setattr(
+        "splitbrain.harness.hunt.space.find_missing_run_dependency", lambda test, world: reasons.pop()
+    )
     assert main(["night", "night.toml"]) == 0
     assert "--workload=set cannot go on: not installed" in capsys.readouterr().out
 

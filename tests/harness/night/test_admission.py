@@ -27,7 +27,7 @@ def machine(monkeypatch):
         return SimpleNamespace(has_ended=False)
 
     def fill(jobs=None):
-        shared = admission.SharedMachine([], jobs)
+        shared = admission.AdaptiveLocalPool([], jobs)
         for _ in range(400):
             while state.trials < shared.count_slots():
                 shared.start_worker(SimpleNamespace(trial=None), None)
@@ -36,11 +36,11 @@ def machine(monkeypatch):
         return state.trials
 
     monkeypatch.setattr(
-        load, "take_sample", lambda: load.CpuSample(state.seconds, state.busy, 100 * state.seconds)
+        load, "sample_cpu_counters", lambda: load.CpuSample(state.seconds, state.busy, 100 * state.seconds)
     )
     monkeypatch.setattr(capacity, "usable_cores", lambda: 2)
-    monkeypatch.setattr(capacity, "available_memory_bytes", lambda: state.memory)
-    monkeypatch.setattr(admission.SharedMachine, "_spawn_process", start)
+    monkeypatch.setattr(capacity, "read_available_memory_bytes", lambda: state.memory)
+    monkeypatch.setattr(admission.AdaptiveLocalPool, "_spawn_process", start)
     state.fill = fill
     return state
 
@@ -66,20 +66,20 @@ def test_the_load_is_that_of_the_allowed_cores_or_of_the_quota(tmp_path, monkeyp
     monkeypatch.setattr(capacity, "CGROUP", tmp_path)
     monkeypatch.setattr(os, "sched_getaffinity", lambda pid: {1})
     (tmp_path / "stat").write_text("cpu0 100 0 0 0 0 0 0 0\ncpu1 20 0 5 70 5 0 0 0\nctxt 7\n")
-    now = load.take_sample()
-    assert now.load_since(load.CpuSample(now.seconds - 1)) == 0.25
-    assert now.load_since(now) is None
+    now = load.sample_cpu_counters()
+    assert now.compute_load_since(load.CpuSample(now.seconds - 1)) == 0.25
+    assert now.compute_load_since(now) is None
     (tmp_path / "cpu.max").write_text("50000 100000\n")
     (tmp_path / "cpu.stat").write_text("usage_usec 400000\nuser_usec 1\n")
-    now = load.take_sample()
-    assert now.load_since(load.CpuSample(now.seconds - 1)) == pytest.approx(0.8)
+    now = load.sample_cpu_counters()
+    assert now.compute_load_since(load.CpuSample(now.seconds - 1)) == pytest.approx(0.8)
 
 
 @only_linux
 def test_the_death_of_a_worker_or_of_its_server_costs_no_other_trial(tmp_path):
     entry = plan.build_entry(parse_options(["--world=memory", "--system=memory"]), "set", 1)
     job = Job(entry=entry, store=str(tmp_path), seconds=60)
-    with closing(admission.SharedMachine(["set"])) as machine:
+    with closing(admission.AdaptiveLocalPool(["set"])) as machine:
         for has_server in (True, False):
             worker = machine.start_worker(job, tmp_path / "output")
             assert worker.receive_update().runs

@@ -9,8 +9,8 @@ from splitbrain.harness.night.import_path import build_worker_environment
 
 WORKER = """
 import os, only_in_the_scheduler
-from splitbrain.harness.night.import_path import restore_user_path
-restore_user_path()
+from splitbrain.harness.night.import_path import restore_user_pythonpath
+restore_user_pythonpath()
 print(os.environ.get("PYTHONPATH"))
 """
 

@@ -191,7 +191,7 @@ def test_shrinking_a_file_refuses_the_options_of_a_seed(word, capsys) -> None:
 )
 def test_options_of_a_night_and_of_a_single_run_do_not_mix(words) -> None:
     with pytest.raises(WrongOption, match=words[0].partition("=")[0]):
-        validate.check_night(options.parse_options(words))
+        validate.check_nightly_options(options.parse_options(words))
 
 
 def test_a_plan_refuses_seeds_outside_the_simulator(tmp_path) -> None:

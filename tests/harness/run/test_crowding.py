@@ -27,7 +27,7 @@ LATE = "Did not recover"
 def test_a_missed_recovery_bound(tmp_path, monkeypatch, load, settles_late, is_overbooked, outcome, symptom):
     samples = []
 
-    def take_sample():
+    def sample_cpu_counters():
         samples.append(CpuSample(len(samples), load * len(samples), 100 * len(samples)))
         return samples[-1]
 
@@ -41,7 +41,7 @@ def test_a_missed_recovery_bound(tmp_path, monkeypatch, load, settles_late, is_o
     module = ModuleType("late_store")
     module.Store = Store
     monkeypatch.setitem(sys.modules, "late_store", module)
-    monkeypatch.setattr("splitbrain.harness.workers.load.take_sample", take_sample)
+    monkeypatch.setattr("splitbrain.harness.workers.load.sample_cpu_counters", sample_cpu_counters)
     words = ["--world=memory", "--system=late_store:Store", "--time-limit=0.2", "--nodes=1"]
     entry = plan.build_entry(
         parse_options([*words, f"--op-timeout={1.5 if settles_late else 0.1}"]), "set", 1
