@@ -143,10 +143,11 @@ class Analysis:
 def analyse_with(
     decider: type[DirectDecisions], transactions: Transactions, workload: Workload, options: Options
 ) -> Analysis:
-    """Check the transactions against the consistency models in `options`.
+    """Check the transactions against the consistency models in `options`, and return the anomalies found.
 
-    First look for dependency cycles, and for anomalies that need no cycle, such as aborted reads. If that
-    finds nothing forbidden, an instance of `decider` runs the check that is specific to each model.
+    First look for dependency cycles, and for anomalies that need no cycle, such as aborted reads. If none of
+    those is forbidden, run the check that is specific to each model. `decider` is the class that implements
+    the model-specific checks.
     """
     from splitbrain.checkers.elle import cases
     from splitbrain.checkers.elle._findings import NAMES
@@ -208,8 +209,8 @@ def analyse_with(
 def _should_infer_write_order(options: Options, count: int) -> bool:
     """Return whether to infer the order of register writes in a history of `count` transactions.
 
-    A short history always gets the inference. A long one gets it only if the requested models or anomalies
-    need it.
+    The result is True for every short history. For a long history, it is True only if the models or anomalies
+    in `options` cannot be checked without that order.
     """
     from splitbrain.checkers.elle import cycles, orders
 

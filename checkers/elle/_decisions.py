@@ -71,9 +71,10 @@ class DirectDecisions:
             return Decision({}, str(error))
 
     def check_guarantees_together(self, models: Collection[str]) -> Decision:
-        """Check that a single order of versions satisfies the session guarantees of all the models at once.
+        """Check that one order of each key's writes satisfies the session guarantees of all `models` at once.
 
-        This can fail even if each model holds on its own.
+        Session guarantees are read-your-writes, monotonic reads and the like. The combination can be violated
+        even if each model holds on its own, because each may need a different order.
         """
         implied = {
             model: consistency.implied_models(model).intersection(guarantees.GUARANTEES) for model in models
@@ -107,7 +108,9 @@ class DirectDecisions:
     def _check_by_related_models(self, model: str) -> Decision:
         """Check a consistency model that has no algorithm of its own, by checking weaker and stronger models.
 
-        The model is violated if a weaker one is violated, and holds if a stronger one holds.
+        `model` is violated if a weaker model is violated, and holds if a stronger model holds. Some models
+        also hold if the order of all writes is known, because the cycle search is then complete. Otherwise
+        the result is inconclusive.
         """
         for weaker in rules.weaker_decidable_models(model):
             if (decision := self.check_model(weaker)).anomalies:

@@ -52,7 +52,8 @@ def _build_initial_state(
 def _find_key_with_pending_readers(store: DatabaseState, node: int) -> int:
     """Return a key that transaction `node` must not overwrite yet, or -1 if there is none.
 
-    A key must not be overwritten while other transactions still have to read its current value.
+    A key must not be overwritten while its current value in the simulated database `store` is still to be
+    read by a transaction that has not run.
     """
     reads = store.reads
     for at in range(store.begin[node], store.begin[node + 1]):
@@ -76,14 +77,19 @@ def simulate_serial_execution(
     number_of_keys: int,
     rank: NDArray[np.int64],
 ) -> NDArray[np.int64]:
-    """Guess a serial order by simulating the transactions one at a time. Return each graph node's position.
+    """Guess a serial order of the transactions by running them one at a time against a simulated database.
 
-    `rows` is the dependency graph. A node is ready once its predecessors in the graph have run, and so have
-    all readers of the values that it overwrites. The ready node with the lowest `rank` runs next. Ranks are
-    0, 1, and so on.
+    Return the position in that order of each node of the dependency graph. The graph's first nodes are the
+    transactions.
 
-    Anti-dependencies (rw edges) within a cycle are ignored. If no node is ready, one with a low rank runs
-    anyway. Transaction t writes the keys `keys[begin[t]:begin[t + 1]]`.
+    - `rows` is the graph, as `_graph.group_edges_by_source` returns it.
+    - `component` has each node's strongly connected component. Within a component, rw edges are ignored.
+    - `reads` has the transactions' reads. Transaction t writes the keys `keys[begin[t]:begin[t + 1]]`.
+    - `rank` has each node's priority, as a permutation of 0, 1, and so on.
+
+    A node is ready once its predecessors have run, and so have all readers of the values that it overwrites.
+    The ready node with the lowest rank runs next. If no node is ready, the lowest-ranked node that had to
+    wait for readers runs, or else the lowest-ranked remaining node.
     """
     first, to, how = rows
     nodes, transactions = len(first) - 1, len(begin) - 1
@@ -143,10 +149,11 @@ def _execute_transaction(
     rank: NDArray[np.int64],
     ready: list[np.int64],
 ) -> None:
-    """Apply the reads and writes of transaction `node` to the simulated database.
+    """Apply the reads and writes of transaction `node` to the simulated database `store`.
 
-    Transactions that were waiting to overwrite a key are put back into `ready` once that key has at most one
-    reader left.
+    Other transactions may be waiting to overwrite a key until its value has been read. They form a linked
+    list that starts at `held[key]` and continues through `following`. Once the key has at most one reader
+    left, the `rank` of each is pushed onto `ready`, the heap of transactions that may run next.
     """
     reads = store.reads
     for i in range(store.reads_of[node], store.reads_of[node + 1]):

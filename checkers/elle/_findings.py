@@ -45,8 +45,8 @@ class Findings(NamedTuple):
     counts: NDArray[np.int64]
     """The number of anomalies of each kind."""
     shown: NDArray[np.int64]
-    """The first KEPT examples of each kind: a micro-operation, and a second one or a position in the list
-    read."""
+    """Up to EXAMPLES_MAX examples of each kind: a micro-operation, and a second one or a position in the list
+    that was read."""
 
 
 def allocate_findings() -> Findings:

@@ -34,10 +34,11 @@ this model forbids (G1c, G-single or G2)."""
 def group_edges_by_source(
     nodes: int, source: NDArray[np.int32], target: NDArray[np.int32], edge: NDArray[np.int8]
 ) -> tuple[NDArray[np.int64], NDArray[np.int32], NDArray[np.int8]]:
-    """Convert a list of edges to compressed sparse row form, and return the arrays (first, to, how).
+    """Convert a graph's edges to compressed sparse row form, and return the arrays (first, to, how).
 
-    The edges that leave node v are at the positions `first[v]:first[v + 1]`. `to` has each edge's target, and
-    `how` has its type, such as ww or wr, copied from `edge`.
+    In the input, edge i leads from `source[i]` to `target[i]` and has the type `edge[i]`, such as ww or wr.
+    In the result, the edges that leave node v are at the positions `first[v]:first[v + 1]`. `to` has their
+    targets, and `how` their types.
     """
     first = np.zeros(nodes + 1, np.int64)
     for i in range(len(source)):
@@ -61,8 +62,8 @@ def strongly_connected_components(
 ) -> tuple[NDArray[np.int32], int]:
     """Return the number of each node's strongly connected component, and the count of components.
 
-    Edge i is followed only if allowed[how[i]] is true. The components are numbered in reverse topological
-    order.
+    `first`, `to` and `how` are the graph, as `group_edges_by_source` returns it. `allowed` says for each edge
+    type whether to follow such edges. The components are numbered in reverse topological order.
     """
     nodes = len(first) - 1
     component = np.full(nodes, -1, np.int32)
@@ -123,13 +124,14 @@ def add_real_time_edges(
     target: NDArray[np.int32],
     edge: NDArray[np.int8],
 ) -> tuple[int, int]:
-    """Add edges so that each transaction precedes all those that began after it completed.
+    """Add edges so that each transaction precedes all transactions that began after it completed.
 
-    The edges are written into `source`, `target` and `edge`, which must have room for 3 edges per
-    transaction. They pass through new helper nodes, which keeps their number linear. Return the number of
-    edges and the new number of nodes.
+    The history has `events` events. Transaction t begins at the event `invoke[t]`, or is left out if that is
+    -1. It completes at the event `complete[t]`, or never if that is -1.
 
-    `invoke` is -1 for a transaction that is excluded, and `complete` is -1 for one that never completed.
+    To keep their number linear, the edges pass through new helper nodes, which are numbered from `nodes` up.
+    The edges are written into `source`, `target` and `edge`, which must have room for 3 per transaction.
+    Return the number of edges and the new number of nodes.
     """
     begins = np.full(events, -1, np.int32)
     ends = np.full(events, -1, np.int32)
@@ -170,7 +172,11 @@ def add_process_edges(
     target: NDArray[np.int32],
     edge: NDArray[np.int8],
 ) -> int:
-    """Write an edge between each process's consecutive transactions, and return the number of edges."""
+    """Add an edge from each transaction to the next transaction of the same client process.
+
+    `process` has each transaction's process, from 0 to `processes - 1`. Only the transactions in the mask
+    `takes_part` are linked. The edges are written into `source`, `target` and `edge`. Return their number.
+    """
     last = np.full(processes, -1, np.int64)
     used = 0
     for t in range(len(process)):
@@ -190,9 +196,11 @@ def build_snapshot_isolation_graph(
 ) -> tuple[NDArray[np.int32], NDArray[np.int32], NDArray[np.int8]]:
     """Transform a dependency graph so that only the cycles that snapshot isolation forbids remain.
 
-    Snapshot isolation allows a cycle if it has two rw edges (anti-dependencies) in a row. To break those
-    cycles, each node v becomes two nodes. An rw edge enters node 2v + 1, which no rw edge leaves. All other
-    edges enter node 2v.
+    The input and the result both list each edge's source, target and type.
+
+    Snapshot isolation allows a cycle that has two rw edges (anti-dependencies) in a row. To break those
+    cycles, each node v becomes two nodes. An rw edge enters node 2v + 1, which no rw edge leaves. Other
+    dependencies enter node 2v.
     """
     again_source = np.empty(2 * len(source), np.int32)
     again_target = np.empty(2 * len(source), np.int32)
@@ -255,11 +263,14 @@ def find_shortest_path(
     allowed: NDArray[np.bool_],
     limit: int,
 ) -> tuple[int, int]:
-    """Find a shortest path from `start` to `goal`. Return its length and the number of edges examined.
+    """Find a shortest path from node `start` to node `goal` in the graph `rows`.
 
-    The path uses only `allowed` edges, and stays in the strongly connected component of `goal`. Edges that
-    leave a helper node (a node that is not a transaction) do not count towards the length. The length is -1
-    if no path is shorter than `limit`. Call `trace_path_edges` to get the path itself.
+    Return the path's length, or -1 if no path is shorter than `limit`, and the number of edges examined. Call
+    `trace_path_edges` afterwards to get the path itself.
+
+    The path uses only the edge types in the mask `allowed`, and only nodes with the same `component` number
+    as `goal`. Edges that leave a helper node (a node that is not a transaction) do not count towards the
+    length.
     """
     first, to, how, cost, reached, by = rows.first, rows.to, rows.how, rows.cost, rows.reached, rows.by
     now, later = rows.now, rows.later
@@ -325,11 +336,13 @@ def find_shortest_cycle(
     enough: int,
     steps: int,
 ) -> tuple[NDArray[np.int64], int]:
-    """Find a shortest cycle that starts with an edge in `candidates` and continues over `allowed` edges.
+    """Find a shortest cycle in the graph `rows` whose first edge is one of `candidates`.
 
-    `steps` limits how many edges are examined. Return the cycle's edges and the number of steps left. The
-    array of edges is empty if there is no cycle, or if the steps ran out. The search stops early when it
-    finds a cycle of at most `enough` transactions.
+    The other edges must have a type in the mask `allowed`. `component` has each node's strongly connected
+    component. The search stops early when it finds a cycle of at most `enough` transactions, or when it has
+    examined about `steps` edges.
+
+    Return the edges of the shortest cycle found (an empty array if none was), and the number of steps left.
     """
     best = len(rows.first) + 1
     found = np.empty(0, np.int64)

@@ -30,7 +30,7 @@ OWN, READ_YOUR_WRITES, MONOTONIC_READS, WRITES_FOLLOW_READS, LISTED, LINK, FIRST
 class ObservedVersions(NamedTuple):
     """The version of its key that each read returned, and what the reads prove about the order of versions.
 
-    A version is identified by the micro-operation that wrote it.
+    A version is one state of a key. It is identified by the index of the write or append that created it.
     """
 
     found: NDArray[np.int64]
@@ -126,8 +126,12 @@ def find_missing_own_appends(
 ) -> tuple[NDArray[np.int64], NDArray[np.int64]]:
     """Find the list reads that lack an element which the same client appended or read earlier.
 
-    Return two arrays, indexed by micro-operation. The first has the earlier append whose element the read
-    lacks. The second has the client's previous read, if this read lacks one of its elements. Other entries
+    All arguments but `elements` have one entry per micro-operation. `reads` and `appends` are masks, and
+    `place` numbers the (client, key) pairs. An append i adds `value[i]`, and a read i returned
+    `elements[low[i]:high[i]]`.
+
+    Return two arrays. For each read, the first has an earlier append whose element the read lacks. The second
+    has the client's previous read of the key, if that showed an element which is now gone. All other entries
     are -1.
     """
     places, micros = place.max() + 1, len(place)

@@ -15,7 +15,10 @@ if TYPE_CHECKING:
 
 
 class Write(NamedTuple):
-    """A write whose position among the writes of its key may be unknown, with its transaction and readers."""
+    """One write of a key, with the transaction that made it and the transactions that read it.
+
+    The search in `orders` tries different orders of a key's writes.
+    """
 
     micro: int
     transaction: int
@@ -37,8 +40,9 @@ class History(Protocol):
 
     @property
     def happened(self) -> NDArray[np.bool_]:
-        """A mask of the transactions that took effect: they are `ok`, or indeterminate with a write that was
-        read.
+        """A mask of the transactions that are known to have committed.
+
+        Those are the `ok` transactions, and those of unknown outcome that wrote a value which was read.
         """
 
     @property
@@ -47,8 +51,9 @@ class History(Protocol):
 
     @property
     def ordering_anomalies(self) -> str:
-        """The names of the anomalies that leave the order of a key's versions undefined, or "" if none was
-        found.
+        """The anomalies found that leave the order of a key's writes undefined, as text for a message.
+
+        An example is "incompatible-order and garbage-read". The text is empty if there are none.
         """
 
     inferred_effort: ClassVar[int]
@@ -68,9 +73,9 @@ class History(Protocol):
     def part_to_search(self, level: int) -> tuple[History, int] | None:
         """Narrow the history down to the transactions that must be searched for dependency cycles.
 
-        `level` selects the edges: 0 is data dependencies only, 1 adds process order, and 2 adds real-time
-        order. Return None if that graph has no cycle. Otherwise return the narrowed history, and the lowest
-        level at which to search it.
+        `level` selects the dependency graph: 0 has only data dependencies, 1 adds process order, and 2 adds
+        real-time order. Return None if that graph has no cycle. Otherwise return the narrowed history, and
+        the lowest level whose graph should be searched.
         """
 
     def select_transactions(self, which: NDArray[np.bool_]) -> History:
@@ -80,7 +85,7 @@ class History(Protocol):
         """Return the dependency graph to use for guessing a serial order (`witness.guess_serial_order`)."""
 
     def graph(self, level: int) -> graph.Graph:
-        """Return the dependency graph. `level` 1 adds process order to it, and 2 adds real-time order."""
+        """Return the dependency graph, with process order if `level` is 1, or real-time order if it is 2."""
 
     def unordered_writes(self) -> list[list[Write]]:
         """Return the writes whose relative order the reads may not reveal, grouped by key."""

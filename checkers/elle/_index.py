@@ -21,11 +21,12 @@ def build_write_table(
 ) -> tuple[NDArray[np.int32], int, int]:
     """Build a hash table that maps each (key, value) to the micro-operation that wrote it.
 
-    `happened` lists the writes that may have taken effect, and `failed` those that did not. A failed write
-    may have been retried, so it is entered only if no other write has its value.
+    `key` and `value` have an entry per micro-operation. `happened` lists the writes that may have taken
+    effect, and `failed` those that did not. A failed write may have been retried, so it is entered only if no
+    other write has its key and value.
 
-    Return the table, and the first two writes in `happened` that have the same key and value. Both are -1 if
-    there is no such duplicate.
+    Return (table, first, second). `first` and `second` are two writes in `happened` with the same key and
+    value, or both -1 if there is no such duplicate.
     """
     capacity = 16
     while capacity < 2 * (len(happened) + len(failed)):
@@ -52,7 +53,10 @@ def build_write_table(
 def find_writer(
     slots: NDArray[np.int32], key: NDArray[np.int64], value: NDArray[np.int64], of_key: int, of_value: int
 ) -> int:
-    """Return the micro-operation that writes this value to this key, or -1."""
+    """Return the micro-operation that wrote the value `of_value` to the key `of_key`, or -1 if none did.
+
+    `slots` is the hash table that `build_write_table` built from the arrays `key` and `value`.
+    """
     slot = _compute_hash_slot(of_key, of_value, len(slots) - 1)
     while slots[slot] >= 0:
         other = slots[slot]
@@ -66,10 +70,11 @@ def find_writer(
 def find_adjacent_accesses(
     begin: NDArray[np.int64], key: NDArray[np.int64], writes: NDArray[np.bool_], keys: int
 ) -> tuple[NDArray[np.int32], NDArray[np.int32]]:
-    """Link each micro-operation to its neighbours on the same key within its transaction.
+    """For each read or write, find the previous access and the next write of its key in its transaction.
 
-    Return two arrays: the previous read or write of that key, and the next write of it. An entry is -1 if
-    there is none.
+    Transaction t has the micro-operations `begin[t]:begin[t + 1]`. `key` has the key of each, from 0 to
+    `keys - 1`, and `writes` is a mask of the writes. Return the arrays (previous access, next write), with -1
+    where there is none.
     """
     count = len(key)
     previous = np.full(count, -1, np.int32)

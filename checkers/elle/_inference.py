@@ -59,9 +59,11 @@ class Chains(NamedTuple):
 
 @njit(cache=True, nogil=True)
 def partition_by_real_time(events: int, invoke: NDArray[np.int64], over: NDArray[np.int64]) -> Chains:
-    """Partition the transactions into as few chains (sequences that do not overlap in time) as possible.
+    """Partition the transactions into as few sequences (chains) as possible.
 
-    Transaction t begins at event `invoke[t]` and ends at event `over[t]`, which is -1 if its end is unknown.
+    The transactions of one chain do not overlap in time. The history has `events` events. Transaction t
+    begins at the event `invoke[t]`, or is left out if that is -1. It ends at the event `over[t]`, which is -1
+    if its end is unknown.
     """
     begins = np.full(events, -1, np.int32)
     following = np.full(len(invoke), -1, np.int32)  # a linked list of the transactions that end at one event
@@ -118,10 +120,14 @@ def partition_into_paths(
     lonely: NDArray[np.bool_],
     transactions: int,
 ) -> Chains:
-    """Partition the transactions into chains, each of which is a path of `allowed` edges in the graph.
+    """Partition the transactions into sequences (chains), each of which is a path in the dependency graph.
 
-    Chains are built greedily: each is extended by the first successor that is not yet in a chain. Only the
-    transactions in the mask `lonely`, those that are on no cycle, are put into chains.
+    `first`, `to` and `how` are the graph, as `_graph.group_edges_by_source` returns it, and its first
+    `transactions` nodes are the transactions. A path uses only the edge types in the mask `allowed`.
+    `component` numbers the strongly connected components in reverse topological order. Only the transactions
+    in the mask `lonely`, which must be on no cycle, are put into chains.
+
+    The algorithm is greedy: it extends each chain by the first successor that is not yet in a chain.
     """
     order = np.argsort(-component)
     chain = np.full(transactions, -1, np.int32)
@@ -146,7 +152,10 @@ def partition_into_paths(
 
 
 class TopologicallySortedGraph(NamedTuple):
-    """A graph together with a reverse topological order of its components."""
+    """A dependency graph, with its nodes sorted so that successors come before their predecessors.
+
+    The nodes of one strongly connected component are adjacent in that order.
+    """
 
     first: NDArray[np.int64]
     to: NDArray[np.int32]
@@ -161,11 +170,12 @@ class TopologicallySortedGraph(NamedTuple):
 def fill_successor_clocks(
     walk: TopologicallySortedGraph, chains: Chains, block: int, clock: NDArray[np.int32]
 ) -> None:
-    """Fill `clock` with a vector clock for each graph node, which says what comes after that node.
+    """Compute a vector clock for each node of the graph `walk`, to say which transactions follow it.
 
-    The transactions are partitioned into ordered sequences, `chains`. `clock[v, c]` becomes the position, in
-    chain `block + c`, of the earliest transaction that node v can reach, or NEVER if there is none. A node
-    reaches itself.
+    `chains` partitions the transactions into ordered sequences. One call handles the chains from number
+    `block` on, one per column of the output array `clock`. `clock[v, c]` becomes the position, in chain
+    `block + c`, of the earliest transaction that node v can reach, or NEVER if there is none. A node reaches
+    itself.
     """
     first, to, component, order = walk.first, walk.to, walk.component, walk.order
     width = clock.shape[1]
@@ -196,10 +206,11 @@ def fill_successor_clocks(
 def fill_predecessor_clocks(
     walk: TopologicallySortedGraph, chains: Chains, block: int, clock: NDArray[np.int32]
 ) -> None:
-    """Fill `clock` with a vector clock for each graph node, which says what comes before that node.
+    """Compute a vector clock for each node of the graph `walk`, to say which transactions precede it.
 
-    The transactions are partitioned into ordered sequences, `chains`. `clock[v, c]` becomes the position, in
-    chain `block + c`, of the latest transaction that can reach node v, or -1 if there is none. A node reaches
+    `chains` partitions the transactions into ordered sequences. One call handles the chains from number
+    `block` on, one per column of the output array `clock`. `clock[v, c]` becomes the position, in chain
+    `block + c`, of the latest transaction that can reach node v, or -1 if there is none. A node reaches
     itself.
     """
     first, to, component, order = walk.first, walk.to, walk.component, walk.order
@@ -254,10 +265,11 @@ class WritersByKey(NamedTuple):
 def group_writers(
     of: NDArray[np.int32], key: NDArray[np.int64], keys: int, transactions: int, chains: Chains
 ) -> WritersByKey:
-    """Build an index of the transactions that write each key, grouped by their chain in `chains`.
+    """Build an index of the transactions that write each key.
 
-    The input has one row per write: transaction `of[i]` wrote `key[i]`. Transactions that are in no chain are
-    left out.
+    The input has one row per write: transaction `of[i]` wrote `key[i]`. `keys` and `transactions` are the
+    total numbers of each. `chains` partitions the transactions into ordered sequences, and the index groups
+    each key's writers by their sequence. Transactions that are in no sequence are left out.
     """
     kept = chains.chain[of] >= 0
     of, key = of[kept], key[kept]
@@ -323,13 +335,19 @@ def infer_rw_edges(
 ) -> int:  # fmt: skip
     """Infer anti-dependencies: a reader precedes the transactions that overwrite the value it read.
 
-    That is, if R read W's value of a key, and W precedes another writer W2, then R precedes W2. Append these
-    edges from R to W2 to `inferred`, which has `used` edges, and return its new count. Edges that the graph
-    already implies are left out. The edges get the type `kind`. If that is WW instead of RW, an edge is added
-    only if R and W2 write a common key.
+    That is, if R read W's value of a key, and W precedes another writer W2 of that key, then R precedes W2.
+    Append each such edge from R to W2 to `inferred`, unless the graph already implies it. `used` is the
+    number of edges in `inferred`. Return the new number.
 
-    `clock` comes from `fill_successor_clocks`. `sums` has its row sums from the previous round, or NO_SUM, so
-    that unchanged rows are skipped.
+    - `reads` has the reads to examine, and `writers` the writers of each key.
+    - `lonely` is a mask of the transactions that are on no cycle. All others are skipped.
+    - `clock` says which transactions follow which. It comes from `fill_successor_clocks`, called with the
+      same `chains` and `block`.
+    - `sums` has the row sums of `clock` from the previous call, or NO_SUM, and is updated. A read is skipped
+      if its writer's row is unchanged.
+    - `kind` is the type of the new edges, RW or WW. A WW edge is added only if R and W2 write a common key.
+    - `premise` is the isolation level that the inference assumes. It is recorded in the edges that depend on
+      it.
     """
     now = sum_clock_rows(clock)
     for i in range(len(reads.key)):
@@ -376,13 +394,19 @@ def infer_ww_edges(
     clock: NDArray[np.int32], sums: NDArray[np.int64], kind: int, premise: int,
     inferred: InferredEdges, used: int,
 ) -> int:  # fmt: skip
-    """Infer the order of writes: the write that a reader saw is newer than all others that precede the
-    reader.
+    """Infer the order of writes: the write that a reader saw is the newest of those that precede the reader.
 
-    That is, if R read W's value of a key, and another writer W2 precedes R, then W2 precedes W. Append these
-    edges from W2 to W to `inferred`, which has `used` edges, and return its new count. Edges that the graph
-    already implies are left out. `clock` comes from `fill_predecessor_clocks`, and `sums` is as in
-    `infer_rw_edges`.
+    That is, if R read W's value of a key, and another writer W2 of that key precedes R, then W2 precedes W.
+    Append each such edge from W2 to W to `inferred`, unless the graph already implies it. `used` is the
+    number of edges in `inferred`. Return the new number.
+
+    - `reads` has the reads to examine, and `writers` the writers of each key.
+    - `lonely` is a mask of the transactions that are on no cycle. All others are skipped.
+    - `clock` says which transactions precede which. It comes from `fill_predecessor_clocks`, called with the
+      same `chains` and `block`.
+    - `sums` has the row sums of `clock` from the previous call, or NO_SUM, and is updated. A read is skipped
+      if its reader's row is unchanged.
+    - `kind` is the type of the new edges, and `premise` the isolation level that they assume.
     """
     now = sum_clock_rows(clock)
     for i in range(len(reads.key)):
@@ -422,7 +446,8 @@ def infer_ww_edges(
 def sum_clock_rows(clock: NDArray[np.int32]) -> NDArray[np.int64]:
     """Return the sum of each row of a matrix of vector clocks, as a cheap way to detect changes.
 
-    Between rounds, the entries move in only one direction, so a row with an unchanged sum is unchanged.
+    As edges are added to the graph, a clock's entries only rise or only fall. So a row is unchanged if its
+    sum is unchanged.
     """
     sums = np.zeros(len(clock), np.int64)
     for v in range(len(clock)):

@@ -43,10 +43,14 @@ from splitbrain.harness.history import FAIL, OK
 def apply_initial_values(
     transactions: Transactions, workload: Workload, initial: Any, *, complete: bool = True
 ) -> Transactions:
-    """Return a copy of the transactions whose reads are rewritten as if every key had started empty.
+    """Return the transactions with their reads rewritten as if every key had started empty.
 
-    For example, if list x starts as [1], a read of [1, 2] becomes a read of [2]. Raises BrokenHistory if a
-    transaction writes an initial value, and NotTransactions if `initial` has an unknown key.
+    For example, if list x starts as [1], a read of [1, 2] becomes a read of [2]. `initial` is one value for
+    all keys, a map by key, None, or INFER_INITIAL to infer registers' values from the reads. `complete` tells
+    that inference whether the history has every write that was made.
+
+    Raises BrokenHistory if a transaction writes an initial value, and NotTransactions if `initial` has an
+    unknown key.
     """
     if workload == "list-append":
         return (
@@ -101,8 +105,10 @@ def _strip_initial_elements(transactions: Transactions, initial: Any) -> Transac
 
 
 def _refuse_written_initial_values(transactions: Transactions, held: NDArray[np.bool_]) -> None:
-    """Raise BrokenHistory if an initial value is written. `held` marks the micro-operations on initial
-    values."""
+    """Raise BrokenHistory if a transaction that did not fail writes a key's initial value to that key.
+
+    `held` is a mask of the reads and writes whose value is their key's initial value.
+    """
     failed = (transactions.outcome == FAIL)[transactions.writers]
     for micro in np.flatnonzero(held & (transactions.kind != READ) & ~failed)[:1].tolist():
         event = transactions.event_index(transactions.transaction_of(micro))
@@ -158,7 +164,9 @@ class _ValueEncoder:
 def _infer_initial_values(transactions: Transactions, complete: bool) -> dict[int, int]:
     """Infer registers' initial values from reads of values that no transaction had written.
 
-    Return a map from key code to value code. Rule 2 of the module docstring has the conditions.
+    If `complete`, the history has every write that was made, so any such read counts. Otherwise the read must
+    have begun before the first write of its key completed. A register that some read found empty gets no
+    initial value. Return a map from key code to value code.
     """
     from splitbrain.checkers.linearizability._zones import intern_values
 

@@ -21,11 +21,15 @@ def find_observed_writers(
     seen: NDArray[np.int64],
     did: NDArray[np.bool_],
 ) -> tuple[NDArray[np.int64], NDArray[np.int32], NDArray[np.int64]]:
-    """Find the transaction that each list read depends on: the one that appended the last element it saw.
+    """For each read of a list, find the transaction that appended the last element that the read saw.
 
-    Return three parallel arrays: the reads, that transaction (-1 for an empty list), and the number of
-    elements seen. A read is left out if that transaction is the reader itself, or if none of the appends that
-    it saw took effect.
+    Return three parallel arrays: the reads, the appending transactions (-1 for an empty list), and the
+    numbers of elements seen. A read is left out if the appender is the reader itself, or if none of the
+    appends that it saw committed.
+
+    `view` has each read's length without the reader's own appends. `seen` has the same length if the read
+    agrees with the element order in `orders`, and is negative otherwise. `did` is a mask of the committed
+    transactions.
     """
     reads = np.empty(len(lists.key), np.int64)
     writers = np.empty(len(lists.key), np.int32)
@@ -52,7 +56,11 @@ def find_observed_writers(
 
 @njit(cache=True, nogil=True)
 def _find_identical_earlier_read(lists: ListColumns, seen: NDArray[np.int64], i: int) -> int:
-    """Return the earlier read that read `i` repeats, of the same key in the same transaction, or -1."""
+    """If read `i` only repeats an earlier read of its key in the same transaction, return that earlier read.
+
+    Return -1 if there is none, or if `seen[i]` is -1, which marks a read that contradicts its key's element
+    order.
+    """
     if seen[i] == -1 or not lists.reads[i] or not lists.ok[lists.of[i]]:
         return -1
     before = lists.previous[i]
@@ -69,10 +77,12 @@ def find_observed_versions(
     seen: NDArray[np.int64],
     did: NDArray[np.bool_],
 ) -> ObservedVersions:
-    """Find which version of its list each read returned, and what the reads prove about the order of
-    versions.
+    """Find which version of its list each read returned, and what the reads prove about the versions' order.
 
     A version of a list is identified by the append of its last element.
+
+    `seen` has each read's length without the reader's own appends, and is negative unless the read agrees
+    with the element order in `orders`. `did` is a mask of the committed transactions.
     """
     count = len(lists.key)
     found, left = np.full(count, UNKNOWN, np.int64), np.full(count, UNKNOWN, np.int64)
@@ -124,10 +134,9 @@ def find_observed_versions(
 
 @njit(cache=True, nogil=True)
 def _find_version_of_length(lists: ListColumns, orders: VersionOrders, i: int, length: int) -> int:
-    """Return the append that brought the list of read `i` to `length` elements, which identifies that
-    version.
+    """Return the append that brought a list to `length` elements. The list is the one that read `i` accessed.
 
-    Return NOTHING for the empty list, and UNKNOWN if no transaction appended that element.
+    Return NOTHING if `length` is 0, and UNKNOWN if no transaction appended the element at that position.
     """
     if length == 0:
         return NOTHING
@@ -137,6 +146,6 @@ def _find_version_of_length(lists: ListColumns, orders: VersionOrders, i: int, l
 
 @njit(cache=True, nogil=True)
 def _is_own_append(lists: ListColumns, orders: VersionOrders, i: int, position: int) -> bool:
-    """Return whether the transaction of read `i` appended the element at `position`."""
+    """Return whether the transaction that made read `i` itself appended the list's element at `position`."""
     append = orders.order[orders.first[lists.key[i]] + position]
     return bool(append != NOWHERE and lists.of[append] == lists.of[i])

@@ -106,10 +106,10 @@ class VersionOrders(NamedTuple):
 def measure_reads_without_own_appends(lists: ListColumns) -> NDArray[np.int64]:
     """Return the length of each list that was read, not counting the reader's own appends at its end.
 
-    For example, the length is 2 if a transaction appends 3 and then reads [1, 2, 3]. The elements [1, 2] are
-    called the read's view.
+    For example, the length is 2 if a transaction appends 3 and then reads [1, 2, 3]. Other functions take
+    this result as their parameter `view`.
 
-    The result is indexed by micro-operation. It is -1 for appends, for reads of transactions that are not
+    The result has an entry per micro-operation. It is -1 for appends, for reads of transactions that are not
     `ok`, and for a repeated read that agrees with the transaction's previous read of the key.
     """
     view = np.full(len(lists.key), -1, np.int64)
@@ -204,10 +204,10 @@ def build_version_orders(lists: ListColumns, view: NDArray[np.int64], keys: int)
 
 @njit(cache=True, nogil=True)
 def _is_next_to_previous_append(lists: ListColumns, position: NDArray[np.int64], append: int) -> bool:
-    """Return whether an element directly follows the one that its transaction appended to the list before it.
+    """Return whether an append's element directly follows the previous element that its transaction appended.
 
-    `append` is the micro-operation that appended the element. The result is True if it is the transaction's
-    first append to that key.
+    `append` is the index of the append, and `position` has the position of each append's element in its list.
+    The result is also True for a transaction's first append to a key.
     """
     before = lists.previous[append]
     while before >= 0 and lists.reads[before]:
@@ -217,7 +217,7 @@ def _is_next_to_previous_append(lists: ListColumns, position: NDArray[np.int64],
 
 @njit(cache=True, nogil=True)
 def _measure_common_prefix(lists: ListColumns, one: int, other: int, most: int) -> int:
-    """Return the length of the common prefix of two lists that were read, up to `most`."""
+    """Return how many leading elements the reads `one` and `other` have in common, up to `most`."""
     for at in range(most):
         if lists.elements[lists.low[one] + at] != lists.elements[lists.low[other] + at]:
             return at
@@ -228,10 +228,11 @@ def _measure_common_prefix(lists: ListColumns, one: int, other: int, most: int) 
 def match_reads_to_longest_list(
     lists: ListColumns, orders: VersionOrders, view: NDArray[np.int64]
 ) -> NDArray[np.int64]:
-    """Check that each list that was read is a prefix of the longest list that was read of its key.
+    """Check that each list that was read is a prefix of the longest list that was read from the same key.
 
-    Only the first view[i] elements of read i are compared. The result for that read is view[i] if they are a
-    prefix, and -1 if not. It is -2 where view[i] is negative.
+    `view[i]` is the number of elements of read i to compare, or negative to skip it. Return an entry per
+    micro-operation: `view[i]` if those elements are a prefix, -1 if they are not, and -2 if it was skipped.
+    Other functions take this result as their parameter `seen`.
     """
     seen = np.full(len(lists.key), -2, np.int64)
     for i in range(len(lists.key)):
@@ -247,8 +248,10 @@ def match_reads_to_longest_list(
 def find_effective_transactions(
     lists: ListColumns, orders: VersionOrders, seen: NDArray[np.int64]
 ) -> NDArray[np.bool_]:
-    """Return a mask of the transactions that took effect: the `ok` ones, and indeterminate ones whose appends
-    were read.
+    """Return a mask of the transactions that are known to have committed.
+
+    Those are the `ok` transactions, and those of unknown outcome that appended an element which was read.
+    `seen` is the result of `match_reads_to_longest_list`.
     """
     did = lists.ok.copy()
     for i in range(len(lists.key)):
@@ -305,7 +308,7 @@ def record_non_cycle_anomalies(
 def _check_future_reads(
     lists: ListColumns, orders: VersionOrders, seen: NDArray[np.int64], findings: Findings, i: int
 ) -> None:
-    """Record a future-read if an earlier read of the same transaction already saw the append `i`."""
+    """Record a future-read anomaly if the element of append `i` was read earlier in the same transaction."""
     j = lists.previous[i]
     while j >= 0:
         if lists.reads[j] and 0 <= orders.position[i] < seen[j]:
@@ -323,7 +326,7 @@ def _check_future_reads(
 def _check_duplicated_own_append(
     lists: ListColumns, orders: VersionOrders, seen: NDArray[np.int64], findings: Findings, i: int
 ) -> None:
-    """Record a duplicate if read `i` shows one of its transaction's own appends twice.
+    """Record a duplicate-elements anomaly if read `i` shows one of its transaction's own appends twice.
 
     That is, the element is at the end of the list, as expected, and also among the elements before it.
     """
@@ -341,8 +344,12 @@ def _check_duplicated_own_append(
 def _check_elements_of_divergent_read(
     lists: ListColumns, findings: Findings, i: int, last_seen_by: NDArray[np.int64]
 ) -> None:
-    """Record the anomalies in the elements of read `i`, which is not a prefix of the longest read of its
-    key."""
+    """Record the garbage, aborted, duplicate and intermediate elements of read `i` in `findings`.
+
+    This is for a read that is not a prefix of the longest read of its key, so that each element must be
+    looked up. `last_seen_by` is scratch space for finding duplicates: for each append, the last read that
+    showed it.
+    """
     append = -1
     k = lists.key[i]
     for at in range(lists.low[i], lists.high[i]):
@@ -363,8 +370,11 @@ def _check_elements_of_divergent_read(
 def _check_dirty_and_lost_updates(
     lists: ListColumns, orders: VersionOrders, seen: NDArray[np.int64], findings: Findings
 ) -> None:
-    """Record dirty updates (appends after a failed one) and lost updates (two appends after the same
-    read)."""
+    """Record the dirty-update and lost-update anomalies in `findings`.
+
+    In a dirty update, a committed element follows an element of a failed transaction. In a lost update, two
+    transactions read the same list, and both then append to it.
+    """
     keys = len(orders.longest)
     for k in range(keys):
         aborted = -1
@@ -402,7 +412,11 @@ def add_dependency_edges(
 ) -> tuple[int, int]:
     """Write the ww, wr and rw dependencies between the transactions into `source`, `target` and `edge`.
 
-    Return the number of edges and the number of graph nodes.
+    Return the number of edges, and the number of graph nodes, which includes helper nodes.
+
+    `view` has each read's length without the reader's own appends. `seen` has the same length if the read
+    agrees with the element order in `orders`, and is negative otherwise. `did` is a mask of the committed
+    transactions.
     """
     tails, tail_first = _find_unordered_appends(lists, orders, did)
     hubs, nodes = _allocate_auxiliary_nodes(tail_first, len(did))
@@ -505,11 +519,13 @@ def _add_edges_between_unread_appends(
     used: int,
     transactions: int,
 ) -> int:
-    """Add ww edges between transactions whose appends to the same key were never read. Return the new edge
-    count.
+    """Add ww edges between transactions whose appends to the same key were never read.
 
     No read shows the order of such appends. But if transaction A missed an append of B (an rw edge from A to
     B), A's append must be first, because the opposite order would be a G-single anomaly.
+
+    `tails` lists the transactions with unread appends. The arrays `source`, `target` and `edge` already hold
+    `used` edges. Return the new number of edges.
     """
     in_tail = np.zeros(transactions, np.bool_)
     in_tail[tails] = True
@@ -536,10 +552,10 @@ def _have_unread_appends_to_same_key(lists: ListColumns, orders: VersionOrders, 
 
 @njit(cache=True, nogil=True)
 def _find_isolation_proving_commit(lists: ListColumns, t: int) -> int:
-    """Return the isolation level that is needed to conclude that transaction `t` committed.
+    """Return the isolation level that must be assumed to conclude that transaction `t` committed.
 
-    If `t` is `ok`, no assumption is needed (NONE). Otherwise the only evidence is that its append was read,
-    which proves a commit only under READ_COMMITTED. Dependency edges to `t` record this assumption.
+    If `t` is `ok`, no assumption is needed, and the result is NONE. Otherwise the only evidence is that its
+    append was read, which proves a commit only under READ_COMMITTED.
     """
     return NONE if lists.ok[t] else READ_COMMITTED
 
@@ -550,8 +566,8 @@ def _find_unordered_appends(
 ) -> tuple[NDArray[np.int32], NDArray[np.int64]]:
     """Find, for each key, the committed transactions whose appends are missing from the longest list read.
 
-    Return the arrays (tails, first). The transactions of key k, called its tail, are `tails[first[k]:first[k
-    + 1]]`.
+    `did` is a mask of the committed transactions. Return the arrays (tails, first), in which the transactions
+    for key k are `tails[first[k]:first[k + 1]]`.
     """
     keys = len(orders.longest)
     first = np.zeros(keys + 1, np.int64)
@@ -579,12 +595,14 @@ def _find_unordered_appends(
 def _allocate_auxiliary_nodes(tail_first: NDArray[np.int64], nodes: int) -> tuple[NDArray[np.int64], int]:
     """Allocate helper nodes that keep the number of edges linear when many appends to a key were never read.
 
-    Without them, each reader of the whole list would need an edge to each of the m transactions that made
-    those appends. If m exceeds TAIL_MAX, the key gets 2m nodes. The first is called its hub. Node hub + i
-    leads to the transactions from the i-th on, and node hub + m + i to those up to the i-th. So a reader that
-    is itself one of the m can reach all the others.
+    Key k has m = `tail_first[k + 1] - tail_first[k]` transactions with unread appends. Without helper nodes,
+    each reader of the whole list would need an edge to all m. If m exceeds TAIL_MAX, the key gets 2m
+    consecutive nodes, starting at some number h. Node h + i will lead to the transactions from the i-th on,
+    and node h + m + i to those up to the i-th. So two edges connect a reader that is itself one of the m to
+    all the others.
 
-    Return each key's hub (or -1), and the new number of nodes.
+    `nodes` is the number of graph nodes so far. Return each key's h (-1 if it gets no nodes), and the new
+    number of nodes.
     """
     hubs = np.full(len(tail_first) - 1, -1, np.int64)
     for k in range(len(hubs)):
@@ -628,8 +646,9 @@ def find_last_observed_append(
 ) -> int:
     """Return the append of the last element that read `i` saw, or -1 if there is none.
 
-    The reader's own appends at the end of the list are skipped, and so are appends of transactions that did
-    not take effect.
+    The reader's own appends at the end of the list are skipped: `view[i]` is the length without them. So are
+    the appends of transactions that are not in `did`, the mask of committed transactions. `seen[i]` is
+    negative if the read contradicts the element order in `orders`.
     """
     k = lists.key[i]
     for at in range(view[i] - 1, -1, -1):

@@ -69,8 +69,10 @@ def find_observed_writes(registers: RegisterColumns, nil: int) -> NDArray[np.int
 
 @njit(cache=True, nogil=True)
 def find_effective_transactions(registers: RegisterColumns, saw: NDArray[np.int64]) -> NDArray[np.bool_]:
-    """Return a mask of the transactions that took effect: the `ok` ones, and indeterminate ones whose writes
-    were read.
+    """Return a mask of the transactions that are known to have committed.
+
+    Those are the `ok` transactions, and those of unknown outcome that wrote a value which was read. `saw` has
+    the write that each read observed, from `find_observed_writes`.
     """
     did = registers.ok.copy()
     for i in range(len(saw)):
@@ -150,7 +152,10 @@ def add_wr_edges(
     target: NDArray[np.int32],
     edge: NDArray[np.int8],
 ) -> tuple[int, NDArray[np.int64]]:
-    """Write an edge from each writer to each of its readers (wr) into `source`, `target` and `edge`.
+    """Add a wr edge from each committed transaction to each other transaction that read one of its writes.
+
+    `saw` has the write that each read observed, and `did` is a mask of the committed transactions. The edges
+    are written into `source`, `target` and `edge`.
 
     Return the number of edges, and the reads that saw the initial state or another transaction's write. The
     order of writes is later inferred from those reads.

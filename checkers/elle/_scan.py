@@ -2,8 +2,8 @@
 
 One grammar covers both formats: commas, and colons after keys, count as white space, and `"type"` equals
 `:type`. The scanner never guesses. For a float, an escape in a string, a tagged value or contradictory
-fields, it returns STRANGE. The file then goes through the general reader, which is slow but exact and reports
-lines.
+fields, it returns UNSUPPORTED_INPUT. The file then goes through the general reader, which is slow but exact
+and reports lines.
 
 `_tokenize_events` turns bytes into tokens and `_parse_events` turns tokens into rows of the tape, in batches
 of about ten thousand that fit in the processor's cache. Both are single loops over local variables, because
@@ -42,9 +42,9 @@ NO_TRANSACTION = -1
 _INTEGER, _NAME, _NOTHING, _OTHER, _OPEN_VECTOR, _OPEN_MAP, _OPEN_SET, _CLOSE = range(8)
 
 _DEEPEST = 64
-"""The maximum nesting of brackets. Deeper input is STRANGE."""
+"""The maximum nesting of brackets. Deeper input is UNSUPPORTED_INPUT."""
 _LONGEST = 64
-"""Characters of a number; a longer one is STRANGE, because the general reader enforces the limit."""
+"""The maximum characters of a number. A longer one is left to the general reader, which enforces a limit."""
 
 # Names of at most eight bytes are compared as numbers.
 _TYPE, _PROCESS, _F, _VALUE, _TIME, _INDEX, _KEY = (
@@ -112,10 +112,13 @@ class ScanState(NamedTuple):
 
 @njit(cache=True, nogil=True)
 def scan(tape: ScanState, data: NDArray[np.uint8], size: int, base: int, strict: bool) -> tuple[int, int]:
-    """Scan the events in data[:size], which begins at byte `base` of the file.
+    """Parse the events in `data[:size]`, a piece of a history file, and append them to `tape`.
 
-    Return a status and the offset at which to continue. `strict` requires dense indices from 0 and times that
-    never decrease, as in splitbrain's own files.
+    `base` is the piece's byte offset in the file. With `strict`, the events' indices must be 0, 1, 2, ... and
+    their times must never decrease, as in splitbrain's own files.
+
+    Return a status, and the offset in `data` at which to continue. The status is DONE, MORE (the last event
+    is cut off), GROW (an array of `tape` is full) or UNSUPPORTED_INPUT.
     """
     at = 0
     while True:
@@ -145,10 +148,14 @@ def _tokenize_events(
     at: int,
     size: int,
 ) -> tuple[int, int, int]:
-    """Tokenize complete events, starting at data[at].
+    """Split the bytes `data[at:size]` into tokens.
 
-    Return a status, the number of tokens, and the offset after the last complete event. GROW means that the
-    token arrays are full, and STRANGE that the next event is not supported.
+    The tokens are stored in `token`, `number`, `start` and `stop`. Those arrays and `used` are the fields of
+    `ScanState` with the same names.
+
+    Return a status, the number of tokens that belong to complete events, and the offset after the last
+    complete event. The status is DONE, MORE (the last event is cut off), GROW (the token arrays are full) or
+    UNSUPPORTED_INPUT.
     """
     opened = np.empty(_DEEPEST, np.int64)
     depth = 0
@@ -293,10 +300,13 @@ def _is_delimiter(byte: int) -> bool:
 def _parse_events(
     tape: ScanState, data: NDArray[np.uint8], tokens: int, base: int, strict: bool
 ) -> tuple[int, int]:
-    """Parse the tokens into events, and append these to `tape`. An event is stored completely or not at all.
+    """Parse the first `tokens` tokens in `tape` into events, and append the events to `tape`.
 
-    Return the status DONE on success. Otherwise return another status, and the byte offset of the event that
-    caused it.
+    `data` is the piece of the file that was tokenized, and `base` its offset in the file. With `strict`,
+    indices must be consecutive from 0, and times must never decrease.
+
+    Return (DONE, 0) on success. Otherwise return GROW (an array is full) or UNSUPPORTED_INPUT, and the offset
+    in `data` of the event that failed. No part of that event is stored.
     """
     token, number, used = tape.token, tape.number, tape.used
     kinds, keys, values, lows, highs = tape.kind, tape.key, tape.value, tape.low, tape.high
@@ -453,10 +463,10 @@ def _parse_events(
 
 @njit(cache=True, nogil=True)
 def _record_field_name(tape: ScanState, data: NDArray[np.uint8], token: int) -> int:
-    """Add the field name in `token` to `tape.fields`, unless it is there already.
+    """Add the name of an event field that the parser skips to `tape.fields`, unless it is there already.
 
-    Return DONE on success, GROW if the table of strings is full, and UNSUPPORTED_INPUT if there are too many
-    fields.
+    `token` is the index of the name's token. Return DONE on success, GROW if the table of strings is full,
+    and UNSUPPORTED_INPUT if there are too many different names.
     """
     atom = _intern_string(tape, data, token)
     if atom < 0:
@@ -502,9 +512,10 @@ def _encode_function_name(name: int) -> int:
 
 @njit(cache=True, nogil=True)
 def _intern_string(tape: ScanState, data: NDArray[np.uint8], token: int) -> int:
-    """Return the code of a string or keyword token, and add it to the table of strings (atoms) if it is new.
+    """Return the integer code of the string or keyword whose token has the index `token`.
 
-    The code is ATOM plus its index in the table. Return -1 if the table is full.
+    A new string is first added to the table of strings in `tape`. Its code is the constant ATOM plus its
+    index in that table. Return -1 if the table is full.
     """
     begin, end = tape.start[token], tape.stop[token]
     if begin > 0 and data[begin - 1] == 58:  # keep the colon: a keyword differs from the string
@@ -546,8 +557,12 @@ def pair_events(
 ) -> tuple[int, NDArray[np.int64]]:
     """Match each invocation with its completion.
 
-    Return the index of the first malformed event, or -1, and an array of the completions, with -1 where there
-    is none. `process` numbers the clients from 0, and is -1 for events that are not a client's.
+    The arrays have an entry per event: its type, its client (from 0 to `processes - 1`, or -1 for the
+    nemesis) and its function.
+
+    Return (bad_event, completions). `bad_event` is the first event that breaks the pairing, such as a
+    completion without an invocation, or -1. `completions[i]` is the event that completes the invocation i, or
+    -1.
     """
     open_at = np.full(processes, -1, np.int64)
     dead = np.zeros(processes, np.bool_)
@@ -575,9 +590,10 @@ def pair_events(
 def do_completions_match_invocations(
     tape: ScanState, invoke: NDArray[np.int64], complete: NDArray[np.int64], outcome: NDArray[np.int8]
 ) -> bool:
-    """Return whether each `ok` transaction completed with the micro-operations that it was invoked with.
+    """Return whether each `ok` transaction's completion lists the same reads and writes as its invocation.
 
-    A value may differ for a read, and for a write that was invoked with nil.
+    `invoke` and `complete` have each transaction's two events in `tape`. The values may differ for a read,
+    and for a write that was invoked with nil.
     """
     for i in range(len(invoke)):
         began, ended = invoke[i], complete[i]

@@ -51,8 +51,10 @@ def allocate_commit_edges(room: int) -> CommitEdges:
 
 @njit(cache=True, nogil=True)
 def _append_edge(older: CommitEdges, source: int, target: int, read: int) -> CommitEdges:
-    """Append an edge to `older` and return it. If `older` is full, append to a larger copy and return
-    that."""
+    """Append the edge from `source` to `target`, which `read` implies, to `older`. Return that table.
+
+    If the table is full, the edge is appended to a larger copy, and the copy is returned.
+    """
     at = older.used[0]
     if at == len(older.source):
         more = allocate_commit_edges(2 * at + 16)
@@ -66,11 +68,11 @@ def _append_edge(older: CommitEdges, source: int, target: int, read: int) -> Com
 
 @njit(cache=True, nogil=True)
 def infer_atomic_visibility_edges(reads: ReadTable, writers: WritersByKey, at_once: bool) -> CommitEdges:
-    """Infer commit-order edges from atomic visibility: a reader of one write of a transaction sees all its
-    writes.
+    """Infer the order of commits from the rule that a reader sees all of a transaction's writes or none.
 
     For example, if R read x from W and y from V, and V also wrote x, then V committed before W. With
-    `at_once`, this holds for all of R's reads. Otherwise it holds only if R read x after y.
+    `at_once` (read atomic), the order of R's two reads does not matter. Without it (monotonic atomic view),
+    the edge is inferred only if R read x after y.
     """
     older = allocate_commit_edges(len(reads.key) + 16)
     later = np.full(len(writers.segments) - 1, -1, np.int64)  # by key, the next read of the transaction
@@ -124,8 +126,11 @@ def _add_edges_from_observed_writer(
 ) -> CommitEdges:
     """Add the commit-order edges that follow because read `i` saw a write of some transaction W.
 
-    The reader then sees all of W's writes. So if it read another key that W wrote, and got the value of a
-    different transaction, W committed before that transaction.
+    The reader then sees all of W's writes. So if it also read another key that W wrote, and got the value of
+    a different transaction, W committed before that transaction.
+
+    `keys` lists the reader's keys to consider, and `later[k]` is its read of key k. The edges are appended to
+    the table `older`. Return that table, or a larger copy if it was full.
     """
     writer = reads.writer[i]
     written = writers.keys[writers.begin[writer] : writers.begin[writer + 1]]
@@ -143,8 +148,10 @@ def _add_edges_from_observed_writer(
 
 @njit(cache=True, nogil=True)
 def infer_session_edges(reads: ReadTable, writers: WritersByKey, chains: Chains) -> CommitEdges:
-    """Infer commit-order edges from the rule that a transaction sees all earlier transactions of
-    its client.
+    """Infer commit-order edges from the rule that a transaction sees all earlier transactions of its client.
+
+    So if the client wrote a key and later read it from a different transaction, the client's write committed
+    first. `chains` has each client's transactions in order.
     """
     older = allocate_commit_edges(len(reads.key) + 16)
     for i in range(len(reads.key)):
@@ -159,12 +166,14 @@ def infer_session_edges(reads: ReadTable, writers: WritersByKey, chains: Chains)
 
 @njit(cache=True, nogil=True)
 def fill_session_clocks(reads: ReadTable, chains: Chains, block: int, clock: NDArray[np.int32]) -> None:
-    """Fill `clock` with a vector clock for each transaction: the latest transaction of each client that it
-    knows of.
+    """Compute a vector clock for each transaction: the latest transaction that it knows from each client.
 
-    Transaction t knows of the transactions that it reads from, and of those that its own client read from
-    earlier. `chains` has one sequence of transactions per client. `clock[t, c]` becomes the position of the
-    latest known one in chain `block + c`, or -1. The transactions must be in invocation order.
+    Transaction t knows the transactions that it reads from, and those that its own client read from earlier.
+    The transactions must be numbered in invocation order.
+
+    `chains` has each client's transactions in order. One call handles the clients from number `block` on, one
+    per column of the output array `clock`. `clock[t, c]` becomes the position of the latest transaction of
+    client `block + c` that t knows, or -1.
     """
     width = clock.shape[1]
     known = np.full((chains.number, width), -1, np.int32)
@@ -191,11 +200,12 @@ def add_edges_from_vector_clocks(
     block: int,
     clock: NDArray[np.int32],
 ) -> CommitEdges:
-    """Add commit-order edges: every write of a key that was visible to a reader precedes the write that it
-    read.
+    """Add edges which say that the write that a reader saw committed after all other writes visible to it.
 
-    The vector clocks say what was visible: reader r sees the transactions of chain `block + c` up to position
-    `clock[r, c]`.
+    Only writes of the key that was read count. `chains` partitions the transactions into ordered sequences,
+    and `clock` says which are visible: reader r sees those of chain `block + c` up to position `clock[r, c]`.
+
+    The edges are appended to the table `older`. Return that table, or a larger copy if it was full.
     """
     for i in range(len(reads.key)):
         reader, k = reads.reader[i], reads.key[i]
@@ -215,11 +225,13 @@ def add_edges_from_vector_clocks(
 def _add_edge_from_last_visible_writer(
     older: CommitEdges, reads: ReadTable, writers: WritersByKey, i: int, s: int, until: int
 ) -> CommitEdges:
-    """Add an edge which says that the last write visible to read `i` committed before the write that it
-    returned.
+    """Add an edge from the last writer visible to read `i` to the writer whose value the read returned.
 
-    The visible writes are those in group `s` of `writers`, up to position `until` in their chain. No edge is
-    added if there is none, or if the read returned that very write.
+    The candidates are group `s` of `writers`: the writers of the read's key within one ordered sequence of
+    transactions. Those up to position `until` in the sequence are visible. No edge is added if none is
+    visible, or if the read returned the last one's value.
+
+    The edge is appended to the table `older`. Return that table, or a larger copy if it was full.
     """
     low, high = writers.first[s], writers.first[s + 1]
     at = low + np.searchsorted(writers.position[low:high], until, side="right") - 1

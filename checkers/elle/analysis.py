@@ -11,7 +11,11 @@ __all__ = ["EVIDENCE_MAX", "Analysis", "History", "Options", "analyse", "find_de
 
 
 def analyse(transactions: Transactions, workload: Workload, options: Options | None = None) -> Analysis:
-    """Check `transactions`. Raises NotTransactions, BrokenHistory or consistency.UnknownName."""
+    """Check a history of transactions for isolation anomalies, and against the models in `options`.
+
+    Raises NotTransactions if the transactions do not belong to `workload`, BrokenHistory if the history is
+    malformed, and consistency.UnknownName for an unknown model or anomaly.
+    """
     from splitbrain.checkers.elle.decision import Decisions  # Numba is slow to import
 
     return analyse_with(Decisions, transactions, workload, options or Options())

@@ -113,8 +113,9 @@ def case_from_component(columns: Transactions, name: str, members: list[int]) ->
 
 
 def cases_from_findings(columns: Transactions, findings: _findings.Findings) -> dict[str, list[Case]]:
-    """Build a few examples of each anomaly that needs no cycle, such as aborted reads, keyed by the anomaly's
-    name.
+    """Turn `findings` into a few explained examples of each anomaly, keyed by the anomaly's name.
+
+    `findings` has the anomalies that are not dependency cycles, such as aborted reads.
     """
     cases: dict[str, list[Case]] = {}
     for kind, name in enumerate(NAMES):

@@ -347,8 +347,8 @@ def _confirm_despite_tied_timestamps(
 ) -> Analysis:
     """Check that the violation in `found` does not depend on the order of events with equal timestamps.
 
-    Return the analysis to report. Its result is `unknown` if the violation can be neither confirmed nor
-    dismissed.
+    The history is analysed again with such events reordered. Return the analysis to report. Its verdict is
+    `unknown` if the violation can be neither confirmed nor dismissed.
     """
     from splitbrain.checkers.coarse_clocks import UNDECIDED, confirm_in_any_order
     from splitbrain.checkers.elle.analysis import analyse

@@ -150,10 +150,11 @@ FORBIDS: Mapping[str, tuple[str, ...]] = {
 
 
 def _add_process_and_realtime_variants(plain: Mapping[str, tuple[str, ...]]) -> dict[str, tuple[str, ...]]:
-    """Extend the table of which anomaly implies which to the "-process" and "-realtime" variants.
+    """Return the table `plain` with entries added for each anomaly's "-process" and "-realtime" variants.
 
-    For example, if G0 implies G1c, then G0-process implies G1c-process. G0-process also implies G0-realtime,
-    because process order is part of real-time order.
+    The table maps each anomaly to the anomalies that it implies. For example, if G0 implies G1c, then
+    G0-process implies G1c-process. G0-process also implies G0-realtime, because process order is part of
+    real-time order.
     """
     implied = {}
     for anomaly, others in plain.items():

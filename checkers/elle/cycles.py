@@ -94,7 +94,11 @@ def inferable_anomalies() -> list[str]:
 
 @dataclass(frozen=True, slots=True)
 class Step:
-    """One edge of a dependency cycle: its source transaction, its type, and the isolation that it assumes."""
+    """One edge of a dependency cycle.
+
+    It has the transaction that the edge leaves, the edge's `kind`, such as ww, and its `premise`: the
+    isolation level that was assumed in order to infer the edge.
+    """
 
     transaction: int
     """The source of the edge."""
@@ -140,9 +144,13 @@ def transactions_on_cycles(graph: Graph) -> NDArray[np.int64]:
 def find_cycles(graph: Graph, level: int, timeout_ms: int, inferred_effort: int, known: Known) -> Cycles:
     """Find short examples of each type of cycle (G0, G1c, G-single, ...) in a dependency graph.
 
-    `level` says which order edges the graph has: none (0), process (1) or real time (2). `known` has the
-    anomalies that earlier calls reported for each transaction, and is updated. Shorter cycles are preferred,
-    and an inferred edge counts as `inferred_effort` edges.
+    - `level` says what `graph` has besides data dependencies: nothing (0), process order (1) or real-time
+      order (2).
+    - `timeout_ms` is the approximate time limit for each strongly connected component.
+    - `inferred_effort` is how many observed edges one inferred edge counts as, when cycles' lengths are
+      compared.
+    - `known` has the anomalies that earlier calls reported for each transaction, so that they are not
+      repeated. It is updated.
     """
     parts = _CyclicComponents(graph)
     found = Cycles(components=len(parts.bounds) - 1, largest=parts.largest)
@@ -176,10 +184,11 @@ def find_cycles(graph: Graph, level: int, timeout_ms: int, inferred_effort: int,
 
 
 def _is_implied_by_reported_cycle(family: str, level: int, seen: set[str]) -> bool:
-    """Return whether an anomaly that was already reported (`seen`) makes a cycle of this type redundant.
+    """Return whether the anomalies already reported, `seen`, make it redundant to report another cycle.
 
-    A reported cycle does so if it is at least as severe, and needs no more process or real-time order
-    (`level`). For example, G0 makes G1c-realtime redundant.
+    That cycle has the type `family`, such as "G1c", and needs only data dependencies (`level` 0), process
+    order (1) or real-time order (2). It is redundant if a reported cycle is at least as severe, and has the
+    same or a lower level. For example, G0 makes G1c-realtime redundant.
     """
     worse = FAMILIES[: FAMILIES.index(family) + 1]
     return bool(seen.intersection(anomaly_name(one, at) for one in worse for at in range(level + 1)))
@@ -195,9 +204,15 @@ def _search_component(
     shown: dict[str, int],
     found: Cycles,
 ) -> None:
-    """Search the strongly connected component `part` for one cycle of each type in `families`.
+    """Search one strongly connected component for an example of each cycle type in `families`, such as "G1c".
 
-    The most severe type is tried first. Each cycle is added to `found`, and its difficulty score to `shown`.
+    The component is number `part` of `parts`. The most severe type is tried first, and a search examines
+    about `steps_max` edges at most. Each cycle is added to `found`, named for the graph's `level` (see
+    `anomaly_name`).
+
+    `shown` maps the anomalies already reported for the component to the lengths of their cycles, and is
+    updated. An inferred edge counts as `inferred_effort` edges. A type that those anomalies imply is reported
+    only if their cycles are long, and the new cycle is no longer.
     """
     here: set[str] = set()
     steps = steps_max
@@ -222,16 +237,19 @@ def _search_component(
 
 
 def _has_order_edge(steps: tuple[Step, ...], level: int) -> bool:
-    """Return whether the cycle uses the kind of edge that `level` adds to the graph.
+    """Return whether the cycle `steps` has a process edge, if `level` is 1, or a real-time edge, if it is 2.
 
-    Level 1 adds process order, and level 2 real-time order. Level 0 adds nothing, so the result is then True.
+    The result is always True for level 0, whose graph has only data dependencies.
     """
     order = {1: PROCESS, 2: REALTIME}.get(level)
     return order is None or any(step.kind == order for step in steps)
 
 
 def _score_cycle_complexity(steps: tuple[Step, ...], inferred: int) -> int:
-    """Return a score for how hard the cycle is to follow: its length, with inferred edges weighted more."""
+    """Return how hard the cycle is for a person to follow: its length, with inferred edges weighted more.
+
+    Each inferred edge counts as `inferred` edges.
+    """
     return sum(1 if step.premise < CONSISTENT_VIEW else inferred for step in steps)
 
 
@@ -271,8 +289,10 @@ class _CyclicComponents:
         return [int(node) for node in nodes if node < self.graph.transactions]
 
     def mark_components_with_cycle(self, family: str) -> NDArray[np.bool_]:
-        """Return, for each component, whether it has a cycle of the type `family`, such as "G1c", or of a
-        more severe type."""
+        """Return a mask of the components that have a cycle of the type `family` or a more severe type.
+
+        `family` is a name such as "G1c".
+        """
         rows = self.doubled if family == "G-nonadjacent" else self.plain
         component, count = _graph.strongly_connected_components(
             rows.first, rows.to, rows.how, ALLOWED[family]
@@ -285,11 +305,10 @@ class _CyclicComponents:
         return np.logical_or.reduceat(cyclic, starts)
 
     def find_shortest_cycle(self, family: str, part: int, steps: int) -> tuple[tuple[Step, ...], int]:
-        """Find the shortest cycle of the type `family`, such as "G1c", in the strongly connected component
-        `part`.
+        """Find a shortest cycle of the type `family`, such as "G1c", in the component with the number `part`.
 
-        The search examines about `steps` edges at most. Return the cycle, or () if none was found, and the
-        unused steps.
+        The search may examine about `steps` edges. Return the cycle, or () if none was found, and how much of
+        that budget is left.
         """
         doubled = family == "G-nonadjacent"
         rows = self.doubled if doubled else self.plain
@@ -309,8 +328,10 @@ class _CyclicComponents:
     def _edges_to_steps(
         self, rows: _graph.SparseGraph, edges: NDArray[np.int64], doubled: bool
     ) -> tuple[Step, ...]:
-        """Convert a cycle's edges to steps from transaction to transaction, skipping the graph's helper
-        nodes.
+        """Convert a cycle of `edges` in the graph `rows` to one `Step` per transaction on the cycle.
+
+        Nodes that are not transactions are skipped. `doubled` says that `rows` has two nodes for each
+        original node (see `_graph.build_snapshot_isolation_graph`).
         """
         steps: list[Step] = []
         for at in edges.tolist():

@@ -72,8 +72,9 @@ class Graph:
 def with_order_edges(
     graph: Graph, level: int, transactions: Transactions, happened: NDArray[np.bool_]
 ) -> Graph:
-    """Return the graph with edges added for process order (`level` 1) or real-time order (2). Level 0 adds
-    none.
+    """Return `graph` with edges added for process order if `level` is 1, or for real-time order if it is 2.
+
+    For level 0, the graph is returned unchanged. Only the transactions in the mask `happened` get edges.
     """
     if level == 0:
         return graph

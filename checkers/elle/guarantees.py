@@ -73,10 +73,10 @@ OF_PRAM = OF_READS | {"monotonic-writes"}
 
 
 def find_violations(history: History, models: Collection[str]) -> dict[str, list[Case]]:
-    """Check the session guarantees in `models` together, and return examples of their violation.
+    """Check that the history satisfies all the session guarantees in `models`, such as "monotonic-reads".
 
-    The result is empty, or has one key: the name of the anomaly that violates the first guarantee in
-    `models`.
+    Return {} if it does. Otherwise return {anomaly name: examples}. The anomaly is named after the first
+    guarantee in `models`, even if only their combination is violated.
     """
     anomaly = GUARANTEES[next(iter(models))].anomaly
     transactions = history.transactions
@@ -109,11 +109,10 @@ def find_violations(history: History, models: Collection[str]) -> dict[str, list
 
 
 def implying_model(models: Collection[str]) -> str:
-    """Return the consistency model, "PRAM" or "causal", by which these session guarantees are checked across
-    keys.
+    """Return a consistency model, "PRAM" or "causal", that implies all the session guarantees in `models`.
 
-    That model implies the guarantees. Return "" if they need no such check, because they constrain only reads
-    or only writes.
+    A mix of guarantees about reads and guarantees about writes also relates operations on different keys, and
+    is checked by checking that model. Return "" if `models` has only one of the two sorts.
     """
     if OF_READS.isdisjoint(models) or OF_READS.issuperset(models):
         return ""
@@ -121,10 +120,11 @@ def implying_model(models: Collection[str]) -> str:
 
 
 def check_across_keys(history: History, models: Collection[str]) -> tuple[dict[str, list[Case]], str]:
-    """Check that the session guarantees `models` also hold between operations on different keys.
+    """Check that the session guarantees in `models` also hold between operations on different keys.
 
-    Return the violations by anomaly name, and the reason why the check was inconclusive, or "". See rule 5 of
-    the module docstring.
+    Each read and write is treated as its own transaction, and checked against the model that `implying_model`
+    returns. Return (violations, doubt). `violations` has examples by anomaly name. `doubt` says why the check
+    was inconclusive, and is "" if it was conclusive.
     """
     from splitbrain.checkers.elle import visibility
 
@@ -159,11 +159,13 @@ def explain_undecided(models: Collection[str]) -> str:
 def _build_missing_append_constraints(
     transactions: Transactions, appends: NDArray[np.bool_], place: Micros
 ) -> Iterator[VersionConstraints]:
-    """Yield constraints for the list reads that lack an element which the same client appended or read
-    earlier.
+    """Yield a version-order constraint for each list read that lacks an element its client already knew.
 
-    Such a read is a violation in any order of versions. So its constraint is one that can never hold: that a
-    version is older than the initial state.
+    The client appended or read that element earlier, so the read is a violation in any order of versions. Its
+    constraint is therefore one that can never hold: that a version is older than the initial state.
+
+    `appends` is a mask of the committed appends, and `place` numbers each micro-operation's (client, key)
+    pair.
     """
     reads = (transactions.kind == READ) & (transactions.outcome == OK)[transactions.writers]
     missed = _guarantees.find_missing_own_appends(
@@ -177,10 +179,11 @@ def _build_missing_append_constraints(
 def _build_cross_key_constraints(
     history: History, observed: _guarantees.ObservedVersions, models: Collection[str]
 ) -> list[VersionConstraints]:
-    """Return the ordering constraints that monotonic-writes and writes-follow-reads impose across keys.
+    """Return the constraints on the order of writes to different keys that the guarantees in `models` impose.
 
-    Each read gets a helper node that stands for everything that its client has read so far. These nodes are
-    numbered after the micro-operations and the keys.
+    Only monotonic-writes and writes-follow-reads impose any. The constraints are edges of a graph. For
+    writes-follow-reads, each read gets a helper node that stands for everything that its client has read so
+    far. The helper nodes are numbered after the nodes of the micro-operations and the keys.
     """
     transactions, happened = history.transactions, history.happened
     of = transactions.writers
@@ -230,8 +233,8 @@ def _add_unconditional_constraints(
 ) -> VersionConstraints:
     """Return the version-order constraints `made`, plus those that hold regardless of any session guarantee.
 
-    These say that a key's initial state is its oldest version, and that a list's versions follow the order of
-    its elements.
+    The added constraints say that a key's initial state is its oldest version, and that a list's versions
+    follow the order of its elements in `observed`. `micros` is the number of reads and writes in the history.
     """
     nothing = np.flatnonzero(made.target >= micros)
     older, newer = observed.older, observed.newer

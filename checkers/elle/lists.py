@@ -87,16 +87,18 @@ class ListAppend:
 
     @property
     def ordering_anomalies(self) -> str:
-        """The names of the anomalies that leave the order of a list's versions undefined, or "" if none was
-        found.
+        """The anomalies found that leave the order of a list's appends undefined, as text for a message.
+
+        An example is "incompatible-order and garbage-read". The text is empty if there are none.
         """
         kinds = (_findings.INCOMPATIBLE, _findings.DUPLICATE, _findings.GARBAGE)
         return " and ".join(_findings.NAMES[kind] for kind in kinds if self.findings.counts[kind])
 
     def part_to_search(self, level: int) -> tuple[ListAppend, int] | None:
-        """Return the history to search for dependency cycles, and the lowest graph level at which to search.
+        """Return None if `graph(level)` has no dependency cycle, and otherwise (self, 0).
 
-        For lists, that is always the whole history and level 0. Return None if `graph(level)` has no cycle.
+        The pair tells the caller to search the whole history for cycles, starting with the graph of level 0,
+        which has only data dependencies. Unlike a register history, a list history is never narrowed down.
         """
         return None if cycles.is_acyclic(self.graph(level)) else (self, 0)
 
@@ -146,7 +148,7 @@ class ListAppend:
         return self.graph(level)
 
     def graph(self, level: int) -> Graph:
-        """Return the dependency graph. `level` 1 adds process order to it, and 2 adds real-time order."""
+        """Return the dependency graph, with process order if `level` is 1, or real-time order if it is 2."""
         return with_order_edges(self.dependencies, level, self.transactions, self.happened)
 
     # Earlier names.

@@ -105,10 +105,10 @@ class ConditionalCycle:
 
 @dataclass(frozen=True, slots=True)
 class _Refutation:
-    """A proof that a set of assumptions about the order of writes, `uses`, is contradictory.
+    """A proof that some assumptions about the order of writes cannot all be true.
 
-    The proof is a list of dependency cycles, `wrong`. Under those assumptions, every order of the remaining
-    writes produces one of them.
+    `uses` has the assumptions, and `wrong` has forbidden dependency cycles. Under the assumptions, every
+    order of the remaining writes produces one of those cycles.
     """
 
     wrong: tuple[ConditionalCycle, ...]
@@ -119,18 +119,20 @@ class _Refutation:
         return cls((wrong,), frozenset(wrong.supposed.values()))
 
     def combine_branches(self, other: _Refutation, pair: _Pair) -> _Refutation:
-        """Combine the proofs that both orders of two writes lead to a cycle into a single proof.
+        """Combine this proof against one order of two writes with `other`, against the opposite order.
 
-        `pair` has the two assumptions, "A before B" and "B before A". The combined proof depends on neither.
+        `pair` has the two assumptions, "A before B" and "B before A". One of them must be true, so the
+        combined proof depends on neither.
         """
         return _Refutation(self.wrong + other.wrong, (self.uses | other.uses) - set(pair))
 
 
 def find_anomalies(history: History, forbidden: Collection[str]) -> dict[str, list[Case]]:
-    """Search for an order of the writes that causes no forbidden cycle, and return {} if there is one.
+    """Search for an order of the writes that causes none of the cycle anomalies in `forbidden`.
 
-    Otherwise return the name of the anomaly that no order avoids, with example cycles. The known dependencies
-    must have no forbidden cycle. Raises SearchLimitExceeded.
+    Return {} if there is such an order. Otherwise return {anomaly name: example cycles} for the anomaly that
+    no order avoids. The history's known dependencies must have no forbidden cycle by themselves. Raises
+    SearchLimitExceeded if the search gives up.
     """
     found: dict[str, list[Case]] = {}
     explained: list[tuple[int, int]] = []
@@ -160,7 +162,10 @@ def _find_unavoidable_cycles(
 ) -> list[Case]:
     """Return examples which show that every order of the writes causes a cycle of the type `family`.
 
-    Return [] if some order causes none. Raises SearchLimitExceeded.
+    Return [] if some order causes none. `level` 1 adds process order to the dependencies, and 2 adds
+    real-time order. The search starts from `attempt`, a failed guess at an order. In a long history, it
+    covers only the transactions at which that guess failed. Raises SearchLimitExceeded if the search gives
+    up.
     """
     if len(history.transactions) <= TRANSACTIONS_MAX:
         return _build_cases(
@@ -186,8 +191,9 @@ def _refute_starting_from_guessed_order(
 
 
 def _sort_writes_by_guessed_order(turn: NDArray[np.int64], history: History) -> list[list[Write]]:
-    """Sort each key's unordered writes by a guessed serial order. `turn` has each transaction's position in
-    it.
+    """Return each key's writes of unknown order, sorted by a guessed serial order of the transactions.
+
+    `turn[t]` is the position of transaction t in the guessed order.
     """
     return [
         sorted(writes, key=lambda write: turn[write.transaction]) for writes in history.unordered_writes()
@@ -199,8 +205,12 @@ def refute_all_orders(
 ) -> tuple[ConditionalCycle, ...]:
     """Try to prove that every order of the writes causes a cycle of the type `family`, such as "G2".
 
-    Return the cycles of the proof, or () if some order causes none. `graph` must have no such cycle itself.
-    `keys` has each key's writes in the order to try first. Raises SearchLimitExceeded.
+    `graph` has the known dependencies, and must have no such cycle itself. `level` says whether it includes
+    process order (1), real-time order (2) or neither (0). `keys` has each key's writes in the order to try
+    first.
+
+    Return the cycles of the proof, or () if some order causes none. Raises SearchLimitExceeded if the search
+    gives up.
     """
     search = _WriteOrderSearch(graph, family, level)
     if not search.is_acyclic():
@@ -214,8 +224,9 @@ def find_acyclic_order(
 ) -> list[int] | None:
     """Return an order of the transactions that causes no cycle of the type `family`, such as "G2".
 
-    `turn` has a guessed position for each transaction, and the search tries that order first. Return None if
-    there is no such order, or if the search gives up.
+    `turn[t]` is a guessed position for transaction t, and the search tries that order first. `level` 1 adds
+    process order to the dependencies, and 2 adds real-time order. Return None if there is no such order, or
+    if the search gives up.
     """
     search = _WriteOrderSearch(history.graph(level), family, level)
     if not search.is_acyclic():
@@ -232,7 +243,7 @@ def find_acyclic_order(
 
 
 class _TransitiveClosure(NamedTuple):
-    """The transitive closure of an acyclic graph, and the assumptions that were added to it."""
+    """The transitive closure of a dependency graph, with the assumed orders of writes that it includes."""
 
     reach: list[int]
     """For each node, a bit set of itself and the nodes that it reaches."""
@@ -266,10 +277,10 @@ class _WriteOrderSearch:
     def _build_adjacency_arrays(
         self, graph: Graph
     ) -> tuple[NDArray[np.int64], NDArray[np.int32], NDArray[np.int8]]:
-        """Return the graph to search, in compressed sparse row form.
+        """Return the part of `graph` that the search needs, in compressed sparse row form.
 
-        It is filtered and transformed so that every cycle in it is of the forbidden type or a more severe
-        one.
+        Edges are dropped, and nodes split, so that every remaining cycle is of the type that the search must
+        avoid, or of a more severe type.
         """
         kept = cycles.ALLOWED[self._family][graph.edge]
         edges = graph.source[kept], graph.target[kept], graph.edge[kept]
@@ -283,7 +294,7 @@ class _WriteOrderSearch:
         return _graph.strongly_connected_components(*self._rows, _EVERY)[1] == len(self._out)
 
     def build_initial_closure(self) -> _TransitiveClosure:
-        """Return the transitive closure of the graph without assumptions."""
+        """Return the transitive closure of the known dependencies, before any order of writes is assumed."""
         reach = [0] * len(self._out)
         component, _ = _graph.strongly_connected_components(*self._rows, _EVERY)
         for node in np.argsort(component).tolist():
@@ -293,15 +304,19 @@ class _WriteOrderSearch:
         return _TransitiveClosure(reach, None)
 
     def list_order_choices(self, keys: Sequence[Sequence[Write]]) -> list[_Pair]:
-        """Return ("A before B", "B before A") for every two writes A and B of one key. Raises
-        SearchLimitExceeded."""
+        """Return the assumptions ("A before B", "B before A") for every two writes A and B of one key.
+
+        `keys` has a list of writes for each key. Raises SearchLimitExceeded if there are too many pairs.
+        """
         self._spend_budget(sum(len(writes) ** 2 for writes in keys))
         pairs = (pair for writes in keys for pair in combinations(writes, 2))
         return [(AssumedOrder(one, other), AssumedOrder(other, one)) for one, other in pairs]
 
     def sort_topologically(self, known: _TransitiveClosure) -> list[int]:
-        """Return the transactions in topological order, by sorting on the number of nodes that each
-        reaches."""
+        """Return the transactions in a topological order of the transitive closure `known`.
+
+        They are sorted by the number of nodes that each reaches, greatest first.
+        """
         copies = 2 if self._twice else 1
         leads_to = [known.reach[copies * node].bit_count() for node in range(self._graph.transactions)]
         return sorted(range(self._graph.transactions), key=lambda node: -leads_to[node])
@@ -311,7 +326,9 @@ class _WriteOrderSearch:
     ) -> _Refutation | None:
         """Try to prove that every way of ordering the `undecided` pairs of writes causes a cycle.
 
-        Return the proof, or None if some way causes no cycle. Raises SearchLimitExceeded.
+        `known` is the transitive closure of the dependencies so far, and `depth` is the recursion depth.
+        Return the proof. If some order causes no cycle, store its closure in `self.explained` and return
+        None. Raises SearchLimitExceeded if the search gives up.
         """
         forced: list[_ForcedOrders] = []
         known, undecided, proof = self._add_forced_orders(known, undecided, forced)
@@ -327,11 +344,13 @@ class _WriteOrderSearch:
     def _add_forced_orders(
         self, known: _TransitiveClosure, undecided: Sequence[_Pair], forced: list[_ForcedOrders]
     ) -> tuple[_TransitiveClosure, Sequence[_Pair], _Refutation | None]:
-        """Fix the order of each pair of writes for which the opposite order would create a cycle.
+        """Decide each `undecided` pair of writes for which one of the two orders would create a cycle.
 
-        Repeat until no such pair is left, and record the choices in `forced`. Return the new transitive
-        closure, the pairs that are still undecided, and a refutation if both orders of some pair create a
-        cycle.
+        The other order is added to the transitive closure `known`, and recorded in `forced`. That can decide
+        further pairs, so this repeats until nothing changes.
+
+        Return the new closure, the pairs that are still undecided, and a proof of contradiction if a cycle
+        turns out to be unavoidable (otherwise None).
         """
         news = True
         while news:
@@ -370,9 +389,10 @@ class _WriteOrderSearch:
     def _try_both_orders(
         self, known: _TransitiveClosure, undecided: Sequence[_Pair], depth: int
     ) -> _Refutation | None:
-        """Branch on the first undecided pair of writes: assume each of its two orders in turn, and search on.
+        """Branch on the first `undecided` pair of writes: assume each of its two orders in turn, and recurse.
 
-        Return a proof that both orders lead to a cycle, or None if one of them does not.
+        Return a proof that both orders lead to a cycle, or None if one of them does not. Raises
+        SearchLimitExceeded if the recursion `depth` reaches DEPTH_MAX, or the work budget runs out.
         """
         if depth == DEPTH_MAX:
             raise SearchLimitExceeded(f"{UNOBSERVED_ORDER}, and there are too many to try them all")
@@ -392,10 +412,11 @@ class _WriteOrderSearch:
     def _find_cycle_from_assumption(
         self, known: _TransitiveClosure, supposition: AssumedOrder
     ) -> Callable[[], ConditionalCycle] | None:
-        """Check whether assuming this order of two writes would create a cycle, and return None if not.
+        """Check whether `supposition`, an assumed order of two writes, creates a cycle in the graph `known`.
 
-        Each edge of the assumption is tested on its own. If one creates a cycle, return a function that
-        builds that cycle, so that the work is done only if the cycle is needed.
+        Each edge that the assumption implies is tested on its own. Return None if none creates a cycle.
+        Otherwise return a function that builds the cycle, so that this work is done only if the cycle is
+        needed.
         """
         for edge in supposition.edges:
             for source, target in self._to_search_graph_edges(edge):
@@ -427,7 +448,11 @@ class _WriteOrderSearch:
         return after
 
     def _to_search_graph_edges(self, edge: tuple[int, int, int]) -> tuple[tuple[int, int], ...]:
-        """Translate an edge between transactions to edges between the nodes of the search graph."""
+        """Translate an edge between transactions to (source, target) edges between the search graph's nodes.
+
+        Nodes differ from transactions only in a search for G-nonadjacent cycles, whose graph has two nodes
+        per transaction.
+        """
         source, target, kind = edge
         if not self._twice:
             return ((source, target),)
@@ -448,7 +473,11 @@ class _WriteOrderSearch:
         source: int,
         target: int,
     ) -> ConditionalCycle:
-        """Return a shortest cycle through the given edge of the assumption."""
+        """Return a shortest cycle through `edge`, which follows from the assumed write order `supposition`.
+
+        `source` and `target` are the edge's nodes in the search graph. The rest of the cycle consists of
+        known dependencies, and of edges that follow from `supposition` or from the assumptions in `known`.
+        """
         why = {edge: supposition}
         out: dict[int, list[tuple[int, int]]] = {}
         at = _TransitiveClosure([], (supposition, known))

@@ -23,8 +23,10 @@ ANOMALY = "no-prefix"
 
 
 def find_violations(history: History) -> tuple[dict[str, list[Case]], str]:
-    """Check prefix consistency. Return the violations by anomaly name, and why the check was inconclusive, or
-    "".
+    """Check that the history is prefix consistent: each transaction reads a prefix of one commit order.
+
+    Return (violations, doubt). `violations` has examples by anomaly name. `doubt` says why the check was
+    inconclusive, and is "" if it was conclusive.
     """
     workload: Workload = "list-append" if (history.transactions.kind == APPEND).any() else "rw-register"
     options = Options(("strong-session-serializable",), ())
@@ -65,8 +67,10 @@ def _split_transactions(history: History) -> Transactions:
 
 
 def _map_case_to_original_transactions(transactions: Transactions, of_halves: Case) -> Case:
-    """Rewrite an anomaly found among the halves from `_split_transactions` in terms of the original
-    transactions.
+    """Convert an example of an anomaly among split transactions to an example among the original ones.
+
+    `_split_transactions` splits each of `transactions` into a reading half and a writing half, and
+    `of_halves` is an anomaly that was found among those halves.
     """
     chosen = sorted({half // 2 for half in of_halves.transactions})
     names = TransactionNames(transactions, chosen)

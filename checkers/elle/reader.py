@@ -50,10 +50,10 @@ def read(
 
 
 def _should_use_scanner(path: Path) -> bool:
-    """Return whether the file should be read with the fast compiled scanner.
+    """Return whether to read the file with the fast compiled parser instead of the general history reader.
 
-    It should if it is large and appears to hold events. Other files go to the general reader, which checks
-    their syntax more strictly.
+    The result is True for a large regular file that appears to hold JSON or EDN events. The general reader is
+    preferred otherwise, because it checks the syntax more strictly.
     """
     if not path.is_file():  # a pipe cannot be read twice
         return False
@@ -64,7 +64,11 @@ def _should_use_scanner(path: Path) -> bool:
 
 
 def _read_with_scanner(path: Path, warn: Callable[[str], None] = lambda warning: None) -> Transactions | None:
-    """Read the file with the compiled scanner. Return None if it needs the general reader."""
+    """Read a history file with the fast compiled parser.
+
+    Return None if the file is malformed or has syntax that this parser does not support. The caller must then
+    use the general history reader.
+    """
     from splitbrain.checkers.elle import _scan
 
     size = path.stat().st_size  # less than the content if the file is compressed
@@ -151,7 +155,7 @@ def _new_scan_state() -> ScanState:
 
 
 def _grow_scan_state(tape: ScanState, share: float) -> ScanState:
-    """Return the scanner's state with more room in the arrays that have filled up.
+    """Return a copy of the parser's state `tape` in which the arrays that have filled up are larger.
 
     `share` is the file's size divided by the bytes read so far. It is used to estimate how much room is
     needed.

@@ -116,9 +116,9 @@ class RwRegister:
     def part_to_search(self, level: int) -> tuple[RwRegister, int] | None:
         """Narrow the history down to the transactions that must be searched for dependency cycles.
 
-        `level` selects the edges: 0 is data dependencies only, 1 adds process order, and 2 adds real-time
-        order. Return None if that graph has no cycle. Otherwise return the narrowed history, and the lowest
-        level at which to search it.
+        `level` selects the dependency graph: 0 has only data dependencies, 1 adds process order, and 2 adds
+        real-time order. Return None if that graph has no cycle. Otherwise return the narrowed history, and
+        the lowest level whose graph should be searched.
         """
         if not self.infers:
             return None if cycles.is_acyclic(self.graph(level)) else (self, 0)
@@ -142,10 +142,11 @@ class RwRegister:
         return self, 0 if len(chosen) <= PART_MAX else level
 
     def _add_related_transactions(self, chosen: NDArray[np.bool_]) -> NDArray[np.bool_]:
-        """Return the mask of transactions `chosen`, extended by their direct readers and the writers that
-        they read.
+        """Return the mask of transactions `chosen`, extended by the transactions that are related to them.
 
-        The transactions that ran during the same period are added too, unless there are more than PART_MAX.
+        A transaction is related if it read from a chosen one, or a chosen one read from it. The transactions
+        that ran during the same period as the chosen ones are added too, unless there are more than PART_MAX
+        of them.
         """
         transactions, registers = self.transactions, self.registers
         reads = self.reads[self.saw[self.reads] >= 0]
@@ -159,9 +160,7 @@ class RwRegister:
         return around | meanwhile if meanwhile.sum() <= PART_MAX else around
 
     def graph(self, level: int) -> Graph:
-        """Infer and return the dependency graph. `level` 1 adds process order to it, and 2 adds real-time
-        order.
-        """
+        """Infer the dependency graph, with process order if `level` is 1, or real-time order if it is 2."""
         if not self.infers:
             return with_order_edges(self.known, level, self.transactions, self.happened)
         inference = self.inferences[level] = Inference(self, level)
@@ -203,8 +202,10 @@ class RwRegister:
         return ObservedVersions(saw, saw, none, none, np.zeros_like(saw))
 
     def unordered_writes(self) -> list[list[Write]]:
-        """Return each transaction's last write of each key, grouped by key. Reads of a register do not reveal
-        their order.
+        """Return each transaction's last write of each key, grouped by key.
+
+        All these writes count as unordered, because reading a register does not reveal the order of its
+        writes.
         """
         registers = self.registers
         final = self.final_writes()
@@ -237,7 +238,7 @@ class RwRegister:
 
 @dataclass(frozen=True, slots=True)
 class InferenceRound:
-    """A batch of edges that were inferred from the edges of all earlier rounds."""
+    """The dependency edges that one round of `Inference` added, with the read from which each follows."""
 
     first: int
     """The position of the round's first edge in the graph."""
@@ -292,10 +293,11 @@ class Inference:
     def _run_round(
         self, premise: int, allowed: NDArray[np.bool_], rules: tuple[_Rule, ...], sums: _Sums
     ) -> bool:
-        """Apply each inference rule once, and return whether that added an edge to the graph.
+        """Apply each of the inference `rules` once, and return whether that added an edge to the graph.
 
-        `sums` carries checksums of the vector clocks from round to round, so that transactions whose clocks
-        have not changed are skipped (see `_inference.infer_rw_edges`).
+        The rules follow only the edge types in the mask `allowed`. `premise` is the isolation level that they
+        assume. `sums` carries checksums of the transactions' vector clocks from round to round, so that
+        transactions whose clocks have not changed are skipped.
         """
         graph, chains = self.graph, self._chains
         self._work -= len(graph.edge) * chains.number * len(rules)
@@ -446,10 +448,11 @@ class RegisterReasons:
     def _explain_inferred(
         self, names: TransactionNames, level: int, step: Step, to: int, depth: int
     ) -> Reason:
-        """Explain why an inferred edge holds.
+        """Explain the inferred ww or rw edge from the transaction of `step` to the transaction `to`.
 
         An rw edge leads from a reader to a writer that it missed. A ww edge leads from the writer of an older
-        value to the writer of a newer one.
+        value to the writer of a newer one. The explanation cites other edges of the graph for `level`, nested
+        at most `depth` deep.
         """
         read, number = self._find_edge_origin(level, step, to)
         registers = self.history.registers
@@ -478,7 +481,10 @@ class RegisterReasons:
         return Reason(f"{read_it}, and {there}, so {saw} is later: {way}", key, value, saw)
 
     def _find_edge_origin(self, level: int, step: Step, to: int) -> tuple[int, int]:
-        """Return the read from which an inferred edge follows, and the number of the round that added it."""
+        """Return the read from which an edge was inferred, and the number of the round that inferred it.
+
+        The edge leads from the transaction of `step` to the transaction `to`, in the graph for `level`.
+        """
         inference = self.history.inferences[level]
         graph = inference.graph
         edge = step.kind + _graph.KINDS * step.premise
@@ -495,8 +501,11 @@ class RegisterReasons:
     def _explain_path(
         self, names: TransactionNames, level: int, number: int, start: int, goal: int, depth: int
     ) -> str:
-        """Explain why transaction `start` precedes `goal`, using only edges from before the inference round
-        `number`.
+        """Explain why transaction `start` precedes transaction `goal`, by describing a path between them.
+
+        The path uses only edges that were known before the inference round `number`, so that the explanation
+        is not circular. If the path is long, or the remaining nesting `depth` is 0, only its length and its
+        edge types are given.
         """
         inference = self.history.inferences[level]
         graph, made = inference.graph, inference.rounds[number]

@@ -18,7 +18,7 @@ Name = Literal["order", "cycles", "visibility", "guarantee", "split transactions
 
 
 class Method(NamedTuple):
-    """The text that the manual shows for one method of checking consistency models."""
+    """The documentation of one method of checking consistency models: a row of a table in the manual."""
 
     looks: str
     """What the method checks."""

@@ -77,8 +77,8 @@ class Transactions:
     """The initial value of each register that has one. In the reads of that key, this value and NIL are
     swapped."""
     lists: Mapping[int, Sequence[int]] = field(default_factory=dict)
-    """The initial elements of each list that has some. They are removed from reads, or replaced by GONE if
-    absent."""
+    """The initial elements of each list that has some. They are removed from reads, or replaced by
+    LACKS_INITIAL if absent."""
 
     def __len__(self) -> int:
         return len(self.invoke)
@@ -90,7 +90,7 @@ class Transactions:
 
     @property
     def writers(self) -> NDArray[np.int64]:
-        """The transaction that each micro-operation belongs to."""
+        """For each micro-operation, whether a read or a write, the transaction that it belongs to."""
         return np.repeat(np.arange(len(self)), np.diff(self.begin))
 
     def select(self, which: NDArray[np.bool_]) -> Transactions:
@@ -113,7 +113,7 @@ class Transactions:
         return complete if complete >= 0 else int(self.invoke[transaction])
 
     def decode_value(self, value: int) -> Any:
-        """Decode a value code to the original value."""
+        """Return the value that the integer code `value` stands for: None, an integer or a string."""
         if value == NIL:
             return None
         return self.atoms[value - ATOM] if value >= ATOM else value
@@ -216,15 +216,18 @@ def from_history(history: History) -> Transactions:
 
 
 def strip_keyword_colons(names: list[Any]) -> list[Any]:
-    """Remove the colons from keywords, unless that would make two names equal."""
+    """Return `names` without the leading colons of EDN keywords, so that ":x" becomes "x".
+
+    If that would make two names equal, all names are returned unchanged.
+    """
     plain = [name.removeprefix(":") if isinstance(name, str) else name for name in names]
     return plain if len(set(plain)) == len(names) else names
 
 
 def _matches_invocation(began: list[Any], completed: list[Any]) -> bool:
-    """Return whether a transaction completed with the micro-operations that it was invoked with.
+    """Return whether a transaction's completion lists the same reads and writes as its invocation, `began`.
 
-    A value may differ for a read, and for a write that was invoked with nil.
+    The values may differ for a read, and for a write that was invoked with nil.
     """
     return len(began) == len(completed) and all(
         isinstance(one, list | tuple)

@@ -52,7 +52,7 @@ SHOWN_MAX = 3
 
 
 class WorkLimitExceeded(Exception):
-    """The history is too large to decide the model. The message gives its size."""
+    """Raised if a history is too large to check against a consistency model. The message gives its size."""
 
 
 class VisibilityRule(NamedTuple):
@@ -85,7 +85,11 @@ def find_violations(history: History, model: str) -> dict[str, list[Case]]:
 
 
 class _VisibilityGraphs:
-    """The reads-from and commit-order graphs of a history, with or without session order."""
+    """The dependency graphs from which the visibility checks start.
+
+    `reading` says which transactions read from which, and `order` says which are known to have committed
+    before which. If `sessions` is true, both also include the order of each client's transactions.
+    """
 
     def __init__(self, history: History, sessions: bool) -> None:
         self.transactions = history.transactions
@@ -108,8 +112,9 @@ class _VisibilityGraphs:
         return _inference.partition_by_process(process, self.happened, int(process.max(initial=-1)) + 1)
 
     def build_single_chain(self) -> Chains:
-        """Return a partition with all transactions in one chain, for models that do not distinguish
-        clients.
+        """Return a trivial partition of the transactions, with all of them in one sequence (chain).
+
+        It is used to index the writers of each key for checks that do not distinguish clients.
         """
         count = len(self.transactions)
         return Chains(np.zeros(count, np.int32), np.arange(count, dtype=np.int32), 1)
@@ -210,9 +215,10 @@ VISIBILITY_RULES: Mapping[str, VisibilityRule] = {
 
 
 def _find_stale_initial_reads(look: _VisibilityGraphs, older: CommitEdges) -> list[tuple[Step, ...]]:
-    """Find the transactions that read a key's initial state although a write of that key was visible to them.
+    """Find transactions that read a key's initial state although a write of that key was visible to them.
 
-    Return each such violation as a cycle.
+    `older` has the inferred commit-order edges, in which such a read appears as an edge to the initial state.
+    Return at most SHOWN_MAX violations, each as a cycle from the writer to the reader and back.
     """
     found = []
     for at in np.flatnonzero(older.target == NOTHING)[:SHOWN_MAX].tolist():

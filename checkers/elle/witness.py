@@ -40,8 +40,10 @@ _EVERY = np.ones(KINDS * (SERIALIZABLE + 1), np.bool_)
 
 
 def guess_serial_order(history: History, graph: Graph) -> NDArray[np.int64]:
-    """Guess a serial order of the transactions by simulating them. Return each graph node's
-    position in it.
+    """Guess a serial order of the transactions, by running them one at a time against a simulated database.
+
+    The order follows the dependencies in `graph` where possible. Return the position of each node of `graph`
+    in that order.
     """
     transactions, seen = history.transactions, history.reads_and_writes()
     count = len(transactions)
@@ -63,7 +65,7 @@ def guess_serial_order(history: History, graph: Graph) -> NDArray[np.int64]:
 
 
 class OrderAttempt(NamedTuple):
-    """The result of guessing an order of the transactions."""
+    """The result of an attempt to order the transactions so that there is no forbidden dependency cycle."""
 
     explained: bool
     """Whether the last order that was tried has no cycle."""
@@ -74,10 +76,11 @@ class OrderAttempt(NamedTuple):
 
 
 def search_acyclic_order(history: History, family: str, level: int, settle: OrderFinder) -> OrderAttempt:
-    """Guess an order of the transactions that causes no cycle of the type `family`, such as "G2".
+    """Try to find an order of the transactions that causes no cycle of the type `family`, such as "G2".
 
-    If the guess causes cycles, call `settle` to reorder the transactions around each one, and check again.
-    Give up after TRIES rounds.
+    `level` 1 adds process order to the dependencies, and 2 adds real-time order. The search starts from a
+    guess. While that causes cycles, it calls `settle` to reorder the transactions around each cycle. It gives
+    up after TRIES rounds. The result says whether it succeeded, and has the last order tried.
     """
     turn = guess_serial_order(history, history.guide_graph(level))
     for number in range(TRIES):
@@ -98,8 +101,10 @@ def search_acyclic_order(history: History, family: str, level: int, settle: Orde
 
 
 def _build_dependency_graph(history: History, turn: NDArray[np.int64], level: int) -> Graph:
-    """Return the complete dependency graph for a guessed serial order. `turn` has each transaction's
-    position.
+    """Return the dependency graph that results if the writes happened in a guessed serial order.
+
+    `turn[t]` is the position of transaction t in that order. `level` 1 adds process order to the graph, and 2
+    adds real-time order.
     """
     transactions, seen = history.transactions, history.reads_and_writes()
     count, reads = len(transactions), seen.reads
@@ -127,7 +132,9 @@ def _find_cycles(
 ) -> _CyclesOfGuessedOrder | None:
     """Return the dependency cycles that a guessed serial order causes, or None if there are none.
 
-    `turn` has each transaction's position in that order.
+    `turn[t]` is the position of transaction t in that order. If `family` is "G-nonadjacent", cycles with two
+    rw edges in a row do not count. `level` 1 adds process order to the dependencies, and 2 adds real-time
+    order.
     """
     graph = _build_dependency_graph(history, turn, level)
     edges, nodes, copies = (graph.source, graph.target, graph.edge), graph.nodes, 1

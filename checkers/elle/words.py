@@ -82,7 +82,7 @@ def time_text(transactions: Transactions, event: int) -> str:
 def order_reason(
     transactions: Transactions, names: TransactionNames, one: int, other: int, kind: str
 ) -> Reason:
-    """Explain a process or real-time edge between two transactions."""
+    """Explain why transaction `one` precedes `other` in the order `kind`, "process" or "realtime"."""
     over, begun = int(transactions.complete[one]), int(transactions.invoke[other])
     if kind == "process":
         return Reason(f"process {transactions.process[one]} did {names[one]} before {names[other]}")

@@ -108,13 +108,18 @@ def run_search(
     stretch: int,
     budget: int,
 ) -> int:
-    """Continue the depth-first search for a linearization, and return its status, such as RUNNING.
+    """Continue the depth-first search for a linearization, for at most `budget` moves.
 
-    The call makes at most `budget` moves. A move linearizes one more operation, and leads to a new
-    configuration: the operations linearized so far, and the model's state.
+    A move linearizes one more operation, and leads to a new configuration: the operations linearized so far,
+    and the model's state. Return RUNNING (the budget is spent), LINEARIZABLE, EXHAUSTED (not linearizable),
+    FULL (the caller must enlarge an array) or MISSING (the caller must add a transition to `steps`).
 
-    If `stretch` is not 0, the search works in rounds that each cover that many completions. A round starts
-    from all the configurations in which the previous round ended.
+    - `ops` to `guards` are the problem: the fields of `_simplify.SearchArrays`.
+    - `configurations`, `links` and `index` store the visited configurations, and `stack` the moves to try.
+    - `window` lists the operations in progress. `stamps` and `demanded` are scratch space.
+    - `steps` is the model's transition table, and `registers` has the counters that let the search resume.
+    - If `stretch` is not 0, the search works in rounds that each cover that many completions. `parked`
+      collects the configurations in which a round ends, and the next round starts from them.
 
     The arrays are separate arguments because named tuples made the search 1.4 to 2 times slower.
     """
@@ -167,10 +172,11 @@ def _start_next_round(
     registers: Ints,
     stretch: int,
 ) -> None:
-    """Restart the search from the partial linearizations (configurations) in which the last round ended.
+    """Begin the next round of a search that goes through the history `stretch` completions at a time.
 
-    Those are in `parked`, and all others are discarded. The ones that used the fewest crashed operations are
-    explored first, because they make others redundant.
+    `parked` lists the partial linearizations (configurations) that reached the end of the last round. They
+    are pushed onto `stack` as starting points, and all other configurations are discarded. Those that used
+    the fewest crashed operations are explored first, because they make others redundant.
     """
     count = registers[PARKED]
     width = configurations.shape[1] - len(guards)
@@ -204,8 +210,9 @@ def _get_model_state(configurations: Words, row: int) -> int:
 
 @njit(cache=True, nogil=True)
 def _is_linearized(configurations: Words, row: int, slot: int) -> bool:
-    """Return whether the in-progress operation in `slot` is already linearized in the search state
-    at `row`.
+    """Return whether the partial linearization `configurations[row]` includes a given in-progress operation.
+
+    `slot` is the bit position that stands for the operation while it is in progress.
     """
     bits = configurations[row, 1 + (slot >> 6)] >> np.uint64(slot & 63)
     return bool(bits & np.uint64(1))
@@ -235,11 +242,14 @@ def _linearize_operation(
     steps: Ints,
     registers: Ints,
 ) -> int:
-    """Extend the partial linearization `parent` by the operation `via`, and store it in
-    `configurations[row]`.
+    """Extend the partial linearization `configurations[parent]` by one operation, into `configurations[row]`.
+
+    `via` is the operation's row in `ops`, or -2 - c for a crashed operation of the group `crashed[c]`, or
+    ENTER for no operation. Read-only operations that are then legal are linearized too. `first_word` is the
+    first column of `configurations` that counts crashed operations. `run_search` describes the other arrays.
 
     Return 0 on success, or _ILLEGAL if the model forbids the operation. Return _UNKNOWN if the transition
-    table lacks an entry. The caller must then add the entry and try again.
+    table `steps` lacks an entry. The caller must then add the entry and try again.
     """
     frontier, state = _get_next_completion(configurations, parent), _get_model_state(configurations, parent)
     for word in range(configurations.shape[1]):
@@ -300,8 +310,10 @@ def _linearize_operation(
 def _update_open_operations(
     to: int, ops: Shorts, returns: Shorts, begins: Shorts, begun: Shorts, window: Shorts, registers: Ints
 ) -> None:
-    """Move the search to the history's `to`-th completion, and list in `window` the operations in progress
-    there.
+    """Update `window` to list the operations that are in progress just before the history's completion `to`.
+
+    Completions are numbered from 0, and `window` is sorted by completion. The update is incremental: it moves
+    forwards or backwards from the completion `registers[FRONTIER]`, for which `window` was last computed.
     """
     at, count = registers[FRONTIER], registers[OPEN]
     while at < to:
@@ -338,10 +350,11 @@ def _update_open_operations(
 def _mark_visited_if_new(
     row: int, configurations: Words, links: Shorts, index: Shorts, guards: Words
 ) -> bool:
-    """Add the search state `configurations[row]` to the hash table of visited ones, and return whether it is
-    new.
+    """Add the search state `configurations[row]` to the hash table `index`. Return whether it is new.
 
-    It is not new if a visited one is the same, or differs only by having used fewer crashed operations.
+    A state is not new if a visited state is the same, or differs only by having used fewer crashed
+    operations. `links` chains the states that differ only in their counts of crashed operations, and `guards`
+    has the bit masks for comparing those counts.
     """
     words = configurations.shape[1]
     width = words - len(guards)
@@ -397,9 +410,10 @@ def _push_candidate_operations(
     demanded: Shorts,
     registers: Ints,
 ) -> None:
-    """Push onto the stack each operation that could be linearized next from the search state at `row`.
+    """Push onto `stack` each operation that could extend the partial linearization `configurations[row]`.
 
-    Operations in progress will be tried first, in completion order, and then crashed ones.
+    They are pushed so that the operations in progress (`window`) are tried first, mostly in completion order,
+    and crashed operations last. `run_search` describes the other arrays.
     """
     frontier, state = registers[FRONTIER], _get_model_state(configurations, row)
     bottom = top = registers[STACKED]
@@ -485,10 +499,13 @@ def _push_crashed_candidates(
     demanded: Shorts,
     registers: Ints,
 ) -> int:
-    """Push the crashed operations that are worth trying next onto the stack, and return its new top.
+    """Push onto `stack` the crashed operations that are worth linearizing next after `configurations[row]`.
 
-    An operation is worth trying if it helps to produce a value that an open operation waits for. With
+    `demanded[:wanting]` lists the register values that operations in progress need in order to be legal. A
+    crashed operation is worth trying if it writes such a value, or enables a crashed cas that does. With
     `any_will_do`, every legal crashed operation is pushed.
+
+    `top` is the stack's height. Return its new height. `run_search` describes the other arrays.
     """
     if any_will_do:
         for class_ in range(len(crashed)):
@@ -530,11 +547,13 @@ def _can_linearize_crashed(
     stamps: Ints,
     registers: Ints,
 ) -> bool:
-    """Return whether the search may next linearize a crashed operation of the group `class_`.
+    """Return whether a crashed operation may be the next to extend the linearization `configurations[row]`.
 
-    Identical crashed operations form a group. It must have an operation that has begun and is not yet
-    linearized. An identical operation that is in progress and did not crash goes first, so the result is then
-    False.
+    Identical crashed operations form a group, and `class_` is the group's row in `crashed`. The result is
+    True if both of these hold:
+
+    - the group has an operation that has begun and is not yet linearized;
+    - no identical operation that did not crash is waiting to be linearized, because that one should go first.
     """
     move = crashed[class_]
     if stamps[move[CLASS]] == registers[STAMP]:
@@ -549,9 +568,10 @@ def _can_linearize_crashed(
 
 @njit(cache=True, nogil=True)
 def _look_up_next_state(state: int, class_: int, steps: Ints, registers: Ints) -> int:
-    """Look up the model's state after an operation in the transition table `steps`.
+    """Return the model's state after the operation with the id `class_` is applied in `state`.
 
-    Return _ILLEGAL if the model forbids the operation, and _UNKNOWN if the table has no entry yet.
+    Return _ILLEGAL if the model forbids the operation. If the transition table `steps` has no entry yet,
+    record the missing entry in `registers`, and return _UNKNOWN.
     """
     place = _find_transition_slot(steps, state, class_)
     if steps[place, 0] == _EMPTY:
@@ -574,7 +594,10 @@ def _find_transition_slot(steps: Ints, state: int, class_: int) -> int:
 
 @njit(cache=True, nogil=True)
 def add_transition(steps: Ints, state: int, class_: int, after: int) -> None:
-    """Add a state transition to the table, which must have a free slot."""
+    """Record in the hash table `steps` that the operation `class_` leads from `state` to the state `after`.
+
+    The table must have a free slot.
+    """
     place = _find_transition_slot(steps, state, class_)
     steps[place, 0], steps[place, 1], steps[place, 2] = state, class_, after
 

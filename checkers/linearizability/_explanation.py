@@ -116,10 +116,11 @@ class ZoneExplainer:
         )
 
     def _find_linking_cas_operations(self, shown: Sequence[int]) -> list[int]:
-        """Return the compare-and-sets that connect the values of the operations `shown` in the evidence.
+        """Return the compare-and-sets that connect the values which the operations in `shown` read or wrote.
 
-        For example, if one operation wrote 1 and another read 3, these may be cas(1, 2) and cas(2, 3). Those
-        that lead from the initial value count too. The result is empty if there are more than `LINKS_MAX`.
+        For example, if one operation wrote 1 and another read 3, the result may be cas(1, 2) and cas(2, 3).
+        Compare-and-sets that lead from the register's initial value count too. The result is empty if there
+        are more than `LINKS_MAX`.
         """
         columns = self.columns
         values = {int(value) for one in shown for value in (columns.observed[one], columns.written[one])} - {
@@ -137,11 +138,12 @@ class ZoneExplainer:
         return found if len(found) <= LINKS_MAX else []
 
     def _find_reads_that_order_appends(self, shown: Sequence[int]) -> list[int]:
-        """Return the further reads that show which string each append in `shown` extended.
+        """Return the extra reads that are needed to show where each append in `shown` took effect.
 
-        An append is checked as a compare-and-set, but its own call does not name the old string. Only a read
-        of its result, or of a longer string, does. If several appends have the same string, the last read
-        before that position and the first one after it show which of them it was.
+        A string append is checked as a compare-and-set from the old string to the new one. Its own call does
+        not name the old string, so the evidence needs a read of the new string, or of a longer one. If
+        several appends added the same text, the last read of an earlier string is included too, to show which
+        append it was. The result is [] for a register that does not hold appended strings.
         """
         if self.texts is None:
             return []
@@ -167,18 +169,21 @@ class ZoneExplainer:
         return any(ops[int(start[one])].value == ops[int(start[at])].value for one in writers)
 
     def _list_earlier_values(self, at: int) -> list[int]:
-        """Return the value that a compare-and-set expected, and the values from which that one derives."""
+        """Return the values that the register held before the compare-and-set `at`, newest first.
+
+        The list starts with the value that `at` expected. While the last value was itself written by a
+        compare-and-set, the list continues with the value that that operation expected.
+        """
         values = [int(self.columns.observed[at])]
         while (writer := self.writers[values[-1]]) >= 0 and self.columns.kind[writer] == CAS:
             values.append(int(self.columns.observed[writer]))
         return values
 
     def _find_assumed_cas_rows(self, shown: Sequence[int]) -> list[int]:
-        """Return the rows of the compare-and-sets in `shown` whose expected value no operation in `shown`
-        writes.
+        """Return the compare-and-sets in `shown` that a diagram of those operations must assume to be legal.
 
-        The diagram must assume that they were legal. The result also has those whose expected value was
-        written twice, which `_zones.drop_uncheckable_operations` turned into writes.
+        Such a compare-and-set expects a value whose write is not in `shown`, or a value that was written
+        twice, so that its write is unknown. The result has rows of `History.operations`.
         """
         trusted = [
             one
@@ -190,12 +195,14 @@ class ZoneExplainer:
         return [row for row in rows if self.history.fs[fs[row]] == "cas"]
 
     def _describe_zone(self, first: int, last: int) -> dict[str, Any]:
-        """Describe as JSON the zone of a write: the interval between `first` completing and `last` being
-        invoked.
+        """Describe as JSON the time interval between the completion of `first` and the invocation of `last`.
 
-        Both operations belong to one block, which is a write with the reads and compare-and-sets that depend
-        on it. "forward" is true if the completion comes first. The register then certainly held a value of
-        that block throughout the interval.
+        Consider one write, with the reads and compare-and-sets that depend on it. Of those operations,
+        `first` completed first (-1 for the initial value), and `last` was invoked last. Gibbons & Korach call
+        the interval their zone.
+
+        The field "forward" is true if the completion comes before the invocation. The register then certainly
+        held one of those operations' values throughout the interval.
         """
         time = self.history.time
         over = int(time[self.ends[first]]) if first >= 0 else 0
@@ -308,10 +315,10 @@ class ZoneExplainer:
         return "Stale read", summary + ".", [started, *self._find_writer(started), *chain, finished]
 
     def _find_cas_chain_ends(self, later: int, earlier: int) -> list[int]:
-        """Return the first and the last of the compare-and-sets that lead from one operation's value to
-        another's.
+        """Return the first and last of the compare-and-sets between the values that two operations observed.
 
-        If `earlier` read 1 and `later` read 4, these may be cas(1, 2) and cas(3, 4).
+        For example, if the operation `earlier` read 1 and the operation `later` read 4, the result may be
+        cas(1, 2) and cas(3, 4).
         """
         columns = self.columns
         found: list[int] = []
@@ -361,11 +368,11 @@ class ZoneExplainer:
         return kind, summary, [s_a, *self._find_writer(s_a), f_a, new_writer, f_b, *[s_b] * (f_a >= 0)]
 
     def _find_first_stale_read(self, late: int, over: int) -> int:
-        """Given the stale read `late`, return the earliest operation that was stale in the same way.
+        """Given the stale read `late`, return the earliest operation that missed the same overwrite.
 
-        The candidates began after the overwriting operation `over` completed, and observed the same value as
-        `late` or one linked to it by compare-and-sets. The oldest value is preferred, and then the earliest
-        completion. The other stale reads follow from that operation, so it makes the best evidence.
+        `over` is the overwriting operation. The candidates began after `over` completed, and observed the
+        same value as `late`, or a value linked to it by compare-and-sets. The oldest value is preferred, and
+        then the earliest completion, because that operation makes the simplest evidence.
         """
         columns = self.columns
         root = columns.observed[late]
@@ -412,8 +419,9 @@ class ZoneExplainer:
         return [] if writer < 0 else [writer]
 
     def _find_originating_write(self, at: int) -> int:
-        """Return the plain write from which the operation's value derives, through any chain of
-        compare-and-sets.
+        """Return the plain write from which the value of the operation `at` derives.
+
+        For example, after write(1) and cas(1, 2), a read of 2 derives from write(1).
         """
         columns = self.columns
         while columns.kind[at] != WRITE:
@@ -538,7 +546,7 @@ class VersionExplainer:
         return found
 
     def _is_read_before_its_write(self, at: int) -> bool:
-        """Return whether the operation read a written value, and completed before that write began."""
+        """Return whether the operation `at` is a read that completed before the write of its value began."""
         has_value = self.columns.kind[at] == READ and self.columns.observed[at] != self.key
         return bool(has_value) and not self._find_writer_of_read(at)
 

@@ -38,7 +38,7 @@ _Configuration = tuple[int, Any, tuple[int, ...]]
 
 
 def to_model_calls(history: History, model: Model, rows: Sequence[int]) -> list[Call]:
-    """Convert the operations at `rows` to the calls that the model takes."""
+    """Convert the operations at `rows` of `history.operations` to `Call` objects for `model.step`."""
     operations = history.operations
     made = []
     for row in rows:
@@ -60,9 +60,11 @@ def build_diagram(
 ) -> dict[str, Any] | None:
     """Build the JSON data for a diagram that shows why the operations at `rows` are not linearizable.
 
-    `rows` must be in invocation order. `calls` has the same operations as the model takes them, and is
-    computed by default. `accused` is the position of the operation to blame: the others must be linearizable
-    without it. By default, the diagram blames the operation at which the best order gets stuck.
+    - `rows` are positions in `history.operations`, in invocation order.
+    - `why` is the sentence that explains the violation.
+    - `calls` has the same operations as `Call` objects for `model`. By default it is computed from `rows`.
+    - `accused` is the index in `rows` of the operation to blame. The others must be linearizable without it.
+      By default, the diagram blames the operation at which the best partial linearization gets stuck.
 
     Return None if there are too many operations, or if none can be blamed.
     """
@@ -111,10 +113,14 @@ def _find_best_partial_linearization(
     horizon: int,
     without: int | None,
 ) -> tuple[tuple[int, ...], int | None]:
-    """Find the partial linearization that gets furthest. Return it, and the call at which it gets stuck.
+    """Linearize as much of `calls` as possible. Return (order, stuck), both as indices into `calls`.
 
-    If `without` is given, linearize all calls except that one, and return `without` as the stuck call. The
-    stuck call is None if no call can be blamed.
+    `start` and `finish` have each call's invocation and completion event. A crashed call finishes at
+    `horizon`. `stuck` is the first call, in completion order, that could not be linearized. It is None if all
+    calls are linearizable, or if the search is too large.
+
+    If `without` is given, that call is left out. `stuck` is then `without` if the other calls are
+    linearizable, and None if they are not.
     """
     others = [at for at in range(len(calls)) if at != without]
     returns = sorted((at for at in others if finish[at] < horizon), key=finish.__getitem__)

@@ -17,7 +17,7 @@ from splitbrain.harness.history import History
 from splitbrain.harness.verdict import Evidence
 
 PLAIN = -1
-"""The `Candidate.over` of an observation that was never legal."""
+"""The `ViolationCandidate.over` of an observation that was never legal."""
 
 
 @dataclass(frozen=True, slots=True)

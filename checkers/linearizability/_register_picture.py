@@ -15,10 +15,11 @@ _FAILED = "failed cas"
 
 
 class _FailedCasRegister(CasRegister):
-    """A register model for diagrams, in which a cas may fail only if the register lacks the expected value.
+    """A register model for diagrams, which also checks failed compare-and-sets.
 
-    A successful cas is legal in any state if its expected value is in `granted`, the values whose writes the
-    diagram omits.
+    A cas may fail only if the register does not hold the expected value. A diagram shows only some of the
+    history's writes, so `granted` has the values whose writes it omits. A successful cas that expects such a
+    value is legal in any state.
     """
 
     def __init__(self, initial: Hashable, granted: frozenset[Hashable]) -> None:
@@ -43,16 +44,17 @@ def build_register_diagram(
     trusted: Sequence[int] = (),
     initial: Any = None,
 ) -> dict[str, Any]:
-    """Build the diagram of a violation on a register or a `kv` string, as {"picture": diagram}.
+    """Build the diagram of a violation on a register or a `kv` string, and return it as {"picture": diagram}.
 
     Return {} if no diagram can be built.
 
-    - `accused` is the row to blame. If it is None, the diagram finds the operation, and the text `why` must
-      mention it.
+    - `rows` has the operations to draw, as positions in `history.operations`.
+    - `accused` is the row to blame. If it is None, the operation that cannot be linearized is blamed,
+      provided that the explanation `why` mentions that operation.
     - `initial` is the register's initial value. If `from_start` is false, the diagram instead starts from the
-      value that explains the most operations.
+      value that lets the most operations be linearized.
     - `trusted` lists compare-and-sets that count as legal, because the write of their expected value is not
-      shown.
+      drawn.
     """
     rows = sorted(rows)
     operations = history.operations

@@ -23,7 +23,7 @@ KIND = "Stale read"
 
 @dataclass(frozen=True, slots=True)
 class StaleRead:
-    """A stale read and the writes that prove it, as positions in a `Problem`."""
+    """A stale read and the writes that prove it stale, as indices into the operations of a `Problem`."""
 
     read: int
     replaced: int
@@ -33,7 +33,10 @@ class StaleRead:
 
 
 def find_stale_read(problem: Problem, read: int) -> StaleRead | None:
-    """Return the writes that prove that the operation `read` returned an overwritten value, or None."""
+    """Check whether the operation at index `read` of `problem` is a read of an already overwritten value.
+
+    Return the read with the writes that prove this, or None if there is no such proof.
+    """
     if problem.kind[read] != READ:
         return None
     value, writes = problem.observed[read], np.isin(problem.kind, (WRITE, CAS))
@@ -50,7 +53,11 @@ def find_stale_read(problem: Problem, read: int) -> StaleRead | None:
 def build_stale_read_evidence(
     history: History, key: int, rows: Ints, found: StaleRead, initial: Any
 ) -> Evidence:
-    """Build the evidence for a stale read. `rows` maps the problem's operations to `History.operations`."""
+    """Build the evidence for the stale read `found` on `key`, a register whose initial value is `initial`.
+
+    `found` identifies operations by their index in a search problem, and `rows` maps those indices to
+    positions in `history.operations`.
+    """
     read, replaced = int(rows[found.read]), int(rows[found.replaced])
     operations, time = history.operations, history.time
     gap = (time[operations.invoke[read]] - time[operations.complete[replaced]]) / 1e9

@@ -123,10 +123,11 @@ def search(
     deadline: float,
     memory_bytes_max: int,
 ) -> Result:
-    """Search for a linearization until the result is known, `deadline` passes or the memory limit is reached.
+    """Search for a linearization of `problem`, until the result is known or time or memory runs out.
 
-    `deadline` is a `time.monotonic` value. `step(state, class)` returns the state after a TABLE operation, or
-    -1 if the operation is illegal in that state.
+    `deadline` is a `time.monotonic` value. `step` is needed for every model but a register.
+    `step(state, operation_id)` returns the model's next state, or -1 if the operation is illegal in that
+    state.
     """
     values = 1 + max(problem.initial, _max_or_zero(problem.observed), _max_or_zero(problem.written))
     plan = build_search_arrays(
@@ -154,7 +155,7 @@ def _max_or_zero(numbers: Ints) -> int:
 
 @cache
 def load_kernels() -> None:
-    """Load or compile the search's kernels, so that this time does not count against a deadline."""
+    """Load or compile the search's Numba functions now, so that doing so uses none of a time limit."""
     nothing, start = np.array([-1, -1]), np.array([0, 2])
     for problem in (
         Problem(np.full(2, TABLE, np.int8), start, nothing, start, start + 1, initial=0, horizon=4),
@@ -166,10 +167,11 @@ def load_kernels() -> None:
 
 
 def _race_searches(runs: list[_SearchState], patience: int, deadline: float, memory_bytes_max: int) -> int:
-    """Interleave several searches of the same problem, and return the status of the first one that finishes.
+    """Run several searches of the same problem in turns, and return the status of the first that finishes.
 
-    The first search runs alone until it has visited `patience` states. After that, all get equal time. The
-    status is RUNNING if the deadline passes, and FULL if all run out of memory.
+    `runs[0]` runs alone until it has visited `patience` states. After that, all searches get equal time. The
+    status is LINEARIZABLE or EXHAUSTED (not linearizable) if a search finishes, RUNNING if the deadline
+    passes, and FULL if all searches run out of memory.
     """
     spent = dict.fromkeys(runs, 0.0)
     while spent:
@@ -198,10 +200,10 @@ class _TransitionTable:
         self._states: set[int] = set()
 
     def add_transitions(self, state: int, missing: int, window: Shorts) -> None:
-        """Compute and store the transition from `state` by the operation `missing`.
+        """Compute and store the result of applying the operation with the id `missing` in `state`.
 
-        If the state is new, also store the transitions of all open operations (`window`), because the search
-        will need them next.
+        The first time that `state` is seen, do the same for all operations in progress (`window`), because
+        the search will need those transitions next.
         """
         assert self._step is not None, "an operation of a TABLE model, and no model"
         classes = {missing}
@@ -246,9 +248,7 @@ class _SearchState:
 
     @property
     def completions_passed(self) -> int:
-        """How far the search has got: the most completion events that any partial linearization has
-        passed.
-        """
+        """How many operations, in completion order, the search's best attempt has linearized."""
         return int(self._registers[kernel.REACHED])
 
     @property

@@ -63,10 +63,12 @@ def simplify(
 ) -> tuple[NDArray[np.bool_], Ints, Ints, Ints, NDArray[np.bool_]]:
     """Simplify a register's operations to speed up the search, without changing the verdict.
 
-    The module docstring lists the simplifications. Return five arrays:
+    The arguments up to `initial` are the fields of `_search.Problem`, and `values` is the number of value
+    ids. Crashed writes that were never observed are dropped, a write of a unique value is shortened to finish
+    with its first observer, and all unobserved values are merged. Return five arrays:
 
     - for each operation, whether it is kept;
-    - for each operation, the value that it writes. All values that are never observed get the id `values`;
+    - for each operation, the value that it writes. All unobserved values get the id `values`;
     - for each operation, its new finish time;
     - for each operation, how many others with the same finish time must follow it;
     - for each value, whether it is written only once. The initial value counts as written.
@@ -116,10 +118,11 @@ def _keep_observed_crashed_writes(
     keep: NDArray[np.bool_],
     wanted: NDArray[np.bool_],
 ) -> None:
-    """Mark in `keep` each crashed operation that writes a value that another operation observes.
+    """Set `keep[i]` for each crashed write or cas i whose new value another operation observes.
 
-    `wanted` marks the observed values. Keeping a crashed cas adds its expected value to them. With `all_`,
-    every crashed write and cas is kept.
+    The arguments up to `horizon` are the fields of `_search.Problem`. `wanted` is a mask of the observed
+    values. A crashed cas that is kept observes its expected value, so that value is added to `wanted`. With
+    `all_`, every crashed write and cas is kept.
     """
     latest = np.full(len(wanted), -1, np.int64)  # per value, the head of a list of its crashed writers
     older = np.full(len(kind), -1, np.int64)
@@ -162,11 +165,13 @@ def _finish_writes_at_first_observer(
     writer: Ints,
     horizon: int,
 ) -> tuple[Ints, Ints]:
-    """Shorten each write of a unique value, so that it finishes no later than the first operation that saw
-    it.
+    """Shorten each write of a unique value, to finish no later than the first operation that saw the value.
 
-    The write must have taken effect by then. Return the new finish times. Also return, for each operation,
-    how many others with the same finish time must follow it.
+    The write must have taken effect by then. `writer[v]` is the only operation that writes the value v, or
+    -1. Only the operations in the mask `keep` count. The other arguments are the fields of `_search.Problem`.
+
+    Return two arrays with an entry per operation: its new finish time, and how many operations with the same
+    finish time must follow it.
     """
     ends = finish.copy()
     after = np.zeros(len(kind), np.int64)
@@ -234,7 +239,8 @@ def build_search_arrays(
 ) -> SearchArrays:
     """Simplify a search problem, and convert it to the arrays that the compiled search reads.
 
-    `values` is the number of distinct register values or, for other models, of distinct operations.
+    The arguments up to `initial` are the fields of `_search.Problem`. `values` is the number of distinct
+    register values or, for other models, of distinct operations.
     """
     count = len(kind)
     register = count == 0 or kind[0] < TABLE
@@ -306,10 +312,10 @@ def build_search_arrays(
 
 @njit(cache=True, nogil=True)
 def _fill_unique_value_table(ops: Shorts, once: NDArray[np.bool_], table: Shorts) -> None:
-    """Record in `table` which operations depend on each value that is written only once.
+    """Fill the rows of `table` for the register values that are written only once (the mask `once`).
 
-    The column LAST_BEGIN gets the time at which the value's last observer begins. SUCCESSOR gets the cas that
-    replaces the value.
+    The column LAST_BEGIN gets the time at which the last operation in `ops` that observes the value begins.
+    The column SUCCESSOR gets the cas that replaces the value, if there is one.
     """
     for i in range(len(ops)):
         kind, value = ops[i, KIND], ops[i, OBSERVED]
@@ -321,10 +327,11 @@ def _fill_unique_value_table(ops: Shorts, once: NDArray[np.bool_], table: Shorts
 
 @njit(cache=True, nogil=True)
 def _fill_last_observable_moment(ops: Shorts, crashed: Shorts, values: int) -> None:
-    """Compute, for each write, the last moment at which any operation can observe its value.
+    """Compute for each write in `ops` the last moment at which any operation can observe its value.
 
-    The result goes into the column LAST_USE of `ops`. An operation cannot observe a write if it begins after
-    a later, non-overlapping write has completed.
+    The result goes into the column LAST_USE of `ops`. An operation cannot observe write A if it begins after
+    the completion of another write that began after A completed. `crashed` has the crashed operations, and
+    `values` is the number of value ids.
     """
     count = len(ops)
     # per frontier, the first completion of the writes that begin there or later
@@ -373,8 +380,10 @@ def _fill_last_observable_moment(ops: Shorts, crashed: Shorts, values: int) -> N
 
 @njit(cache=True, nogil=True)
 def _assign_operation_slots(ops: Shorts, returns: Ints) -> int:
-    """Assign each operation a bit position (slot) that no concurrent operation has. Return the number of
-    slots.
+    """Give each operation in `ops` a bit position (slot) that no concurrent operation has.
+
+    The slots go into the column SLOT. `returns` lists the operations in completion order. Return the number
+    of slots used.
     """
     free = np.empty(len(ops), np.int32)
     freed = used = passed = 0
@@ -394,11 +403,12 @@ def _assign_operation_slots(ops: Shorts, returns: Ints) -> int:
 
 @njit(cache=True, nogil=True)
 def _pack_crashed_operation_counters(crashed: Shorts) -> NDArray[np.uint64]:
-    """Pack the counters of linearized crashed operations into 64-bit words, one counter per group of
-    identical ones.
+    """Lay out the bit fields in which a search state counts the crashed operations that it has linearized.
 
-    Each counter has a spare guard bit on top, so that one subtraction compares all counters of a word. Return
-    the mask of guard bits for each word.
+    Each row of `crashed` is a group of identical crashed operations, and gets one counter. The counter's
+    place in the state's 64-bit words is stored in the row's columns WORD, SHIFT and BITS. Each counter has a
+    spare guard bit on top, so that one subtraction compares all counters of a word. Return the mask of guard
+    bits for each word.
     """
     guards = np.zeros(len(crashed), np.uint64)
     word, used = -1, 64
@@ -416,8 +426,10 @@ def _pack_crashed_operation_counters(crashed: Shorts) -> NDArray[np.uint64]:
 
 @njit(cache=True, nogil=True)
 def _number_distinct_operations(kind: NDArray[np.int8], observed: Ints, written: Ints) -> tuple[Ints, int]:
-    """Number the operations from 0 so that identical ones share a number. Return the numbers and their
-    count."""
+    """Give each operation an id, from 0 up, so that operations with the same kind and values share an id.
+
+    Return the ids, and the number of distinct ids.
+    """
     capacity = 16
     while capacity < 2 * len(kind):
         capacity *= 2

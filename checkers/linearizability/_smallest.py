@@ -45,7 +45,8 @@ class Counterexample:
 def shrink_counterexample(problem: Problem, step: Step, stuck: int) -> Counterexample:
     """Return a small subset of the problem's operations that is still not linearizable.
 
-    `stuck` is the operation at which the search failed. The subset is taken from around its completion.
+    `stuck` is the operation that the search could not linearize, and the subset is taken from around its
+    completion. `step` is the model's transition function, or None for a register.
     """
     return _Shrinker(problem, step).shrink(stuck)
 
@@ -74,9 +75,9 @@ class _Shrinker:
         return Counterexample(np.flatnonzero(chosen), int(np.argmax(ending)), begin < 0)
 
     def _find_invalid_interval(self, near: int) -> tuple[int, int]:
-        """Find a short part of the history, around its `near`-th completion, that is not linearizable on its
-        own.
+        """Find a short part of the history that is not linearizable on its own.
 
+        The history's completions are numbered from 0, and the search starts around the completion `near`.
         Return the numbers of the part's first and last completion.
         """
         count = len(self.ends)
@@ -124,7 +125,12 @@ class _Shrinker:
         return within & ~(problem.read_only & ((problem.finish > end) | (problem.start < begin)))
 
     def _is_invalid(self, begin: int, end: int, chosen: Mask) -> bool:
-        """Return whether the chosen operations are not linearizable from any possible starting state."""
+        """Return whether the operations in the mask `chosen` are certainly not linearizable.
+
+        Operations that extend beyond the events `begin` to `end` are treated as crashed. If `begin` is -1,
+        the object starts in its initial state. Otherwise every possible starting value must fail. The result
+        is False if the check hits a limit.
+        """
         problem = self.problem
         optional = (problem.finish > end) | (problem.start < begin)
         part = replace(problem, finish=np.where(optional, problem.horizon, problem.finish)).select_operations(

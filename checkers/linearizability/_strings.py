@@ -141,12 +141,15 @@ def _collect_kv_operations(history: History, rows: Rows) -> _KvOperations:
 def _list_register_translations(
     key: int, calls: _KvOperations, found: TranslatedKvKeys
 ) -> list[_Columns] | None:
-    """Translate one key's gets, puts and appends to register operations, and return every possible
-    translation.
+    """Translate one key's gets, puts and appends to register operations. Return every possible translation.
 
-    There are several if equal strings were appended, because a read does not show which append came first.
-    Return [] if an appended string was read at too many positions, and record that violation in `found`.
-    Return None if the reads cannot be split into the written strings, or if there are too many translations.
+    A get becomes a read, a put becomes a write, and an append that was read becomes a compare-and-set. There
+    are several translations if equal strings were appended, because a read does not show which append came
+    first.
+
+    Return [] if a string was read at more positions than it was written, and record that violation in
+    `found`. Return None if the key needs the general search, because the reads cannot be split unambiguously
+    into the written strings, or because there are too many translations.
     """
     if not all(isinstance(value, str) for value in calls.value):
         return None
@@ -286,11 +289,11 @@ class _PrefixTree:
     def list_writer_assignments(
         self, places: Sequence[int], makers: Sequence[int], calls: _KvOperations, nodes: Sequence[int]
     ) -> list[list[tuple[int, int]]]:
-        """List the ways to match the occurrences of one string in the reads with the operations that wrote
-        it.
+        """List the ways to decide which write produced each occurrence of one string in the reads.
 
-        `places` are the tree nodes that end with the string, and `makers` are its puts and appends. Each way
-        is a list of (write, node) pairs.
+        `places` are the tree nodes that end with the string, and `makers` are the indices in `calls` of the
+        string's puts and appends. `nodes` has the tree node that each call read, or -1. Each way is a list of
+        (write, node) pairs. Ways that contradict real time are left out, unless all do.
         """
         ways = [
             list(zip(chosen, places, strict=True))

@@ -78,9 +78,10 @@ def check_versions(history: History, columns: Registers) -> tuple[Bytes, Shorts]
 
 
 def has_further_violation(history: History, columns: Registers, evidence: Evidence) -> bool:
-    """Return whether the operations in `evidence`, without the accused one, may contradict their versions.
+    """Return whether `evidence` may show a second violation, besides that of the operation which it blames.
 
-    The zone algorithm ignores versions, so its evidence can contain a second, unrelated violation.
+    Evidence from `_zones` is based on values alone. So its remaining operations can still contradict the
+    version numbers that they report, which is what this function checks.
     """
     invoked = history.operations.invoke[columns.row]
     rest = columns.select_operations(np.isin(invoked, evidence.operations) & (invoked != evidence.accused))
@@ -103,10 +104,11 @@ class CrashedOperations(NamedTuple):
 
 @njit(cache=True, nogil=True)
 def _check_keys(operations: RegisterArrays, version: Ints, order: Ints) -> tuple[Bytes, Shorts]:
-    """Check the versions of every key. Return each key's result code, and the operations that prove it.
+    """Check that the operations on each key agree with the version numbers that they report.
 
-    `order` sorts the operations by key and version. Crashed operations (version -1) come first, and each
-    version's write comes before its reads.
+    `version` has each operation's version, or -1 if it has none. `order` sorts the operations by key and then
+    by version, with each version's write before its reads. Return two arrays, by key: a result code such as
+    IN_ORDER, and the two operations that prove a violation (-1 where there are fewer).
     """
     kind, key, written, finish = operations.kind, operations.key, operations.written, operations.finish
     keys, values, horizon = operations.keys, operations.values, operations.horizon

@@ -94,11 +94,11 @@ def intern_values(key: NDArray[np.int32], value: NDArray[np.int64]) -> NDArray[n
 def drop_uncheckable_operations(
     kind: Bytes, key: Shorts, observed: Ints, written: Ints, keys: int, values: int
 ) -> tuple[NDArray[np.bool_], Bytes, Ints, Ints]:
-    """Remove what `check_zones` cannot handle: failed compare-and-sets, and values that are written more than
-    once.
+    """Remove what `check_zones` cannot handle: failed compare-and-sets, and values written more than once.
 
-    Return a mask of the affected keys, which need a further check, and new `kind`, `observed` and `written`
-    columns in which a removed value is -1. The input is not modified.
+    The arguments are the fields of `Registers`, and are not modified. Return a mask of the affected keys,
+    which need a further check, and new `kind`, `observed` and `written` columns. In those, each removed value
+    is replaced by -1.
     """
     writers = np.zeros(values, np.int32)
     writers[:keys] = 1  # the initial values count as written
@@ -146,10 +146,11 @@ def check_zones(columns: Registers) -> tuple[Bytes, Shorts, Ints]:
 
 
 def extract_contradicting_pair(found: int, shown: Sequence[int]) -> tuple[int, int]:
-    """Return the two operations at the core of a violation that `check_zones` found.
+    """Return the two operations (earlier, later) at the core of a violation that `check_zones` found.
 
-    The first one completed, and the second one later ignored its effect. The first is -1 if the second would
-    be illegal at any time, like a read of a value that was never written.
+    `found` is the key's result code, and `shown` has the operations that prove it. `earlier` completed, and
+    `later` then ignored its effect. `earlier` is -1 if `later` would be illegal at any time, like a read of a
+    value that was never written.
     """
     if found == CONFLICT:
         return shown[2], shown[1]
@@ -168,7 +169,11 @@ def _check_zones_compiled(
     values: int,
     horizon: int,
 ) -> tuple[Bytes, Shorts, Ints]:
-    """Compute the result of `check_zones` from the columns of `Registers`."""
+    """Check that each register is linearizable. This is the compiled body of `check_zones`.
+
+    The arguments are the fields of `Registers`. Return each key's result code, the operations that prove each
+    key's violation, and each operation's effective finish.
+    """
     found = np.zeros(keys, np.int8)
     shown = np.full((keys, 4), -1, np.int32)
     count = len(kind)

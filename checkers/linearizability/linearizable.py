@@ -222,7 +222,7 @@ class _SearchTask:
 
 @dataclass(slots=True)
 class _LinearizabilityCheck:
-    """The state of one check, which collects the results for all keys."""
+    """One run of the `Linearizable` checker on one history. It collects the results for all keys."""
 
     checker: Linearizable
     history: History
@@ -238,7 +238,7 @@ class _LinearizabilityCheck:
         return {one.key for one in self.violations}
 
     def select_evidence_operations(self, columns: Registers, keys: Collection[int]) -> Registers:
-        """Return only the operations that appear in the evidence against these keys."""
+        """Return the operations of `columns` that appear in the evidence for the violations on `keys`."""
         events = [event for one in self.violations if one.key in keys for event in one.evidence().operations]
         return columns.select_operations(np.isin(self.history.operations.invoke[columns.row], events))
 
@@ -284,8 +284,10 @@ class _LinearizabilityCheck:
         return self._build_verdict(len(columns.row), int(np.count_nonzero(keys)))
 
     def _check_by_zones(self, columns: Registers, texts: Sequence[str] | None = None) -> NDArray[np.bool_]:
-        """Check registers by the linear-time zone algorithm (`_zones`). Return a mask of the keys without a
-        violation.
+        """Check registers with the linear-time algorithm in `_zones`, and record their violations.
+
+        Return a mask of the keys without a violation. If the registers were translated from `kv` operations,
+        `texts` has the string for each value id.
         """
         from splitbrain.checkers.linearizability import _zones
 
@@ -306,9 +308,9 @@ class _LinearizabilityCheck:
     def _check_alternative_translations(
         self, key: int, ways: Sequence[Registers], texts: Sequence[str]
     ) -> None:
-        """Check a `kv` key that has several possible translations to register operations, `ways`.
+        """Check a `kv` key whose operations can be translated to register operations in several `ways`.
 
-        Record a violation only if none of them is linearizable.
+        Record a violation only if no translation is linearizable. `texts` has the string for each value id.
         """
         from splitbrain.checkers.linearizability import _zones
 
@@ -462,10 +464,11 @@ class _LinearizabilityCheck:
     def _record_violation(
         self, key: int, event: int, evidence: Callable[[], Evidence], over: int | None = None
     ) -> None:
-        """Record a violation on a key, unless it has one already.
+        """Record a violation on `key`, unless the last recorded violation is on the same key.
 
-        `event` is the invocation of the offending operation. `over` is the event after which its result was
-        illegal, if known. Both are used to rank the violations.
+        `evidence` builds the explanation, and is called only if needed. `event` is the invocation of the
+        offending operation. `over` is the event after which that operation's result was illegal, if known.
+        The two events are used to choose which violations to report.
         """
         if not self.violations or self.violations[-1].key != key:  # else another part of the same object
             self.violations.append(ViolationCandidate(key, event, evidence, over))
@@ -529,7 +532,10 @@ def _build_search_tasks(columns: Registers, keys: NDArray[np.int64]) -> list[_Se
 
 
 def build_register_problem(columns: Registers, which: NDArray[Any], key: int) -> Problem:
-    """Return the search problem for one key, whose operations are at the positions `which`."""
+    """Return the input of the linearizability search for the register `key`.
+
+    `which` has the positions of that register's operations in `columns`.
+    """
     from splitbrain.checkers.linearizability._search import Problem
 
     return Problem(
@@ -609,7 +615,10 @@ class _ModelAdapter:
 
 
 def _build_search_evidence(history: History, one: _SearchTask, problem: Problem, stuck_at: int) -> Evidence:
-    """Shrink a violation that the search found, and build its evidence."""
+    """Build the evidence for a key that the search found not linearizable, from a small counterexample.
+
+    `one` is the key's search task, and `stuck_at` is the operation of `problem` that could not be linearized.
+    """
     from splitbrain.checkers.linearizability._smallest import shrink_counterexample
 
     part = shrink_counterexample(problem, None if one.table is None else one.table.step, stuck_at)

@@ -136,8 +136,9 @@ class _RegisterState:
         """The `first` of each stair, for binary search."""
 
     def add_write_chain(self, block: _WriteChain) -> None:
-        """Start tracking the values that derive from one write (`block`), now that the write has taken
-        effect.
+        """Start tracking `block`: a written value and the values that compare-and-sets derive from it.
+
+        This is called once the write is known to have taken effect.
         """
         under = bisect_left(self.firsts, block.last) - 1
         if under >= 0 and (cover := self.stairs[under]).last > block.last:
@@ -147,7 +148,10 @@ class _RegisterState:
             self.firsts.append(block.first)
 
     def is_overwritten_before(self, version: _Version, block: _WriteChain, start: int) -> bool:
-        """Return whether the version had been overwritten before an operation that began at `start`."""
+        """Return whether the value `version` had certainly been overwritten before the event `start`.
+
+        `block` is the write chain that the value belongs to, `version.block`.
+        """
         if version.replaced < start or block.over < start:
             return True
         under = bisect_left(self.firsts, start) - 1
@@ -157,10 +161,10 @@ class _RegisterState:
         return stair is not block and stair.last > block.first
 
     def record_observation(self, block: _WriteChain, start: int) -> None:
-        """Record that the register still held a value of the write chain `block` at the event `start` or
-        later.
+        """Record that an operation invoked at the event `start` legally observed a value in `block`.
 
-        `start` is the invocation of an operation that legally observed such a value.
+        `block` is a written value together with those that compare-and-sets derived from it. The observation
+        proves that the register still held one of those values at `start` or later.
         """
         block.last = start
         stairs, firsts = self.stairs, self.firsts
@@ -301,9 +305,10 @@ class RegisterFollower:
         return None
 
     def _mark_effective(self, key: _RegisterState, version: _Version, op: Op) -> Violation | None:
-        """Record that the write of `version` took effect, and return the violation that this causes, if any.
+        """Record that the write of `version` took effect, as the completion `op` proves.
 
-        If that write is a cas, the write of its expected value must have taken effect too, and so on.
+        If that write is a cas, the write of its expected value must have taken effect too, and so on. Return
+        the violation that this causes, if any.
         """
         chain = [version]
         while chain[-1].made_from is not _WRITE:

@@ -20,9 +20,10 @@ Rows = NDArray[np.int64]
 
 
 class Ambiguous(Exception):
-    """Raised if a data type's fast algorithm cannot decide a history.
+    """Raised if the fast linearizability check for a data type cannot decide a history.
 
-    The general search then checks the undecided operations, `parts`.
+    The general search then checks `parts`, the groups of operations that are undecided, or the whole history
+    if `parts` is None.
     """
 
     def __init__(self, why: str, parts: list[Rows] | None = None) -> None:
@@ -100,7 +101,7 @@ class Calls:
         return describe.describe(self.history, int(self.rows[at]))
 
     def build_violation(self, kind: str, summary: str, positions: Iterable[int], stuck: int) -> Violation:
-        """Build a violation from the operations at these positions."""
+        """Build a `Violation` that shows the operations at `positions`, and blames the one at `stuck`."""
         rows = sorted({int(self.rows[at]) for at in positions})
         return Violation(kind, summary, rows, int(self.rows[stuck]))
 

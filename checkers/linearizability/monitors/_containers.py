@@ -113,10 +113,10 @@ class Container:
         return [int(at) for at in both if at >= 0]
 
     def describe_missing(self, missing: Sequence[int], crashed: Sequence[int]) -> str:
-        """Describe, for a message, elements that were added to the container but never seen to be removed.
+        """Describe, for a message, the `missing` elements, which were inserted but never seen to be removed.
 
-        The text also says how many of them the `crashed` removals, whose outcome is unknown, could have
-        taken.
+        `crashed` lists removals of unknown outcome. If there are any, the text says that they explain at most
+        that many of the elements.
         """
         names = ", ".join(self.format_element(element) for element in missing[:SHOWN_MAX])
         more = len(missing) - SHOWN_MAX
@@ -126,7 +126,11 @@ class Container:
         return f"{text} ({self.describe_put(missing[0])})" if len(missing) == 1 else text
 
     def describe_contents(self, inside: Sequence[int], missing: Sequence[int], crashed: Sequence[int]) -> str:
-        """Describe the elements that kept the container from being empty."""
+        """Describe, for a message, why the container cannot have been empty.
+
+        The elements `inside` were certainly in it. The elements `missing` were inserted but never seen to be
+        removed, and the removals of unknown outcome, `crashed`, are too few to account for them.
+        """
         text = []
         for one in inside[:3]:
             until = "" if self.elements.take[one] < 0 else f", until {self.describe_take(one)}"
@@ -138,9 +142,7 @@ class Container:
         return "; ".join(text)
 
     def find_crashed_takes_before(self, moment: int) -> list[int]:
-        """Return the positions of the removals of unknown outcome, such as crashed dequeues, begun before
-        `moment`.
-        """
+        """Return the positions of the removals, such as dequeues, that crashed and had begun by `moment`."""
         begun = int(np.searchsorted(self.crashed_start, moment, side="right"))
         return [int(at) for at in self.crashed[:begun]]
 
@@ -159,10 +161,10 @@ def check_container(calls: Calls) -> tuple[Container, NDArray[np.bool_]] | Viola
 
 
 def build_container(calls: Calls) -> Container | Violation:
-    """Pair each removal of an element, such as a dequeue, with its insertion. Return a violation if that
-    fails.
+    """Arrange the operations on a queue or stack by element, pairing each removal with its insertion.
 
-    Raises Ambiguous if an element was inserted twice, or if a peek saw an element.
+    Return a violation instead if an element was returned without being inserted, before it was inserted, or
+    too often. Raises Ambiguous if an element was inserted twice, or if a peek saw an element.
     """
     model = calls.model
     assert isinstance(model, Queue)
@@ -218,7 +220,11 @@ def _check_taken_elements(
     taken_id: NDArray[np.int64],
     takes: NDArray[np.bool_],
 ) -> Violation | None:
-    """Return a violation if an element was never put in, or was taken more often than it was put in."""
+    """Return a violation if an element was returned but never inserted, or removed more often than inserted.
+
+    `puts` are the insertions, and `taken` the operations that returned an element. `put_id` and `taken_id`
+    have the ids of their elements. The mask `takes` says which of `taken` are removals, as opposed to peeks.
+    """
     model = calls.model
     assert isinstance(model, Queue)
     count = 1 + max(int(put_id.max(initial=-1)), int(taken_id.max(initial=-1)))
@@ -266,9 +272,10 @@ def find_possibly_empty_moments(box: Container) -> NDArray[np.bool_]:
 
 
 def find_first_allowed_moments(allowed: NDArray[np.bool_], start: Moments, finish: Moments) -> Moments:
-    """Return, for each operation, the first moment between its start and finish at which `allowed` is true.
+    """Return, for each operation, the first moment during it at which the container may have been empty.
 
-    `allowed` is indexed by event. The result is -1 for an operation that has no such moment.
+    Operation i lasts from the event `start[i]` to the event `finish[i]`. `allowed` is a mask of the events
+    after which the container may have been empty. The result is -1 for an operation that has no such moment.
     """
     horizon = len(allowed)
     if not len(start):
@@ -280,7 +287,10 @@ def find_first_allowed_moments(allowed: NDArray[np.bool_], start: Moments, finis
 
 
 def check_emptiness(box: Container, allowed: NDArray[np.bool_]) -> Violation | None:
-    """Return a violation if an operation found the container empty when it cannot have been."""
+    """Return a violation if an operation found the container empty when it cannot have been.
+
+    `allowed` is a mask of the moments at which the container may have been empty.
+    """
     calls = box.calls
     start, finish = calls.start[box.empty], calls.finish[box.empty]
     wrong = np.flatnonzero(find_first_allowed_moments(allowed, start, finish) < 0)
@@ -298,12 +308,12 @@ def check_emptiness(box: Container, allowed: NDArray[np.bool_]) -> Violation | N
 def prove_never_empty(
     box: Container, which: NDArray[np.int64], begin: int, end: int
 ) -> tuple[list[int], list[int], list[int]]:
-    """Select from `which` a few elements that prove that the container was never empty from `begin` to `end`.
+    """Select a few elements which prove that the container was never empty from the event `begin` to `end`.
 
-    Return three lists:
+    Only the elements listed in `which` are considered. Return three lists:
 
     - elements that were certainly in the container for part of that time;
-    - elements that were added but never seen to be removed;
+    - elements that were inserted but never seen to be removed;
     - the removals of unknown outcome, which are too few to account for all elements of the second list.
     """
     elements = box.elements
@@ -344,10 +354,11 @@ def find_minimal_cover(elements: Elements, begin: int, end: int) -> tuple[list[i
 def shrink_counterexample_elements(
     box: Container, elements: list[int], kept: list[int], wrong: Callable[[Calls], bool]
 ) -> list[int]:
-    """Shrink a counterexample by dropping elements from it, and return the elements that remain.
+    """Shrink a counterexample by dropping some of its `elements`, and return the elements that remain.
 
-    An element is dropped if the check `wrong` still fails on the other elements together with the operations
-    `kept`. This is sound because dropping an element from a linearizable history leaves it linearizable.
+    `wrong(calls)` must return whether a history is not linearizable. Elements are dropped if it still returns
+    True for the insertions and removals of the other elements, together with the operations `kept`. This is
+    sound because dropping an element from a linearizable history leaves it linearizable.
     """
     calls = box.calls
     deadline = time.monotonic() + SMALLEST_SECONDS

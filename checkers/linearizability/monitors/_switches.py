@@ -41,12 +41,13 @@ def check_bounded_counters(
     capacity: int,
     horizon: int,
 ) -> int:
-    """Check the linearizability of bounded counters, such as semaphores. Return the first illegal operation,
-    or -1.
+    """Check the linearizability of counters that must stay between 0 and `capacity`, such as semaphores.
 
-    Each operation raises, lowers or observes a count that must stay between 0 and `capacity`. There are
-    `objects` independent counts, and `owner` says which one each operation acts on. "First" is in completion
-    order.
+    There are `objects` independent counters, and operation i acts on the counter `owner[i]`. `kind[i]` is UP,
+    DOWN, SEES_UP (observes 1) or SEES_DOWN (observes 0). The operation lasts from the event `start[i]` to
+    `finish[i]`, which is `horizon` if it crashed.
+
+    Return the first operation, in completion order, that cannot be linearized, or -1 if there is none.
     """
     count = len(kind)
     starting, finishing = np.full(horizon, -1, np.int64), np.full(horizon, -1, np.int64)
@@ -126,7 +127,10 @@ def _remove_from_open_list(
     following: NDArray[np.int64],
     preceding: NDArray[np.int64],
 ) -> None:
-    """Unlink the operation from its list of open operations."""
+    """Unlink `op` from the doubly linked list of operations that are in progress on the counter `one`.
+
+    `first_open[one]` is the list's head, and `following` and `preceding` are its links.
+    """
     before, after = preceding[op], following[op]
     if before >= 0:
         following[before] = after

@@ -38,7 +38,7 @@ def build_segment_tree(values: NDArray[np.int64], absent: int, greatest: bool) -
 
 @njit(cache=True, nogil=True)
 def set_leaf_value(tree: Tree, place: int, value: int) -> None:
-    """Change one value in a maximum tree."""
+    """Set the value at position `place` of a range-maximum segment tree, and update the leaf's ancestors."""
     node = place + len(tree) // 2
     tree[node] = value
     node //= 2
@@ -52,7 +52,10 @@ def set_leaf_value(tree: Tree, place: int, value: int) -> None:
 
 @njit(cache=True, nogil=True)
 def range_argmax(tree: Tree, first: int, end: int) -> int:
-    """Return the position of the greatest value in [first, end), or -1 if all are NONE."""
+    """Return the position of the greatest value in the range [first, end) of a range-maximum segment tree.
+
+    Return -1 if every leaf in the range is empty (NONE).
+    """
     leaves = len(tree) // 2
     best, best_node = NONE, -1
     left, right = first + leaves, end + leaves
@@ -78,10 +81,10 @@ def range_argmax(tree: Tree, first: int, end: int) -> int:
 
 @njit(cache=True, nogil=True)
 def decrement_range(least: Tree, added: Tree, first: int, end: int) -> None:
-    """Subtract 1 from every value in the range [first, end) of the minimum segment tree `least`.
+    """Subtract 1 from every value in the range [first, end) of the range-minimum segment tree `least`.
 
-    Updates are lazy: `added` holds the amount that applies to a node's whole subtree. A node of `least`
-    excludes the amounts of its ancestors.
+    Updates are lazy: `added[node]` is an amount that applies to the node's whole subtree, and is not pushed
+    down. So a node's true minimum is `least[node]` plus the `added` amounts of its ancestors.
     """
     leaves = len(least) // 2
     left, right = first + leaves, end + leaves
@@ -105,9 +108,10 @@ def decrement_range(least: Tree, added: Tree, first: int, end: int) -> None:
 
 @njit(cache=True, nogil=True)
 def pop_first_zero(least: Tree, added: Tree, first: int, end: int) -> int:
-    """Return the first position in [first, end) whose value in the segment tree is 0, or -1 if there is none.
+    """Return the first position in [first, end) whose value is 0, or -1 if there is none.
 
-    The position is marked, so that later calls skip it.
+    `least` is a range-minimum segment tree, and `added` has its lazy updates (see `decrement_range`). The
+    position found is given a huge value, so that later calls skip it.
     """
     if first >= end:  # `first` may then be past the last leaf, and Numba does not check bounds
         return -1

@@ -33,7 +33,10 @@ SHOWN_MAX = 30
 
 
 def check_counter(calls: Calls) -> Violation | None:
-    """Return a violation in a counter's history, or None. Raises Ambiguous."""
+    """Return a violation if a counter's history is not linearizable, and otherwise None.
+
+    Raises Ambiguous if only the general search can decide, for example if the adds have different amounts.
+    """
     are_adds = calls.mask_of_function("add")
     adds, reads = np.flatnonzero(are_adds), np.flatnonzero(~are_adds)
     amounts, counts = calls.arguments(adds), calls.results(reads)
@@ -62,7 +65,11 @@ def _check_bounds(
     reads: NDArray[np.int64],
     counts: NDArray[np.int64],
 ) -> Violation | None:
-    """Return a violation if a read is below what was certainly added, or above what may have been added."""
+    """Return a violation if a read of the counter is too low or too high for the adds that can precede it.
+
+    `adds` and `reads` are positions in `calls`. `amounts` has what each add added, and `counts` what each
+    read returned.
+    """
     by_finish = np.argsort(calls.finish[adds], kind="stable")
     certain = np.searchsorted(calls.finish[adds][by_finish], calls.start[reads])
     possible = np.searchsorted(calls.start[adds], calls.finish[reads])
@@ -96,9 +103,11 @@ def _select_adds_to_show(adds: NDArray[np.int64]) -> list[int]:
 def _build_regression_violation(
     calls: Calls, are_adds: NDArray[np.bool_], goal: NDArray[np.int64], stuck: int, higher: int
 ) -> Violation:
-    """Build the violation for the counter read `stuck`, which contradicts the earlier read `higher`.
+    """Build the violation for the counter read `stuck`, whose value is impossible.
 
-    If `higher` is -1, the read instead returned a value that no number of adds can produce.
+    `higher` is an earlier read which proves that the count was already higher, or -1 if no number of adds can
+    produce the value. `are_adds` is a mask of the adds, and `goal` has each read's value divided by the
+    amount of one add.
     """
     begun = calls.start < calls.finish[stuck]
     adds = np.flatnonzero(begun & are_adds)
@@ -129,10 +138,14 @@ def first_impossible_read(
     finish: NDArray[np.int64],
     horizon: int,
 ) -> tuple[int, int]:
-    """Find the first read of a counter, in completion order, whose value is impossible.
+    """Find the first read, in completion order, that returned an impossible value of a counter.
 
-    All adds have the same amount, and `goal` has each read's value as a number of adds. Return the impossible
-    read, and an earlier read which proves that the count was already higher. Either is -1 if there is none.
+    All adds must have the same amount. `are_adds` is a mask of the adds, and the other operations are reads.
+    `goal` has each read's value divided by the amount of one add. Operation i lasts from the event `start[i]`
+    to `finish[i]`, which is `horizon` if it crashed.
+
+    Return the impossible read, and an earlier read which proves that the count was already higher. Either is
+    -1 if there is none.
     """
     starting, finishing = np.full(horizon, -1, np.int64), np.full(horizon, -1, np.int64)
     for op in range(len(goal)):

@@ -60,8 +60,11 @@ def _check_fencing_tokens(
 ) -> Violation | None:
     """Return a violation if the lock's fencing tokens are wrong.
 
-    Each new holder must get a greater token than all earlier ones. A reentrant acquire must return the same
-    token again.
+    Each new holder must get a greater token than all earlier holders. A reentrant acquire must return the
+    same token again.
+
+    `holds` has the first acquire and last release of each period in which a process owned the lock, and
+    `order` sorts those periods by time. `hold_of` has the period that each acquire belongs to.
     """
     acquired = np.flatnonzero(hold_of >= 0)
     place = np.empty(len(order), np.int64)

@@ -34,7 +34,10 @@ Positions = NDArray[np.int64]
 
 
 def check_log(calls: Calls) -> Violation | None:
-    """Return a violation in a log's history, or None. Raises Ambiguous."""
+    """Return a violation if an append-only log's history is not linearizable, and otherwise None.
+
+    Raises Ambiguous if only the general search can decide, for example if an append reports no offset.
+    """
     records = _assign_offsets(calls)
     if isinstance(records, Violation):
         return records
@@ -61,8 +64,8 @@ class _LogRecords:
 def _assign_offsets(calls: Calls) -> _LogRecords | Violation:
     """Work out which append wrote each offset of the log.
 
-    Return a violation if no assignment fits the results. Raises Ambiguous if the results do not determine
-    one.
+    Return a violation if no assignment fits the operations' results. Raises Ambiguous if the results are not
+    enough to determine the assignment.
     """
     appends = calls.mask_of_function("append")
     text = np.flatnonzero(appends & ~calls.crashed)
@@ -111,7 +114,10 @@ def _assign_offsets(calls: Calls) -> _LogRecords | Violation:
 
 
 def _offsets_to_array(values: list[Any], what: str, optional: bool = False) -> NDArray[np.int64]:
-    """Convert offsets to an array, with -1 for None if `optional`. Raises ModelFailed for other values."""
+    """Convert a list of log offsets to an array. If `optional`, None is accepted and becomes -1.
+
+    Raises ModelFailed, with a message that starts with `what`, if a value is not a non-negative integer.
+    """
     for value in values:
         if not (type(value) is int and 0 <= value < 1 << 62) and not (optional and value is None):
             raise ModelFailed(f"{what} a number from 0 up, not {value!r}"[:200])
@@ -121,9 +127,13 @@ def _offsets_to_array(values: list[Any], what: str, optional: bool = False) -> N
 def _assign_crashed_appends(
     calls: Calls, append: Positions, reads: Positions, places: NDArray[np.int64], appends: Positions
 ) -> Violation | None:
-    """Assign crashed appends to the offsets at which their records were read.
+    """Give each crashed append whose record was read the offset at which it was read.
 
-    Return a violation if a read shows a record that cannot be at its offset. Raises Ambiguous.
+    `append` maps each offset to its append, or to -1, and is updated. `reads` are the reads that found a
+    record, `places` are their offsets, and `appends` are all the appends.
+
+    Return a violation if a read shows a record that cannot be at its offset. Raises Ambiguous if several
+    crashed appends have the record that was read.
     """
     codes = assign_value_ids(calls.arguments(appends) + calls.results(reads))
     code_of = np.full(len(calls), -1, np.int64)

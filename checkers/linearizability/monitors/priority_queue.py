@@ -42,7 +42,10 @@ from splitbrain.harness.kernels.cache import njit
 
 
 def check_priority_queue(calls: Calls) -> Violation | None:
-    """Return a violation in a priority queue's history, or None. Raises Ambiguous."""
+    """Return a violation if a priority queue's history is not linearizable, and otherwise None.
+
+    Raises Ambiguous if only the general search can decide, for example if an element was inserted twice.
+    """
     checked = check_container(calls)
     if isinstance(checked, Violation):
         return checked
@@ -94,10 +97,13 @@ def _build_order_violation(box: Container, order: NDArray[np.int64], element: in
 def _assign_crashed_takes(
     box: Container, order: NDArray[np.int64], moment: Moments, allowed: NDArray[np.bool_]
 ) -> None:
-    """Check that removals of unknown outcome can account for the elements that were inserted but never
-    returned.
+    """Check that removals of unknown outcome can account for the inserted elements that were never returned.
 
-    Only one pairing of removals and elements is tried. Raises Ambiguous if that one is not linearizable.
+    The earliest such removals are paired with the elements that must leave first. Raises Ambiguous if that
+    pairing is not linearizable, because no other pairing is tried.
+
+    `order` sorts the elements by value, and `moment` has the earliest time at which each returned element can
+    have been removed. `allowed` is a mask of the moments at which the queue may have been empty.
     """
     elements, calls = box.elements, box.calls
     found_empty = find_first_allowed_moments(allowed, calls.start[box.empty], calls.finish[box.empty])
@@ -129,14 +135,17 @@ def earliest_take_times(
     crashed_start: Moments,
     horizon: int,
 ) -> Moments:
-    """Return, for each element, the earliest moment at which it can have been removed from the priority
-    queue.
+    """Return, for each element, the earliest moment at which it can have left the priority queue.
 
     An element can be removed only when all smaller ones are gone. A smaller element that was never returned
-    counts as gone once a removal of unknown outcome has begun for it. `earliest` has a lower bound for each
-    element.
+    counts as gone once a removal of unknown outcome has begun for it. The result is -1 if there is no such
+    moment, and `horizon` (the end of the history) for an element that was never returned.
 
-    The entry is -1 if there is no such moment, and `horizon` for an element that was never returned.
+    - `order` sorts the elements by value.
+    - `put_finish` has the completion of each element's insertion, and `take_start` and `take_finish` the
+      start and completion of its removal.
+    - `earliest` has a lower bound on each element's result.
+    - `crashed_start` has the starts of the removals of unknown outcome, in order.
     """
     following = np.arange(horizon + 1)  # union-find with path halving: the next moment with nothing inside
     moment = np.full(len(order), horizon, np.int64)
@@ -191,11 +200,15 @@ def removal_deadlines(
     found_empty: Moments,
     horizon: int,
 ) -> Moments:
-    """Return, for each element that was inserted but never returned, the moment by which it must have been
-    removed.
+    """Return, for each element that was inserted but never returned, the moment by which it must have left.
 
     That is the first moment after its insertion at which a greater element is removed or the queue is found
-    empty. The entry is `horizon` if there is no such moment.
+    empty. The result is `horizon` (the end of the history) if there is no such moment, and for all other
+    elements.
+
+    - `order` sorts the elements by value, and `missing` is a mask of those that were never returned.
+    - `put_finish` has the completion of each element's insertion, and `moment` the time of its removal.
+    - `found_empty` has the moments at which the queue was found empty.
     """
     events = np.zeros(horizon + 1, np.int64)  # the number of takes and empty results at each moment
     for at in found_empty:

@@ -42,7 +42,10 @@ from splitbrain.harness.kernels.cache import njit
 
 
 def check_queue(calls: Calls) -> Violation | None:
-    """Return a violation in a queue's history, or None. Raises Ambiguous."""
+    """Return a violation if a queue's history is not linearizable, and otherwise None.
+
+    Raises Ambiguous if only the general search can decide, for example if an element was enqueued twice.
+    """
     box = build_container(calls)
     if isinstance(box, Violation):
         return box
@@ -92,7 +95,11 @@ def find_overtaken_element(
     """Find a violation of FIFO order: elements (a, b) where a was enqueued first, but b was dequeued first.
 
     Return (-1, -1) if there is none. Return (-1, b) if elements ahead of b were never dequeued, and crashed
-    dequeues cannot account for all of them. `takers[b]` is the number of crashed dequeues that began in time.
+    dequeues cannot account for all of them.
+
+    The first four arrays have the events at which each element's enqueue (put) and dequeue (take) start and
+    finish. `missing` is a mask of the elements that no dequeue returned. `takers[b]` is the number of crashed
+    dequeues that began before b's dequeue finished. `horizon` is the number of events.
     """
     finishing = np.full(horizon, -1, np.int64)
     for element in range(len(put_start)):

@@ -43,11 +43,12 @@ def check_semaphore(calls: Calls) -> Violation | None:
 def _find_excess_operations(
     calls: Calls, kind: NDArray[np.int8], stuck: int, permits: int
 ) -> tuple[list[int], list[int]]:
-    """Find the operations that show why the acquire or release `stuck` is illegal.
+    """Find the operations that show why `stuck`, an acquire or a release of a semaphore, is illegal.
 
-    For an acquire, find the shortest interval up to its completion in which acquires outnumber releases by
-    more than `permits`. Return the acquires in that interval, and the releases that overlap it. For a
-    release, the roles are swapped.
+    If `stuck` is an acquire, find the shortest interval up to its completion in which acquires outnumber
+    releases by more than `permits`. Return (the acquires within that interval, the releases that overlap it).
+    If `stuck` is a release, acquires and releases swap roles. `kind` is UP for each acquire, and DOWN for
+    each release.
     """
     end = int(calls.finish[stuck])
     side = kind[stuck]

@@ -58,7 +58,11 @@ KINDS = ("Added twice", "Removed twice", "Seen, but not there", "Not seen, but t
 
 
 def check_set(calls: Calls) -> Violation | None:
-    """Return a violation in a set's history, or None. Raises Ambiguous."""
+    """Return a violation if a set's history is not linearizable, and otherwise None.
+
+    Raises Ambiguous if only the general search can decide, for example if the history has both removes and
+    reads of the whole set.
+    """
     reads = np.flatnonzero(calls.mask_of_function("read"))
     if not len(reads):
         return _check_by_element(calls)
@@ -87,10 +91,10 @@ class _ElementOperations:
         return _ElementOperations(*(getattr(self, name)[which] for name in _ElementOperations.__slots__))
 
     def find_unlinearizable_operation(self, horizon: int) -> tuple[int, NDArray[np.bool_]]:
-        """Check the operations of each element separately.
+        """Check the operations on each element of the set separately. Return (operation, undecided).
 
-        Return an operation that cannot be linearized, or -1. Also return a mask of the elements that this
-        check cannot decide.
+        `operation` is one that cannot be linearized, or -1 if none was found. `undecided` is a mask of the
+        elements that this check cannot decide. `horizon` is the finish time that marks a crashed operation.
         """
         elements = int(self.element.max(initial=-1)) + 1
 
@@ -141,7 +145,8 @@ def _check_by_element(calls: Calls) -> Violation | None:
 def _build_element_violation(calls: Calls, presence: _ElementOperations, stuck: int) -> Violation:
     """Build the violation for the set operation `stuck`, which cannot be linearized.
 
-    It shows the operations on the same element, except for lookups that the proof does not need.
+    The violation shows the operations in `presence` that act on the same element. Operations that only
+    observed the element are left out if the proof does not need them.
     """
     mine = np.flatnonzero(presence.element == presence.element[stuck])
     if not presence.blind[mine].any():
@@ -170,10 +175,14 @@ def first_unlinearizable_operation(
     elements: int,
     horizon: int,
 ) -> int:
-    """Return a set operation that cannot be linearized, or -1.
+    """Return an add, remove or lookup of a set element that cannot be linearized, or -1 if there is none.
 
-    `blind` marks the adds and removes that do not report whether they changed the set. Each element must have
-    at most one add and one remove, or else no removes and only blind adds.
+    Operation i acts on `element[i]`, an id below `elements`. `kind[i]` is UP (add), DOWN (remove), SEES_UP
+    (found present) or SEES_DOWN (found absent). It lasts from the event `start[i]` to `finish[i]`, which is
+    `horizon` if it crashed. `blind` marks the adds and removes that do not report whether they changed the
+    set.
+
+    Each element must have at most one add and one remove, or else no removes and only blind adds.
     """
     taken = np.full(elements, -1, np.int64)
     # The first of several blind adds inserts the element, so none of them can finish before that.
@@ -299,7 +308,11 @@ def _check_read_elements(
     reader: NDArray[np.int64],
     elements: int,
 ) -> Violation | None:
-    """Return a violation if a read has an element that was never added, or has an element twice."""
+    """Return a violation if a read of the whole set has an element that was never added, or has one twice.
+
+    Elements are ids below `elements`, and `added` has those that were added. `shown` has the elements of all
+    `reads`, concatenated, and `reader` says which read each came from.
+    """
     strange = np.flatnonzero(np.bincount(added, minlength=elements)[shown] == 0)
     if len(strange):
         at = int(reads[reader[strange[0]]])
@@ -325,7 +338,12 @@ def _build_disagreement_violation(
     wrong: int,
     level: NDArray[np.int64],
 ) -> Violation:
-    """Build the violation for two reads of which neither is a subset of the other."""
+    """Build the violation for two reads of the whole set, each of which has an element that the other lacks.
+
+    `shown` has the elements of all `reads`, concatenated, and `reader` says which read each came from.
+    `level_of_read` ranks the reads by size, and `level` has the rank of the smallest read that shows each
+    element. `wrong` is the first rank at which the reads are not nested.
+    """
     larger = int(np.argmax(level_of_read == wrong))
     mine = shown[reader == larger]
     outside = np.setdiff1d(np.flatnonzero(level <= wrong), mine)

@@ -62,7 +62,10 @@ from splitbrain.harness.kernels.cache import njit
 
 
 def check_stack(calls: Calls) -> Violation | None:
-    """Return a violation in a stack's history, or None. Raises Ambiguous."""
+    """Return a violation if a stack's history is not linearizable, and otherwise None.
+
+    Raises Ambiguous if only the general search can decide, for example if an element was pushed twice.
+    """
     checked = check_container(calls)
     if isinstance(checked, Violation):
         return checked
@@ -91,9 +94,10 @@ def _is_invalid(calls: Calls) -> bool:
 class _LifoCheck:
     """The result of checking that a stack's history is last in, first out.
 
-    While the stack is non-empty, the same element must stay at its bottom. Each step (turn) of the check
-    takes one such period (stretch), and removes its bottom element from the history. The history is not
-    linearizable if a stretch has no possible bottom element.
+    Throughout a period in which the stack is never empty, the same element must stay at its bottom. Each step
+    of the check takes one such period, and removes its bottom element from the history. The history is not
+    linearizable if a period has no possible bottom element. The fields call a step a "turn", and a period a
+    "stretch".
     """
 
     elements: Elements
@@ -116,10 +120,10 @@ class _LifoCheck:
 
     @classmethod
     def from_certain_elements(cls, box: Container) -> _LifoCheck:
-        """Check the LIFO order of the elements whose push finished before their pop began.
+        """Check the LIFO order of the elements that were certainly on the stack at some time.
 
-        If any pop crashed, elements that no pop returned are left out, because that pop may have removed
-        them.
+        The push of such an element finished before its pop began. If any pop crashed, the elements that no
+        pop returned are left out, because the crashed pop may have removed them.
         """
         elements = box.elements
         return cls.from_elements(
@@ -141,9 +145,10 @@ class _LifoCheck:
         return cls(elements, which, removed, first, last, int(stuck), late, deadline, reason)
 
     def find_elements_covering_step(self, turn: int) -> list[int]:
-        """Return the fewest elements that prove that the stack was never empty in the period of step `turn`.
+        """Return the fewest elements which prove that the stack was never empty during one period.
 
-        Elements that earlier steps of the check removed are not used.
+        The period is the one that the LIFO check examined in its step number `turn`. Elements that the check
+        removed in earlier steps are not used.
         """
         there = self.which[(self.removed < 0) | (self.removed >= turn)]
         chosen, _ = find_minimal_cover(
@@ -153,8 +158,10 @@ class _LifoCheck:
 
 
 def _build_no_bottom_element_violation(box: Container, nest: _LifoCheck) -> Violation:
-    """Build the violation for a period in which the stack was never empty, but had no fixed bottom
-    element."""
+    """Build the violation for a period in which no element stayed at the bottom of a non-empty stack.
+
+    `nest` is the result of the LIFO check that found the period.
+    """
     elements = box.elements
     chosen = shrink_counterexample_elements(
         box, nest.find_elements_covering_step(nest.stuck), [], _is_invalid
@@ -191,8 +198,9 @@ def _describe_pop(box: Container, element: int) -> str:
 def _find_lost_elements(box: Container, nest: _LifoCheck) -> NDArray[np.int64]:
     """Return the elements that vanished from the stack, if the crashed pops are too few to have removed them.
 
-    The elements are sorted by the moment by which they must have left. The result is empty if enough crashed
-    pops began in time.
+    `nest.late` lists the elements that no pop returned, and the result has indices into that list. They are
+    sorted by the moment by which the element must have left. The result is empty if enough crashed pops began
+    in time.
     """
     urgent = np.argsort(nest.deadline, kind="stable")
     takers = np.searchsorted(box.crashed_start, nest.deadline[urgent])
@@ -222,9 +230,13 @@ def _check_missing_elements(box: Container, nest: _LifoCheck) -> Violation | Non
 
 
 def _assign_crashed_pops(box: Container, nest: _LifoCheck, allowed: NDArray[np.bool_]) -> Violation | None:
-    """Check that crashed pops can account for the elements that were pushed but never returned.
+    """Check that pops of unknown outcome can have removed the elements that were pushed but never returned.
 
-    Only one pairing of pops and elements is tried. Raises Ambiguous if that one is not linearizable.
+    The earliest such pops are paired with the elements that must leave first. Return None if that pairing is
+    linearizable. Otherwise raise Ambiguous, because no other pairing is tried.
+
+    `box` is the stack's history, and `nest` has the elements with their deadlines for leaving. `allowed` is a
+    mask of the moments at which the stack may have been empty.
     """
     elements, calls = box.elements, box.calls
     chosen = find_first_allowed_moments(allowed, calls.start[box.empty], calls.finish[box.empty])
@@ -255,15 +267,19 @@ def remove_bottom_elements(
     late_finish: Moments,
     never: int,
 ) -> tuple[NDArray[np.int64], Moments, Moments, int, Moments, NDArray[np.int64]]:
-    """Check a stack's LIFO order by repeatedly removing an element that lay at the bottom.
+    """Check a stack's LIFO order by repeatedly removing from the history an element that lay at the bottom.
 
     Every period in which the stack is never empty must have such an element. The check stops when no element
     is left, or when a period has none. Return the fields `removed`, `first`, `last`, `stuck`, `deadline` and
-    `reason` of `_LifoCheck`.
+    `reason` of `_LifoCheck`. `stuck` is -1 if the order is valid.
 
-    `late_start` and `late_finish` describe the pushes of the elements that no pop returned. Both groups of
-    elements must be sorted by the finish of their pushes. `order` sorts the concatenation of `put_finish` and
-    `take_start`.
+    - The first four arrays have the events at which each element's push (put) and pop (take) start and
+      finish.
+    - `order` sorts the concatenation of `put_finish` and `take_start`.
+    - `late_start` and `late_finish` describe the pushes of further elements, which no pop returned. For each,
+      the check computes a deadline by which it must have left the stack, or `never`.
+
+    Both groups of elements must be sorted by the finish of their pushes.
     """
     count = len(put_start)
     removed = np.full(count, -1, np.int64)
@@ -360,11 +376,11 @@ def _set_pop_deadlines(
     limit: int,
     cause: int,
 ) -> None:
-    """Record that some elements which were pushed but never returned must have left the stack by the moment
-    `limit`.
+    """Set a deadline for leaving the stack on some of the elements that were pushed but never returned.
 
-    This applies to the elements that have no deadline yet, and whose push overlaps the interval from `after`
-    to `before`. `cause` is recorded as the reason.
+    The push of element e lasts from `late_start[e]` to `late_finish[e]`. The segment tree `unsettled` has the
+    elements without a deadline. Each one whose push overlaps the interval from `after` to `before` is removed
+    from the tree, and gets `deadline[e] = limit` and `reason[e] = cause`.
     """
     first: int = np.searchsorted(late_finish, after, side="right")  # type: ignore[assignment]
     while True:
