@@ -140,7 +140,7 @@ class Analysis:
         return "; ".join(provided)
 
 
-def analyse_with(
+def analyse_with_decider(
     decider: type[DirectDecisions], transactions: Transactions, workload: Workload, options: Options
 ) -> Analysis:
     """Check the transactions against the consistency models in `options`, and return the anomalies found.

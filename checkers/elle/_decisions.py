@@ -48,10 +48,10 @@ class DirectDecisions:
     def check_model(self, model: str) -> Decision:
         """Return the result of checking the consistency model. Each model is checked only once."""
         if model not in self.decided:
-            self.decided[model] = self._decide(model)
+            self.decided[model] = self._check_model_uncached(model)
         return self.decided[model]
 
-    def _decide(self, model: str) -> Decision:
+    def _check_model_uncached(self, model: str) -> Decision:
         method = rules.RULES[model].method
         if method == "guarantee":
             return self._check_session_guarantee(model)

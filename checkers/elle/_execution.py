@@ -161,16 +161,16 @@ def _execute_transaction(
         if reads.writer[i] == store.current[key]:
             store.unread[key] -= 1
             if store.unread[key] <= 1:
-                _unblock_writers(key, held, following, rank, ready)
+                _unblock_writers_of_key(key, held, following, rank, ready)
     for at in range(store.begin[node], store.begin[node + 1]):
         key = store.keys[at]
         store.current[key], store.unread[key] = node, store.readers[at]
         if store.readers[at] <= 1:
-            _unblock_writers(key, held, following, rank, ready)
+            _unblock_writers_of_key(key, held, following, rank, ready)
 
 
 @njit(cache=True, nogil=True)
-def _unblock_writers(
+def _unblock_writers_of_key(
     key: int,
     held: NDArray[np.int64],
     following: NDArray[np.int64],

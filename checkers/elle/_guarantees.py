@@ -115,7 +115,7 @@ def find_version_constraints(
 
 
 @njit(cache=True, nogil=True)
-def find_missing_own_appends(
+def find_reads_missing_known_elements(
     reads: NDArray[np.bool_],
     appends: NDArray[np.bool_],
     place: NDArray[np.int64],

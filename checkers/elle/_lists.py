@@ -196,14 +196,14 @@ def build_version_orders(lists: ListColumns, view: NDArray[np.int64], keys: int)
                     failure[k] = min(failure[k], at)
         for at in range(length[k]):
             append = order[first[k] + at]
-            if append >= 0 and not _is_next_to_previous_append(lists, position, append):
+            if append >= 0 and not _is_right_after_own_previous_append(lists, position, append):
                 torn[k] = at
                 break
     return VersionOrders(longest, first, certain, order, position, garbage, failure, duplicate, torn)
 
 
 @njit(cache=True, nogil=True)
-def _is_next_to_previous_append(lists: ListColumns, position: NDArray[np.int64], append: int) -> bool:
+def _is_right_after_own_previous_append(lists: ListColumns, position: NDArray[np.int64], append: int) -> bool:
     """Return whether an append's element directly follows the previous element that its transaction appended.
 
     `append` is the index of the append, and `position` has the position of each append's element in its list.
@@ -245,7 +245,7 @@ def match_reads_to_longest_list(
 
 
 @njit(cache=True, nogil=True)
-def find_effective_transactions(
+def find_committed_transactions(
     lists: ListColumns, orders: VersionOrders, seen: NDArray[np.int64]
 ) -> NDArray[np.bool_]:
     """Return a mask of the transactions that are known to have committed.
@@ -276,7 +276,7 @@ def record_non_cycle_anomalies(
         if not lists.ok[lists.of[i]]:
             continue
         if not lists.reads[i]:
-            _check_future_reads(lists, orders, seen, findings, i)
+            _record_future_read(lists, orders, seen, findings, i)
             continue
         if is_internally_inconsistent(lists, i):
             record_finding(findings, INTERNAL, i, lists.previous[i])
@@ -284,7 +284,7 @@ def record_non_cycle_anomalies(
             continue
         if seen[i] == -1:
             record_finding(findings, INCOMPATIBLE, i, orders.longest[k])
-            _check_elements_of_divergent_read(lists, findings, i, last_seen_by)
+            _record_anomalies_of_non_prefix_read(lists, findings, i, last_seen_by)
             continue
         at = orders.first[k]
         if seen[i] > orders.garbage[k]:
@@ -292,7 +292,7 @@ def record_non_cycle_anomalies(
         if seen[i] > orders.duplicate[k]:
             record_finding(findings, DUPLICATE, i, orders.duplicate[k])
         else:
-            _check_duplicated_own_append(lists, orders, seen, findings, i)
+            _record_duplicated_own_append(lists, orders, seen, findings, i)
         if seen[i] > orders.failure[k]:
             record_finding(findings, G1A, i, orders.order[at + orders.failure[k]])
         if seen[i] > orders.torn[k]:
@@ -301,11 +301,11 @@ def record_non_cycle_anomalies(
             append = orders.order[at + seen[i] - 1]
             if append >= 0 and lists.overwritten[append] >= 0 and lists.of[append] != lists.of[i]:
                 record_finding(findings, G1B, i, append)
-    _check_dirty_and_lost_updates(lists, orders, seen, findings)
+    _record_dirty_and_lost_updates(lists, orders, seen, findings)
 
 
 @njit(cache=True, nogil=True)
-def _check_future_reads(
+def _record_future_read(
     lists: ListColumns, orders: VersionOrders, seen: NDArray[np.int64], findings: Findings, i: int
 ) -> None:
     """Record a future-read anomaly if the element of append `i` was read earlier in the same transaction."""
@@ -323,7 +323,7 @@ def _check_future_reads(
 
 
 @njit(cache=True, nogil=True)
-def _check_duplicated_own_append(
+def _record_duplicated_own_append(
     lists: ListColumns, orders: VersionOrders, seen: NDArray[np.int64], findings: Findings, i: int
 ) -> None:
     """Record a duplicate-elements anomaly if read `i` shows one of its transaction's own appends twice.
@@ -341,7 +341,7 @@ def _check_duplicated_own_append(
 
 
 @njit(cache=True, nogil=True)
-def _check_elements_of_divergent_read(
+def _record_anomalies_of_non_prefix_read(
     lists: ListColumns, findings: Findings, i: int, last_seen_by: NDArray[np.int64]
 ) -> None:
     """Record the garbage, aborted, duplicate and intermediate elements of read `i` in `findings`.
@@ -367,7 +367,7 @@ def _check_elements_of_divergent_read(
 
 
 @njit(cache=True, nogil=True)
-def _check_dirty_and_lost_updates(
+def _record_dirty_and_lost_updates(
     lists: ListColumns, orders: VersionOrders, seen: NDArray[np.int64], findings: Findings
 ) -> None:
     """Record the dirty-update and lost-update anomalies in `findings`.
@@ -418,7 +418,7 @@ def add_dependency_edges(
     agrees with the element order in `orders`, and is negative otherwise. `did` is a mask of the committed
     transactions.
     """
-    tails, tail_first = _find_unordered_appends(lists, orders, did)
+    tails, tail_first = _find_writers_of_unread_appends(lists, orders, did)
     hubs, nodes = _allocate_auxiliary_nodes(tail_first, len(did))
     # For each position, the first transaction that happened and appended there or later.
     following = np.full(len(orders.order) + 1, -1, np.int64)
@@ -445,7 +445,7 @@ def add_dependency_edges(
         for at in range(tail_first[k], tail_first[k + 1]):
             if certain >= 0 and certain != tails[at]:
                 source[used], target[used] = certain, tails[at]
-                edge[used] = WW + KINDS * _find_isolation_proving_commit(lists, tails[at])
+                edge[used] = WW + KINDS * _get_isolation_needed_to_prove_commit(lists, tails[at])
                 used += 1
             if last != certain and last != tails[at]:
                 source[used], target[used], edge[used] = last, tails[at], WW + KINDS * CONSISTENT_VIEW
@@ -498,7 +498,7 @@ TAIL_MAX = 4
 
 
 @njit(cache=True, nogil=True)
-def max_edge_count(lists: ListColumns) -> int:
+def compute_max_edge_count(lists: ListColumns) -> int:
     """Return an upper bound on the number of edges that `add_dependency_edges` writes.
 
     An append causes two edges, and four more if it is never read and its key needs helper nodes. A read
@@ -551,7 +551,7 @@ def _have_unread_appends_to_same_key(lists: ListColumns, orders: VersionOrders, 
 
 
 @njit(cache=True, nogil=True)
-def _find_isolation_proving_commit(lists: ListColumns, t: int) -> int:
+def _get_isolation_needed_to_prove_commit(lists: ListColumns, t: int) -> int:
     """Return the isolation level that must be assumed to conclude that transaction `t` committed.
 
     If `t` is `ok`, no assumption is needed, and the result is NONE. Otherwise the only evidence is that its
@@ -561,7 +561,7 @@ def _find_isolation_proving_commit(lists: ListColumns, t: int) -> int:
 
 
 @njit(cache=True, nogil=True)
-def _find_unordered_appends(
+def _find_writers_of_unread_appends(
     lists: ListColumns, orders: VersionOrders, did: NDArray[np.bool_]
 ) -> tuple[NDArray[np.int32], NDArray[np.int64]]:
     """Find, for each key, the committed transactions whose appends are missing from the longest list read.

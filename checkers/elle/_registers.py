@@ -68,7 +68,7 @@ def find_observed_writes(registers: RegisterColumns, nil: int) -> NDArray[np.int
 
 
 @njit(cache=True, nogil=True)
-def find_effective_transactions(registers: RegisterColumns, saw: NDArray[np.int64]) -> NDArray[np.bool_]:
+def find_committed_transactions(registers: RegisterColumns, saw: NDArray[np.int64]) -> NDArray[np.bool_]:
     """Return a mask of the transactions that are known to have committed.
 
     Those are the `ok` transactions, and those of unknown outcome that wrote a value which was read. `saw` has
@@ -117,11 +117,11 @@ def record_non_cycle_anomalies(
                 record_finding(findings, FUTURE_READ, i, saw[i])
             if not mine and registers.overwritten[saw[i]] >= 0:
                 record_finding(findings, G1B, i, saw[i])
-    _check_cyclic_versions(older, findings)
+    _record_cyclic_versions(older, findings)
 
 
 @njit(cache=True, nogil=True)
-def _check_cyclic_versions(older: NDArray[np.int64], findings: Findings) -> None:
+def _record_cyclic_versions(older: NDArray[np.int64], findings: Findings) -> None:
     """Record a cyclic-versions anomaly wherever a register's values overwrite each other in a circle.
 
     `older[w]` is the write that write w is known to have overwritten, because w's transaction read it first.

@@ -370,7 +370,7 @@ def _parse_events(
                 if kind != _NOTHING:
                     return UNSUPPORTED_INPUT, where
             elif name != _ERROR and name != _NODE:
-                status = _record_field_name(tape, data, at - 1)
+                status = _record_skipped_field_name(tape, data, at - 1)
                 if status != DONE:
                     return status, where
             at = (payload if kind >= _OPEN_VECTOR else at) + 1
@@ -462,7 +462,7 @@ def _parse_events(
 
 
 @njit(cache=True, nogil=True)
-def _record_field_name(tape: ScanState, data: NDArray[np.uint8], token: int) -> int:
+def _record_skipped_field_name(tape: ScanState, data: NDArray[np.uint8], token: int) -> int:
     """Add the name of an event field that the parser skips to `tape.fields`, unless it is there already.
 
     `token` is the index of the name's token. Return DONE on success, GROW if the table of strings is full,
@@ -552,7 +552,7 @@ def _intern_string(tape: ScanState, data: NDArray[np.uint8], token: int) -> int:
 
 
 @njit(cache=True, nogil=True)
-def pair_events(
+def pair_invocations_with_completions(
     type_: NDArray[np.int8], process: NDArray[np.int64], f: NDArray[np.int64], processes: int
 ) -> tuple[int, NDArray[np.int64]]:
     """Match each invocation with its completion.

@@ -41,13 +41,13 @@ def index_writes(transactions: Transactions) -> WriteIndex:
         np.flatnonzero(~reads & failed[of]),
     )
     if second >= 0:
-        raise duplicate_append_error(transactions, int(of[first]), int(of[second]), second)
+        raise build_duplicate_write_error(transactions, int(of[first]), int(of[second]), second)
     keys = len(transactions.keys)
     previous, overwritten = _index.find_adjacent_accesses(transactions.begin, transactions.key, ~reads, keys)
     return WriteIndex(of, reads, failed, slots, previous, overwritten)
 
 
-def duplicate_append_error(transactions: Transactions, one: int, other: int, micro: int) -> Exception:
+def build_duplicate_write_error(transactions: Transactions, one: int, other: int, micro: int) -> Exception:
     key = transactions.keys[transactions.key[micro]]
     value = transactions.decode_value(int(transactions.value[micro]))
     where = (

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from splitbrain.checkers.elle._analysis import EVIDENCE_MAX, Analysis, Options, analyse_with
+from splitbrain.checkers.elle._analysis import EVIDENCE_MAX, Analysis, Options, analyse_with_decider
 from splitbrain.checkers.elle._history import History
 from splitbrain.checkers.elle._workloads import find_dependencies
 from splitbrain.checkers.elle.transactions import Transactions, Workload
@@ -18,7 +18,7 @@ def analyse(transactions: Transactions, workload: Workload, options: Options | N
     """
     from splitbrain.checkers.elle.decision import Decisions  # Numba is slow to import
 
-    return analyse_with(Decisions, transactions, workload, options or Options())
+    return analyse_with_decider(Decisions, transactions, workload, options or Options())
 
 
 # Earlier names.

@@ -179,7 +179,7 @@ class _NonCycleAnomaly:
         return Case(self.columns, self.name, summary, tuple(chosen))
 
 
-def _describe_internal_inconsistency(found: _NonCycleAnomaly) -> Case:
+def _build_internal_inconsistency_case(found: _NonCycleAnomaly) -> Case:
     columns = found.columns
     did = {0: "read", 1: "wrote", 2: "appended"}[int(columns.kind[found.other])]
     return found.build_case(
@@ -189,7 +189,7 @@ def _describe_internal_inconsistency(found: _NonCycleAnomaly) -> Case:
     )
 
 
-def _describe_future_read(found: _NonCycleAnomaly) -> Case:
+def _build_future_read_case(found: _NonCycleAnomaly) -> Case:
     return found.build_case(
         f"{found.read_description}, and only after that did the "
         f"same transaction write {found.format_value(found.other)}: "
@@ -197,7 +197,7 @@ def _describe_future_read(found: _NonCycleAnomaly) -> Case:
     )
 
 
-def _describe_aborted_read(found: _NonCycleAnomaly) -> Case:
+def _build_aborted_read_case(found: _NonCycleAnomaly) -> Case:
     writer = found.columns.transaction_of(found.other)
     return found.build_case(
         f"{found.read_description}, in which {found.format_value(found.other)} "
@@ -207,7 +207,7 @@ def _describe_aborted_read(found: _NonCycleAnomaly) -> Case:
     )
 
 
-def _describe_intermediate_read(found: _NonCycleAnomaly) -> Case:
+def _build_intermediate_read_case(found: _NonCycleAnomaly) -> Case:
     writer = found.columns.transaction_of(found.other)
     return found.build_case(
         f"{found.read_description}: an intermediate state of another transaction, which wrote again after "
@@ -216,20 +216,20 @@ def _describe_intermediate_read(found: _NonCycleAnomaly) -> Case:
     )
 
 
-def _describe_garbage_read(found: _NonCycleAnomaly) -> Case:
+def _build_garbage_read_case(found: _NonCycleAnomaly) -> Case:
     if first := found.missing_initial_value:
         return found.build_case(f"{found.read_description}, although {found.key} held {first} at first")
     what = f"{found.format_element(found.other)}, " if found.is_list else ""
     return found.build_case(f"{found.read_description}: {what}which no transaction wrote")
 
 
-def _describe_duplicate_element(found: _NonCycleAnomaly) -> Case:
+def _build_duplicate_element_case(found: _NonCycleAnomaly) -> Case:
     return found.build_case(
         f"{found.read_description}, in which {found.format_element(found.other)} appears twice"
     )
 
 
-def _describe_incompatible_order(found: _NonCycleAnomaly) -> Case:
+def _build_incompatible_order_case(found: _NonCycleAnomaly) -> Case:
     if found.columns.kind[found.other] != READ:
         writer = found.columns.transaction_of(found.other)
         return found.build_case(
@@ -246,7 +246,7 @@ def _describe_incompatible_order(found: _NonCycleAnomaly) -> Case:
     )
 
 
-def _describe_dirty_update(found: _NonCycleAnomaly) -> Case:
+def _build_dirty_update_case(found: _NonCycleAnomaly) -> Case:
     aborted = found.columns.transaction_of(found.other)
     return found.build_case(
         f"{found.key} has {found.format_value(found.micro)} after "
@@ -256,7 +256,7 @@ def _describe_dirty_update(found: _NonCycleAnomaly) -> Case:
     )
 
 
-def _describe_lost_update(found: _NonCycleAnomaly) -> Case:
+def _build_lost_update_case(found: _NonCycleAnomaly) -> Case:
     other = found.columns.transaction_of(found.other)
     return found.build_case(
         f"two transactions both read {found.key} = "
@@ -267,7 +267,7 @@ def _describe_lost_update(found: _NonCycleAnomaly) -> Case:
     )
 
 
-def _describe_cyclic_versions(found: _NonCycleAnomaly) -> Case:
+def _build_cyclic_versions_case(found: _NonCycleAnomaly) -> Case:
     return found.build_case(
         f"{found.key} went from {found.format_value(found.other)} "
         f"to {found.format_value(found.micro)}, each written by a "
@@ -277,16 +277,16 @@ def _describe_cyclic_versions(found: _NonCycleAnomaly) -> Case:
 
 
 _CASE_BUILDERS: dict[int, Callable[[_NonCycleAnomaly], Case]] = {
-    _findings.INTERNAL: _describe_internal_inconsistency,
-    _findings.FUTURE_READ: _describe_future_read,
-    _findings.G1A: _describe_aborted_read,
-    _findings.G1B: _describe_intermediate_read,
-    _findings.GARBAGE: _describe_garbage_read,
-    _findings.DUPLICATE: _describe_duplicate_element,
-    _findings.INCOMPATIBLE: _describe_incompatible_order,
-    _findings.DIRTY_UPDATE: _describe_dirty_update,
-    _findings.LOST_UPDATE: _describe_lost_update,
-    _findings.CYCLIC_VERSIONS: _describe_cyclic_versions,
+    _findings.INTERNAL: _build_internal_inconsistency_case,
+    _findings.FUTURE_READ: _build_future_read_case,
+    _findings.G1A: _build_aborted_read_case,
+    _findings.G1B: _build_intermediate_read_case,
+    _findings.GARBAGE: _build_garbage_read_case,
+    _findings.DUPLICATE: _build_duplicate_element_case,
+    _findings.INCOMPATIBLE: _build_incompatible_order_case,
+    _findings.DIRTY_UPDATE: _build_dirty_update_case,
+    _findings.LOST_UPDATE: _build_lost_update_case,
+    _findings.CYCLIC_VERSIONS: _build_cyclic_versions_case,
 }
 
 

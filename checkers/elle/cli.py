@@ -261,7 +261,7 @@ def _split_keywords(text: str) -> tuple[str, ...]:
 def _check_file(file: str, options: Options) -> int:
     """Check one file, print the result, and return its exit code. Raises BrokenHistory, OSError."""
     if options.format is not None:
-        _check_format(file, options.format)
+        _require_file_format(file, options.format)
     files.refuse_decompression_bomb(
         files.resolve_history_path(Path(file))
     )  # before Numba is loaded, which takes as long
@@ -276,7 +276,7 @@ def _check_file(file: str, options: Options) -> int:
     except MemoryError:
         _print_error(f"{file}: out of memory")
         verdict, analysis = None, {"valid?": "unknown", "error": "out of memory"}
-    result = "unknown" if verdict is None else _format_result(options.model, verdict)
+    result = "unknown" if verdict is None else _format_elle_cli_result(options.model, verdict)
     if options.json:
         import json
 
@@ -293,7 +293,7 @@ def _check_file(file: str, options: Options) -> int:
     return 1 if result == "false" else 0
 
 
-def _check_format(file: str, wanted: str) -> None:
+def _require_file_format(file: str, wanted: str) -> None:
     """Raise BrokenHistory if the file is not in the format `wanted`."""
     path = files.resolve_history_path(Path(file))
     if not path.is_file():  # a pipe cannot be read twice
@@ -306,7 +306,7 @@ def _check_format(file: str, wanted: str) -> None:
         raise BrokenHistory(file, 1, f"not {wanted.upper()}: {head[:40]!r}")
 
 
-def _format_result(model: str, verdict: Verdict) -> str:
+def _format_elle_cli_result(model: str, verdict: Verdict) -> str:
     if model == "counter" and verdict.details.get("reads") == 0:
         return "true"  # elle-cli accepts a counter without reads; `splitbrain check` says unknown
     return _RESULTS[verdict.valid]
@@ -328,7 +328,7 @@ def _check_transactions(file: str, options: Options, warnings: list[str]) -> tup
         workload: Workload = "list-append" if options.model == "list-append" else "rw-register"
         found = analysis.analyse(reader.read(file, options.reading, warnings.append), workload, chosen)
         if found.valid == "invalid" and found.transactions.by_time:
-            found = _confirm_despite_tied_timestamps(
+            found = _confirm_violation_despite_tied_timestamps(
                 formats.read_with(file, options.reading), workload, chosen, found
             )
     except NotTransactions as error:
@@ -342,7 +342,7 @@ def _check_transactions(file: str, options: Options, warnings: list[str]) -> tup
     return found.verdict(), artifacts.to_elle_json(found)
 
 
-def _confirm_despite_tied_timestamps(
+def _confirm_violation_despite_tied_timestamps(
     history: History, workload: Workload, options: AnalysisOptions, found: Analysis
 ) -> Analysis:
     """Check that the violation in `found` does not depend on the order of events with equal timestamps.
@@ -354,10 +354,10 @@ def _confirm_despite_tied_timestamps(
     from splitbrain.checkers.elle.analysis import analyse
     from splitbrain.checkers.elle.transactions import from_history
 
-    def analyse_reordered(history: History) -> Analysis:
+    def analyse_reordered_history(history: History) -> Analysis:
         return analyse(from_history(history), workload, options)
 
-    sure, _ = confirm_in_any_order(analyse_reordered, history, found)
+    sure, _ = confirm_in_any_order(analyse_reordered_history, history, found)
     return replace(found, cases={}, doubts=(UNDECIDED,)) if sure is None else sure
 
 

@@ -237,19 +237,19 @@ def forbidden_anomalies(models: Iterable[str], anomalies: Iterable[str] = ()) ->
     direct = set(anomalies)
     if strange := direct - set(ANOMALIES):
         raise UnknownName(f"no anomaly {min(strange)!r}; there are {', '.join(ANOMALIES)}")
-    for name in _transitive_closure(map(canonical_model_name, models), WEAKER):
+    for name in _find_reachable_names(map(canonical_model_name, models), WEAKER):
         direct.update(FORBIDS.get(name, ()))
-    return _transitive_closure(direct, _IMPLIED_BY)
+    return _find_reachable_names(direct, _IMPLIED_BY)
 
 
 def implied_models(name: str) -> set[str]:
     """Return the model `name` and all models that it implies."""
-    return _transitive_closure([name], WEAKER)
+    return _find_reachable_names([name], WEAKER)
 
 
 def implied_anomalies(anomalies: Iterable[str]) -> set[str]:
     """Return the anomalies and all that they imply."""
-    return _transitive_closure(anomalies, ANOMALY_IMPLIES)
+    return _find_reachable_names(anomalies, ANOMALY_IMPLIES)
 
 
 def ruled_out_models(anomalies: Iterable[str]) -> tuple[list[str], list[str]]:
@@ -260,12 +260,14 @@ def ruled_out_models(anomalies: Iterable[str]) -> tuple[list[str], list[str]]:
     """
     present = implied_anomalies(anomalies)
     broken = {name for name, names in FORBIDS.items() if present.intersection(names)}
-    impossible = _transitive_closure(broken, _STRONGER)
-    weakest = {name for name in impossible if not impossible & (_transitive_closure([name], WEAKER) - {name})}
+    impossible = _find_reachable_names(broken, _STRONGER)
+    weakest = {
+        name for name in impossible if not impossible & (_find_reachable_names([name], WEAKER) - {name})
+    }
     return sorted(weakest), sorted(impossible - weakest)
 
 
-def _transitive_closure(start: Iterable[str], graph: Mapping[str, tuple[str, ...]]) -> set[str]:
+def _find_reachable_names(start: Iterable[str], graph: Mapping[str, tuple[str, ...]]) -> set[str]:
     found: set[str] = set()
     left = list(start)
     while left:

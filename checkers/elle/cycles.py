@@ -166,7 +166,7 @@ def find_cycles(graph: Graph, level: int, timeout_ms: int, inferred_effort: int,
         families = [
             family for family in FAMILIES if exists["G-nonadjacent" if family == "G-single" else family][part]
         ]
-        _search_component(
+        _search_component_for_cycles(
             parts, part, families, level, timeout_ms * STEPS_PER_MS, inferred_effort, shown, found
         )
         for t in members:
@@ -194,7 +194,7 @@ def _is_implied_by_reported_cycle(family: str, level: int, seen: set[str]) -> bo
     return bool(seen.intersection(anomaly_name(one, at) for one in worse for at in range(level + 1)))
 
 
-def _search_component(
+def _search_component_for_cycles(
     parts: _CyclicComponents,
     part: int,
     families: list[str],
@@ -227,7 +227,9 @@ def _search_component(
             continue
         cycle, steps = parts.find_shortest_cycle(family, part, steps)
         effort = _score_cycle_complexity(cycle, inferred_effort)
-        if cycle and (easier_than is None or (effort <= easier_than and _has_order_edge(cycle, level))):
+        if cycle and (
+            easier_than is None or (effort <= easier_than and _has_process_or_realtime_edge(cycle, level))
+        ):
             here.add(name)
             shown[name] = effort
             found.cycles.append(Cycle(name, level, cycle))
@@ -236,7 +238,7 @@ def _search_component(
         steps = steps or steps_max
 
 
-def _has_order_edge(steps: tuple[Step, ...], level: int) -> bool:
+def _has_process_or_realtime_edge(steps: tuple[Step, ...], level: int) -> bool:
     """Return whether the cycle `steps` has a process edge, if `level` is 1, or a real-time edge, if it is 2.
 
     The result is always True for level 0, whose graph has only data dependencies.
@@ -323,9 +325,9 @@ class _CyclicComponents:
             edges, steps = _graph.find_shortest_cycle(rows, component, candidates, allowed, 2, steps)
             if len(edges) or not steps or (allowed == ALLOWED[family]).all():
                 break
-        return self._edges_to_steps(rows, edges, doubled), steps
+        return self._convert_edges_to_cycle_steps(rows, edges, doubled), steps
 
-    def _edges_to_steps(
+    def _convert_edges_to_cycle_steps(
         self, rows: _graph.SparseGraph, edges: NDArray[np.int64], doubled: bool
     ) -> tuple[Step, ...]:
         """Convert a cycle of `edges` in the graph `rows` to one `Step` per transaction on the cycle.
@@ -348,10 +350,10 @@ def normalize_cycle(steps: list[Step]) -> tuple[Step, ...]:
     Runs of process edges and of real-time edges are merged, and the cycle starts at the transaction that
     began first.
     """
-    return tuple(_rotate_to_first_transaction(_merge_order_edges(steps)))
+    return tuple(_rotate_to_first_transaction(_merge_process_and_realtime_edges(steps)))
 
 
-def _merge_order_edges(steps: list[Step]) -> list[Step]:
+def _merge_process_and_realtime_edges(steps: list[Step]) -> list[Step]:
     """Merge consecutive process edges, and consecutive real-time edges, since both orders are transitive."""
     kept: list[Step] = []
     for step in steps:

@@ -18,7 +18,7 @@ class Decisions(DirectDecisions):
     history.
     """
 
-    def _decide(self, model: str) -> Decision:
+    def _check_model_uncached(self, model: str) -> Decision:
         if rules.RULES[model].method == "split transactions" and not self.acyclic:
             return Decision(*prefix.find_violations(self.history))
-        return super()._decide(model)
+        return super()._check_model_uncached(model)

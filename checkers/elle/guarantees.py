@@ -105,7 +105,7 @@ def find_violations(history: History, models: Collection[str]) -> dict[str, list
     )
     if len(transactions.keys) > 1:
         edges = _concatenate_constraints([edges, *_build_cross_key_constraints(history, observed, models)])
-    return {anomaly: cases} if (cases := _find_cycles(transactions, edges, anomaly)) else {}
+    return {anomaly: cases} if (cases := _explain_constraint_cycles(transactions, edges, anomaly)) else {}
 
 
 def implying_model(models: Collection[str]) -> str:
@@ -168,7 +168,7 @@ def _build_missing_append_constraints(
     pair.
     """
     reads = (transactions.kind == READ) & (transactions.outcome == OK)[transactions.writers]
-    missed = _guarantees.find_missing_own_appends(
+    missed = _guarantees.find_reads_missing_known_elements(
         reads, appends, place, transactions.value, transactions.low, transactions.high, transactions.elements
     )
     for why, past in zip((READ_YOUR_WRITES, MONOTONIC_READS), missed, strict=True):
@@ -249,7 +249,9 @@ def _add_unconditional_constraints(
     )
 
 
-def _find_cycles(transactions: Transactions, edges: VersionConstraints, anomaly: str) -> list[Case]:
+def _explain_constraint_cycles(
+    transactions: Transactions, edges: VersionConstraints, anomaly: str
+) -> list[Case]:
     nodes = 2 * len(transactions.kind) + len(transactions.keys)
     source, target = edges.source.astype(np.int32), edges.target.astype(np.int32)
     every = np.ones(_graph.KINDS, np.bool_)

@@ -14,7 +14,7 @@ from numpy.typing import NDArray
 from splitbrain.checkers.elle import _findings, _graph, _list_views, _lists, cycles
 from splitbrain.checkers.elle._guarantees import ObservedVersions
 from splitbrain.checkers.elle._inference import ReadTable
-from splitbrain.checkers.elle._writes import duplicate_append_error, index_writes
+from splitbrain.checkers.elle._writes import build_duplicate_write_error, index_writes
 from splitbrain.checkers.elle.cycles import Step
 from splitbrain.checkers.elle.graph import KIND_NAMES, Graph, with_order_edges
 from splitbrain.checkers.elle.orders import Write, group_writes_by_key
@@ -67,10 +67,10 @@ class ListAppend:
         view = _lists.measure_reads_without_own_appends(lists)
         orders = _lists.build_version_orders(lists, view, keys)
         seen = _lists.match_reads_to_longest_list(lists, orders, view)
-        happened = _lists.find_effective_transactions(lists, orders, seen)
+        happened = _lists.find_committed_transactions(lists, orders, seen)
         findings = _findings.allocate_findings()
         _lists.record_non_cycle_anomalies(lists, orders, seen, findings)
-        room = _lists.max_edge_count(lists)
+        room = _lists.compute_max_edge_count(lists)
         source, target, edge = np.empty(room, np.int32), np.empty(room, np.int32), np.empty(room, np.int8)
         used, nodes = _lists.add_dependency_edges(lists, orders, view, seen, happened, source, target, edge)
         graph = Graph(len(transactions), nodes, source[:used], target[:used], edge[:used])
@@ -181,12 +181,12 @@ class ListReasons:
         if kind in ("process", "realtime"):
             return order_reason(self.transactions, names, step.transaction, to, kind)
         if kind == "ww":
-            return self._explain_ww(step.transaction, to, one, other)
+            return self._explain_ww_edge(step.transaction, to, one, other)
         if kind == "wr":
-            return self._explain_wr(step.transaction, to, one, other)
-        return self._explain_rw(step.transaction, to, one, other)
+            return self._explain_wr_edge(step.transaction, to, one, other)
+        return self._explain_rw_edge(step.transaction, to, one, other)
 
-    def _explain_ww(self, a: int, b: int, one: str, other: str) -> Reason:
+    def _explain_ww_edge(self, a: int, b: int, one: str, other: str) -> Reason:
         position = self.history.orders.position
         for micro in self._list_micro_operations(b, reads=False):
             for before in self._list_micro_operations(a, reads=False):
@@ -215,7 +215,7 @@ class ListReasons:
                     return Reason(why, key, earlier, value)
         raise AssertionError("a ww edge follows from two appends")
 
-    def _explain_wr(self, a: int, b: int, one: str, other: str) -> Reason:
+    def _explain_wr_edge(self, a: int, b: int, one: str, other: str) -> Reason:
         for micro in self._list_micro_operations(b, reads=True):
             history = self.history
             append = _lists.find_last_observed_append(
@@ -231,7 +231,7 @@ class ListReasons:
                 )
         raise AssertionError("a wr edge follows from a read")
 
-    def _explain_rw(self, a: int, b: int, one: str, other: str) -> Reason:
+    def _explain_rw_edge(self, a: int, b: int, one: str, other: str) -> Reason:
         history = self.history
         for read in self._list_micro_operations(a, reads=True):
             for micro in self._list_micro_operations(b, reads=False):
@@ -259,4 +259,4 @@ class ListReasons:
 
 
 # Earlier names.
-appended_twice = duplicate_append_error
+appended_twice = build_duplicate_write_error

@@ -104,7 +104,7 @@ class ConditionalCycle:
 
 
 @dataclass(frozen=True, slots=True)
-class _Refutation:
+class _WriteOrderRefutation:
     """A proof that some assumptions about the order of writes cannot all be true.
 
     `uses` has the assumptions, and `wrong` has forbidden dependency cycles. Under the assumptions, every
@@ -115,16 +115,16 @@ class _Refutation:
     uses: frozenset[AssumedOrder]
 
     @classmethod
-    def from_cycle(cls, wrong: ConditionalCycle) -> _Refutation:
+    def from_cycle(cls, wrong: ConditionalCycle) -> _WriteOrderRefutation:
         return cls((wrong,), frozenset(wrong.supposed.values()))
 
-    def combine_branches(self, other: _Refutation, pair: _Pair) -> _Refutation:
+    def combine_branches(self, other: _WriteOrderRefutation, pair: _Pair) -> _WriteOrderRefutation:
         """Combine this proof against one order of two writes with `other`, against the opposite order.
 
         `pair` has the two assumptions, "A before B" and "B before A". One of them must be true, so the
         combined proof depends on neither.
         """
-        return _Refutation(self.wrong + other.wrong, (self.uses | other.uses) - set(pair))
+        return _WriteOrderRefutation(self.wrong + other.wrong, (self.uses | other.uses) - set(pair))
 
 
 def find_anomalies(history: History, forbidden: Collection[str]) -> dict[str, list[Case]]:
@@ -168,12 +168,10 @@ def _find_unavoidable_cycles(
     up.
     """
     if len(history.transactions) <= TRANSACTIONS_MAX:
-        return _build_cases(
-            history, _refute_starting_from_guessed_order(attempt.turn, history, family, level)
-        )
+        return _build_cases(history, _prove_every_write_order_cyclic(attempt.turn, history, family, level))
     if attempt.stuck is not None:
         part = history.select_transactions(attempt.stuck)
-        if wrong := _refute_starting_from_guessed_order(
+        if wrong := _prove_every_write_order_cyclic(
             attempt.turn[np.flatnonzero(attempt.stuck)], part, family, level
         ):
             return _build_cases(part, wrong)
@@ -182,7 +180,7 @@ def _find_unavoidable_cycles(
     )
 
 
-def _refute_starting_from_guessed_order(
+def _prove_every_write_order_cyclic(
     turn: NDArray[np.int64], history: History, family: str, level: int
 ) -> tuple[ConditionalCycle, ...]:
     return refute_all_orders(
@@ -215,7 +213,9 @@ def refute_all_orders(
     search = _WriteOrderSearch(graph, family, level)
     if not search.is_acyclic():
         raise SearchLimitExceeded("the search for cycles was cut short")
-    proof = search.refute_remaining_orders(search.build_initial_closure(), search.list_order_choices(keys), 0)
+    proof = search.refute_remaining_write_orders(
+        search.build_initial_closure(), search.list_write_order_choices(keys), 0
+    )
     return proof.wrong if proof else ()
 
 
@@ -232,9 +232,9 @@ def find_acyclic_order(
     if not search.is_acyclic():
         return None
     try:
-        search.refute_remaining_orders(
+        search.refute_remaining_write_orders(
             search.build_initial_closure(),
-            search.list_order_choices(_sort_writes_by_guessed_order(turn, history)),
+            search.list_write_order_choices(_sort_writes_by_guessed_order(turn, history)),
             0,
         )
     except SearchLimitExceeded:
@@ -303,12 +303,12 @@ class _WriteOrderSearch:
                 reach[node] |= reach[target]
         return _TransitiveClosure(reach, None)
 
-    def list_order_choices(self, keys: Sequence[Sequence[Write]]) -> list[_Pair]:
+    def list_write_order_choices(self, keys: Sequence[Sequence[Write]]) -> list[_Pair]:
         """Return the assumptions ("A before B", "B before A") for every two writes A and B of one key.
 
         `keys` has a list of writes for each key. Raises SearchLimitExceeded if there are too many pairs.
         """
-        self._spend_budget(sum(len(writes) ** 2 for writes in keys))
+        self._spend_work_budget(sum(len(writes) ** 2 for writes in keys))
         pairs = (pair for writes in keys for pair in combinations(writes, 2))
         return [(AssumedOrder(one, other), AssumedOrder(other, one)) for one, other in pairs]
 
@@ -321,9 +321,9 @@ class _WriteOrderSearch:
         leads_to = [known.reach[copies * node].bit_count() for node in range(self._graph.transactions)]
         return sorted(range(self._graph.transactions), key=lambda node: -leads_to[node])
 
-    def refute_remaining_orders(
+    def refute_remaining_write_orders(
         self, known: _TransitiveClosure, undecided: Sequence[_Pair], depth: int
-    ) -> _Refutation | None:
+    ) -> _WriteOrderRefutation | None:
         """Try to prove that every way of ordering the `undecided` pairs of writes causes a cycle.
 
         `known` is the transitive closure of the dependencies so far, and `depth` is the recursion depth.
@@ -331,19 +331,19 @@ class _WriteOrderSearch:
         None. Raises SearchLimitExceeded if the search gives up.
         """
         forced: list[_ForcedOrders] = []
-        known, undecided, proof = self._add_forced_orders(known, undecided, forced)
+        known, undecided, proof = self._add_forced_write_orders(known, undecided, forced)
         if proof is None and undecided:
-            proof = self._try_both_orders(known, undecided, depth)
+            proof = self._refute_both_write_orders(known, undecided, depth)
         elif proof is None:
             self.explained = known
         for pair, right, opposite in reversed(forced):
             if proof is not None and right in proof.uses:
-                proof = proof.combine_branches(_Refutation.from_cycle(opposite()), pair)
+                proof = proof.combine_branches(_WriteOrderRefutation.from_cycle(opposite()), pair)
         return proof
 
-    def _add_forced_orders(
+    def _add_forced_write_orders(
         self, known: _TransitiveClosure, undecided: Sequence[_Pair], forced: list[_ForcedOrders]
-    ) -> tuple[_TransitiveClosure, Sequence[_Pair], _Refutation | None]:
+    ) -> tuple[_TransitiveClosure, Sequence[_Pair], _WriteOrderRefutation | None]:
         """Decide each `undecided` pair of writes for which one of the two orders would create a cycle.
 
         The other order is added to the transitive closure `known`, and recorded in `forced`. That can decide
@@ -366,8 +366,8 @@ class _WriteOrderSearch:
                     return (
                         known,
                         still,
-                        _Refutation.from_cycle(wrong()).combine_branches(
-                            _Refutation.from_cycle(otherwise()), pair
+                        _WriteOrderRefutation.from_cycle(wrong()).combine_branches(
+                            _WriteOrderRefutation.from_cycle(otherwise()), pair
                         ),
                     )
                 if wrong is not None:
@@ -378,17 +378,17 @@ class _WriteOrderSearch:
                     still.append(pair)
                     continue
                 forced.append((pair, right, opposite))
-                after = self._add_assumption(known, right)
+                after = self._add_assumed_write_order(known, right)
                 if isinstance(after, ConditionalCycle):
-                    return known, still, _Refutation.from_cycle(after)
+                    return known, still, _WriteOrderRefutation.from_cycle(after)
                 news = news or after is not known
                 known = after
             undecided = still
         return known, undecided, None
 
-    def _try_both_orders(
+    def _refute_both_write_orders(
         self, known: _TransitiveClosure, undecided: Sequence[_Pair], depth: int
-    ) -> _Refutation | None:
+    ) -> _WriteOrderRefutation | None:
         """Branch on the first `undecided` pair of writes: assume each of its two orders in turn, and recurse.
 
         Return a proof that both orders lead to a cycle, or None if one of them does not. Raises
@@ -397,13 +397,13 @@ class _WriteOrderSearch:
         if depth == DEPTH_MAX:
             raise SearchLimitExceeded(f"{UNOBSERVED_ORDER}, and there are too many to try them all")
         pair, *rest = undecided
-        proofs: list[_Refutation] = []
+        proofs: list[_WriteOrderRefutation] = []
         for supposition in pair:
-            after = self._add_assumption(known, supposition)
+            after = self._add_assumed_write_order(known, supposition)
             if isinstance(after, ConditionalCycle):
-                proof: _Refutation | None = _Refutation.from_cycle(after)
+                proof: _WriteOrderRefutation | None = _WriteOrderRefutation.from_cycle(after)
             else:
-                proof = self.refute_remaining_orders(after, rest, depth + 1)
+                proof = self.refute_remaining_write_orders(after, rest, depth + 1)
             if proof is None or supposition not in proof.uses:
                 return proof
             proofs.append(proof)
@@ -420,12 +420,12 @@ class _WriteOrderSearch:
         """
         for edge in supposition.edges:
             for source, target in self._to_search_graph_edges(edge):
-                self._spend_budget(1)
+                self._spend_work_budget(1)
                 if known.reach[target] >> source & 1:
                     return partial(self._build_cycle, known, supposition, edge, source, target)
         return None
 
-    def _add_assumption(
+    def _add_assumed_write_order(
         self, known: _TransitiveClosure, supposition: AssumedOrder
     ) -> _TransitiveClosure | ConditionalCycle:
         """Return the transitive closure `known`, extended by an assumed order of two writes.
@@ -441,7 +441,7 @@ class _WriteOrderSearch:
                 if after.reach[source] >> target & 1:
                     continue
                 new = after.reach[target]
-                self._spend_budget(len(self._out))
+                self._spend_work_budget(len(self._out))
                 after = _TransitiveClosure(
                     [bits | new if bits >> source & 1 else bits for bits in after.reach], (supposition, known)
                 )
@@ -460,7 +460,7 @@ class _WriteOrderSearch:
             return ((2 * source, 2 * target + 1),)
         return (2 * source, 2 * target), (2 * source + 1, 2 * target)
 
-    def _spend_budget(self, rounds: int) -> None:
+    def _spend_work_budget(self, rounds: int) -> None:
         self._left -= rounds
         if self._left < 0:
             raise SearchLimitExceeded(f"{UNOBSERVED_ORDER}, and there are too many to try them all")

@@ -37,7 +37,7 @@ _COLOURS = {"ww": "#c0392b", "wr": "#1f7a4d", "rw": "#b36b00", "process": "#5b6b
 
 
 @dataclass(frozen=True, slots=True)
-class _Box:
+class _TransactionBox:
     x: float
     y: float
     width: float
@@ -107,7 +107,7 @@ def _format_box_lines(transactions: Transactions, name: str, transaction: int) -
     return lines + micro
 
 
-def _lay_out_boxes(texts: Sequence[list[str]]) -> list[_Box]:
+def _lay_out_boxes(texts: Sequence[list[str]]) -> list[_TransactionBox]:
     """Lay out the boxes without overlap: two side by side, and more clockwise on an ellipse."""
     sizes = [(max(map(len, lines)) * _CHARACTER + 2 * _PAD, len(lines) * _LINE + 2 * _PAD) for lines in texts]
     if len(texts) == 2:
@@ -130,13 +130,13 @@ def _lay_out_boxes(texts: Sequence[list[str]]) -> list[_Box]:
     dx = _PAD - min(x for x, _ in corners)
     dy = 2 * _PAD + 2 * _LINE - min(y for _, y in corners)
     return [
-        _Box(x + dx, y + dy, width, height, lines)
+        _TransactionBox(x + dx, y + dy, width, height, lines)
         for (x, y), (width, height), lines in zip(corners, sizes, texts, strict=True)
     ]
 
 
 def _compute_arrow_endpoints(
-    boxes: list[_Box], number: int
+    boxes: list[_TransactionBox], number: int
 ) -> tuple[tuple[float, float], tuple[float, float]]:
     one, other = boxes[number], boxes[(number + 1) % len(boxes)]
     if len(boxes) > 2:
@@ -147,13 +147,13 @@ def _compute_arrow_endpoints(
     return (x1, y1 + shift), (x2, y2 + shift)
 
 
-def _draw_arrow(boxes: list[_Box], number: int, edge: str) -> str:
+def _draw_arrow(boxes: list[_TransactionBox], number: int, edge: str) -> str:
     (x1, y1), (x2, y2) = _compute_arrow_endpoints(boxes, number)
     colour = _COLOURS.get(edge, "#777")
     return f'<path d="M{x1:.1f} {y1:.1f} L{x2:.1f} {y2:.1f}" stroke="{colour}" marker-end="url(#{edge})"/>'
 
 
-def _draw_label(boxes: list[_Box], number: int, edge: str) -> str:
+def _draw_label(boxes: list[_TransactionBox], number: int, edge: str) -> str:
     (x1, y1), (x2, y2) = _compute_arrow_endpoints(boxes, number)
     x, y = (x1 + x2) / 2, (y1 + y2) / 2 + 4
     colour = _COLOURS.get(edge, "#777")
@@ -161,7 +161,7 @@ def _draw_label(boxes: list[_Box], number: int, edge: str) -> str:
     return f'<text class="halo title" {at} style="fill:{colour}">{edge}</text>'
 
 
-def _draw_box(box: _Box) -> str:
+def _draw_box(box: _TransactionBox) -> str:
     lines = [
         _draw_text(box.x + _PAD, box.y + _PAD + (number + 0.75) * _LINE, line, "" if number else "title")
         for number, line in enumerate(box.lines)

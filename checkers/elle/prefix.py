@@ -12,7 +12,7 @@ from dataclasses import replace
 
 import numpy as np
 
-from splitbrain.checkers.elle._analysis import Options, analyse_with
+from splitbrain.checkers.elle._analysis import Options, analyse_with_decider
 from splitbrain.checkers.elle._decisions import DirectDecisions
 from splitbrain.checkers.elle._history import History
 from splitbrain.checkers.elle.cases import Case
@@ -30,7 +30,7 @@ def find_violations(history: History) -> tuple[dict[str, list[Case]], str]:
     """
     workload: Workload = "list-append" if (history.transactions.kind == APPEND).any() else "rw-register"
     options = Options(("strong-session-serializable",), ())
-    found = analyse_with(DirectDecisions, _split_transactions(history), workload, options)
+    found = analyse_with_decider(DirectDecisions, _split_transactions(history), workload, options)
     cases = [
         _map_case_to_original_transactions(history.transactions, found.cases[name][0])
         for name in found.broken

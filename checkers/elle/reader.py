@@ -207,7 +207,9 @@ def _build_transactions(path: Path, tape: ScanState) -> Transactions | None:
     clients = process >= 0
     codes = np.full(events, -1, np.int64)
     codes[clients] = intern_values(np.zeros(int(clients.sum()), np.int32), process[clients])
-    broken, partner = _scan.pair_events(type_, codes, tape.f[:events], int(codes.max(initial=-1)) + 1)
+    broken, partner = _scan.pair_invocations_with_completions(
+        type_, codes, tape.f[:events], int(codes.max(initial=-1)) + 1
+    )
     if broken >= 0:
         return None
     invoke = np.flatnonzero(clients & (type_ == 0))

@@ -82,7 +82,7 @@ class RwRegister:
             overwritten=overwritten,
         )
         saw = _registers.find_observed_writes(registers, NIL)
-        happened = _registers.find_effective_transactions(registers, saw)
+        happened = _registers.find_committed_transactions(registers, saw)
         findings = _findings.allocate_findings()
         _registers.record_non_cycle_anomalies(registers, saw, keys, findings)
         count = int(is_read.sum())
@@ -125,7 +125,7 @@ class RwRegister:
         inference = Inference(self, level)
         inference.infer_to_fixed_point(SERIALIZABLE)
         self.guides[level] = inference.graph
-        self._record_if_unfinished(inference)
+        self._record_if_inference_incomplete(inference)
         chosen = np.zeros(len(self.transactions), np.bool_)
         chosen[cycles.transactions_on_cycles(inference.graph)] = True
         if not chosen.any():
@@ -167,7 +167,7 @@ class RwRegister:
         inference.infer_to_fixed_point(CONSISTENT_VIEW)
         if cycles.is_acyclic(inference.graph):
             inference.infer_to_fixed_point(SERIALIZABLE)
-        self._record_if_unfinished(inference)
+        self._record_if_inference_incomplete(inference)
         return inference.graph
 
     def select_transactions(self, which: NDArray[np.bool_]) -> RwRegister:
@@ -178,7 +178,7 @@ class RwRegister:
         """Return the dependency graph to use for guessing a serial order (`witness.guess_serial_order`)."""
         return self.guides.get(level) or with_order_edges(self.known, level, self.transactions, self.happened)
 
-    def _record_if_unfinished(self, inference: Inference) -> None:
+    def _record_if_inference_incomplete(self, inference: Inference) -> None:
         if not inference.finished:
             self.cut_short.append(inference.level)
 
@@ -260,8 +260,8 @@ class Inference:
         """False if the inference stopped at a limit before it reached a fixed point."""
         self._work = WORK_MAX
         self._reads = _build_read_table(history, history.reads)
-        self._chains = _build_chains(history, level, self.graph)
-        self._writers = _group_writers(history, self._chains)
+        self._chains = _partition_into_chains(history, level, self.graph)
+        self._writers = _index_writers_by_key(history, self._chains)
 
     def infer_to_fixed_point(self, premise: int) -> None:
         """Infer dependency edges in rounds, until a round finds no new edge.
@@ -379,7 +379,7 @@ def _build_read_table(history: RwRegister, reads: NDArray[np.int64]) -> _inferen
     )
 
 
-def _build_chains(history: RwRegister, level: int, graph: Graph) -> _inference.Chains:
+def _partition_into_chains(history: RwRegister, level: int, graph: Graph) -> _inference.Chains:
     transactions = history.transactions
     if level == 0:
         rows = _graph.group_edges_by_source(graph.nodes, graph.source, graph.target, graph.edge)
@@ -402,7 +402,7 @@ def _build_chains(history: RwRegister, level: int, graph: Graph) -> _inference.C
     return _inference.partition_by_real_time(transactions.events, invoke, over)
 
 
-def _group_writers(history: RwRegister, chains: _inference.Chains) -> _inference.WritersByKey:
+def _index_writers_by_key(history: RwRegister, chains: _inference.Chains) -> _inference.WritersByKey:
     final = history.final_writes()
     of, key = history.registers.of[final], history.registers.key[final]
     return _inference.group_writers(
@@ -434,10 +434,10 @@ class RegisterReasons:
         if kind in ("process", "realtime"):
             return order_reason(self.transactions, names, step.transaction, to, kind)
         if kind == "wr":
-            return self._explain_wr(names, step.transaction, to)
-        return self._explain_inferred(names, level, step, to, depth)
+            return self._explain_wr_edge(names, step.transaction, to)
+        return self._explain_inferred_edge(names, level, step, to, depth)
 
-    def _explain_wr(self, names: TransactionNames, a: int, b: int) -> Reason:
+    def _explain_wr_edge(self, names: TransactionNames, a: int, b: int) -> Reason:
         for micro in self._list_micro_operations(b):
             write = int(self.history.saw[micro])
             if write >= 0 and self.history.registers.of[write] == a:
@@ -445,7 +445,7 @@ class RegisterReasons:
                 return Reason(f"{names[b]} read {key} = {value}, which {names[a]} wrote", key, value, value)
         raise AssertionError("a wr edge follows from a read")
 
-    def _explain_inferred(
+    def _explain_inferred_edge(
         self, names: TransactionNames, level: int, step: Step, to: int, depth: int
     ) -> Reason:
         """Explain the inferred ww or rw edge from the transaction of `step` to the transaction `to`.
@@ -454,7 +454,7 @@ class RegisterReasons:
         value to the writer of a newer one. The explanation cites other edges of the graph for `level`, nested
         at most `depth` deep.
         """
-        read, number = self._find_edge_origin(level, step, to)
+        read, number = self._find_read_behind_inferred_edge(level, step, to)
         registers = self.history.registers
         reader, write = int(registers.of[read]), int(self.history.saw[read])
         key, saw = self._decode_key(read), self._decode_value(read)
@@ -480,7 +480,7 @@ class RegisterReasons:
         there = f"{names[step.transaction]}'s {value} was there before {names[reader]}"
         return Reason(f"{read_it}, and {there}, so {saw} is later: {way}", key, value, saw)
 
-    def _find_edge_origin(self, level: int, step: Step, to: int) -> tuple[int, int]:
+    def _find_read_behind_inferred_edge(self, level: int, step: Step, to: int) -> tuple[int, int]:
         """Return the read from which an edge was inferred, and the number of the round that inferred it.
 
         The edge leads from the transaction of `step` to the transaction `to`, in the graph for `level`.

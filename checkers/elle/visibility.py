@@ -76,7 +76,7 @@ def find_violations(history: History, model: str) -> dict[str, list[Case]]:
     older = rule.older(look)
     count = int(older.used[0])
     older = CommitEdges(older.source[:count], older.target[:count], older.read[:count], older.used)
-    found = _find_stale_initial_reads(look, older) or _find_commit_order_cycles(look, older)
+    found = _find_stale_reads_of_initial_state(look, older) or _find_commit_order_cycles(look, older)
     if not found:
         return {}
     explainer = _VisibilityExplainer(history.explainer(), look, older)
@@ -111,7 +111,7 @@ class _VisibilityGraphs:
         process = intern_values(np.zeros(len(self.transactions), np.int32), self.transactions.process)
         return _inference.partition_by_process(process, self.happened, int(process.max(initial=-1)) + 1)
 
-    def build_single_chain(self) -> Chains:
+    def partition_into_single_chain(self) -> Chains:
         """Return a trivial partition of the transactions, with all of them in one sequence (chain).
 
         It is used to index the writers of each key for checks that do not distinguish clients.
@@ -122,13 +122,13 @@ class _VisibilityGraphs:
 
 def _infer_monotonic_view_edges(look: _VisibilityGraphs) -> CommitEdges:
     return _visibility.infer_atomic_visibility_edges(
-        look.seen.reads, look.group_writers(look.build_single_chain()), False
+        look.seen.reads, look.group_writers(look.partition_into_single_chain()), False
     )
 
 
 def _infer_read_atomic_edges(look: _VisibilityGraphs) -> CommitEdges:
     older = _visibility.infer_atomic_visibility_edges(
-        look.seen.reads, look.group_writers(look.build_single_chain()), True
+        look.seen.reads, look.group_writers(look.partition_into_single_chain()), True
     )
     if not look.sessions:
         return older
@@ -214,7 +214,7 @@ VISIBILITY_RULES: Mapping[str, VisibilityRule] = {
 # --- Cycles and their explanations ---------------------------------------------------------------------
 
 
-def _find_stale_initial_reads(look: _VisibilityGraphs, older: CommitEdges) -> list[tuple[Step, ...]]:
+def _find_stale_reads_of_initial_state(look: _VisibilityGraphs, older: CommitEdges) -> list[tuple[Step, ...]]:
     """Find transactions that read a key's initial state although a write of that key was visible to them.
 
     `older` has the inferred commit-order edges, in which such a read appears as an edge to the initial state.

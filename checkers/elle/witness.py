@@ -84,10 +84,10 @@ def search_acyclic_order(history: History, family: str, level: int, settle: Orde
     """
     turn = guess_serial_order(history, history.guide_graph(level))
     for number in range(TRIES):
-        circles = _find_cycles(history, turn, family, level)
+        circles = _find_cycles_of_guessed_order(history, turn, family, level)
         if circles is None:
             return OrderAttempt(True, turn)
-        for around, its_turn in circles.transactions_near_cycles(turn, NEIGHBOURHOOD_RADIUS << number):
+        for around, its_turn in circles.iter_transactions_near_cycles(turn, NEIGHBOURHOOD_RADIUS << number):
             if around.sum() > PART_MAX:
                 return OrderAttempt(False, turn)
             members = np.flatnonzero(around)
@@ -127,7 +127,7 @@ def _build_dependency_graph(history: History, turn: NDArray[np.int64], level: in
     return graph.with_edges(Graph(count, graph.nodes, source.astype(np.int32), target.astype(np.int32), edge))
 
 
-def _find_cycles(
+def _find_cycles_of_guessed_order(
     history: History, turn: NDArray[np.int64], family: str, level: int
 ) -> _CyclesOfGuessedOrder | None:
     """Return the dependency cycles that a guessed serial order causes, or None if there are none.
@@ -159,7 +159,7 @@ class _CyclesOfGuessedOrder:
     circle: NDArray[np.int64]
     """The strongly connected component of each node, or -1 if it is on no cycle."""
 
-    def transactions_near_cycles(
+    def iter_transactions_near_cycles(
         self, turn: NDArray[np.int64], near: int
     ) -> Iterator[tuple[NDArray[np.bool_], NDArray[np.bool_]]]:
         """Yield, for each cycle, the transactions around it, which must be reordered to remove it.

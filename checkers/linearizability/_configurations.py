@@ -128,7 +128,7 @@ def run_search(
         if registers[STACKED] == 0:
             if registers[PARKED] == 0:
                 return EXHAUSTED
-            _start_next_round(configurations, links, index, stack, parked, guards, registers, stretch)
+            _start_next_search_round(configurations, links, index, stack, parked, guards, registers, stretch)
         row = registers[COUNT]
         if row == len(configurations) or registers[STACKED] + room > len(stack) or 2 * row >= len(index):
             return FULL
@@ -140,12 +140,14 @@ def run_search(
         if legal == _UNKNOWN:
             return MISSING
         registers[STACKED] -= 1
-        if legal == _ILLEGAL or not _mark_visited_if_new(row, configurations, links, index, guards):
+        if legal == _ILLEGAL or not _mark_configuration_visited_if_new(
+            row, configurations, links, index, guards
+        ):
             continue
         links[row, PARENT], links[row, VIA] = parent, via
         registers[COUNT] += 1
-        frontier = _get_next_completion(configurations, row)
-        if frontier > _get_next_completion(configurations, registers[FURTHEST]):
+        frontier = _get_next_completion_index(configurations, row)
+        if frontier > _get_next_completion_index(configurations, registers[FURTHEST]):
             registers[FURTHEST] = row
             registers[REACHED] = max(registers[REACHED], frontier)
         if frontier == len(returns):
@@ -162,7 +164,7 @@ def run_search(
 
 
 @njit(cache=True, nogil=True)
-def _start_next_round(
+def _start_next_search_round(
     configurations: Words,
     links: Shorts,
     index: Shorts,
@@ -183,7 +185,7 @@ def _start_next_round(
     spent = np.zeros(count)  # of two comparable rows, the greater sum has used more
     frontier = 1 << 40
     for i in range(count):
-        frontier = min(frontier, _get_next_completion(configurations, parked[i]))
+        frontier = min(frontier, _get_next_completion_index(configurations, parked[i]))
         for word in range(width, configurations.shape[1]):
             spent[i] += configurations[parked[i], word]
     seeds = configurations[parked[:count]][np.argsort(-spent, kind="mergesort")]
@@ -199,7 +201,7 @@ def _start_next_round(
 
 
 @njit(cache=True, nogil=True)
-def _get_next_completion(configurations: Words, row: int) -> int:
+def _get_next_completion_index(configurations: Words, row: int) -> int:
     return int(np.int64(configurations[row, 0] >> np.uint64(32)))
 
 
@@ -219,7 +221,7 @@ def _is_linearized(configurations: Words, row: int, slot: int) -> bool:
 
 
 @njit(cache=True, nogil=True)
-def _toggle_linearized(configurations: Words, row: int, slot: int) -> None:
+def _toggle_linearized_bit(configurations: Words, row: int, slot: int) -> None:
     configurations[row, 1 + (slot >> 6)] ^= np.uint64(1) << np.uint64(slot & 63)
 
 
@@ -251,7 +253,10 @@ def _linearize_operation(
     Return 0 on success, or _ILLEGAL if the model forbids the operation. Return _UNKNOWN if the transition
     table `steps` lacks an entry. The caller must then add the entry and try again.
     """
-    frontier, state = _get_next_completion(configurations, parent), _get_model_state(configurations, parent)
+    frontier, state = (
+        _get_next_completion_index(configurations, parent),
+        _get_model_state(configurations, parent),
+    )
     for word in range(configurations.shape[1]):
         configurations[row, word] = configurations[parent, word]
     _update_open_operations(frontier, ops, returns, begins, begun, window, registers)
@@ -265,7 +270,7 @@ def _linearize_operation(
         else:
             state = int(np.int64(move[WRITTEN]))
         if via >= 0:
-            _toggle_linearized(configurations, row, ops[via, SLOT])
+            _toggle_linearized_bit(configurations, row, ops[via, SLOT])
         else:
             configurations[row, first_word + move[WORD]] += np.uint64(1) << np.uint64(move[SHIFT])
         if move[KIND] == WRITE:
@@ -273,7 +278,7 @@ def _linearize_operation(
                 op = window[i]
                 useless = ops[op, KIND] == WRITE and ops[op, LAST_USE] < frontier
                 if useless and not _is_linearized(configurations, row, ops[op, SLOT]):
-                    _toggle_linearized(configurations, row, ops[op, SLOT])
+                    _toggle_linearized_bit(configurations, row, ops[op, SLOT])
     fresh = True
     while fresh:
         # Linearize what is read-only and legal, and pass every completion whose operation is linearized.
@@ -295,9 +300,9 @@ def _linearize_operation(
             else:
                 legal = False
             if legal:
-                _toggle_linearized(configurations, row, ops[op, SLOT])
+                _toggle_linearized_bit(configurations, row, ops[op, SLOT])
         while frontier < len(returns) and _is_linearized(configurations, row, ops[returns[frontier], SLOT]):
-            _toggle_linearized(configurations, row, ops[returns[frontier], SLOT])
+            _toggle_linearized_bit(configurations, row, ops[returns[frontier], SLOT])
             frontier += 1
             fresh = frontier < len(returns)
             if fresh:
@@ -347,7 +352,7 @@ def _update_open_operations(
 
 
 @njit(cache=True, nogil=True)
-def _mark_visited_if_new(
+def _mark_configuration_visited_if_new(
     row: int, configurations: Words, links: Shorts, index: Shorts, guards: Words
 ) -> bool:
     """Add the search state `configurations[row]` to the hash table `index`. Return whether it is new.
@@ -444,7 +449,7 @@ def _push_candidate_operations(
     if register and ops[first, KIND] != WRITE and ops[first, OBSERVED] != state:
         _move_writer_to_front(ops[first, OBSERVED], ops, stack, bottom, top)
     if len(crashed) and not held and successor == -1:
-        top = _push_crashed_candidates(
+        top = _push_crashed_candidate_operations(
             row, crashed, begins_crashed, makers, makers_from, configurations,
             configurations.shape[1] - len(guards), stack, top, wanting, not register or dislike, stamps,
             demanded, registers,
@@ -483,7 +488,7 @@ def _add_awaited_value(value: int, wanting: int, stamps: Ints, demanded: Shorts,
 
 
 @njit(cache=True, nogil=True)
-def _push_crashed_candidates(
+def _push_crashed_candidate_operations(
     row: int,
     crashed: Shorts,
     begins_crashed: Shorts,
@@ -512,7 +517,7 @@ def _push_crashed_candidates(
             legal = crashed[class_, KIND] != CAS or crashed[class_, OBSERVED] == _get_model_state(
                 configurations, row
             )
-            if legal and _can_linearize_crashed(
+            if legal and _can_linearize_crashed_operation(
                 row, class_, crashed, begins_crashed, configurations, first_word, stamps, registers
             ):
                 stack[top, 0], stack[top, 1] = row, -2 - class_
@@ -522,7 +527,7 @@ def _push_crashed_candidates(
     while at < wanting:
         for place in range(makers_from[demanded[at]], makers_from[demanded[at] + 1]):
             class_ = makers[place]
-            if not _can_linearize_crashed(
+            if not _can_linearize_crashed_operation(
                 row, class_, crashed, begins_crashed, configurations, first_word, stamps, registers
             ):
                 continue
@@ -537,7 +542,7 @@ def _push_crashed_candidates(
 
 
 @njit(cache=True, nogil=True)
-def _can_linearize_crashed(
+def _can_linearize_crashed_operation(
     row: int,
     class_: int,
     crashed: Shorts,
@@ -618,4 +623,4 @@ def rebuild_visited_index(
 ) -> None:
     """Insert all visited configurations into `index`, a new and empty hash table."""
     for row in range(registers[SEEDS], registers[COUNT]):
-        _mark_visited_if_new(row, configurations, links, index, guards)
+        _mark_configuration_visited_if_new(row, configurations, links, index, guards)

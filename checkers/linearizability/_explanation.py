@@ -74,17 +74,17 @@ class ZoneExplainer:
         elif found == _zones.TWO_SUCCESSORS:
             kind, summary, operations = self._explain_lost_update(*at)
         elif found == _zones.CYCLE:
-            kind, summary, operations = self._explain_cycle(*at)
+            kind, summary, operations = self._explain_cas_cycle(*at)
         elif found == _zones.ORDER:
             kind, summary, operations = self._explain_order_violation(*at)
         else:
             kind, summary, operations = self._explain_zone_conflict(*at)
         # If the operation crashed, accuse the one that observed its effect.
-        accused = self._find_proof_of_effect(operations[0])
+        accused = self._find_operation_proving_effect(operations[0])
         operations = [one for one in operations if one >= 0]
-        operations += [self._find_proof_of_effect(one) for one in operations]
+        operations += [self._find_operation_proving_effect(one) for one in operations]
         operations += self._find_linking_cas_operations(operations)
-        operations += [writer for one in operations for writer in self._find_writer(one)]
+        operations += [writer for one in operations for writer in self._find_writer_of_observed_value(one)]
         rows = [int(self.columns.row[one]) for one in dict.fromkeys(operations)]
         name = self.history.keys[self.key]
         where = "" if name is None else f" on key {name}"
@@ -100,7 +100,7 @@ class ZoneExplainer:
                 self.history,
                 rows,
                 guilty,
-                trusted=self._find_assumed_cas_rows(operations),
+                trusted=self._find_cas_rows_assumed_legal(operations),
                 initial=self.columns.initial.get(self.key),
             ),
         }
@@ -152,23 +152,25 @@ class ZoneExplainer:
         found: list[int] = []
         for append in sorted({one for one in shown if columns.kind[one] == CAS}, reverse=True):
             later = reads[
-                np.isin(columns.observed[reads], self._follow_cas_chain(int(columns.written[append])))
+                np.isin(
+                    columns.observed[reads], self._list_values_along_cas_chain(int(columns.written[append]))
+                )
             ]
             first_later = later[np.argsort(columns.finish[later])[:1]].tolist()
-            if self._has_equal_write(append):
-                earlier = reads[np.isin(columns.observed[reads], self._list_earlier_values(append))]
+            if self._has_other_write_of_same_string(append):
+                earlier = reads[np.isin(columns.observed[reads], self._list_values_before_cas(append))]
                 found += first_later + earlier[np.argsort(columns.start[earlier])[-1:]].tolist()
             elif not np.isin(later, [*shown, *found]).any():
                 found += first_later
         return [one for one in found if one not in shown]
 
-    def _has_equal_write(self, at: int) -> bool:
+    def _has_other_write_of_same_string(self, at: int) -> bool:
         """Return whether another operation on the key wrote the same string as the operation `at`."""
         ops, start = self.history.ops, self.columns.start
         writers = self.mine[(self.columns.written[self.mine] >= 0) & (self.mine != at)]
         return any(ops[int(start[one])].value == ops[int(start[at])].value for one in writers)
 
-    def _list_earlier_values(self, at: int) -> list[int]:
+    def _list_values_before_cas(self, at: int) -> list[int]:
         """Return the values that the register held before the compare-and-set `at`, newest first.
 
         The list starts with the value that `at` expected. While the last value was itself written by a
@@ -179,7 +181,7 @@ class ZoneExplainer:
             values.append(int(self.columns.observed[writer]))
         return values
 
-    def _find_assumed_cas_rows(self, shown: Sequence[int]) -> list[int]:
+    def _find_cas_rows_assumed_legal(self, shown: Sequence[int]) -> list[int]:
         """Return the compare-and-sets in `shown` that a diagram of those operations must assume to be legal.
 
         Such a compare-and-set expects a value whose write is not in `shown`, or a value that was written
@@ -188,7 +190,8 @@ class ZoneExplainer:
         trusted = [
             one
             for one in shown
-            if self.columns.kind[one] == WRITE or not set(self._find_writer(one)) <= set(shown)
+            if self.columns.kind[one] == WRITE
+            or not set(self._find_writer_of_observed_value(one)) <= set(shown)
         ]
         rows = [int(self.columns.row[one]) for one in trusted]
         fs = self.history.operations.f
@@ -221,7 +224,7 @@ class ZoneExplainer:
 
     def _describe_operation(self, at: int) -> str:
         text = describe.describe(self.history, int(self.columns.row[at]))
-        witness = self._find_proof_of_effect(at)
+        witness = self._find_operation_proving_effect(at)
         return (
             text
             if witness == at
@@ -277,19 +280,19 @@ class ZoneExplainer:
             f"but the register held {value} only once."
         )
         later, earlier = (one, other) if self.ends[one] > self.ends[other] else (other, one)
-        return "Lost update", summary, [later, earlier, *self._find_writer(one)]
+        return "Lost update", summary, [later, earlier, *self._find_writer_of_observed_value(one)]
 
-    def _explain_cycle(self, cas: int) -> tuple[str, str, list[int]]:
+    def _explain_cas_cycle(self, cas: int) -> tuple[str, str, list[int]]:
         summary = (
             f"{self._describe_operation(cas)}, but {self._format_observed_value(cas)} was "
             f"itself derived from {self._format_written_value(cas)}."
         )
-        return "Circular compare-and-sets", summary, [cas, *self._find_writer(cas)]
+        return "Circular compare-and-sets", summary, [cas, *self._find_writer_of_observed_value(cas)]
 
     def _explain_order_violation(self, finished: int, started: int) -> tuple[str, str, list[int]]:
         columns = self.columns
-        finished = self._find_proof_of_effect(finished)
-        for writer in self._find_writer(finished):
+        finished = self._find_operation_proving_effect(finished)
+        for writer in self._find_writer_of_observed_value(finished):
             if columns.start[writer] > columns.finish[finished]:  # a simpler violation than the one found
                 started = writer
         if columns.written[started] == columns.observed[finished]:
@@ -312,7 +315,11 @@ class ZoneExplainer:
             f"{self._describe_operation(started)}{why}: {' and '.join(map(self._describe_operation, chain))}"
             + ("" if finished in chain else f", and {self._describe_operation(finished)}")
         )
-        return "Stale read", summary + ".", [started, *self._find_writer(started), *chain, finished]
+        return (
+            "Stale read",
+            summary + ".",
+            [started, *self._find_writer_of_observed_value(started), *chain, finished],
+        )
 
     def _find_cas_chain_ends(self, later: int, earlier: int) -> list[int]:
         """Return the first and last of the compare-and-sets between the values that two operations observed.
@@ -324,17 +331,20 @@ class ZoneExplainer:
         found: list[int] = []
         at = later
         if columns.kind[at] != CAS:
-            [at] = self._find_writer(at)
+            [at] = self._find_writer_of_observed_value(at)
         while columns.kind[at] == CAS:
             found.append(at)
             if columns.observed[at] == columns.observed[earlier]:
                 break
-            [at] = self._find_writer(at)
+            [at] = self._find_writer_of_observed_value(at)
         return list(dict.fromkeys([found[-1], found[0]])) if found else []
 
     def _explain_zone_conflict(self, f_a: int, s_a: int, f_b: int, s_b: int) -> tuple[str, str, list[int]]:
         columns = self.columns
-        f_a, f_b = self._find_proof_of_effect(f_a) if f_a >= 0 else f_a, self._find_proof_of_effect(f_b)
+        f_a, f_b = (
+            self._find_operation_proving_effect(f_a) if f_a >= 0 else f_a,
+            self._find_operation_proving_effect(f_b),
+        )
         new_writer = self._find_originating_write(f_b)
         s_a = self._find_first_stale_read(s_a, f_b)
         # Prefer the writes themselves where they prove the violation: that gives the simplest summary.
@@ -343,12 +353,14 @@ class ZoneExplainer:
         old = self._format_observed_value(s_a)
         if f_a >= 0 and columns.finish[f_a] < columns.start[new_writer]:
             s_b = new_writer
-        for old_writer in self._find_writer(s_a):
+        for old_writer in self._find_writer_of_observed_value(s_a):
             if columns.finish[old_writer] < columns.start[s_b]:
                 f_a = old_writer
         kind = "Stale read"
         note = ""
-        if not self._was_observed(self._follow_cas_chain(int(columns.written[new_writer]))):
+        if not self._is_any_value_observed(
+            self._list_values_along_cas_chain(int(columns.written[new_writer]))
+        ):
             if self._has_later_observed_write(new_writer):
                 note = f" (no client read {self._format_written_value(new_writer)} before it was overwritten)"
             elif not self.writes_last:
@@ -365,7 +377,11 @@ class ZoneExplainer:
                 f"And {old} is the older value: {self._describe_operation(f_a)}. That completed "
                 f"before {self._describe_operation(s_b)}."
             )
-        return kind, summary, [s_a, *self._find_writer(s_a), f_a, new_writer, f_b, *[s_b] * (f_a >= 0)]
+        return (
+            kind,
+            summary,
+            [s_a, *self._find_writer_of_observed_value(s_a), f_a, new_writer, f_b, *[s_b] * (f_a >= 0)],
+        )
 
     def _find_first_stale_read(self, late: int, over: int) -> int:
         """Given the stale read `late`, return the earliest operation that missed the same overwrite.
@@ -378,7 +394,7 @@ class ZoneExplainer:
         root = columns.observed[late]
         while (writer := self.writers[root]) >= 0 and columns.kind[writer] == CAS:
             root = columns.observed[writer]
-        for value in self._follow_cas_chain(int(root)):
+        for value in self._list_values_along_cas_chain(int(root)):
             observers = self.mine[columns.observed[self.mine] == value]
             began_late = observers[
                 (columns.start[observers] > columns.finish[over]) & (self.ends[observers] < columns.horizon)
@@ -387,7 +403,7 @@ class ZoneExplainer:
                 return int(began_late[np.argmin(self.ends[began_late])])
         return late
 
-    def _find_proof_of_effect(self, at: int) -> int:
+    def _find_operation_proving_effect(self, at: int) -> int:
         """Return the operation whose completion proves that the operation `at` took effect.
 
         Normally that is `at` itself. If `at` crashed, it is the first completed operation that observed its
@@ -403,16 +419,16 @@ class ZoneExplainer:
         columns = self.columns
         writes = columns.written[self.mine] >= 0
         later = self.mine[writes & (columns.start[self.mine] > columns.finish[writer])]
-        return self._was_observed(columns.written[later])
+        return self._is_any_value_observed(columns.written[later])
 
-    def _was_observed(self, values: Sequence[int] | NDArray[np.int64]) -> bool:
+    def _is_any_value_observed(self, values: Sequence[int] | NDArray[np.int64]) -> bool:
         """Return whether any operation observed one of these values."""
         observed = self.columns.observed[self.mine]
         wanted = np.zeros(self.columns.values, np.bool_)
         wanted[values] = True
         return bool(wanted[observed[observed >= 0]].any())
 
-    def _find_writer(self, observer: int) -> list[int]:
+    def _find_writer_of_observed_value(self, observer: int) -> list[int]:
         """Return a list with the writer of the value that the operation observed, or [] if it has none."""
         value = self.columns.observed[observer]
         writer = int(self.writers[value]) if value >= 0 else -1
@@ -425,10 +441,10 @@ class ZoneExplainer:
         """
         columns = self.columns
         while columns.kind[at] != WRITE:
-            [at] = self._find_writer(at)
+            [at] = self._find_writer_of_observed_value(at)
         return at
 
-    def _follow_cas_chain(self, first: int) -> list[int]:
+    def _list_values_along_cas_chain(self, first: int) -> list[int]:
         """Return the value `first`, then the value that a compare-and-set replaced it with, and so on."""
         columns = self.columns
         values = [first]

@@ -141,7 +141,7 @@ def search(
         _SearchState(plan, problem.initial, steps, 0),
         _SearchState(plan, problem.initial, steps, _STRETCH),
     ]
-    outcome = _race_searches(runs, _HEAD_START * len(plan.returns), deadline, memory_bytes_max // 2)
+    outcome = _interleave_searches(runs, _HEAD_START * len(plan.returns), deadline, memory_bytes_max // 2)
     passed = max(run.completions_passed for run in runs)
     stuck = -1 if passed == len(plan.returns) else int(plan.position[plan.returns[passed]])
     return Result(
@@ -166,7 +166,9 @@ def load_kernels() -> None:
         search(problem, lambda state, _: state, deadline=math.inf, memory_bytes_max=1 << 24)
 
 
-def _race_searches(runs: list[_SearchState], patience: int, deadline: float, memory_bytes_max: int) -> int:
+def _interleave_searches(
+    runs: list[_SearchState], patience: int, deadline: float, memory_bytes_max: int
+) -> int:
     """Run several searches of the same problem in turns, and return the status of the first that finishes.
 
     `runs[0]` runs alone until it has visited `patience` states. After that, all searches get equal time. The
@@ -180,7 +182,7 @@ def _race_searches(runs: list[_SearchState], patience: int, deadline: float, mem
             return kernel.RUNNING
         first = runs[0] in spent and runs[0].configurations_visited < patience
         run = runs[0] if first else min(spent, key=spent.__getitem__)
-        outcome = run.advance(memory_bytes_max)
+        outcome = run.continue_search(memory_bytes_max)
         if outcome in (kernel.LINEARIZABLE, kernel.EXHAUSTED):
             return outcome
         spent[run] += 0.0 if first else time.monotonic() - began
@@ -256,7 +258,7 @@ class _SearchState:
         registers = self._registers
         return int(registers[kernel.ENTERED] + registers[kernel.COUNT] - registers[kernel.SEEDS])
 
-    def advance(self, memory_bytes_max: int) -> int:
+    def continue_search(self, memory_bytes_max: int) -> int:
         """Continue the search for up to `_MOVES` moves, and return its status.
 
         The status is RUNNING, LINEARIZABLE, EXHAUSTED (not linearizable) or FULL (out of memory).
@@ -270,7 +272,7 @@ class _SearchState:
                 self._steps.table, registers, self._stretch, _MOVES,
             )  # fmt: skip
             if outcome == kernel.FULL:
-                if not self._grow(memory_bytes_max):
+                if not self._grow_full_arrays(memory_bytes_max):
                     return outcome
             elif outcome == kernel.MISSING:
                 window = self._window[: registers[kernel.OPEN]]
@@ -279,7 +281,7 @@ class _SearchState:
             else:
                 return outcome
 
-    def _grow(self, memory_bytes_max: int) -> bool:
+    def _grow_full_arrays(self, memory_bytes_max: int) -> bool:
         """Enlarge the arrays that are full. Return False if that would exceed the memory limit."""
         count, stacked = int(self._registers[kernel.COUNT]), int(self._registers[kernel.STACKED])
         arrays = (self._configurations, self._links, self._index, self._stack, self._parked)

@@ -96,7 +96,7 @@ def simplify(
     for value in range(values + 1):
         if not once[value]:
             writer[value] = -1
-    ends, after = _finish_writes_at_first_observer(
+    ends, after = _shorten_writes_to_first_observer(
         kind, observed, written, start, finish, keep, writer, horizon
     )
 
@@ -155,7 +155,7 @@ def _keep_observed_crashed_writes(
 
 
 @njit(cache=True, nogil=True)
-def _finish_writes_at_first_observer(
+def _shorten_writes_to_first_observer(
     kind: NDArray[np.int8],
     observed: Ints,
     written: Ints,

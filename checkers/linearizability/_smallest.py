@@ -67,14 +67,14 @@ class _Shrinker:
 
     def shrink(self, stuck: int) -> Counterexample:
         near = int(np.searchsorted(self.ends, self.problem.finish[stuck]))
-        first, last = self._find_invalid_interval(near)
+        first, last = self._find_non_linearizable_interval(near)
         begin = -1 if first <= 0 else int(self.ends[first - 1])
         end = int(self.ends[last])
-        chosen = self._drop_operations(begin, end, self._select_operations_within(begin, end))
+        chosen = self._drop_unneeded_operations(begin, end, self._select_operations_within(begin, end))
         ending = np.where(chosen & (self.problem.finish <= end), self.problem.finish, -1)
         return Counterexample(np.flatnonzero(chosen), int(np.argmax(ending)), begin < 0)
 
-    def _find_invalid_interval(self, near: int) -> tuple[int, int]:
+    def _find_non_linearizable_interval(self, near: int) -> tuple[int, int]:
         """Find a short part of the history that is not linearizable on its own.
 
         The history's completions are numbered from 0, and the search starts around the completion `near`.
@@ -89,14 +89,14 @@ class _Shrinker:
         while True:
             first, last = max(near - reach, 0), min(near + reach, count - 1)
             whole = first == 0 and last == count - 1
-            if whole or self._is_invalid_between(first, last):
+            if whole or self._is_interval_non_linearizable(first, last):
                 break
             reach *= 4
         # invariant: the part up to `high` fails, and the part up to `low` does not
         low, high = first - 1, last
         while high - low > 1 and self._has_time_left():
             middle = (low + high) // 2
-            if self._is_invalid_between(first, middle):
+            if self._is_interval_non_linearizable(first, middle):
                 high = middle
             else:
                 low = middle
@@ -104,16 +104,16 @@ class _Shrinker:
         low, high = first, last + 1
         while high - low > 1 and self._has_time_left():
             middle = (low + high) // 2
-            if self._is_invalid_between(middle, last):
+            if self._is_interval_non_linearizable(middle, last):
                 low = middle
             else:
                 high = middle
         return low, last
 
-    def _is_invalid_between(self, first: int, last: int) -> bool:
+    def _is_interval_non_linearizable(self, first: int, last: int) -> bool:
         begin = -1 if first <= 0 else int(self.ends[first - 1])
         end = int(self.ends[last])
-        return self._is_invalid(begin, end, self._select_operations_within(begin, end))
+        return self._is_subset_non_linearizable(begin, end, self._select_operations_within(begin, end))
 
     def _select_operations_within(self, begin: int, end: int) -> Mask:
         """Return a mask of the operations that overlap the events `begin` to `end`.
@@ -124,7 +124,7 @@ class _Shrinker:
         within = (problem.start <= end) & (problem.finish > begin)
         return within & ~(problem.read_only & ((problem.finish > end) | (problem.start < begin)))
 
-    def _is_invalid(self, begin: int, end: int, chosen: Mask) -> bool:
+    def _is_subset_non_linearizable(self, begin: int, end: int, chosen: Mask) -> bool:
         """Return whether the operations in the mask `chosen` are certainly not linearizable.
 
         Operations that extend beyond the events `begin` to `end` are treated as crashed. If `begin` is -1,
@@ -155,7 +155,7 @@ class _Shrinker:
                 return False
         return True
 
-    def _drop_operations(self, begin: int, end: int, chosen: Mask) -> Mask:
+    def _drop_unneeded_operations(self, begin: int, end: int, chosen: Mask) -> Mask:
         """Remove as many operations from the mask `chosen` as possible, while the rest stays
         non-linearizable.
 
@@ -169,7 +169,7 @@ class _Shrinker:
             for at in range(0, len(candidates), max(size, 1)):
                 attempt = chosen.copy()
                 attempt[candidates[at : at + size]] = False
-                if self._is_invalid(begin, end, attempt):
+                if self._is_subset_non_linearizable(begin, end, attempt):
                     chosen = attempt
                     dropped = True
                 if not self._has_time_left():

@@ -73,11 +73,11 @@ def check_versions(history: History, columns: Registers) -> tuple[Bytes, Shorts]
     older = np.isin(columns.key, list(columns.initial)) & (version < made[columns.key])
     version[(columns.observed == columns.key) & (columns.kind == READ) & (older | (version < 0))] = 0
     order = np.lexsort((columns.kind == READ, version, columns.key))
-    found: tuple[Bytes, Shorts] = _check_keys(columns.arrays, version, order)
+    found: tuple[Bytes, Shorts] = _check_versions_of_all_keys(columns.arrays, version, order)
     return found
 
 
-def has_further_violation(history: History, columns: Registers, evidence: Evidence) -> bool:
+def has_second_violation_in_evidence(history: History, columns: Registers, evidence: Evidence) -> bool:
     """Return whether `evidence` may show a second violation, besides that of the operation which it blames.
 
     Evidence from `_zones` is based on values alone. So its remaining operations can still contradict the
@@ -103,7 +103,9 @@ class CrashedOperations(NamedTuple):
 
 
 @njit(cache=True, nogil=True)
-def _check_keys(operations: RegisterArrays, version: Ints, order: Ints) -> tuple[Bytes, Shorts]:
+def _check_versions_of_all_keys(
+    operations: RegisterArrays, version: Ints, order: Ints
+) -> tuple[Bytes, Shorts]:
     """Check that the operations on each key agree with the version numbers that they report.
 
     `version` has each operation's version, or -1 if it has none. `order` sorts the operations by key and then
@@ -137,7 +139,7 @@ def _check_keys(operations: RegisterArrays, version: Ints, order: Ints) -> tuple
         end = first
         while end < len(order) and key[order[end]] == k:
             end += 1
-        found[k], shown[k, 0], shown[k, 1] = _check_key(
+        found[k], shown[k, 0], shown[k, 1] = _check_versions_of_key(
             operations, version, order[first:end], limit[first:end], k, crashed
         )
         first = end
@@ -145,7 +147,7 @@ def _check_keys(operations: RegisterArrays, version: Ints, order: Ints) -> tuple
 
 
 @njit(cache=True, nogil=True)
-def _check_key(
+def _check_versions_of_key(
     operations: RegisterArrays,
     version: Ints,
     order: Ints,

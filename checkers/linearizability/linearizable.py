@@ -131,7 +131,9 @@ class Linearizable:
             return _build_unknown_verdict("There is nothing to judge: no client did anything.")
         if self.model not in ("register", "cas-register"):
             try:
-                return _LinearizabilityCheck(self, history).check_objects(self._build_model(history))
+                return _LinearizabilityCheck(self, history).check_non_register_model(
+                    self._build_model(history)
+                )
             except (ModelFailed, NotARegister) as error:
                 return _build_unknown_verdict(f"Not judged: {error}.")
         if self.model == "register" and "cas" in history.fs:
@@ -141,7 +143,9 @@ class Linearizable:
         try:
             if self.initial is INFER_INITIAL:
                 return self._check_with_inferred_initial_values(history)
-            columns = self._build_columns(history, resolve_specified_initial_values(history, self.initial))
+            columns = self._build_register_columns(
+                history, resolve_specified_initial_values(history, self.initial)
+            )
         except NotARegister as error:
             return _build_unknown_verdict(f"Not judged: {error}.")
         return _LinearizabilityCheck(self, history).check_registers(columns)
@@ -154,16 +158,18 @@ class Linearizable:
             return model
         return model.beginning(self.initial)
 
-    def _build_columns(self, history: History, initial: Mapping[int, Any] | None = None) -> Registers:
+    def _build_register_columns(
+        self, history: History, initial: Mapping[int, Any] | None = None
+    ) -> Registers:
         columns = to_register_columns(history, self.failed_cas, initial)
         return columns.with_stale_reads_allowed() if self.stale_reads else columns
 
     def _check_with_inferred_initial_values(self, history: History) -> Verdict:
         """Check registers whose initial values must be inferred from the history."""
-        columns = self._build_columns(history)
+        columns = self._build_register_columns(history)
         initial = infer_initial_values(history, columns)
         if initial:
-            columns = self._build_columns(history, initial)
+            columns = self._build_register_columns(history, initial)
         keys = _LinearizabilityCheck(self, history)
         verdict = keys.check_registers(columns)
         if initial is None or not (keys.violations or initial):
@@ -174,7 +180,7 @@ class Linearizable:
         if left and (more := self._find_valid_initial_values(history, columns, left)):
             initial |= more
             verdict = _LinearizabilityCheck(self, history).check_registers(
-                self._build_columns(history, initial)
+                self._build_register_columns(history, initial)
             )
         return annotate_with_initial_values(
             verdict, {history.keys[key]: value for key, value in initial.items()}
@@ -195,7 +201,7 @@ class Linearizable:
                 for key, value in zip(ways, values, strict=True)
                 if value is not None and key not in found
             }
-            some = self._build_columns(history, by_key).select_keys(list(by_key))
+            some = self._build_register_columns(history, by_key).select_keys(list(by_key))
             keys = _LinearizabilityCheck(replace(self, evidence_max=0), history)
             keys.check_registers(some)
             found |= {key: value for key, value in by_key.items() if key not in keys.invalid_keys}
@@ -263,13 +269,13 @@ class _LinearizabilityCheck:
                 words = VersionExplainer(self.history, columns, key)
                 return words.build_evidence(int(found[key]), shown[key].tolist())
 
-            def select_evidence(by_values: ViolationCandidate) -> Evidence:
+            def choose_zone_or_version_evidence(by_values: ViolationCandidate) -> Evidence:
                 first = by_values.evidence()
-                is_mixed = _versioned.has_further_violation(self.history, columns, first)
+                is_mixed = _versioned.has_second_violation_in_evidence(self.history, columns, first)
                 return build_version_evidence(by_values.key) if is_mixed else first
 
             self.violations = [
-                replace(one, evidence=partial(select_evidence, one))
+                replace(one, evidence=partial(choose_zone_or_version_evidence, one))
                 if _versioned.IN_ORDER < found[one.key] < _versioned.UNDECIDED
                 else one
                 for one in self.violations
@@ -305,7 +311,7 @@ class _LinearizabilityCheck:
         sound: NDArray[np.bool_] = found == _zones.NO_VIOLATION
         return sound
 
-    def _check_alternative_translations(
+    def _check_kv_key_with_several_translations(
         self, key: int, ways: Sequence[Registers], texts: Sequence[str]
     ) -> None:
         """Check a `kv` key whose operations can be translated to register operations in several `ways`.
@@ -334,7 +340,7 @@ class _LinearizabilityCheck:
 
         self._record_violation(key, 0, build_translation_evidence)
 
-    def check_objects(self, model: Model) -> Verdict:
+    def check_non_register_model(self, model: Model) -> Verdict:
         """Check the history against a model other than a register, and return the verdict.
 
         The model's fast algorithm runs first, if it has one. The general search gets the keys that remain
@@ -354,7 +360,7 @@ class _LinearizabilityCheck:
         keys, first = np.unique(operations.key[rows], return_index=True)
         by_key = list(zip(keys.tolist(), np.split(rows, first)[1:], strict=True))
         strings = type(model) is Kv and model.initial == Kv.initial
-        left = self._check_kv_strings(by_key) if strings else self._check_by_monitor(model, by_key)
+        left = self._check_kv_strings(by_key) if strings else self._check_by_data_type_monitor(model, by_key)
         objects = []
         for key, part in left:
             table = _ModelAdapter(model, history, part, self.checker.memory_limit)
@@ -362,7 +368,9 @@ class _LinearizabilityCheck:
         self._search_remaining_keys(objects)
         return self._build_verdict(len(rows), len(keys))
 
-    def _check_by_monitor(self, model: Model, by_key: Sequence[tuple[int, Rows]]) -> list[tuple[int, Rows]]:
+    def _check_by_data_type_monitor(
+        self, model: Model, by_key: Sequence[tuple[int, Rows]]
+    ) -> list[tuple[int, Rows]]:
         """Check each key with the fast algorithm for the model's data type, if there is one.
 
         Return the keys that remain undecided, each with the rows of its operations.
@@ -400,7 +408,7 @@ class _LinearizabilityCheck:
         for known in found.known:
             self._check_by_zones(known, found.texts)
         for key, ways in found.choices.items():
-            self._check_alternative_translations(key, ways, found.texts)
+            self._check_kv_key_with_several_translations(key, ways, found.texts)
         return found.left
 
     def _search_remaining_keys(self, objects: Sequence[_SearchTask]) -> None:
@@ -418,12 +426,12 @@ class _LinearizabilityCheck:
         end = time.monotonic() + self.checker.time_limit
         objects = sorted(objects, key=lambda one: len(one.rows))
 
-        def search_object(place: int) -> tuple[Problem, Result]:
+        def run_search_task(place: int) -> tuple[Problem, Result]:
             one = objects[place]
             now = time.monotonic()
             deadline = now + min(1.0, workers / (len(objects) - place)) * (end - now)
             problem = one.problem()
-            step = None if one.table is None else one.table.step
+            step = None if one.table is None else one.table.compute_next_state
             try:
                 result = _search.search(problem, step, deadline=deadline, memory_bytes_max=memory_bytes_max)
             except _StateLimitExceeded:
@@ -431,10 +439,10 @@ class _LinearizabilityCheck:
             return problem, result
 
         if workers == 1:
-            results = [search_object(0)]
+            results = [run_search_task(0)]
         else:
             with ThreadPoolExecutor(workers) as pool:
-                results = list(pool.map(search_object, range(len(objects))))
+                results = list(pool.map(run_search_task, range(len(objects))))
         for one, (problem, result) in zip(objects, results, strict=True):
             self._record_search_result(one, problem, result)
 
@@ -591,7 +599,7 @@ class _ModelAdapter:
         unused = np.full(len(kind), -1, np.int64)
         return Problem(kind, self.class_of, unused, self.operations.invoke, finish, 0, self.horizon)
 
-    def step(self, state: int, class_: int) -> int:
+    def compute_next_state(self, state: int, class_: int) -> int:
         call = self.classes[class_]
         try:
             after = self.model.step(self.states[state], call)
@@ -621,7 +629,9 @@ def _build_search_evidence(history: History, one: _SearchTask, problem: Problem,
     """
     from splitbrain.checkers.linearizability._smallest import shrink_counterexample
 
-    part = shrink_counterexample(problem, None if one.table is None else one.table.step, stuck_at)
+    part = shrink_counterexample(
+        problem, None if one.table is None else one.table.compute_next_state, stuck_at
+    )
     name = history.keys[one.key]
     stuck = int(one.rows[part.stuck])
     involved = [int(row) for row in one.rows[part.operations]]

@@ -149,7 +149,7 @@ class CasRegister(Register):
     def step(self, state: Any, call: Call) -> Any:
         if call.f != "cas":
             return super().step(state, call)
-        old, new = _require_pair(call, "[old, new]")
+        old, new = _require_pair_argument(call, "[old, new]")
         return make_hashable(new) if make_hashable(old) == state else IMPOSSIBLE
 
 
@@ -572,7 +572,7 @@ def _require_type(value: Any, type_: Any, what: str) -> Any:
     return value
 
 
-def _require_pair(call: Call, form: str) -> Any:
+def _require_pair_argument(call: Call, form: str) -> Any:
     if not isinstance(call.argument, list | tuple) or len(call.argument) != 2:
         raise ModelFailed(f"{call.f} takes {form}, not {call.argument!r}"[:200])
     return call.argument

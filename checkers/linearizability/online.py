@@ -186,7 +186,7 @@ class _RegisterState:
             above += 1
         del stairs[at + 1 : above], firsts[at + 1 : above]
 
-    def discard_overwritten_before(self, horizon: int) -> None:
+    def discard_versions_overwritten_before(self, horizon: int) -> None:
         """Free the records of values that had been overwritten before the event `horizon`.
 
         No operation that begins at or after `horizon` can legally observe them.
@@ -234,7 +234,7 @@ class RegisterFollower:
             if f == "read":
                 self._open[process] = op.index
             else:
-                self._begin_write(op)
+                self._record_write_invocation(op)
             return None
         begun = self._open.pop(process, None)
         key = self._get_key_state(op.key)
@@ -244,7 +244,7 @@ class RegisterFollower:
             return self._check_read(key, op, begun) if kind == "ok" else None
         begun.open = False
         if kind == "ok":
-            return None if begun.block is not None else self._mark_effective(key, begun, op)
+            return None if begun.block is not None else self._record_write_took_effect(key, begun, op)
         if kind == "fail":
             if begun.block is not None:
                 return _build_violation(op, "read of a failed write", f"{_format_value(begun)} had been read")
@@ -258,7 +258,7 @@ class RegisterFollower:
             key = self._keys[name] = _RegisterState(name)
             return key
 
-    def _begin_write(self, op: Op) -> None:
+    def _record_write_invocation(self, op: Op) -> None:
         key = self._get_key_state(op.key)
         if key is None:
             return
@@ -290,7 +290,7 @@ class RegisterFollower:
             return _build_unwritten_value_violation(op, op.value)
         block = version.block
         if block is None:
-            violation = self._mark_effective(key, version, op)
+            violation = self._record_write_took_effect(key, version, op)
             if violation is not None:
                 return violation
             block = version.block
@@ -304,7 +304,7 @@ class RegisterFollower:
             key.record_observation(block, start)
         return None
 
-    def _mark_effective(self, key: _RegisterState, version: _Version, op: Op) -> Violation | None:
+    def _record_write_took_effect(self, key: _RegisterState, version: _Version, op: Op) -> Violation | None:
         """Record that the write of `version` took effect, as the completion `op` proves.
 
         If that write is a cas, the write of its expected value must have taken effect too, and so on. Return
@@ -365,7 +365,7 @@ class RegisterFollower:
         horizon = min(starts, default=now)
         for key in self._keys.values():
             if key is not None:
-                key.discard_overwritten_before(horizon)
+                key.discard_versions_overwritten_before(horizon)
         self._written = 0
         self._forget_at = max(_FORGET_AFTER, self.kept)
 

@@ -199,7 +199,9 @@ def by_stretches(problem: Problem, stretch: int) -> str:
     )
     if not len(plan.returns):
         return "linearizable"
-    outcome = _search._SearchState(plan, 0, _search._TransitionTable(plan, None), stretch).advance(1 << 30)
+    outcome = _search._SearchState(plan, 0, _search._TransitionTable(plan, None), stretch).continue_search(
+        1 << 30
+    )
     return {LINEARIZABLE: "linearizable", EXHAUSTED: "not linearizable"}[outcome]
 
 

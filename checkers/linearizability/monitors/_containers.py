@@ -98,21 +98,21 @@ class Container:
     """The crashed takes, in invocation order."""
     crashed_start: Moments
 
-    def describe_put(self, element: int) -> str:
+    def describe_insertion(self, element: int) -> str:
         return self.calls.describe(int(self.elements.put[element]))
 
-    def describe_take(self, element: int) -> str:
+    def describe_removal(self, element: int) -> str:
         return self.calls.describe(int(self.elements.take[element]))
 
     def format_element(self, element: int) -> str:
         return describe.value_text(self.values[element])
 
-    def find_puts_and_takes(self, elements: Iterable[int]) -> list[int]:
+    def find_insertions_and_removals(self, elements: Iterable[int]) -> list[int]:
         """Return the positions of the operations that added and removed these elements."""
         both = [at for one in elements for at in (self.elements.put[one], self.elements.take[one])]
         return [int(at) for at in both if at >= 0]
 
-    def describe_missing(self, missing: Sequence[int], crashed: Sequence[int]) -> str:
+    def describe_missing_elements(self, missing: Sequence[int], crashed: Sequence[int]) -> str:
         """Describe, for a message, the `missing` elements, which were inserted but never seen to be removed.
 
         `crashed` lists removals of unknown outcome. If there are any, the text says that they explain at most
@@ -123,7 +123,7 @@ class Container:
         text = f"no client took {names}" + (f" and {more} more" if more > 0 else "")
         if crashed:
             return f"{text}, and takes of unknown outcome explain at most {len(crashed)} of them"
-        return f"{text} ({self.describe_put(missing[0])})" if len(missing) == 1 else text
+        return f"{text} ({self.describe_insertion(missing[0])})" if len(missing) == 1 else text
 
     def describe_contents(self, inside: Sequence[int], missing: Sequence[int], crashed: Sequence[int]) -> str:
         """Describe, for a message, why the container cannot have been empty.
@@ -133,15 +133,15 @@ class Container:
         """
         text = []
         for one in inside[:3]:
-            until = "" if self.elements.take[one] < 0 else f", until {self.describe_take(one)}"
-            text.append(f"{self.format_element(one)} was inside ({self.describe_put(one)}{until})")
+            until = "" if self.elements.take[one] < 0 else f", until {self.describe_removal(one)}"
+            text.append(f"{self.format_element(one)} was inside ({self.describe_insertion(one)}{until})")
         if len(inside) > 3:
             text.append(f"{len(inside) - 3} more were inside, one after another")
         if missing:
-            text.append(self.describe_missing(missing, crashed))
+            text.append(self.describe_missing_elements(missing, crashed))
         return "; ".join(text)
 
-    def find_crashed_takes_before(self, moment: int) -> list[int]:
+    def find_crashed_removals_before(self, moment: int) -> list[int]:
         """Return the positions of the removals, such as dequeues, that crashed and had begun by `moment`."""
         begun = int(np.searchsorted(self.crashed_start, moment, side="right"))
         return [int(at) for at in self.crashed[:begun]]
@@ -157,7 +157,7 @@ def check_container(calls: Calls) -> tuple[Container, NDArray[np.bool_]] | Viola
     if isinstance(box, Violation):
         return box
     allowed = find_possibly_empty_moments(box)
-    return check_emptiness(box, allowed) or (box, allowed)
+    return check_empty_results(box, allowed) or (box, allowed)
 
 
 def build_container(calls: Calls) -> Container | Violation:
@@ -181,7 +181,7 @@ def build_container(calls: Calls) -> Container | Violation:
     count = int(ids.max(initial=-1)) + 1
     put_id, taken_id = ids[: len(puts)], ids[len(puts) :]
     # A peek removes nothing, but must also return an element that was put in.
-    wrong = _check_taken_elements(calls, puts, put_id, taken, taken_id, takes[taken])
+    wrong = _check_returned_elements_were_inserted(calls, puts, put_id, taken, taken_id, takes[taken])
     if wrong is not None:
         return wrong
     if not takes[taken].all():
@@ -205,14 +205,14 @@ def build_container(calls: Calls) -> Container | Violation:
         one = int(early[0])
         return calls.build_violation(
             "From the future",
-            f"{made.describe_take(one)} before it was put in: {made.describe_put(one)}.",
-            made.find_puts_and_takes([one]),
+            f"{made.describe_removal(one)} before it was put in: {made.describe_insertion(one)}.",
+            made.find_insertions_and_removals([one]),
             int(elements.take[one]),
         )
     return made
 
 
-def _check_taken_elements(
+def _check_returned_elements_were_inserted(
     calls: Calls,
     puts: Positions,
     put_id: NDArray[np.int64],
@@ -262,16 +262,20 @@ def find_possibly_empty_moments(box: Container) -> NDArray[np.bool_]:
     inside = elements.select(elements.certainly_present & ~elements.missing)
     missing = elements.select(elements.missing)
 
-    def count_cumulatively(moments: Moments) -> NDArray[np.int64]:
+    def count_events_up_to_each_moment(moments: Moments) -> NDArray[np.int64]:
         return np.cumsum(np.bincount(moments, minlength=horizon))
 
-    certain = count_cumulatively(inside.put_finish) - count_cumulatively(inside.take_start)
-    explained = count_cumulatively(missing.put_finish) <= count_cumulatively(box.crashed_start)
+    certain = count_events_up_to_each_moment(inside.put_finish) - count_events_up_to_each_moment(
+        inside.take_start
+    )
+    explained = count_events_up_to_each_moment(missing.put_finish) <= count_events_up_to_each_moment(
+        box.crashed_start
+    )
     allowed: NDArray[np.bool_] = explained & (certain == 0)
     return allowed
 
 
-def find_first_allowed_moments(allowed: NDArray[np.bool_], start: Moments, finish: Moments) -> Moments:
+def find_earliest_empty_moments(allowed: NDArray[np.bool_], start: Moments, finish: Moments) -> Moments:
     """Return, for each operation, the first moment during it at which the container may have been empty.
 
     Operation i lasts from the event `start[i]` to the event `finish[i]`. `allowed` is a mask of the events
@@ -286,26 +290,26 @@ def find_first_allowed_moments(allowed: NDArray[np.bool_], start: Moments, finis
     return np.where(first < finish, first, -1)
 
 
-def check_emptiness(box: Container, allowed: NDArray[np.bool_]) -> Violation | None:
+def check_empty_results(box: Container, allowed: NDArray[np.bool_]) -> Violation | None:
     """Return a violation if an operation found the container empty when it cannot have been.
 
     `allowed` is a mask of the moments at which the container may have been empty.
     """
     calls = box.calls
     start, finish = calls.start[box.empty], calls.finish[box.empty]
-    wrong = np.flatnonzero(find_first_allowed_moments(allowed, start, finish) < 0)
+    wrong = np.flatnonzero(find_earliest_empty_moments(allowed, start, finish) < 0)
     if not len(wrong):
         return None
     one = int(wrong[np.argmin((finish - start)[wrong])])
     at, begin, end = int(box.empty[one]), int(start[one]), int(finish[one])
-    inside, missing, crashed = prove_never_empty(box, np.arange(len(box.elements)), begin, end)
+    inside, missing, crashed = find_elements_proving_non_empty(box, np.arange(len(box.elements)), begin, end)
     text = box.describe_contents(inside, missing, crashed)
     summary = f"{calls.describe(at)}, but it was never empty then: {text}."
-    shown = [at, *box.find_puts_and_takes([*inside, *missing]), *crashed]
+    shown = [at, *box.find_insertions_and_removals([*inside, *missing]), *crashed]
     return calls.build_violation("Not empty", summary, shown, at)
 
 
-def prove_never_empty(
+def find_elements_proving_non_empty(
     box: Container, which: NDArray[np.int64], begin: int, end: int
 ) -> tuple[list[int], list[int], list[int]]:
     """Select a few elements which prove that the container was never empty from the event `begin` to `end`.
@@ -318,16 +322,18 @@ def prove_never_empty(
     """
     elements = box.elements
     certain = which[~elements.missing[which]] if len(box.crashed) else which
-    chosen, gaps = find_minimal_cover(elements.select(certain), begin, end)
+    chosen, gaps = find_fewest_elements_covering_period(elements.select(certain), begin, end)
     if not gaps:
         return certain[chosen].tolist(), [], []
-    crashed = box.find_crashed_takes_before(gaps[-1])
+    crashed = box.find_crashed_removals_before(gaps[-1])
     missing = which[elements.missing[which]]
     missing = missing[np.argsort(elements.put_finish[missing], kind="stable")]
     return certain[chosen].tolist(), missing[: len(crashed) + 1].tolist(), crashed
 
 
-def find_minimal_cover(elements: Elements, begin: int, end: int) -> tuple[list[int], list[int]]:
+def find_fewest_elements_covering_period(
+    elements: Elements, begin: int, end: int
+) -> tuple[list[int], list[int]]:
     """Select the fewest elements whose times in the container cover the period from `begin` to `end`.
 
     Return those elements, and the gaps: the moments at which no element is certainly in the container.
@@ -367,7 +373,7 @@ def shrink_counterexample_elements(
         at = 0
         while at < len(elements) and time.monotonic() < deadline:
             fewer = elements[:at] + elements[at + size :]
-            rows = calls.rows[sorted({*box.find_puts_and_takes(fewer), *kept})]
+            rows = calls.rows[sorted({*box.find_insertions_and_removals(fewer), *kept})]
             if fewer and wrong(Calls.from_history(calls.history, calls.model, rows)):
                 elements = fewer
             else:

@@ -45,7 +45,7 @@ def check_counter(calls: Calls) -> Violation | None:
         raise ModelFailed("a counter counts numbers, and nothing else")
     if numbers != {int} or sum(map(abs, amounts)) + max(map(abs, counts), default=0) >= 1 << 62:
         raise Ambiguous("fractions, or very large numbers")
-    wrong = _check_bounds(calls, adds, np.array(amounts, np.int64), reads, np.array(counts, np.int64))
+    wrong = _check_read_bounds(calls, adds, np.array(amounts, np.int64), reads, np.array(counts, np.int64))
     if wrong is not None:
         return wrong
     if not amounts:
@@ -55,10 +55,10 @@ def check_counter(calls: Calls) -> Violation | None:
     goal = np.full(len(calls), -1, np.int64)
     goal[reads] = [count // amounts[0] if count % amounts[0] == 0 else -1 for count in counts]
     stuck, higher = first_impossible_read(goal, are_adds, calls.start, calls.finish, calls.horizon)
-    return None if stuck < 0 else _build_regression_violation(calls, are_adds, goal, stuck, higher)
+    return None if stuck < 0 else _build_impossible_read_violation(calls, are_adds, goal, stuck, higher)
 
 
-def _check_bounds(
+def _check_read_bounds(
     calls: Calls,
     adds: NDArray[np.int64],
     amounts: NDArray[np.int64],
@@ -74,13 +74,13 @@ def _check_bounds(
     certain = np.searchsorted(calls.finish[adds][by_finish], calls.start[reads])
     possible = np.searchsorted(calls.start[adds], calls.finish[reads])
 
-    def prefix_sums(amounts: NDArray[np.int64]) -> NDArray[np.int64]:
+    def compute_prefix_sums(amounts: NDArray[np.int64]) -> NDArray[np.int64]:
         return np.concatenate([[0], np.cumsum(amounts)])
 
     done = amounts[by_finish]
     gains, losses = np.maximum(amounts, 0), np.minimum(amounts, 0)
-    least = prefix_sums(np.maximum(done, 0))[certain] + prefix_sums(losses)[possible]
-    most = prefix_sums(np.minimum(done, 0))[certain] + prefix_sums(gains)[possible]
+    least = compute_prefix_sums(np.maximum(done, 0))[certain] + compute_prefix_sums(losses)[possible]
+    most = compute_prefix_sums(np.minimum(done, 0))[certain] + compute_prefix_sums(gains)[possible]
     wrong = np.flatnonzero((counts < least) | (counts > most))
     if not len(wrong):
         return None
@@ -100,7 +100,7 @@ def _select_adds_to_show(adds: NDArray[np.int64]) -> list[int]:
     return adds.tolist() if len(adds) <= SHOWN_MAX else []
 
 
-def _build_regression_violation(
+def _build_impossible_read_violation(
     calls: Calls, are_adds: NDArray[np.bool_], goal: NDArray[np.int64], stuck: int, higher: int
 ) -> Violation:
     """Build the violation for the counter read `stuck`, whose value is impossible.

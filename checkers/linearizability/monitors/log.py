@@ -38,7 +38,7 @@ def check_log(calls: Calls) -> Violation | None:
 
     Raises Ambiguous if only the general search can decide, for example if an append reports no offset.
     """
-    records = _assign_offsets(calls)
+    records = _assign_appends_to_offsets(calls)
     if isinstance(records, Violation):
         return records
     return _check_real_time_order(records)
@@ -61,7 +61,7 @@ class _LogRecords:
     """For each of `unseen`, the offset of the append that it precedes."""
 
 
-def _assign_offsets(calls: Calls) -> _LogRecords | Violation:
+def _assign_appends_to_offsets(calls: Calls) -> _LogRecords | Violation:
     """Work out which append wrote each offset of the log.
 
     Return a violation if no assignment fits the operations' results. Raises Ambiguous if the results are not
@@ -96,7 +96,9 @@ def _assign_offsets(calls: Calls) -> _LogRecords | Violation:
         return calls.build_violation("Offset given twice", summary, [one, other], other)
     if (offsets < 0).any():
         raise Ambiguous("appends that tell no offset")
-    wrong = _assign_crashed_appends(calls, append, reads[found], places[found], np.flatnonzero(appends))
+    wrong = _assign_crashed_appends_to_offsets(
+        calls, append, reads[found], places[found], np.flatnonzero(appends)
+    )
     if wrong is not None:
         return wrong
     spare = np.setdiff1d(np.flatnonzero(appends & calls.crashed), append)
@@ -124,7 +126,7 @@ def _offsets_to_array(values: list[Any], what: str, optional: bool = False) -> N
     return np.array([-1 if value is None else value for value in values], np.int64)
 
 
-def _assign_crashed_appends(
+def _assign_crashed_appends_to_offsets(
     calls: Calls, append: Positions, reads: Positions, places: NDArray[np.int64], appends: Positions
 ) -> Violation | None:
     """Give each crashed append whose record was read the offset at which it was read.

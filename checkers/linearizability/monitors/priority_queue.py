@@ -35,8 +35,8 @@ from splitbrain.checkers.linearizability.monitors._containers import (
     Elements,
     Moments,
     check_container,
-    find_first_allowed_moments,
-    prove_never_empty,
+    find_earliest_empty_moments,
+    find_elements_proving_non_empty,
 )
 from splitbrain.harness.kernels.cache import njit
 
@@ -57,7 +57,7 @@ def check_priority_queue(calls: Calls) -> Violation | None:
     if len(late):
         return _build_order_violation(box, order, int(late[0]))
     if len(box.crashed) and elements.missing.any():
-        _assign_crashed_takes(box, order, moment, allowed)
+        _match_crashed_removals_to_missing_elements(box, order, moment, allowed)
     return None
 
 
@@ -86,15 +86,17 @@ def _build_order_violation(box: Container, order: NDArray[np.int64], element: in
     elements = box.elements
     lesser = order[: int(np.flatnonzero(order == element)[0])]
     begin = int(max(elements.put_start[element], elements.take_start[element]))
-    inside, missing, crashed = prove_never_empty(box, lesser, begin, int(elements.take_finish[element]))
+    inside, missing, crashed = find_elements_proving_non_empty(
+        box, lesser, begin, int(elements.take_finish[element])
+    )
     text = box.describe_contents(inside, missing, crashed)
-    summary = f"{box.describe_take(element)}, but a smaller element was inside all that time: {text}."
-    shown = [*box.find_puts_and_takes([*inside, *missing, element]), *crashed]
+    summary = f"{box.describe_removal(element)}, but a smaller element was inside all that time: {text}."
+    shown = [*box.find_insertions_and_removals([*inside, *missing, element]), *crashed]
     kind = "Lost element" if missing else "Out of order"
     return box.calls.build_violation(kind, summary, shown, int(elements.take[element]))
 
 
-def _assign_crashed_takes(
+def _match_crashed_removals_to_missing_elements(
     box: Container, order: NDArray[np.int64], moment: Moments, allowed: NDArray[np.bool_]
 ) -> None:
     """Check that removals of unknown outcome can account for the inserted elements that were never returned.
@@ -106,7 +108,7 @@ def _assign_crashed_takes(
     have been removed. `allowed` is a mask of the moments at which the queue may have been empty.
     """
     elements, calls = box.elements, box.calls
-    found_empty = find_first_allowed_moments(allowed, calls.start[box.empty], calls.finish[box.empty])
+    found_empty = find_earliest_empty_moments(allowed, calls.start[box.empty], calls.finish[box.empty])
     deadline = removal_deadlines(
         order, elements.put_finish, elements.missing, moment, found_empty, calls.horizon
     )

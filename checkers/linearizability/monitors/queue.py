@@ -35,7 +35,7 @@ from splitbrain.checkers.linearizability.monitors._containers import (
     Container,
     Moments,
     build_container,
-    check_emptiness,
+    check_empty_results,
     find_possibly_empty_moments,
 )
 from splitbrain.harness.kernels.cache import njit
@@ -50,7 +50,7 @@ def check_queue(calls: Calls) -> Violation | None:
     if isinstance(box, Violation):
         return box
     wrong = None if isinstance(calls.model, UnorderedQueue) else _check_fifo_order(box)
-    return wrong or check_emptiness(box, find_possibly_empty_moments(box))
+    return wrong or check_empty_results(box, find_possibly_empty_moments(box))
 
 
 def _check_fifo_order(box: Container) -> Violation | None:
@@ -64,21 +64,21 @@ def _check_fifo_order(box: Container) -> Violation | None:
         return None
     if first >= 0:
         summary = (
-            f"{box.describe_take(second)} before {box.describe_take(first)}, "
+            f"{box.describe_removal(second)} before {box.describe_removal(first)}, "
             f"but {box.format_element(first)} was enqueued first: "
-            f"{box.describe_put(first)}, and afterwards {box.describe_put(second)}."
+            f"{box.describe_insertion(first)}, and afterwards {box.describe_insertion(second)}."
         )
-        shown = box.find_puts_and_takes([first, second])
+        shown = box.find_insertions_and_removals([first, second])
         return box.calls.build_violation("Out of order", summary, shown, int(elements.take[second]))
     earlier = np.flatnonzero(elements.missing & (elements.put_finish < elements.put_start[second]))
     earlier = earlier[np.argsort(elements.put_finish[earlier])][: takers[second] + 1].tolist()
-    crashed = box.find_crashed_takes_before(int(elements.take_finish[second]))
+    crashed = box.find_crashed_removals_before(int(elements.take_finish[second]))
     summary = (
-        f"{box.describe_take(second)}, but {box.describe_missing(earlier, crashed)}. "
+        f"{box.describe_removal(second)}, but {box.describe_missing_elements(earlier, crashed)}. "
         "Each was enqueued before "
-        f"{box.format_element(second)}: {box.describe_put(second)}."
+        f"{box.format_element(second)}: {box.describe_insertion(second)}."
     )
-    shown = [*box.find_puts_and_takes([*earlier, second]), *crashed]
+    shown = [*box.find_insertions_and_removals([*earlier, second]), *crashed]
     return box.calls.build_violation("Lost element", summary, shown, int(elements.take[second]))
 
 

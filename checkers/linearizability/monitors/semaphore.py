@@ -26,7 +26,7 @@ def check_semaphore(calls: Calls) -> Violation | None:
     if stuck < 0:
         return None
     rising = bool(kind[stuck] == UP)
-    same, opposite = _find_excess_operations(calls, kind, int(stuck), model.permits)
+    same, opposite = _find_operations_exceeding_permits(calls, kind, int(stuck), model.permits)
     listed = "; ".join(calls.describe(at) for at in same[-4:])
     if len(same) > 4:
         listed = f"{len(same)} times {'acquired' if rising else 'released'}: ... {listed}"
@@ -40,7 +40,7 @@ def check_semaphore(calls: Calls) -> Violation | None:
     return calls.build_violation(name, summary, [*same, *opposite], int(stuck))
 
 
-def _find_excess_operations(
+def _find_operations_exceeding_permits(
     calls: Calls, kind: NDArray[np.int8], stuck: int, permits: int
 ) -> tuple[list[int], list[int]]:
     """Find the operations that show why `stuck`, an acquire or a release of a semaphore, is illegal.

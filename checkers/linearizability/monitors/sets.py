@@ -65,7 +65,7 @@ def check_set(calls: Calls) -> Violation | None:
     """
     reads = np.flatnonzero(calls.mask_of_function("read"))
     if not len(reads):
-        return _check_by_element(calls)
+        return _check_each_element_separately(calls)
     adds = np.flatnonzero(calls.mask_of_function("add"))
     if len(reads) + len(adds) < len(calls) or any(type(returned) is bool for returned in calls.results(adds)):
         raise Ambiguous("reads of the whole set, and more than adds")
@@ -119,7 +119,7 @@ class _ElementOperations:
         return int(others[stuck]) if stuck >= 0 else -1, unclear
 
 
-def _check_by_element(calls: Calls) -> Violation | None:
+def _check_each_element_separately(calls: Calls) -> Violation | None:
     everything = np.arange(len(calls))
     element = assign_value_ids(calls.arguments(everything))
     adds, contains = calls.mask_of_function("add"), calls.mask_of_function("contains")
@@ -240,7 +240,7 @@ def _check_whole_set_reads(calls: Calls, adds: Positions, reads: Positions) -> V
     added, shown = ids[: len(adds)], ids[len(adds) :]
     reader = np.repeat(np.arange(len(reads)), sizes)
     elements = int(ids.max(initial=-1)) + 1
-    wrong = _check_read_elements(calls, reads, added, shown, reader, elements)
+    wrong = _check_unknown_and_duplicate_elements(calls, reads, added, shown, reader, elements)
     if wrong is not None:
         return wrong
 
@@ -250,7 +250,7 @@ def _check_whole_set_reads(calls: Calls, adds: Positions, reads: Positions) -> V
     np.minimum.at(level, shown, level_of_read[reader])
     total = np.cumsum(np.bincount(level, minlength=len(steps)))[: len(steps)]
     if (total != steps).any():
-        return _build_disagreement_violation(
+        return _build_incomparable_reads_violation(
             calls, reads, shown, reader, level_of_read, int(np.argmax(total != steps)), level
         )
 
@@ -300,7 +300,7 @@ def _build_order_violation(calls: Calls, one: int, cause: int, read: int) -> Vio
     )
 
 
-def _check_read_elements(
+def _check_unknown_and_duplicate_elements(
     calls: Calls,
     reads: Positions,
     added: NDArray[np.int64],
@@ -329,7 +329,7 @@ def _check_read_elements(
     return None
 
 
-def _build_disagreement_violation(
+def _build_incomparable_reads_violation(
     calls: Calls,
     reads: Positions,
     shown: NDArray[np.int64],

@@ -42,9 +42,9 @@ from splitbrain.checkers.linearizability.monitors._containers import (
     Moments,
     build_container,
     check_container,
-    check_emptiness,
-    find_first_allowed_moments,
-    find_minimal_cover,
+    check_empty_results,
+    find_earliest_empty_moments,
+    find_fewest_elements_covering_period,
     find_possibly_empty_moments,
     shrink_counterexample_elements,
 )
@@ -70,28 +70,28 @@ def check_stack(calls: Calls) -> Violation | None:
     if isinstance(checked, Violation):
         return checked
     box, allowed = checked
-    nest = _LifoCheck.from_certain_elements(box)
+    nest = _LifoCheckResult.from_container(box)
     if nest.stuck >= 0:
         return _build_no_bottom_element_violation(box, nest)
     if not len(nest.late):
         return None
-    return _check_missing_elements(box, nest) or _assign_crashed_pops(box, nest, allowed)
+    return _check_missing_elements(box, nest) or _match_crashed_pops_to_missing_elements(box, nest, allowed)
 
 
-def _is_invalid(calls: Calls) -> bool:
+def _is_certainly_non_linearizable(calls: Calls) -> bool:
     """Return whether the history is certainly not linearizable, without building an explanation."""
     try:
         box = build_container(calls)
     except Ambiguous:
         return False
-    if isinstance(box, Violation) or check_emptiness(box, find_possibly_empty_moments(box)) is not None:
+    if isinstance(box, Violation) or check_empty_results(box, find_possibly_empty_moments(box)) is not None:
         return True
-    nest = _LifoCheck.from_certain_elements(box)
+    nest = _LifoCheckResult.from_container(box)
     return nest.stuck >= 0 or len(_find_lost_elements(box, nest)) > 0
 
 
 @dataclass(frozen=True, slots=True)
-class _LifoCheck:
+class _LifoCheckResult:
     """The result of checking that a stack's history is last in, first out.
 
     Throughout a period in which the stack is never empty, the same element must stay at its bottom. Each step
@@ -119,7 +119,7 @@ class _LifoCheck:
     """For each missing element, the turn whose stretch sets its deadline, or -1."""
 
     @classmethod
-    def from_certain_elements(cls, box: Container) -> _LifoCheck:
+    def from_container(cls, box: Container) -> _LifoCheckResult:
         """Check the LIFO order of the elements that were certainly on the stack at some time.
 
         The push of such an element finished before its pop began. If any pop crashed, the elements that no
@@ -131,7 +131,7 @@ class _LifoCheck:
         )
 
     @classmethod
-    def from_elements(cls, elements: Elements, certain: NDArray[np.bool_]) -> _LifoCheck:
+    def from_elements(cls, elements: Elements, certain: NDArray[np.bool_]) -> _LifoCheckResult:
         which = np.flatnonzero(certain)
         which = which[np.argsort(elements.put_finish[which], kind="stable")]
         late = np.flatnonzero(elements.missing & ~certain)
@@ -144,58 +144,58 @@ class _LifoCheck:
         )  # fmt: skip
         return cls(elements, which, removed, first, last, int(stuck), late, deadline, reason)
 
-    def find_elements_covering_step(self, turn: int) -> list[int]:
+    def find_elements_proving_period_non_empty(self, turn: int) -> list[int]:
         """Return the fewest elements which prove that the stack was never empty during one period.
 
         The period is the one that the LIFO check examined in its step number `turn`. Elements that the check
         removed in earlier steps are not used.
         """
         there = self.which[(self.removed < 0) | (self.removed >= turn)]
-        chosen, _ = find_minimal_cover(
+        chosen, _ = find_fewest_elements_covering_period(
             self.elements.select(there), int(self.first[turn]), int(self.last[turn])
         )
         return [int(one) for one in there[chosen]]
 
 
-def _build_no_bottom_element_violation(box: Container, nest: _LifoCheck) -> Violation:
+def _build_no_bottom_element_violation(box: Container, nest: _LifoCheckResult) -> Violation:
     """Build the violation for a period in which no element stayed at the bottom of a non-empty stack.
 
     `nest` is the result of the LIFO check that found the period.
     """
     elements = box.elements
     chosen = shrink_counterexample_elements(
-        box, nest.find_elements_covering_step(nest.stuck), [], _is_invalid
+        box, nest.find_elements_proving_period_non_empty(nest.stuck), [], _is_certainly_non_linearizable
     )
     stuck = int(elements.take[chosen[0]])
     if len(chosen) == 2 and stuck >= 0:
         lower, upper = chosen
         summary = (
-            f"{box.describe_take(lower)}, but {box.format_element(upper)} was above it: "
-            f"{box.describe_put(lower)}, then "
-            f"{box.describe_put(upper)}, and " + _describe_pop(box, upper) + "."
+            f"{box.describe_removal(lower)}, but {box.format_element(upper)} was above it: "
+            f"{box.describe_insertion(lower)}, then "
+            f"{box.describe_insertion(upper)}, and " + _describe_late_or_missing_pop(box, upper) + "."
         )
     else:
         names = ", ".join(box.format_element(one) for one in chosen[:SHOWN_MAX])
         names += f" and {len(chosen) - SHOWN_MAX} more" if len(chosen) > SHOWN_MAX else ""
         first = min(chosen, key=lambda one: int(elements.put_finish[one]))
         last = max(chosen, key=lambda one: int(elements.take_start[one]))
-        until = box.describe_take(last) if elements.take[last] >= 0 else "the end"
+        until = box.describe_removal(last) if elements.take[last] >= 0 else "the end"
         summary = (
             f"One after another, {names} were on the stack without "
-            f"a break from {box.describe_put(first)} until "
+            f"a break from {box.describe_insertion(first)} until "
             f"{until}; so one of them lay at the bottom, but none can have been pushed first and popped last."
         )
-    shown = box.find_puts_and_takes(chosen)
+    shown = box.find_insertions_and_removals(chosen)
     return box.calls.build_violation("Out of order", summary, shown, stuck if stuck >= 0 else shown[0])
 
 
-def _describe_pop(box: Container, element: int) -> str:
+def _describe_late_or_missing_pop(box: Container, element: int) -> str:
     if box.elements.take[element] < 0:
         return "no client popped it"
-    return f"it was popped only later: {box.describe_take(element)}"
+    return f"it was popped only later: {box.describe_removal(element)}"
 
 
-def _find_lost_elements(box: Container, nest: _LifoCheck) -> NDArray[np.int64]:
+def _find_lost_elements(box: Container, nest: _LifoCheckResult) -> NDArray[np.int64]:
     """Return the elements that vanished from the stack, if the crashed pops are too few to have removed them.
 
     `nest.late` lists the elements that no pop returned, and the result has indices into that list. They are
@@ -208,28 +208,30 @@ def _find_lost_elements(box: Container, nest: _LifoCheck) -> NDArray[np.int64]:
     return urgent[: short[0] + 1] if len(short) else urgent[:0]
 
 
-def _check_missing_elements(box: Container, nest: _LifoCheck) -> Violation | None:
+def _check_missing_elements(box: Container, nest: _LifoCheckResult) -> Violation | None:
     """Return a violation if more elements vanished from the stack than crashed pops can have removed."""
     elements = box.elements
     urgent = _find_lost_elements(box, nest)
     if not len(urgent):
         return None
     turns = sorted({int(turn) for turn in nest.reason[urgent]})
-    around = [one for turn in turns for one in nest.find_elements_covering_step(turn)]
-    crashed = box.find_crashed_takes_before(int(nest.deadline[urgent[-1]]) - 1)
+    around = [one for turn in turns for one in nest.find_elements_proving_period_non_empty(turn)]
+    crashed = box.find_crashed_removals_before(int(nest.deadline[urgent[-1]]) - 1)
     missing = nest.late[urgent].tolist()
-    chosen = shrink_counterexample_elements(box, [*around, *missing], crashed, _is_invalid)
+    chosen = shrink_counterexample_elements(box, [*around, *missing], crashed, _is_certainly_non_linearizable)
     around, missing = [one for one in around if one in chosen], [one for one in missing if one in chosen]
     last = max(around, key=lambda one: int(elements.take_finish[one]))
     summary = (
-        f"{box.describe_take(last)}, but {box.describe_missing(missing, crashed)}. "
+        f"{box.describe_removal(last)}, but {box.describe_missing_elements(missing, crashed)}. "
         "Each was above it on the stack."
     )
-    shown = [*box.find_puts_and_takes([*around, *missing]), *crashed]
+    shown = [*box.find_insertions_and_removals([*around, *missing]), *crashed]
     return box.calls.build_violation("Lost element", summary, shown, int(elements.take[last]))
 
 
-def _assign_crashed_pops(box: Container, nest: _LifoCheck, allowed: NDArray[np.bool_]) -> Violation | None:
+def _match_crashed_pops_to_missing_elements(
+    box: Container, nest: _LifoCheckResult, allowed: NDArray[np.bool_]
+) -> Violation | None:
     """Check that pops of unknown outcome can have removed the elements that were pushed but never returned.
 
     The earliest such pops are paired with the elements that must leave first. Return None if that pairing is
@@ -239,7 +241,7 @@ def _assign_crashed_pops(box: Container, nest: _LifoCheck, allowed: NDArray[np.b
     mask of the moments at which the stack may have been empty.
     """
     elements, calls = box.elements, box.calls
-    chosen = find_first_allowed_moments(allowed, calls.start[box.empty], calls.finish[box.empty])
+    chosen = find_earliest_empty_moments(allowed, calls.start[box.empty], calls.finish[box.empty])
     chosen = np.append(np.unique(chosen) + 1, NEVER)  # a pop at or before that moment began before this
     pushed = elements.put_finish[nest.late]
     deadline = np.minimum(nest.deadline, chosen[np.searchsorted(chosen, pushed, side="right")])
@@ -251,7 +253,7 @@ def _assign_crashed_pops(box: Container, nest: _LifoCheck, allowed: NDArray[np.b
     left = elements.take_start.copy()
     left[nest.late[urgent[: len(given)]]] = given
     explained = replace(elements, take_start=left)
-    if _LifoCheck.from_elements(explained, explained.certainly_present).stuck >= 0:
+    if _LifoCheckResult.from_elements(explained, explained.certainly_present).stuck >= 0:
         raise Ambiguous(doubt)
     return None
 
@@ -271,7 +273,7 @@ def remove_bottom_elements(
 
     Every period in which the stack is never empty must have such an element. The check stops when no element
     is left, or when a period has none. Return the fields `removed`, `first`, `last`, `stuck`, `deadline` and
-    `reason` of `_LifoCheck`. `stuck` is -1 if the order is valid.
+    `reason` of `_LifoCheckResult`. `stuck` is -1 if the order is valid.
 
     - The first four arrays have the events at which each element's push (put) and pop (take) start and
       finish.
