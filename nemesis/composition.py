@@ -38,10 +38,10 @@ def build_seeded_package(
 
 
 def describe_missing_capabilities(lacking: frozenset[str], forbidden: Mapping[str, str]) -> str:
-    """Return a message that says what the world, the adapter or the run cannot do, given the missing
-    capabilities `lacking`.
+    """Return an error message that describes the missing capabilities `lacking`.
 
-    `forbidden` maps disabled capabilities to advice on how to enable them. The relevant advice is appended.
+    The message says for each capability whether the world, the adapter or the run lacks it. `forbidden` maps
+    disabled capabilities to advice on how to enable them, which is appended if it applies.
     """
     both = (("the world", CAPABILITIES), ("the system's adapter", ABILITIES), ("this run", RUN_CAPABILITIES))
     parts = [
@@ -55,9 +55,11 @@ def describe_missing_capabilities(lacking: frozenset[str], forbidden: Mapping[st
 def compose(
     packages: Sequence[Package], *, name: str, skipped: Mapping[str, str], moment: str = ""
 ) -> Package:
-    """Combine several packages (nemeses with their schedules) into one.
+    """Combine several packages (nemeses with their schedules) into one package called `name`.
 
-    Each nemesis keeps its own schedule. At the end of the run, their faults are healed in the given order.
+    Each nemesis keeps its own schedule. At the end of the run, the faults are healed in the order of
+    `packages`. `skipped` has the reason for each nemesis that was left out. If `moment` (the value of
+    `--moment`) is set, each fault waits for that event.
     """
     cores = [package.core for package in packages if package.core is not None]
     whole = Package(

@@ -85,7 +85,10 @@ class CrashPoint:
     def _schedule_restart(
         self, environment: Environment, node: str, delay: float, plan: Mapping[str, Any]
     ) -> None:
-        """Restart the node after `delay` seconds, and set its crash point again if the plan says so."""
+        """Start a background task that restarts the node after `delay` seconds.
+
+        If `plan["again"]` is true, the task also sets the node's crash point again.
+        """
 
         async def restart_after_delay() -> None:
             await asyncio.sleep(delay)
@@ -137,10 +140,11 @@ class CrashPoint:
 
 
 async def _find_surviving_record_holders(environment: Environment, plan: Mapping[str, Any]) -> list[str]:
-    """Return the surviving nodes that may hold the only copy of a record that the crashed nodes have lost.
+    """Return the nodes that may hold the only remaining copy of a record, such as a vote, that the crashed
+    nodes have lost.
 
-    Normally that is the current leader. If the plan crashes nodes at any kind of record, it is every server
-    that the plan does not affect.
+    If `plan["record"]` is "any", those are all servers except the plan's nodes and its deposed leader.
+    Otherwise the result has only the current leader, if there is one.
     """
     away = [node for node in (*plan["nodes"], plan.get("leader")) if node is not None]
     home = environment.options.home(away[0]) if away else environment.options

@@ -74,10 +74,11 @@ class Disk:
         return {"target": targets.get_target_name(target), "nodes": nodes, "condition": condition, **note}
 
     def _limit_to_minority(self, environment: Environment, nodes: Sequence[str]) -> list[str]:
-        """Return those of `nodes` whose log may be damaged without costing the cluster its majority.
+        """Return those of `nodes` whose log can be corrupted while a majority of the servers stays undamaged.
 
-        A node that finds damage may never start again, and a run without a majority shows nothing. So the
-        damaged servers of the whole run must stay a minority, although one server may always be damaged.
+        A server with a corrupt log may never start again, and a cluster without a majority cannot be tested.
+        The limit therefore counts all servers that were damaged during the run. It always allows at least one
+        server.
         """
         damaged_nodes = set(self._ever_damaged)
         for node in nodes:

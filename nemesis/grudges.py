@@ -57,12 +57,13 @@ def bridge(nodes: Sequence[str]) -> Grudge:
 
 
 def majorities_ring(nodes: Sequence[str], random: Random) -> Grudge:
-    """Return the links to cut so that each node reaches only its own majority of the nodes.
+    """Return the links to cut so that every node still reaches a majority, but different nodes reach
+    different majorities.
 
     Four or five nodes form a ring in random order, in which each reaches its two neighbours (Jepsen's
-    `majorities-ring-perfect`). Any other number of nodes start unconnected, and the least connected node
-    gains a link until each reaches a majority (Jepsen's `majorities-ring-stochastic`). Two nodes may reach
-    the same majority only if there are more than five.
+    `majorities-ring-perfect`). With any other number, the nodes start unconnected, and the least connected
+    node gains a link until each reaches a majority (Jepsen's `majorities-ring-stochastic`). With more than
+    five nodes, two of them may happen to reach the same majority.
     """
     count = len(nodes)
     if count < 3:

@@ -74,9 +74,11 @@ def parse_moment(text: str) -> tuple[str, float]:
 
 
 def delay_faults_until_moment(moment: str, whole: Package, parts: Sequence[Package]) -> Package:
-    """Return a copy of the package `whole` in which each fault waits for the event that `--moment` names.
+    """Return a copy of the package `whole` in which each fault waits for an event, such as an election,
+    before it starts.
 
-    `parts` are the packages that `whole` was composed of.
+    `moment` is the value of `--moment`, which names the event. `parts` are the packages that `whole` was
+    composed of.
     """
     actions = [part for part in parts if all(get_fault_kind(name).operator_action for name in part.kinds)]
     faults = [part for part in parts if part not in actions and part.generator is not None]
@@ -102,11 +104,12 @@ def delay_faults_until_moment(moment: str, whole: Package, parts: Sequence[Packa
 
 
 class ActionAndFaultSchedule(msgspec.Struct, frozen=True):
-    """A generator that merges the schedules of operator actions, such as maintenance, and of faults that wait
-    for the `--moment` event.
+    """A generator that merges two schedules: operator actions such as maintenance, and faults that wait for
+    an event.
 
-    The actions keep their planned times. The nemesis does one operation at a time, so a fault waits in a
-    series of short `await-moment` operations, each of which ends before the next action is due.
+    `--moment` names the event. The actions keep their planned times. The nemesis performs one operation at a
+    time, so a waiting fault must not block it. The wait is therefore split into short `await-moment`
+    operations, each of which ends before the next action is due.
     """
 
     actions: Generator

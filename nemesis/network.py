@@ -133,7 +133,12 @@ class Network:
 def _make_shape_cycler(
     shape: Callable[[Any], Awaitable[None]], *shapes: Mapping[Link, Shape]
 ) -> Callable[[], Awaitable[None]]:
-    """Return a function that applies the next of `shapes` on each call, in rotation."""
+    """Return an async function that passes the next of `shapes` to `shape` on each call, and starts over
+    after the last.
+
+    Each of `shapes` maps links to their loss, delay and other properties. A flapping fault alternates between
+    them.
+    """
     count = 0
 
     async def apply_next_shape() -> None:
@@ -177,9 +182,9 @@ async def _resolve_links(environment: Environment, specification: Any) -> tuple[
 def build_network_package(nodes: int, timing: Timing, random: Random, able: frozenset[str]) -> Package:
     """Return the nemesis and schedule for network faults.
 
-    With `timing.short_reigns`, other faults depose each leader soon after its election, and the only network
-    fault is a constant delay. Without that delay, every leader would finish its work before it is deposed.
-    All links get the same delay, so the shrinker has nothing to simplify in it.
+    If `timing.short_reigns` is set, other nemeses depose each leader soon after its election. The only
+    network fault is then a constant delay, so that a leader still has unfinished work when it is deposed. The
+    delay is the same on all links, which keeps a failing scenario simple to shrink.
     """
     mixtures = [
         {"links": "all", "lost": 0.05, "late": 0.1, "twice": 0.02},
@@ -213,10 +218,10 @@ def build_network_package(nodes: int, timing: Timing, random: Random, able: froz
 def _keep_supported_effects(
     specification: Mapping[str, Any], able: frozenset[str]
 ) -> Mapping[str, Any] | None:
-    """Return a network fault's specification without the effects that the world cannot inject, or None if no
-    effect remains.
+    """Return a network fault's specification without the effects that need a capability missing from `able`.
 
-    A named fault (one with a `target` field) is not reduced: it is returned unchanged, or the result is None.
+    Return None if no effect remains. A specification with a `target` field is all or nothing: it is returned
+    unchanged if `able` covers all its effects, and otherwise the result is None.
     """
     if "target" in specification:
         return specification if values.find_required_capabilities(specification) <= able else None
@@ -229,7 +234,8 @@ def _keep_supported_effects(
 
 
 def _parse_specification(text: str) -> dict[str, Any]:
-    """Parse a user's specification, such as "lost=0.2+links=one". Raises UnknownTarget."""
+    """Parse a user's description of a network fault, such as "lost=0.2+links=one". Raises UnknownTarget if it
+    is invalid."""
     fields: dict[str, Any] = {"links": "all"}
     for part in text.split("+"):
         name, _, value = part.partition("=")

@@ -177,9 +177,12 @@ def build_partition_package(nodes: int, timing: Timing, random: Random, able: fr
 
 
 def _add_successor_partitions(schedule: Sequence[Operation], reign: float) -> list[Operation]:
-    """Add a second partition, which isolates the next leader, halfway through each `succession` fault.
+    """Return the schedule with a second partition added halfway through each fault whose target is
+    `succession`.
 
-    A fault that is shorter than twice `reign` seconds is left as it is.
+    The first partition isolates the leader, and the second isolates its successor. `reign` is the number of
+    seconds that each of the two needs, so a fault that is shorter than twice `reign` gets no second
+    partition.
     """
     found: list[Operation] = []
     for start, stop in zip(schedule[::2], schedule[1::2], strict=True):

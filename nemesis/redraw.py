@@ -37,7 +37,7 @@ SPARE_TURN_SECONDS = 4.0
 
 
 class RetryAfterRestart(GeneratorWrapper, frozen=True):
-    """A wrapper around a fault schedule that retries a fault which found all nodes down.
+    """A wrapper around a fault schedule that retries a fault if it had no running node to hit.
 
     The schedule is suspended until a node has been restarted. Then the fault is repeated, and the schedule
     continues.
@@ -90,10 +90,11 @@ def _has_started_nodes(completed: Op) -> bool:
 def build_package_with_spare_faults(
     make: Callable[[Timing, Random], Package], timing: Timing, stream: str
 ) -> Package:
-    """Build a package (a nemesis and its schedule) with `make`, and add spare fault schedules to it.
+    """Build a package (a nemesis and its schedule) with `make`, and add short fallback schedules as its
+    `spare` field.
 
-    If a kind of fault had no effect during the main phase, the run retries it with a spare schedule. `stream`
-    seeds the random choices.
+    If a kind of fault had no effect during the main phase, the run injects it again with a fallback schedule.
+    The string `stream` seeds the random choices.
     """
     package = make(timing, Random(stream))
     if timing.duration and isinstance(package.generator, list):

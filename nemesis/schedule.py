@@ -84,7 +84,11 @@ class UnknownTarget(Exception):
 
 
 class PostponedSchedule(GeneratorWrapper, frozen=True):
-    """A schedule that is delayed by `late` nanoseconds, plus the time that its faults wait for `--moment`."""
+    """A wrapper that delays a fault schedule by `late` nanoseconds.
+
+    Whenever a fault has waited for the event that `--moment` names, the delay grows by the length of that
+    wait.
+    """
 
     late: int = 0
     """Nanoseconds."""
@@ -101,10 +105,12 @@ class PostponedSchedule(GeneratorWrapper, frozen=True):
 
 
 class DurationPreservingSchedule(GeneratorWrapper, frozen=True):
-    """A schedule that is delayed whenever a fault starts late, so that the fault lasts as long as planned.
+    """A wrapper that delays the rest of a fault schedule whenever a fault starts late, so that the fault
+    keeps its planned length.
 
-    The nemesis does one operation at a time, and one may take seconds. Without this, the operations that
-    became due meanwhile would follow at once, and their faults would end as soon as they began.
+    The nemesis performs one operation at a time, and an operation may take seconds. Without the delay, the
+    operations that became due meanwhile would follow at once, and their faults would end as soon as they
+    began.
     """
 
     late_ns: int = 0
@@ -137,7 +143,7 @@ class DurationPreservingSchedule(GeneratorWrapper, frozen=True):
 
 
 def postpone_step(source: Generator, context: Context, late: int) -> Step:
-    """Return the next step of a schedule that is postponed by `late` nanoseconds."""
+    """Return the next step of the generator `source`, with its operation delayed by `late` nanoseconds."""
     step = source.op(context.at(context.time - late))
     if not isinstance(step, tuple):
         return step
@@ -153,11 +159,14 @@ def compute_min_slot_seconds(fault_seconds: float) -> float:
 
 
 def vary_timing(timing: Timing, random: Random) -> Timing:
-    """Return a copy of `timing` with a randomly chosen time between faults, to vary simulated runs.
+    """Return a copy of `timing` with a random `period` and with `fault_seconds` set to 0, to vary simulated
+    runs.
 
-    About one result in four sets `short_reigns`, which injects a fault into each leader soon after its
-    election. Faults lose their minimum length, because some bugs need a fault that ends before an election
-    does. The runs with longer periods cover the other bugs.
+    Without that minimum length, a fault can end before an election does, which some bugs need. Other bugs
+    need long faults, which occur in the runs that draw a long `period`.
+
+    Unless `timing` sets `interval`, `duration` or `long_fault_seconds`, about one result in four also sets
+    `short_reigns`: each leader then gets a fault soon after its election.
     """
     period = random.choice(PERIODS)
     short_reigns = not timing.long_fault_seconds and random.random() < SHORT_REIGNS and not timing.interval
@@ -177,8 +186,9 @@ def schedule_faults(
     """Return a random schedule of alternating `start-<name>` and `stop-<name>` operations, up to the time
     limit.
 
-    The value of each start is one of `targets`. The target `always` is used at least once, and its fault
-    lasts `always_seconds` if there is time. Raises UnknownTarget.
+    The value of each start is one of `targets`. If `always` is among them, it is used at least once, and its
+    faults last at least `always_seconds` if there is time. Raises UnknownTarget if `timing.targets` names a
+    target that is not in `targets`.
     """
     targets = select_targets(targets, timing.targets)
     lead_in = min(LEAD_IN, timing.time_limit / 10)
@@ -213,8 +223,10 @@ def schedule_faults(
 
 
 def select_targets(targets: Sequence[Any], names: Sequence[str]) -> Sequence[Any]:
-    """Return the targets that have one of `names`, or all targets if `names` is empty. Raises
-    UnknownTarget."""
+    """Return the targets that the user has selected by `names`, or all targets if `names` is empty.
+
+    Raises UnknownTarget if a name matches no target.
+    """
     by_name: dict[str, list[Any]] = {}
     for target in targets:
         for name in _list_target_names(target):

@@ -105,7 +105,12 @@ def build_package(
 def _parse_targets(
     names: str, wanted: Sequence[str], known: Mapping[str, Factory]
 ) -> Mapping[str, tuple[str, ...]]:
-    """Return the targets that are named for each nemesis. An empty tuple means all of its targets."""
+    """Parse the items `wanted`, such as "kill:leader", into a mapping from each nemesis to its selected
+    targets.
+
+    An empty tuple selects all targets. Raises NemesisError if an item is neither in `known` nor a
+    "module:Class". `names` is the whole value of `--nemesis`, for that error message.
+    """
     found: dict[str, tuple[str, ...]] = {}
     unknown = []
     for one in wanted:

@@ -41,8 +41,10 @@ time that a message takes on fast and on slow links."""
 
 
 def choose_datacenter(environment: Environment) -> Options:
-    """Choose the datacenter that a fault affects, and return its options. It is `environment.where` if that
-    is set, and otherwise random."""
+    """Return the options of the datacenter that a fault should affect.
+
+    That is `environment.where` if it is set, and otherwise a random datacenter.
+    """
     if environment.where is not None:
         return environment.where
     apart = environment.options.apart()
@@ -148,9 +150,10 @@ async def ask_for_leader(environment: Environment) -> str | None:
 
 
 async def report_nodes_without_writes(environment: Environment, nodes: Sequence[str]) -> dict[str, Any]:
-    """Return {"unwritten": [...]} with the nodes that never wrote to disk, or {} if there are none.
+    """Return a field for the history, {"unwritten": [...]}, that lists those of `nodes` that never wrote to
+    disk.
 
-    The history records this, because such a node has no data to lose.
+    Return {} if all have written. A fault cannot make such a node lose data, because it has none.
     """
     found = [node for node in nodes if not await environment.cluster.has_written(node)]
     return {"unwritten": found} if found else {}
@@ -163,8 +166,11 @@ def filter_possible_targets(nodes: int, *possible: str) -> list[str]:
 
 
 def get_target_name(target: Any) -> Any:
-    """Return the name under which the history records a target. `target` is either that name, or the recorded
-    value of a fault that is replayed."""
+    """Return the name under which the history records a fault's target, such as "leader".
+
+    Normally `target` is already that name. In a replay it is the fault's recorded value, and the name is its
+    `target` field, or "given" if it has none.
+    """
     return target.get("target", "given") if isinstance(target, Mapping) else target
 
 

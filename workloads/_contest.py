@@ -16,9 +16,9 @@ RELEASES = 0.2
 class LockContentionGenerator(msgspec.Struct, frozen=True):
     """An endless generator of operations for clients that compete for one lock.
 
-    A holder renews or releases the lock, the other clients try to acquire it, and all clients also read. Only
-    holders release: another client's release would succeed without a request, and so wrongly suggest that its
-    node is available.
+    A client that holds the lock renews or releases it, the other clients try to acquire it, and all clients
+    also read. A client without the lock never releases it. Such a release would succeed without contacting
+    the node, and so wrongly suggest that the node is available.
     """
 
     key: str

@@ -17,13 +17,16 @@ def has_monotonic_server_reads(test: Test) -> bool:
     """Return whether reads at any one server must be monotonic, so that a later read never shows an older
     state.
 
-    They need not be if the server forwards reads to a leader that may have been deposed.
+    The only exception is the read mode "default" without a promise of fresh reads, because a server then
+    forwards reads to a leader that may have been deposed.
     """
     return test.fresh or test.options.reads != "default"
 
 
 def list_monotonic_servers(test: Test) -> Sequence[str]:
-    """Return the servers whose reads must be monotonic, in the form that a checker takes as its `nodes`
-    argument."""
+    """Return the servers whose reads must never go back in time, for a checker's `nodes` argument.
+
+    If there are none, return `("",)`, because a checker takes an empty sequence to mean all nodes.
+    """
     # Checkers take an empty sequence for all nodes, so the empty name stands for none.
     return test.nodes[: test.options.servers] if has_monotonic_server_reads(test) else ("",)

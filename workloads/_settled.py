@@ -8,8 +8,11 @@ from splitbrain.harness.test import Test
 
 
 def delay_by_staleness_bound(test: Test, reads: Source) -> Source:
-    """Return a generator in which each thread waits for the promised staleness bound, and then does
-    `reads`."""
+    """Return a generator that runs `reads` on each thread, after a pause that lets stale replicas catch up.
+
+    The pause is the promise's `staleness`, the greatest age that a read may have. Without that bound there is
+    no pause.
+    """
     behind = 0.0 if test.promise is None else test.promise.staleness or 0.0
     return gen.each_thread(gen.concat(gen.sleep(behind), reads) if behind else reads)
 

@@ -45,7 +45,8 @@ class TransactionClient:
 
 
 def consistency_models(promise: Promise | None) -> tuple[str, ...]:
-    """Return the consistency model to check: the promised one, or else the strictest."""
+    """Return a tuple with the one consistency model to check: the promise's model, or else
+    "strict-serializable"."""
     return ((promise and promise.model) or "strict-serializable",)
 
 

@@ -57,8 +57,11 @@ class CoordinatesWorkload(Workload):
 
 
 class CoordinatesClient:
-    """The client of the `coordinates` workload. It returns the system's estimate of each round-trip time with
-    the true value."""
+    """The client of the `coordinates` workload.
+
+    Each operation returns, for each other node, the system's estimate of the round-trip time and the true
+    round-trip time.
+    """
 
     def __init__(self, kv: Any, node: str, away: Mapping[str, float]) -> None:
         """Wrap `kv`. `away` has the true round-trip seconds from `node` to each other node."""

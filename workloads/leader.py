@@ -61,7 +61,11 @@ class Leader(Workload):
 
 @dataclass(frozen=True, slots=True)
 class _StaleReadLockChecker:
-    """The lock checker for runs with stale reads, in which a client may observe an earlier leader."""
+    """A wrapper around the `Locks` checker for runs with stale reads, in which a client may observe an
+    earlier leader.
+
+    A violation that only such an observation causes gets the verdict `allowed` instead of `invalid`.
+    """
 
     locks: Locks
 

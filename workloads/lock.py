@@ -130,8 +130,11 @@ class HeldLock(msgspec.Struct, frozen=True):
 
 
 class LockGenerator(msgspec.Struct, frozen=True):
-    """A generator in which each process acquires, uses and releases locks. It is endless unless `own` is
-    set."""
+    """A generator in which each process acquires, uses and releases locks.
+
+    It is endless by default. If `own` names a lock, the generator acquires only that lock, and ends after
+    releasing it once.
+    """
 
     held: tuple[HeldLock, ...] = ()
     own: str = ""

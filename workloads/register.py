@@ -147,7 +147,8 @@ class _ActiveKey(msgspec.Struct, frozen=True):
         return Operation("cas", [self.seen if drawn == "cas" else self.before, value], self.key, process)
 
     def build_replacement(self, number: int) -> _ActiveKey:
-        """Return the key that replaces this one when it retires."""
+        """Return a fresh key with the serial number `number`, to take the place of this key once it has had
+        its share of operations."""
         return _ActiveKey(f"{self.home}r{number}", is_deletable=self.is_deletable, home=self.home)
 
 

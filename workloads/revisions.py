@@ -171,7 +171,7 @@ class RevisionsClient:
 
 
 class Watcher(msgspec.Struct, frozen=True):
-    """The generator's record of one thread's current or last watch."""
+    """The generator's state for one watching thread: the key that it watches, and how far it has read."""
 
     key: str = ROOT
     is_prefix: bool = True
@@ -183,9 +183,10 @@ class Watcher(msgspec.Struct, frozen=True):
 
 
 class OperationMix(msgspec.Struct, frozen=True):
-    """The probabilities of the operations during one period of EPOCH_SECONDS.
+    """The relative frequencies of the workload's operations. The generator draws a new mix every
+    EPOCH_SECONDS.
 
-    Some operations are left out at random, because they can hide bugs in the others.
+    A mix omits some kinds of operation at random, because they can hide bugs in the other kinds.
     """
 
     shares: Mapping[str, float] = msgspec.field(default_factory=lambda: SHARES)
@@ -193,7 +194,10 @@ class OperationMix(msgspec.Struct, frozen=True):
 
 
 class Burst(msgspec.Struct, frozen=True):
-    """The state of a run that writes in bursts. Times are in nanoseconds since the run began."""
+    """The generator's state in a run that alternates bursts of writes with periods without writes.
+
+    Times are in nanoseconds since the run began.
+    """
 
     writes_left: int
     compact_at: int | None = None

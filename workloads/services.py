@@ -205,9 +205,9 @@ def _get_watched_service(thread: int) -> str:
 
 
 def discovery_bound_seconds(test: Test) -> float:
-    """Return how many seconds after a change the system promises that service queries are correct.
+    """Return the promised limit, in seconds, on how long a change may take to appear in service queries.
 
-    Raises SetupError if it makes no such promise.
+    Raises SetupError if the system promises no limit.
     """
     bounds = test.system.membership_bounds(test.options)
     if bounds is None or not bounds.discover:

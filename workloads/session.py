@@ -106,8 +106,8 @@ class SessionClient:
 
 
 class SessionGenerator(msgspec.Struct, frozen=True):
-    """An endless generator of random reads and writes, in which a process reads each key that it has
-    written."""
+    """An endless generator of random reads and writes. After each successful write, the same process reads
+    that key."""
 
     values: int = 0
     """How many values have been written."""

@@ -82,9 +82,9 @@ class PublishGenerator(msgspec.Struct, frozen=True):
     """An endless generator that publishes bursts of new messages, and sometimes asks whether the stream
     exists.
 
-    A thread backs off if a single-message publish is not acknowledged: it sends very little until an
-    acknowledgement arrives. More traffic could make the system repair a broken connection, and so hide the
-    bug.
+    If a thread publishes a single message and gets no acknowledgement, the thread backs off: it sends very
+    little until an acknowledgement arrives. More traffic could make the system repair a stalled connection,
+    which would hide the stall from the checker.
     """
 
     backoffs: tuple[int, ...]
@@ -124,10 +124,11 @@ class PublishGenerator(msgspec.Struct, frozen=True):
 
 
 class FinalPhaseGenerator(msgspec.Struct, frozen=True):
-    """The generator of one thread's final operations.
+    """The generator of one thread's operations in the final phase.
 
-    The first `readers` threads read the whole stream, and the others ask whether it exists. If it does, each
-    thread then publishes a last message (a "flush") to test its connection.
+    The thread reads the whole stream if its number is below `readers`, and otherwise asks whether the stream
+    exists. If the stream exists, the thread then publishes a last message (the operation `flush`) to test its
+    connection.
     """
 
     readers: int
@@ -195,10 +196,12 @@ class StreamClient:
         return {"first": is_first, "last": is_last, "records": [list(one) for one in records]}
 
     async def _probe_connection(self, first: str, control: str, last: str) -> dict[str, Any]:
-        """Publish the message `first`, to test whether this connection still gets acknowledgements.
+        """Test whether this client's connection still gets acknowledgements, by publishing the message
+        `first`.
 
-        After STALL_SECONDS without one, also publish `control` on a new connection and `last` on this one. If
-        only the new connection gets an acknowledgement, the result reports this one as "stalled".
+        If repeated calls have had no acknowledgement for STALL_SECONDS, also publish the message `control` on
+        a new connection, and then the message `last` on the old one. If only the new connection gets an
+        acknowledgement, the result reports the old connection as "stalled".
         """
         now = asyncio.get_running_loop().time()
         if self._flushing_since is None:

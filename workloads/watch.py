@@ -127,6 +127,6 @@ class WatchGenerator(msgspec.Struct, frozen=True):
 
 
 def _get_watcher_mask(context: Context) -> int:
-    """Return the mask of the upper half of the client threads."""
+    """Return the bit mask of the threads that watch keys, which are the upper half of the client threads."""
     half = context.concurrency // 2
     return context.client_mask >> half << half

@@ -55,10 +55,12 @@ FAULTS = frozenset(f for kind in KINDS.values() for f in (kind.start, kind.stop)
 
 
 def get_effect_time_ns(begun: Op, completed: Op) -> int:
-    """Return the time in nanoseconds at which a nemesis operation took effect.
+    """Return the time in nanoseconds at which a nemesis operation took effect, given its invocation and its
+    completion.
 
-    That is normally the time of its completion. If the completion's value has a `waited` field, it is that
-    many seconds after the invocation. This matters for long operations, such as a rolling restart.
+    That is normally the time of the completion. A long operation, such as a rolling restart, takes effect
+    earlier. Its completion's value then has a `waited` field with the seconds from the invocation to the
+    effect.
     """
     waited = completed.value.get("waited") if isinstance(completed.value, dict) else None
     return begun.time + round(waited * 1e9) if isinstance(waited, int | float) else completed.time
@@ -243,10 +245,10 @@ def has_effect(value: Any) -> bool:
 
 
 def list_injected_faults(history: History) -> list[Fault]:
-    """Return all faults that were injected, ordered by their beginnings.
+    """Return all faults that were injected in the history, in the order in which they began.
 
-    A fault ends with the stop of its kind, with the next start of its kind, with any other operation that
-    undoes it, or with the run.
+    A fault lasts until the next stop or start operation of the same kind, until another operation undoes it
+    (for example by restarting the killed nodes), or until the history ends.
     """
     found: list[Fault] = []
     lasting: dict[str, int] = {}
@@ -311,7 +313,8 @@ def _has_lasted_long_enough(fault: Fault, known: Iterable[Condition]) -> bool:
 
 
 def _read_leader_changes(value: Any) -> Iterator[tuple[int, str | None]]:
-    """Yield the changes of leader that a stop's completion lists, with their times in nanoseconds."""
+    """Yield (time in nanoseconds, leader) for each entry in the `leaders` field of `value`, the result of a
+    fault's stop operation."""
     changes = value.get("leaders") if isinstance(value, dict) else None
     for change in changes if isinstance(changes, list | tuple) else ():
         match change:
@@ -335,7 +338,11 @@ def _end_fault_at(fault: Fault, begun: Op, stop_completion: Op | None) -> Fault:
 
 
 def _is_still_active(fault: Fault, condition: Condition) -> bool:
-    """Return whether the fault still affects any node in this condition."""
+    """Return whether the fault is still in effect when the cluster is in the state `condition`.
+
+    A kill or pause is over once none of its nodes is dead or paused, respectively. For other faults the
+    result is True.
+    """
     effects = fault.effects
     if not (effects.kills or effects.pauses):
         return True
@@ -402,7 +409,11 @@ def find_last_heal_time_ns(history: History) -> int | None:
 
 
 def find_first_non_link_fault(history: History) -> Op | None:
-    """Return the first invocation of the nemesis that may affect more than links."""
+    """Return the invocation of the first nemesis operation that may affect the nodes themselves, and not just
+    network links.
+
+    Return None if there is no such operation.
+    """
     for begun, completed in history.nemesis:
         if begun.f in OBSERVATIONS or (is_fault(begun.f) and not is_start(begun.f)):
             continue

@@ -155,7 +155,7 @@ def flip_flop(first: Source, second: Source) -> Generator:
 
 
 def _select_threads(predicate: Callable[[Thread], bool], concurrency: int, threads: int) -> int:
-    """Return the mask of those `threads` that satisfy the predicate."""
+    """Return a bit mask of the threads that are in the bit mask `threads` and satisfy the predicate."""
     names = [*range(concurrency), NEMESIS]
     return sum(1 << i for i, name in enumerate(names) if threads >> i & 1 and predicate(name))
 

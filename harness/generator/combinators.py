@@ -137,10 +137,11 @@ class _ProcessLimit(GeneratorWrapper, frozen=True):
 
 
 def process_limit(count: int, source: Source) -> Generator:
-    """Emit the source until it would use more than `count` distinct processes.
+    """Emit the source's operations, and stop before they would use more than `count` distinct processes.
 
-    This bounds the number of indeterminate operations that a checker must handle. It counts the processes
-    that performed an operation, whereas Jepsen counts those that could have.
+    A thread gets a new process after each operation with an unknown outcome, so the limit also bounds the
+    number of such operations that a checker must handle. Only processes that performed an operation count,
+    whereas Jepsen counts all that could have.
     """
     return _ProcessLimit(lift(source), count, frozenset())
 
@@ -216,7 +217,11 @@ def map_operations(function: Callable[[Operation], Operation], source: Source) -
 
 
 def f_map(names: dict[str, str], source: Source) -> Generator:
-    """Rename the `f` of each operation according to `names`, so that one test can use a generator twice."""
+    """Emit the source with each operation's name (`f`) translated through `names`. Unlisted names stay the
+    same.
+
+    With different names, one test can use the same generator twice and still tell the operations apart.
+    """
 
     def rename(operation: Operation) -> Operation:
         return msgspec.structs.replace(operation, f=names.get(operation.f, operation.f))

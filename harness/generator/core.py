@@ -95,9 +95,10 @@ class Streams:
         self._stream = _SplitMix64(0)
 
     def at(self, name: str, position: int) -> Random:
-        """Return the stream `name`, set to `position`. The same arguments always give the same draws.
+        """Return the random stream `name`, moved to `position`. The same arguments always give the same
+        numbers.
 
-        The result is only valid until the next call.
+        All calls reuse one `Random` object, so the result is only valid until the next call.
         """
         base = self._bases.get(name)
         if base is None:
@@ -270,12 +271,18 @@ def fill(operation: Operation, context: Context) -> Operation | Pending:
 
 
 def is_generator(source: object) -> TypeGuard[Generator]:
-    """Return whether the object has `op` and `update`. `isinstance` with a Protocol is too slow for this."""
+    """Return whether `source` implements the `Generator` protocol, that is, has `op` and `update`.
+
+    This function replaces `isinstance`, which is too slow with a Protocol.
+    """
     return hasattr(source, "op") and hasattr(source, "update")
 
 
 def lift(source: Source) -> Generator:
-    """Convert a source to a generator. Raises GeneratorError if it is not a valid source."""
+    """Convert a source (None, an operation, an iterable, a function or a generator) to a generator.
+
+    Raises GeneratorError for any other value.
+    """
     if source is None:
         return EXHAUSTED
     if isinstance(source, Operation):
@@ -292,7 +299,12 @@ def lift(source: Source) -> Generator:
 
 
 def _takes_context(function: Callable[..., Any]) -> bool:
-    """Return whether the function takes the context. Parameters with defaults (`lambda k=k:`) are ignored."""
+    """Return whether a source function expects the `Context` as an argument, that is, has one required
+    parameter.
+
+    Parameters with defaults, as in `lambda k=k:`, do not count. Raises GeneratorError if several are
+    required.
+    """
     required = [
         parameter
         for parameter in inspect.signature(function).parameters.values()

@@ -35,9 +35,11 @@ def simulate(
     seed: int = 45100,
     limit: int = 1_000_000,
 ) -> list[Op]:
-    """Run the source against a simulated system, and return at most `limit` events.
+    """Run a generator in virtual time without a real system, and return at most `limit` events of the
+    history.
 
-    Raises GeneratorError if the source breaks its contract, or is pending with no operation in flight.
+    `complete` stands in for the system: it returns the completion of each invocation. Raises GeneratorError
+    if the source breaks the generator contract, or is pending with no operation in flight.
     """
     return Simulation(source, complete, Context.initial(concurrency, seed)).run(limit)
 

@@ -69,10 +69,10 @@ class _Stagger(GeneratorWrapper, frozen=True):
 
 
 def stagger(seconds: float, source: Source) -> Generator:
-    """Space operations by random intervals, uniform between 0 and twice `seconds`.
+    """Emit the source with a random interval between operations, uniform between 0 and twice `seconds`.
 
-    This sets the total rate, whatever the number of threads. Lost time is not made up, so a cluster that
-    recovers is not hit by a burst.
+    The intervals apply to all threads together, so they set the total rate. If operations fall behind, the
+    generator does not catch up, so a cluster that recovers is not hit by a burst.
     """
     return _Stagger(lift(source), nanoseconds(seconds), 0)
 
@@ -94,7 +94,8 @@ class _Delay(GeneratorWrapper, frozen=True):
 
 
 def delay(seconds: float, source: Source) -> Generator:
-    """Space operations exactly `seconds` apart. After falling behind, emit faster to catch up."""
+    """Emit the source with exactly `seconds` between operations. If they fall behind, emit them faster to
+    catch up."""
     return _Delay(lift(source), nanoseconds(seconds), None)
 
 
@@ -146,10 +147,11 @@ class _CycleTimes(msgspec.Struct, frozen=True):
 
 
 def cycle_times(*schedule: float | Source) -> Generator:
-    """Rotate between sources on a schedule of alternating seconds and sources.
+    """Rotate between several sources, each for a fixed time. The arguments alternate between seconds and
+    sources.
 
     `cycle_times(5, a, 10, b)` emits `a` for five seconds, `b` for ten, and then resumes `a` where it paused.
-    It ends when the current source is exhausted.
+    The generator ends when the current source is exhausted.
     """
     if not schedule or len(schedule) % 2:
         raise GeneratorError("cycle_times takes alternating seconds and generators")

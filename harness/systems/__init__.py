@@ -91,7 +91,11 @@ class Options:
         return replace(self, agent=programs[-1] if programs else self.agent, extra=extra)
 
     def distances(self) -> dict[Link, Shape]:
-        """Return the latency of each link between two datacenters; empty if `wan_latency` is 0."""
+        """Return the latency to add to each (sender, receiver) pair of nodes that are in different
+        datacenters.
+
+        The result is empty if `wan_latency` is 0.
+        """
         if not self.wan_latency:
             return {}
         shape = Shape(latency_ms=self.wan_latency)
@@ -119,7 +123,8 @@ def unknown_setting(system: System, setting: str) -> str | None:
 
 
 def unknown_bug(system: System, bug: str) -> str | None:
-    """Return an error message if the system has no plantable bug of this name, and otherwise None."""
+    """Return an error message if `bug` is not one of the deliberate bugs in `system.bugs()`, and otherwise
+    None."""
     known = system.bugs()
     if bug in known:
         return None
@@ -270,11 +275,11 @@ class System(Protocol):
         return None
 
     def knobs(self, random: Random) -> Mapping[str, str]:
-        """Return randomly chosen settings of the system, to vary it between simulated runs. The default
-        returns none.
+        """Return randomly chosen settings for the system, so that simulated runs differ. The default has no
+        settings.
 
-        A sweep over many seeds calls this for each run. Use it to make rare work frequent, for example with a
-        small snapshot threshold.
+        A sweep over many seeds calls this method for each run. Use it to make rare work frequent, for example
+        with a small snapshot threshold.
         """
         return {}
 
@@ -297,8 +302,8 @@ class System(Protocol):
     async def install(self, cluster: Cluster, options: Options, node: str) -> None:
         """Prepare a node once, before any node starts. The default does nothing.
 
-        Write here whatever the system later changes itself, such as an empty database or a configuration
-        file.
+        Create here the files that the system later modifies, such as an empty database or a configuration
+        file. `start` runs again after each kill, so it must not overwrite them.
         """
         return
 
@@ -400,10 +405,11 @@ class RejectsProbes(Protocol):
     """
 
     def is_serving_despite(self, error: str, *, starting_for: float = 0.0) -> bool:
-        """Return whether a node counts as serving although it returned `error` to the probe.
+        """Return whether a node counts as serving although it answered the harness's readiness probe with
+        `error`.
 
-        When the run starts, `starting_for` is the number of seconds that the harness has waited for the node.
-        When the harness probes after faults, it is 0.
+        During start-up, `starting_for` is the number of seconds that the harness has waited for the node so
+        far. In probes after faults, it is 0.
         """
         ...
 
@@ -421,10 +427,11 @@ class Reconfigurable(Protocol):
         ...
 
     async def is_whole(self, cluster: Cluster, options: Options) -> bool:
-        """Return whether every server is a full member of the cluster, including the server that was replaced
-        last.
+        """Return whether every server is a full member of the cluster, so that no replacement is still under
+        way.
 
-        The nemesis replaces a server only while this is true, so that at most one disk is missing at a time.
+        The nemesis replaces a server only while this is true, so that the cluster lacks at most one server's
+        data at a time.
         """
         ...
 
@@ -466,9 +473,10 @@ class Maintainable(Protocol):
     """The names of the operations, such as "compaction", "snapshot" or "reload"."""
 
     async def operate(self, cluster: Cluster, options: Options, node: str, operation: str) -> None:
-        """Perform one of `operations` on a running node. Other faults may hit the cluster meanwhile.
+        """Perform the maintenance operation `operation`, one of `self.operations`, on a running node.
 
-        The history records `Refused`, `Indeterminate` and OSError as a refusal; they do not fail the run.
+        Other faults may hit the cluster meanwhile. If the method raises `Refused`, `Indeterminate` or
+        OSError, the history records that the node refused the operation, and the run does not fail.
         """
         ...
 

@@ -85,14 +85,15 @@ class Deleting(Protocol):
 class Watching(Protocol):
     """A `KV` client with blocking queries, as in Consul, for the workloads `watch` and `session`.
 
-    An index numbers the writes to the whole store.
+    Each write gets a number, called its index, from one increasing counter that all keys share. A blocking
+    query waits for a key's index to increase.
     """
 
     async def watch(self, key: str, index: int, wait: float) -> Versioned:
-        """Wait up to `wait` seconds for the key's index to exceed `index`, and return its value and index.
+        """Wait up to `wait` seconds for a write to the key with an index above `index`.
 
-        With an `index` of 0, return at once. A missing key has the value None and the index of the store's
-        last write.
+        Return the key's value and the index of its last write, whether or not it has changed. With an `index`
+        of 0, return at once. For a missing key, return None and the index of the store's last write.
         """
         ...
 
@@ -255,9 +256,10 @@ class Transactional(Protocol):
         ...
 
     async def write_all(self, values: Mapping[str, Any], versions: Mapping[str, int]) -> bool:
-        """Atomically write `values` if each key in `versions` still has that version (0: it is missing).
+        """Atomically write `values` if each key in `versions` still has the version given there, and return
+        True.
 
-        Returns False, having written nothing, if a version differs.
+        Version 0 requires that the key is missing. If any version differs, write nothing and return False.
         """
         ...
 
@@ -287,9 +289,9 @@ class Interactive(Protocol):
         ...
 
     async def commit(self) -> None:
-        """Commit the open transaction, none of which may take effect before this call.
+        """Commit the open transaction. Its writes must not take effect before this call.
 
-        Raises `Refused` if it was aborted, and `Indeterminate` if its outcome is unknown.
+        Raises `Refused` if the transaction was aborted, and `Indeterminate` if its outcome is unknown.
         """
         ...
 
@@ -410,8 +412,10 @@ class Locking(Protocol):
         ...
 
     async def use(self, key: str, token: int) -> None:
-        """Make a write that is guarded by the fencing token. Raises `Refused` if `token` no longer holds the
-        lock `key`."""
+        """Perform a write that the lock `key` protects, using the fencing token that `acquire` returned.
+
+        Raises `Refused` if the lock is no longer held with that token.
+        """
         ...
 
     async def release(self, key: str) -> None:
@@ -445,9 +449,10 @@ class Semaphores(Protocol):
     """A `KV` client with counting semaphores, for the workload `semaphore`. `Sharing` is an alias."""
 
     async def enter(self, name: str, places: int, seconds: float) -> None:
-        """Take or renew one of the semaphore's `places` slots. Raises `Refused` if all are taken.
+        """Take a slot of the semaphore `name`, or renew the slot that this client has.
 
-        No other client may get that slot until `seconds` after this call began.
+        The semaphore has `places` slots. Raises `Refused` if other clients hold all of them. No other client
+        may get this client's slot until `seconds` after this call began.
         """
         ...
 
@@ -482,10 +487,11 @@ class Discovering(Protocol):
         ...
 
     async def discover(self, service: str, index: int, wait: float) -> Versioned:
-        """Return the service's healthy instances on all nodes, and the index of that result.
+        """Return the service's healthy instances on all nodes, with an index: a number that grows with every
+        change.
 
-        Waits up to `wait` seconds for the index to exceed `index`; with an `index` of 0, returns at once. The
-        index grows with every change. A system without indexes returns 0.
+        Wait up to `wait` seconds for that number to exceed `index`. With an `index` of 0, return at once. A
+        system without indexes returns the index 0.
         """
         ...
 

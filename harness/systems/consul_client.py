@@ -66,8 +66,10 @@ class ConsulKV:
     def __init__(
         self, client: HttpClient, reads: str, name: Callable[[str], str] = lambda node: node
     ) -> None:
-        """Wrap `client`. `name` returns a node's current name in the cluster, which a rename may have
-        changed."""
+        """Create a KV client that sends its requests through `client`, in the read mode `reads`.
+
+        `name` maps a node to its current name in the cluster, which the `rename` fault can change.
+        """
         self._client = client
         self._name = name
         self._query = {"consistent": "?consistent", "default": "", "stale": "?stale"}[reads]
@@ -149,7 +151,7 @@ class ConsulKV:
         await self._end_session(key)
 
     async def _end_session(self, key: str) -> None:
-        """Destroy the key's session, if any, which releases its lock."""
+        """Destroy the session with which this client holds the lock `key`, if any. That releases the lock."""
         if key in self._sessions:
             check_response(await self._client.request("PUT", f"/v1/session/destroy/{self._sessions[key]}"))
             del self._sessions[key]
@@ -221,8 +223,11 @@ class ConsulKV:
             del self._leases[name]
 
     async def _renew_session(self, name: str) -> int | None:
-        """Renew the session for `name` and return its term, or None if the client has no live session for
-        it."""
+        """Renew this client's session for the election or semaphore `name`, and return the term stored with
+        it.
+
+        Return None if the client has no such session, or if the session has expired.
+        """
         if name not in self._leases:
             return None
         session, term = self._leases[name]
@@ -234,8 +239,10 @@ class ConsulKV:
         return term
 
     async def _create_leader_session(self, seconds: float) -> str:
-        """Create a session for a leader election, and return its ID. After each renewal, no other session can
-        acquire its keys for `seconds`."""
+        """Create a session for a leader election, and return its ID.
+
+        For `seconds` after each renewal of the session, no other session can acquire the keys that it holds.
+        """
         # The session also ends if its node fails. The lock delay covers that case.
         return await self._create_session(
             {"TTL": _format_duration(seconds), "LockDelay": _format_duration(seconds)}
@@ -395,7 +402,8 @@ def _parse_index(answer: Answer) -> int:
 
 
 def _compute_round_trip(one: Mapping[str, Any], other: Mapping[str, Any]) -> float:
-    """Return the round-trip time between two coordinates, as `consul rtt` computes it (command/rtt)."""
+    """Return the estimated round-trip seconds between two network coordinates, as `consul rtt` computes them
+    (command/rtt)."""
     seconds: float = math.dist(one["Vec"], other["Vec"]) + one["Height"] + other["Height"]
     adjusted: float = seconds + one["Adjustment"] + other["Adjustment"]
     return adjusted if adjusted > 0 else seconds

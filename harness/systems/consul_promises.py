@@ -75,10 +75,11 @@ def build_proconsul_promises(
 
 
 def build_consul_promises(options: Options, bounds: MembershipBounds | None) -> dict[str, Promise]:
-    """Return Consul's promises, by workload name.
+    """Return the promises of HashiCorp's Consul, by workload name.
 
-    They are based on proconsul's. Those that Consul's documentation does not give are weakened, or marked as
-    `given=False`.
+    The result starts from proconsul's promises. A promise that Consul's documentation does not give is
+    weakened, or marked as `given=False`. `bounds` has the time bounds of gossip, or is None if they are
+    unknown.
     """
     promised = _build_promises(options, bounds, None)
     if options.reads == "consistent" and options.datacenters == 1:

@@ -372,7 +372,10 @@ class Etcd(System):
             await asyncio.sleep(0.2)
 
     async def _has_all_members(self, cluster: Cluster, options: Options, node: str) -> bool | None:
-        """Return whether the member has a quorum and lists all members, or None if it does not respond."""
+        """Return whether the node serves a linearizable read and its member list is complete.
+
+        Return None if the node is down or does not respond in time.
+        """
         if not cluster.running(node):
             return None
         try:
@@ -387,23 +390,26 @@ class Etcd(System):
     async def _try_membership_change(
         self, cluster: Cluster, nodes: Sequence[str], what: str, request: Any
     ) -> None:
-        """Request a membership change and ignore errors. The member list shows whether it succeeded."""
+        """Send a request that changes the cluster's members to the API method `what`, and ignore errors.
+
+        The caller must read the member list to learn whether the change succeeded.
+        """
         try:
             await self._request_from_any_member(cluster, nodes, what, request)
         except _FAILURES:
             await asyncio.sleep(0.2)
 
     async def _list_members(self, cluster: Cluster, nodes: Sequence[str]) -> dict[str, str]:
-        """Return the members' IDs by node."""
+        """Fetch etcd's member list from one of `nodes`, and return a mapping from node name to member ID."""
         listed = await self._request_from_any_member(cluster, nodes, "cluster/member/list", {})
         return {_find_node(cluster, member): member["ID"] for member in listed["members"]}
 
     async def _request_from_any_member(
         self, cluster: Cluster, nodes: Sequence[str], what: str, request: Any
     ) -> Any:
-        """Send the request to the first member that serves a linearizable read, and so is up to date.
+        """Send `request` to the API method `what` of an up-to-date member, and return the response.
 
-        Raises Refused if none does.
+        The member is the first of `nodes` that serves a linearizable read. Raises Refused if none does.
         """
         for node in nodes:
             if cluster.running(node):
@@ -450,9 +456,11 @@ class Etcd(System):
         return options.nodes
 
     async def copy(self, cluster: Cluster, options: Options, node: str) -> Mapping[str, Versioned]:
-        """Return the member's keys, plus the pseudo-keys `(revision)`, `(leases)` and `(hash)`.
+        """Return the member's local copy of all keys, for comparison with the other members.
 
-        The pseudo-keys are left out where they may differ between healthy members.
+        The member's revision, lease IDs and store hash are added under the pseudo-keys `(revision)`,
+        `(leases)` and `(hash)`. A pseudo-key is omitted if it could differ between healthy members in this
+        run.
         """
         kv = self._open_client(cluster, node, serializable=True)
         try:

@@ -19,7 +19,7 @@ _PERMISSION_TYPES = {"r": "READ", "w": "WRITE", "rw": "READWRITE"}
 
 
 class EtcdPermissions:
-    """The part of etcd's client that implements `Permissions`."""
+    """A mixin of `EtcdKV` that manages etcd's users, roles and permissions. It implements `Permissions`."""
 
     _gateway: Gateway
 

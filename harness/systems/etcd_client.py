@@ -263,7 +263,8 @@ def _parse_items(response: Mapping[str, Any]) -> dict[str, Versioned]:
 
 
 def _parse_notification(response: Mapping[str, Any]) -> dict[str, Any]:
-    """Translate a WatchResponse for `Revisioned.notifications`."""
+    """Convert an etcd WatchResponse to a notification in the format that `Revisioned.notifications`
+    returns."""
     if oldest := int(response.get("compact_revision", 0)):
         return {"oldest": oldest}
     if response.get("canceled"):

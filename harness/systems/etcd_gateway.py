@@ -37,9 +37,10 @@ class AccessDenied(Refused):
 
 
 class Gateway:
-    """A connection to a member's JSON API. It logs in when the member requires authentication.
+    """A connection to an etcd member's JSON API (its gRPC gateway). It logs in when the member requires that.
 
-    `tokens` caches the token of each user, and may be shared. With None, the connection never logs in.
+    `tokens` caches each user's authentication token, and several connections may share it. If `tokens` is
+    None, the connection never logs in.
     """
 
     def __init__(self, client: HttpClient, tokens: dict[str, str] | None = None) -> None:

@@ -10,8 +10,11 @@ from splitbrain.harness.systems.search import SearchSpace, Setting
 
 
 def _build_experimental_setting(name: str, *values: str) -> Setting:
-    """Return an optional `Setting` for an etcd flag that some versions lack, and others call
-    `experimental-<name>`."""
+    """Return a `Setting` for an experimental etcd flag.
+
+    The setting is optional, because some versions lack the flag. It has the alias `experimental-<name>`,
+    which other versions use.
+    """
     return Setting(name, values, optional=True, aliases=(f"experimental-{name}",))
 
 

@@ -147,8 +147,9 @@ class Galera(System):
 def _list_exemptions(options: Options) -> tuple[Exemption, ...]:
     """Return the faults after which Galera's documentation permits the loss of data.
 
-    A cluster of several nodes survives one crash. After a second one it may lose its quorum, and an operator
-    may have to bootstrap it again. For a single node, the result depends on when it flushes its log.
+    A cluster of several nodes survives the crash of one node. If two are down at once it may lose its quorum,
+    and an operator may have to bootstrap it again. A single node may lose data in a crash or a power cut,
+    depending on the setting `innodb_flush_log_at_trx_commit`.
     """
     if len(options.nodes) > 1:
         return (Exemption("crash", ONE_CRASH, count=2, recovers=False),)

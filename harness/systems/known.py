@@ -44,7 +44,8 @@ class KnownResult:
     """Whether the run is quick and reliable enough for every change."""
 
     def matches(self, results: _Results) -> bool:
-        """Return whether a run's results show this known result."""
+        """Return whether a run reproduced this result: it has the expected outcome, and its summary or
+        evidence contains the text `shown`."""
         texts = [results.summary, *(one.summary for verdict in results.verdicts for one in verdict.evidence)]
         return results.outcome == self.expected and any(self.shown.lower() in one.lower() for one in texts)
 

@@ -58,8 +58,10 @@ class LeaderLookups:
             raise
 
     def drain_recorded(self) -> list[list[object]]:
-        """Return the leader queries recorded since the last call, each as [at, node, timeout], and forget
-        them."""
+        """Remove and return the leader queries that were recorded since the last call.
+
+        Each query is a list of the fields of `Lookup`: [at, node, timeout].
+        """
         made, self._made = self._made, []
         return [[one.at, one.node, one.timeout] for one in made]
 

@@ -174,7 +174,8 @@ class MongoDB(System):
         return await _find_primary(cluster, options, _list_replica_sets(options)[0])
 
     async def settled(self, cluster: Cluster, options: Options) -> bool:
-        """Return whether every member serves, and has all of its primary's writes."""
+        """Return whether each replica set has one primary, and all its other members are secondaries that
+        have caught up."""
         try:
             for one in _list_replica_sets(options):
                 states = [
@@ -201,8 +202,11 @@ class MongoDB(System):
         return await cluster.client(MongoKV, uri, *concerns, options.reads == "stale", at=node)
 
     async def operate(self, cluster: Cluster, options: Options, node: str, operation: str) -> None:
-        """Perform the maintenance operation on the node's member of each replica set. It fails only if it
-        fails for all of them."""
+        """Perform the maintenance operation on each of the node's mongod processes (one for each replica
+        set).
+
+        A refusal or timeout is raised only if the operation fails on all of those processes.
+        """
 
         async def operate_on_replica_set(one: ReplicaSet) -> None:
             match operation:
@@ -383,9 +387,9 @@ async def _find_primary(cluster: Cluster, options: Options, one: ReplicaSet) -> 
 
 
 async def _await_replication(cluster: Cluster, options: Options, one: ReplicaSet, members: int) -> None:
-    """Wait until `members` members of the replica set have the primary's whole oplog on disk.
+    """Wait until `members` members of the replica set `one` have all of the primary's writes so far.
 
-    Raises one of `_FAILURES`.
+    The writes must be on disk, unless journaling is off. Raises one of `_FAILURES` on an error or a timeout.
     """
     concern = {"w": members, "j": mongodb_settings.is_journaled(options), "wtimeout": 1000}
     note = {"appendOplogNote": 1, "data": {"from": "splitbrain"}, "writeConcern": concern}
@@ -393,7 +397,10 @@ async def _await_replication(cluster: Cluster, options: Options, one: ReplicaSet
 
 
 async def _toggle_priority(cluster: Cluster, options: Options, one: ReplicaSet, node: str) -> None:
-    """Switch the priority of the node's member between 1 and 2. A higher priority takes over as primary."""
+    """Switch the node's election priority in the replica set `one` between 1 and 2.
+
+    A member with a higher priority than the primary takes over from it.
+    """
     primary = await _find_primary(cluster, options, one)
     config = (await _run_command(cluster, primary, one.port, {"replSetGetConfig": 1}))["config"]
     member = config["members"][options.nodes.index(node)]

@@ -76,7 +76,8 @@ def get_setting(options: Options, name: str) -> str:
 
 
 def build_flags(options: Options) -> list[str]:
-    """Return the flags of mongod that the settings ask for."""
+    """Convert the run's settings to command-line flags of mongod, omitting the settings that are not meant as
+    flags."""
     found = []
     for name, value in {**_DEFAULTS, **(options.extra or {})}.items():
         if name.startswith(_PARAMETER):
@@ -100,7 +101,8 @@ def build_replica_set_config(options: Options) -> dict[str, Any]:
 
 
 def is_journaled(options: Options) -> bool:
-    """Return whether a majority write is on the disks of a majority when it is acknowledged."""
+    """Return whether MongoDB acknowledges a write with write concern `majority` only after a majority has it
+    on disk."""
     is_waited_for = build_replica_set_config(options).get("writeConcernMajorityJournalDefault", True)
     words = [word for one in list_configurations(options) for word in (*(one.agent or ()), *build_flags(one))]
     return bool(is_waited_for) and "--nojournal" not in words

@@ -55,7 +55,7 @@ async def fetch_monitoring_data(cluster: Cluster, node: str, path: str) -> Any:
 
 @dataclass(frozen=True, slots=True)
 class Replica:
-    """One server's view of a stream."""
+    """The state of a stream, and its leader and followers, as one NATS server reports them."""
 
     stream: str
     state: Mapping[str, int]
@@ -95,10 +95,11 @@ class Admin:
         return max(named, key=named.count) if named else None
 
     async def measure_streams(self, node: str) -> dict[str, tuple[str | None, int]]:
-        """Return the size and the last sequence number of each stream on the node.
+        """Return, by stream name, the size (as text) and the last sequence number of the node's replica of
+        each stream.
 
-        If the node is not meant to have a replica of a stream, the leader's figures are returned. So a
-        comparison of the nodes finds only differences between real replicas.
+        For a stream that is not placed on this node, return the values of the leader's replica. A comparison
+        of the nodes then finds only differences between real replicas.
         """
         views = await self._fetch_replicas()
         if node not in views:
@@ -199,10 +200,10 @@ class Admin:
         await self._await_peers(leading.stream, len(peers), without=peer)
 
     async def _scale_and_restore(self, node: str) -> None:
-        """Change the stream's number of replicas, and then change it back.
+        """Change the number of replicas of the workload's stream, and then change it back.
 
-        The number rises to five or to the number of nodes, whichever is less. If it is that high already, it
-        drops by one.
+        The temporary number is five or the number of nodes, whichever is less. If the stream already has that
+        many replicas, it loses one instead.
         """
         leading = await self._require_redundancy()
         count, most = len(leading.followers) + 1, min(5, len(self.options.nodes))
@@ -221,10 +222,11 @@ class Admin:
         await self._await_peers(stream, count)
 
     async def _require_redundancy(self) -> Replica:
-        """Return the leader's view of the stream. Raises Refused unless it has three or more current
-        replicas.
+        """Check that the workload's stream has at least three replicas, all up to date, and return the
+        leader's replica.
 
-        If an interrupted change has left too few replicas, their number is restored first.
+        Raises Refused otherwise. If an interrupted resize has left the stream with fewer replicas than the
+        run configures, that number is restored first.
         """
         views = await self._fetch_replicas()
         leading = _find_leader_replica(views, _find_stream_in_use(views))

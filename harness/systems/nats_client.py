@@ -133,9 +133,10 @@ class NatsClient:
         return element
 
     async def _fetch_next_message(self, queue: str) -> Any:
-        """Return the next message, or None if the server reports that there is none.
+        """Return the queue's next message, or None if the server reports that there is none.
 
-        The library's `fetch` raises the same error for an empty queue and for a timeout.
+        This method avoids the NATS library's `fetch`, which raises the same error for an empty queue and for
+        a timeout.
         """
         from nats.errors import NoRespondersError
         from nats.errors import TimeoutError as Silence
@@ -158,9 +159,10 @@ class NatsClient:
         return None
 
     async def _is_destroyed(self, queue: str) -> bool:
-        """Whether the cluster reports that the stream is gone, or that it is empty and has no such consumer.
+        """Return whether the cluster has lost the queue: its stream is gone, or is empty and lacks the
+        queue's consumer.
 
-        Such a queue is empty, so the checker reports its messages as lost.
+        The client treats such a queue as empty, so that the checker reports its messages as lost.
         """
         from nats.js.errors import NotFoundError
 
@@ -221,7 +223,8 @@ class NatsClient:
         return self._bucket
 
     async def _read_entry(self, key: str) -> tuple[Any, int]:
-        """Return the value and the revision that wrote or deleted it, which is 0 for an unused key."""
+        """Return the key's value (None if it is missing), and the revision of its last write or deletion (0
+        if there was none)."""
         from nats.js.errors import NotFoundError
 
         try:

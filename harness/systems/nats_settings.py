@@ -88,8 +88,10 @@ def build_log_stream_config(options: Options) -> dict[str, Any]:
 
 
 def is_log_durable(options: Options) -> bool:
-    """Return whether the log stream keeps all messages on disk. It may not if a setting limits it, or stores
-    it in memory."""
+    """Return whether the log stream is sure to keep all messages on disk.
+
+    The result is False if a `stream.FIELD` setting could limit the stream or store it in memory.
+    """
     return build_log_stream_config(options).keys() <= _HARMLESS_STREAM_FIELDS
 
 

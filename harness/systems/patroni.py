@@ -147,7 +147,10 @@ class Patroni(postgres.Postgres):
         return str(json.loads(response)["patroni"]["version"])
 
     async def leader(self, cluster: Cluster, options: Options) -> str | None:
-        """Return the leader according to most nodes that respond. An isolated node may name an old one."""
+        """Return the leader that a majority of the responding nodes names, or None.
+
+        A majority is needed because an isolated node may still name an earlier leader.
+        """
         votes: list[str | None] = []
 
         async def collect_leader_vote(node: str) -> None:
@@ -183,7 +186,8 @@ class Patroni(postgres.Postgres):
     async def operate(self, cluster: Cluster, options: Options, node: str, operation: str) -> None:
         """Perform a maintenance operation on the node.
 
-        For "switchover", a leader gives up its role, and any other node becomes the new leader.
+        For "switchover", the node hands the leadership to another node if it is the leader, and otherwise
+        takes the leadership over.
         """
         if operation in postgres.STATEMENTS:
             await super().operate(cluster, options, node, operation)
@@ -209,7 +213,8 @@ class Patroni(postgres.Postgres):
 
 
 def _is_parameter_off(options: Options, parameter: str) -> bool:
-    """Return whether the settings turn a parameter of PostgreSQL off for any role."""
+    """Return whether the run's settings turn off a PostgreSQL parameter for any of Patroni's server roles
+    (`ROLES`)."""
     values = [
         patroni_settings.select_postgres_parameters(options, one).get(parameter, "on")
         for one in patroni_settings.ROLES

@@ -99,9 +99,10 @@ def is_synchronous(options: Options) -> bool:
 
 
 def select_postgres_parameters(options: Options, role: str = "") -> dict[str, str]:
-    """Return the settings that are parameters of PostgreSQL, without their prefix.
+    """Return the PostgreSQL parameters among the run's settings, by parameter name.
 
-    With one of `ROLES`, that role's own parameters override the common ones.
+    If `role` is one of Patroni's server roles (`ROLES`), the parameters for that role override the common
+    ones.
     """
     return {
         name.removeprefix(prefix).lower(): text

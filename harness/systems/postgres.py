@@ -185,9 +185,10 @@ class Postgres(System):
 
 
 def _build_path_assignment(options: Options) -> str:
-    """Return a shell line that puts the directory of the `--agent` program first in PATH, or "" without one.
+    """Return a shell line that puts the directory of the `--agent` program first in PATH, or "" if none is
+    given.
 
-    initdb and pg_basebackup then have the same version as the server.
+    The line ensures that initdb and pg_basebackup have the same version as the server.
     """
     directory = dirname(options.agent[0]) if options.agent else ""
     return f'PATH={shlex.quote(directory)}:"$PATH"\n' if directory else ""
@@ -211,7 +212,8 @@ def _is_parameter_off(options: Options, parameter: str) -> bool:
 
 
 def _list_exemptions(options: Options, workload: str) -> tuple[Exemption, ...]:
-    """Return the faults after which the server's parameters permit the workload's anomalies."""
+    """Return the faults after which PostgreSQL may violate the workload's promise, because the run has turned
+    off a durability parameter such as `fsync`."""
     found = []
     is_asynchronous = (
         _is_parameter_off(options, "synchronous_commit")
@@ -240,9 +242,11 @@ async def open_client(cluster: Cluster, options: Options, node: str, primary: st
 
 
 async def have_standbys_caught_up(cluster: Cluster, options: Options, primary: str) -> bool:
-    """Return whether all other nodes stream from the primary, and have replayed its current log.
+    """Return whether all other nodes stream from the primary, and have replayed its log up to the current
+    position.
 
-    The replication state "streaming" is not enough, because it stays while TCP backs off after a partition.
+    The replication state "streaming" is not enough: a standby keeps that state after a partition, even while
+    TCP is still backing off and no data arrives.
     """
     count = "SELECT count(*), pg_current_wal_flush_lsn() FROM pg_stat_replication WHERE state = 'streaming'"
     streaming, _, position = (await query_first_row(cluster, primary, count)).partition("|")

@@ -16,10 +16,11 @@ class Publishing(Protocol):
     """A client of one replicated stream, which the adapter creates when it forms the cluster."""
 
     async def publish(self, messages: Sequence[Any], wait: float) -> Sequence[Record]:
-        """Send the messages without waiting in between, then wait at most `wait` seconds for the responses.
+        """Send all `messages` at once, and then wait at most `wait` seconds for their acknowledgements.
 
-        Returns the messages that were acknowledged since the last call, including those of earlier calls.
-        Without messages it waits for the earlier ones. Never resends a message.
+        Return every message whose acknowledgement arrived since the last call, even if an earlier call sent
+        it. If `messages` is empty, wait for the acknowledgements of earlier messages. A message is never
+        resent.
         """
         ...
 
@@ -28,10 +29,12 @@ class Publishing(Protocol):
         ...
 
     async def read_stream(self, *, restart: bool) -> tuple[Sequence[Record], bool] | None:
-        """Return the stream's next messages and whether they are its last, or None if it does not exist.
+        """Read the next batch of the stream's messages. Return (batch, is_last), or None if the stream does
+        not exist.
 
-        `restart` begins a read at the first message. A read ends only after every message that was
-        acknowledged before it began. It uses the node's own replica if the system allows that.
+        With `restart`, a new pass over the stream begins at its first message. A pass must not end before it
+        has returned every message that was acknowledged before the pass began. Read from the node's own
+        replica if the system allows that.
         """
         ...
 

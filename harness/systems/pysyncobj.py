@@ -114,8 +114,8 @@ class PySyncObj(System):
         return next((one for one in options.nodes if 2 * votes[cluster.address(one)] > len(statuses)), None)
 
     async def settled(self, cluster: Cluster, options: Options) -> bool:
-        """Return whether every node has caught up. Only stale reads need this, so it is True in other read
-        modes."""
+        """Return whether every node has caught up, if the run uses stale reads. In other read modes, return
+        True."""
         return options.reads != "stale" or await self.is_whole(cluster, options)
 
     async def kv(self, cluster: Cluster, options: Options, node: str) -> Client:
@@ -236,7 +236,11 @@ async def _call_all_nodes(cluster: Cluster, options: Options, name: str, timeout
 
 
 def _build_syncobj_conf(options: Options) -> dict[str, Any]:
-    """Return the arguments of `SyncObjConf`. A setting that is not JSON is a string."""
+    """Return the keyword arguments for `SyncObjConf`: the adapter's defaults, overridden by the run's
+    settings.
+
+    A setting's value is parsed as JSON if possible, and otherwise kept as a string.
+    """
     conf: dict[str, Any] = dict(_DEFAULTS)
     for name, text in (options.extra or {}).items():
         try:
@@ -253,7 +257,8 @@ def _build_environment(options: Options) -> dict[str, str]:
 
 
 def _find_setup_error(options: Options) -> str | None:
-    """Return an error message if the agent lacks the library, or if a setting is wrong."""
+    """Return an error message if the nodes' Python interpreter lacks PySyncObj, or if a setting is
+    invalid."""
     conf = _build_syncobj_conf(options)
     for name, value in _REQUIRED.items():
         if conf[name] != value:

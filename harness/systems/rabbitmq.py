@@ -265,7 +265,7 @@ async def _run_setup_expression(cluster: Cluster, node: str, expression: str, fa
 
 
 def _erlang_node_name(cluster: Cluster, node: str) -> str:
-    """Return the node's Erlang name."""
+    """Return the name of the node's broker in the Erlang cluster, "rabbit@ADDRESS"."""
     return f"rabbit@{cluster.address(node)}"
 
 

@@ -143,7 +143,8 @@ class _Channel:
             await self.call(partial(self.channel.confirm_delivery, self._on_confirm))
 
     async def call(self, method: Callable[..., Any]) -> Any:
-        """Call a method of pika that takes a `callback`, and return the callback's argument."""
+        """Call an asynchronous pika method, wait until it invokes its `callback`, and return the value passed
+        to the callback."""
         from pika.exceptions import AMQPError
 
         response = self._response = asyncio.get_running_loop().create_future()

@@ -83,8 +83,10 @@ def build_queue_arguments(options: Options, kind: str) -> dict[str, Any]:
 
 
 def are_messages_kept(options: Options) -> bool:
-    """Return whether a quorum queue keeps all messages. It may not if the settings give it an argument that
-    allows discarding them."""
+    """Return whether a quorum queue is sure to keep all messages.
+
+    The result is False if the settings give the queue an argument that could let it discard messages.
+    """
     return _parse_queue_argument_settings(options).keys() <= _HARMLESS_ARGUMENTS
 
 

@@ -96,7 +96,10 @@ class Redis(System):
         return ("appendonlydir/*.incr.aof",) if record == "log" else ("**",)
 
     async def install(self, cluster: Cluster, options: Options, node: str) -> None:
-        """Write the configuration files. The server and the sentinel record each failover in them."""
+        """Write the configuration files of the Redis server and its sentinel.
+
+        They are written only once, because both programs later record each failover in them.
+        """
         master, *replicas = map(cluster.address, options.nodes)
         server = SERVER if node == options.nodes[0] else f"{SERVER}replicaof {master} 6379\n"
         await cluster.write(node, "redis.conf", server.encode())
@@ -196,7 +199,7 @@ def _list_exemptions(options: Options) -> tuple[Exemption, ...]:
 
 
 def get_server_command(options: Options) -> Sequence[str]:
-    """Return the server's command."""
+    """Return the command that runs a Redis server: the `--agent` option, or else `redis-server`."""
     return options.agent or ["redis-server"]
 
 
@@ -239,7 +242,8 @@ def find_setting_error(options: Options, replicas: int) -> str | None:
 
 
 def _select_server_settings(options: Options) -> dict[str, str]:
-    """Return the settings without those of the clients and the sentinels."""
+    """Return the run's settings that are meant for the Redis server, as opposed to the clients or the
+    sentinels."""
     settings = (options.extra or {}).items()
     return {
         name: value for name, value in settings if name != "wait" and not name.startswith(_SENTINEL_PREFIX)

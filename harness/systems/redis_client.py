@@ -115,7 +115,11 @@ class RedisKV:
         return self._execute(*command, replicas=self._replicas)
 
     def _execute(self, *command: Any, replicas: int = 0) -> Any:
-        """Return the command's reply. A write that too few replicas confirm is indeterminate."""
+        """Send a command to the master, and return its reply.
+
+        If `replicas` is not 0, also wait for that many replicas to confirm the write, and raise Indeterminate
+        if fewer do.
+        """
         with self._master.pipeline(transaction=False) as pipeline:  # WAIT covers only its own connection
             pipeline.execute_command(*command)
             if replicas:

@@ -126,9 +126,10 @@ class RedisCluster(Redis):
         self._removed, self._joining = set(), {}
 
     async def settled(self, cluster: Cluster, options: Options) -> bool:
-        """Return whether every node sees all nodes as healthy, and every replica follows its master.
+        """Return whether every node sees all nodes as healthy, and every replica is connected to its master.
 
-        It first continues the replacements that a fault has interrupted, as an operator would.
+        As a side effect, this method continues any node replacement that a fault has interrupted, as an
+        operator would.
         """
         views = await fetch_views(cluster, options.nodes)
         await self._continue_replacements(cluster, views)
@@ -166,10 +167,11 @@ class RedisCluster(Redis):
     # --- Replicated
 
     async def copy(self, cluster: Cluster, options: Options, node: str) -> Mapping[str, Versioned]:
-        """Return the slot owners as the node sees them, and the workload's keys.
+        """Return the state to compare between nodes: the slot owners that this node sees, and the workload's
+        keys.
 
-        All these keys are in one shard. For a node of another shard, they are read from the master that this
-        node believes to own them.
+        The workload's keys are all in one shard. If the node belongs to another shard, the keys are read from
+        the master that it considers their owner.
         """
         from splitbrain.harness.history import Versioned
 
@@ -254,7 +256,11 @@ class RedisCluster(Redis):
         return min(self._migrations.shards, key=count_replicas)
 
     async def _continue_replacements(self, cluster: Cluster, views: Mapping[str, View]) -> None:
-        """Take the next step of `redis-cli --cluster del-node` and `add-node` on each node that needs one."""
+        """Advance the unfinished node replacements by one step, given each node's view of the cluster.
+
+        Every node is told to forget the removed members, and each new node is told to meet the others and
+        replicate its master. These are the steps of `redis-cli --cluster del-node` and `add-node`.
+        """
         for node, view in views.items():
             for member in view.members:
                 if member.id in self._removed:
@@ -310,7 +316,10 @@ class ClusterKV(RedisKV):
             raise Indeterminate(str(error)) from error
 
     def _execute_and_wait(self, command: tuple[Any, ...], replicas: int) -> Any:
-        """Send the write and WAIT over one connection to the master, bypassing the library's routing."""
+        """Execute a write on the master, and wait until `replicas` replicas have confirmed it.
+
+        Redis's WAIT command covers only its own connection, so this method bypasses the library's routing.
+        """
         master = self._cluster.nodes_manager.get_node_from_slot(SLOT)
         self._master = self._cluster.get_redis_connection(master)
         try:

@@ -171,26 +171,32 @@ class Migrations:
             await _send_ignoring_errors(cluster, others, *setslot, "NODE", taker.id)
 
     def mark_confirmed(self, views: Sequence[View]) -> None:
-        """Mark a migration as confirmed if all nodes agree on the slot's new owner. `views` must have the
-        view of every node."""
+        """Mark each completed slot migration as confirmed if all nodes agree on the slot's new owner.
+
+        `views` must have the view of every node.
+        """
         for slot in self._complete.keys() - self._confirmed:
             owners = [view.find_owner(one) for view in views for one in (slot, self._complete[slot])]
             if None not in owners and len({owner.id for owner in owners if owner}) == 1:
                 self._confirmed.add(slot)
 
     def abandon_unconfirmed(self) -> None:
-        """Stop checking the migrations that are not confirmed yet. Call this when a disk is lost, because it
-        may have held their only record."""
+        """Stop checking the slot migrations whose result not all nodes have seen yet.
+
+        Call this method when a node's disk is wiped, because that disk may have held the only record of such
+        a migration.
+        """
         for slot in self._complete.keys() - self._confirmed:
             self._unchecked.add(slot)
             del self._complete[slot]
 
     def describe_slot_owners(self, view: View, names: Mapping[str, str], node: str) -> dict[str, str]:
-        """Return the slot owners that `node` sees, as entries such as `{"slot 7": "owned by n2"}`.
+        """Return the slot owners in `view`, the view of `node`, as entries such as `{"slot 7": "owned by
+        n2"}`.
 
-        The replica check fails if these entries differ between nodes. An unowned slot or a reverted migration
-        must fail it even if all nodes agree, so its entry has the node's name in the key. `names` maps
-        addresses to nodes.
+        The harness compares these entries between nodes, and fails the run if they differ. An unowned slot or
+        a reverted migration is an error even if all nodes agree on it. Its entry therefore has the node's
+        name in the key, which makes the nodes differ. `names` maps addresses to node names.
         """
         members = view.list_owners()
         owners = [names.get(one.address, one.id) if one else "no node" for one in members]

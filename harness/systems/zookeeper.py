@@ -188,9 +188,10 @@ class ZooKeeper(System):
     # --- Reconfigurable
 
     async def forget(self, cluster: Cluster, options: Options, node: str) -> None:
-        """Remove the server from the ensemble, and then wipe its data.
+        """Remove the server from the ensemble, wipe its data, and add it again as a new voter.
 
-        In this order, no quorum relies on writes that the server has acknowledged and lost.
+        The removal comes first, so that no quorum relies on writes that the server has acknowledged and then
+        lost.
         """
         async with asyncio.timeout(_RECONFIGURATION_SECONDS):
             await _ensure_role(cluster, options, node, None)
@@ -213,7 +214,10 @@ class ZooKeeper(System):
         return all(await asyncio.gather(*map(has_all_voters, options.nodes)))
 
     async def hand_over(self, cluster: Cluster, options: Options, node: str) -> bool:
-        """Demote the leader. ZooKeeper itself picks the successor, which may be another node."""
+        """Force an election by briefly demoting the leader, and return whether `node` leads afterwards.
+
+        ZooKeeper itself picks the successor, which may be another node.
+        """
         leader = await self.leader(cluster, options)
         if leader not in (None, node):
             await _demote_and_promote(cluster, options, str(leader))
@@ -232,8 +236,8 @@ async def _open_admin(cluster: Cluster, node: str) -> AsyncIterator[Any]:
 async def _demote_and_promote(cluster: Cluster, options: Options, node: str) -> None:
     """Demote the node to an observer, and then promote it to a voter again.
 
-    If the ensemble already has an observer, only promote that one. A fault may prevent the promotion. The
-    ensemble is then still valid, with one voter less.
+    A fault may prevent the promotion, which leaves a valid ensemble with one voter less. So if the ensemble
+    already has an observer, promote that observer instead, and demote no node.
     """
     async with _open_admin(cluster, node) as admin:
         roles, version = await admin.read_members()

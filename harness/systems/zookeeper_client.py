@@ -198,7 +198,8 @@ class ZooKeeperAdmin(_Session):
         return found
 
     def read_members(self) -> tuple[dict[int, str], int]:
-        """Return each member's role, "participant" or "observer", by id, and the configuration's version."""
+        """Return a mapping from server ID to role ("participant" or "observer"), and the version of the
+        ensemble's configuration."""
         self._request("sync", "/zookeeper/config")
         lines = self._request("get", "/zookeeper/config")[0].decode().split()
         entries = dict(line.split("=", 1) for line in lines)
@@ -210,7 +211,12 @@ class ZooKeeperAdmin(_Session):
         return roles, version
 
     def reconfigure(self, joining: str | None, leaving: str | None, version: int) -> None:
-        """Add, change or remove a member. Raises Refused unless the configuration still has this version."""
+        """Change the ensemble's members. Raises Refused if the version of its configuration is no longer
+        `version`.
+
+        `joining` is the `server.N=...` line of a member to add or change. `leaving` is the ID of a member to
+        remove.
+        """
         try:
             self._request("reconfig", joining, leaving, None, version)
         except BadVersionError as error:

@@ -53,9 +53,10 @@ def build_command(options: Options) -> list[str]:
 
 
 def build_script(options: Options, *arguments: str) -> str:
-    """Return a shell script that runs a Java class, with the class data archive if the node can see one.
+    """Return a shell script that runs Java with `arguments`, which name a class and its arguments.
 
-    Without an archive, the JVM lists the classes that it loads, for `create_archive`.
+    The script uses the class data sharing archive, which speeds up the JVM's start, if the node can see one.
+    Otherwise it makes the JVM list the classes that it loads, so that `create_archive` can build an archive.
     """
     archive = shlex.quote(str(_locate_archive(options)))
     fallback = f"-XX:DumpLoadedClassList={_CLASS_LIST}"
@@ -108,7 +109,11 @@ def _to_property_name(name: str) -> str:
 
 @cache
 def _list_jars(java: tuple[str, ...]) -> Sequence[Path]:
-    """Return the jars on the command's class path, or in the `lib` beside a wrapper's `bin` directory."""
+    """Return the jar files on the class path of the command `java`.
+
+    If the command has no class path flag, it is assumed to be a script in `PREFIX/bin`, with its jars in
+    `PREFIX/lib`.
+    """
     flags = [at for at, word in enumerate(java[:-1]) if word in ("-cp", "-classpath", "--class-path")]
     entries = java[flags[-1] + 1].split(":") if flags else [f"{Path(java[0]).parent.parent}/lib/*"]
     jars = []
@@ -133,7 +138,10 @@ def _read_setting_names(java: tuple[str, ...]) -> frozenset[str]:
 
 
 def _locate_archive(options: Options) -> Path:
-    """Return the archive's path. It depends on the command and on the versions of the JVM and the jars."""
+    """Return the path of the JVM's class data sharing archive in the user's cache directory.
+
+    The file's name is a hash of the Java command, and of the modification times of the JVM and the jars.
+    """
     java = tuple(_get_java_command(options))
     programs = [Path(found) for name in (java[0], "java") if (found := shutil.which(name))]
     files = [*programs, *_list_jars(java)]

@@ -35,7 +35,7 @@ FIRST_N0 = "add --setting=first=n0"
 
 @dataclass
 class _Process:
-    """The state of one process of a node's program, from its start to its exit."""
+    """The hub's state for one process of a node's program. A restart of the node creates a new instance."""
 
     writer: asyncio.StreamWriter | None = None
     ready: bool = False
@@ -73,14 +73,19 @@ class Hub:
         """By client and msg_id: the node that was asked, and the reply."""
 
     def attach_process(self, node: str) -> None:
-        """Connect to the node's new process in the background, and initialize it."""
+        """Start a background task that connects to the node's newly started program and sends it Maelstrom's
+        `init` message."""
         if node in self._attending:
             self._attending[node].cancel()
         self._processes[node] = process = _Process()
         self._attending[node] = asyncio.create_task(self._keep_connected(node, process))
 
     def check_ready(self, node: str) -> None:
-        """Raise Refused if the node takes no requests, and SetupError if a program broke the protocol."""
+        """Check that the node can take client requests.
+
+        Raises Refused if its program is not running or has not answered `init`. Raises SetupError if any
+        node's program has violated Maelstrom's protocol.
+        """
         if self._mistake:
             raise SetupError(self._mistake)
         if self._processes[node].writer is None:
@@ -219,10 +224,10 @@ class Hub:
             request[1].set_result(report.body)
 
     def explain_start_failure(self, failure: str) -> str:
-        """Return the error message `failure`, extended by its likely cause.
+        """Return the error message to show for a program that exited or hung before it was ready.
 
-        The message is about a program that exited or hung before it was ready. If a program has broken the
-        protocol, that is returned instead.
+        If a program has violated Maelstrom's protocol, the message describes that violation. Otherwise it is
+        `failure`, with a hint about node numbering unless the nodes are already numbered from n0.
         """
         if self._mistake or self.settings.first == "n0":
             return self._mistake or failure
@@ -230,9 +235,10 @@ class Hub:
         return f"{first} (if the program numbers the nodes from n0, {FIRST_N0}){newline}{log}"
 
     def fail_all_requests(self, mistake: str) -> SetupError:
-        """Fail all requests because a program broke the protocol, and return the error.
+        """Fail all pending and future requests with a SetupError, and return that error.
 
-        Only the first mistake is reported, because it usually repeats.
+        `mistake` describes how a program violated Maelstrom's protocol. Only the first violation is reported,
+        because it usually repeats.
         """
         self._mistake = self._mistake or mistake
         for _, reply in self._requests.values():

@@ -18,8 +18,10 @@ MESSAGES_MAX = 200_000
 
 
 class Report(msgspec.Struct):
-    """A notification from a node's relay to the hub that the node has sent a message. If `to` is None, the
-    node has received a message instead."""
+    """A notification from a node's relay to the hub that the node has sent or received a message.
+
+    `to` is the destination of a sent message, and None for a received one.
+    """
 
     at: float
     id: str
@@ -38,10 +40,11 @@ class Clock:
     offset: float = math.inf
 
     def observe_timestamp(self, at: float, now: float) -> Moment:
-        """Pair the relay's timestamp `at` with this clock, so that it can be converted to the hub's time
-        later.
+        """Update the estimate of `offset` from a relay's timestamp `at`, which reached the hub at the hub's
+        time `now`.
 
-        Also improve the estimate of `offset` from `now`, the hub's time at which the timestamp arrived.
+        Return the pair (this clock, `at`), which can be converted to the hub's time later, when the estimate
+        is better.
         """
         self.offset = min(self.offset, now - at)
         return self, at
@@ -78,7 +81,8 @@ class Journal:
             self._delivered.setdefault(id_, moment)
 
     def steps(self) -> list[dict[str, Any]]:
-        """Return the messages in time order, with the fields of `protocol.Step`."""
+        """Return the recorded messages in time order, for the report. Each is a dict with the fields of
+        `protocol.Step`."""
         steps = sorted(self._build_steps(), key=lambda step: step["at"])
         if steps:
             steps[0]["left_out"] = self._left_out

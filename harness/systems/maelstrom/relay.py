@@ -66,7 +66,8 @@ def summarize_body(body: dict[str, Any]) -> str:
 class _LimitExceeded(Exception):
     """The error for program output that exceeds a limit, such as the nesting depth of a message.
 
-    Its message describes that output, and is shown to the user after the words "n1 printed".
+    The exception's text describes the output. It completes a sentence such as "n1 printed ...", which the
+    user sees.
     """
 
 

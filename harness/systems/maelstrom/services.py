@@ -38,7 +38,8 @@ class DefiniteErrorCode(IntEnum):
 
 
 class Services:
-    """The three key-value stores and the timestamp oracle, which all nodes share."""
+    """Maelstrom's built-in services, which any node can call: three key-value stores and a timestamp
+    oracle."""
 
     def __init__(self) -> None:
         self._stores = {

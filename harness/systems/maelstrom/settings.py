@@ -36,8 +36,10 @@ class Settings(msgspec.Struct, frozen=True):
         return msgspec.convert(given, cls, strict=False)
 
     def map_node_ids(self, nodes: Sequence[str]) -> dict[str, str]:
-        """Map each of the harness's node names to the node's ID in Maelstrom's messages, in the order of
-        `node_ids`."""
+        """Return a mapping from the harness's node names to the nodes' IDs in Maelstrom's messages.
+
+        The entries are in the order in which the `init` message lists the IDs.
+        """
         if self.first == "n1":
             return {node: node for node in nodes}
         return {nodes[-1]: "n0"} | {node: node for node in nodes[:-1]}
