@@ -54,7 +54,7 @@ class Clock:
     async def invoke(self, environment: Environment, operation: Operation) -> Any:
         cluster = environment.cluster
         if operation.f == CHECK_OFFSETS:
-            return {"offsets": await self._read_offsets(environment)}
+            return {"offsets": await self._measure_clock_offsets(environment)}
         if operation.f == "stop-clock":
             for node in cluster.nodes:
                 await cluster.set_clock(node, NO_SKEW)
@@ -69,9 +69,9 @@ class Clock:
         self._skewed.update(skews)
         for node, skew in skews.items():
             await cluster.set_clock(node, skew)
-        return {"clocks": {node: _describe_skew(skew) for node, skew in skews.items()}, **note}
+        return {"clocks": {node: _convert_skew_to_dict(skew) for node, skew in skews.items()}, **note}
 
-    async def _read_offsets(self, environment: Environment) -> dict[str, float]:
+    async def _measure_clock_offsets(self, environment: Environment) -> dict[str, float]:
         """Return the offset in seconds of each clock that was skewed, except on dead and paused nodes."""
         found = {}
         for node in environment.cluster.nodes:
@@ -95,7 +95,7 @@ def _draw_skew(random: Random, kind: str | None, able: frozenset[str]) -> Skew:
     return Skew(offset if "clock offset" in able else 0.0, rate=rate if "clock rate" in able else 1.0)
 
 
-def _describe_skew(skew: Skew) -> dict[str, float]:
+def _convert_skew_to_dict(skew: Skew) -> dict[str, float]:
     """Convert a clock skew to a dict for the history. It has `offset`, `rate`, and any other field that is
     not zero."""
     return {name: value for name, value in asdict(skew).items() if value or name in ("offset", "rate")}

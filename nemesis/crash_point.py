@@ -58,7 +58,7 @@ class CrashPoint:
     async def invoke(self, environment: Environment, operation: Operation) -> Any:
         if operation.f == "stop-crash-point":
             return await self._stop_fault(environment)
-        plan = await _draw_plan(environment, operation.value)
+        plan = await _draw_crash_plan(environment, operation.value)
         plan |= await targets.report_nodes_without_writes(environment, plan["nodes"])
         if plan["record"] == "any":  # so that the next flush is of a vote, and not of the leader's entries
             await self._kill_leader(environment, plan)
@@ -76,11 +76,13 @@ class CrashPoint:
             self._schedule_restart(environment, leader, plan["absence"], plan)
 
     async def _set_crash_point(self, environment: Environment, node: str, plan: Mapping[str, Any]) -> None:
-        def on_crash() -> None:
+        def record_crash_and_schedule_restart() -> None:
             self._crashed.add(node)
             self._schedule_restart(environment, node, plan["boot"], plan)
 
-        await environment.cluster.set_trap(node, plan["step"], plan["record"], on_crash)
+        await environment.cluster.set_trap(
+            node, plan["step"], plan["record"], record_crash_and_schedule_restart
+        )
 
     def _schedule_restart(
         self, environment: Environment, node: str, delay: float, plan: Mapping[str, Any]
@@ -106,7 +108,7 @@ class CrashPoint:
             if plan.get("target") == VOTERS and plan["leader"] not in environment.taken:
                 await environment.start(plan["leader"])  # otherwise no majority could elect a leader
 
-        def on_restart_done(task: asyncio.Task[None]) -> None:
+        def record_restart_result(task: asyncio.Task[None]) -> None:
             self._restarts.pop(task, None)
             error = None if task.cancelled() else task.exception()
             if error is not None:  # any error means that the node is not running as recorded
@@ -114,7 +116,7 @@ class CrashPoint:
 
         task = asyncio.get_running_loop().create_task(restart_after_delay())
         self._restarts[task] = False
-        task.add_done_callback(on_restart_done)
+        task.add_done_callback(record_restart_result)
 
     async def _stop_fault(self, environment: Environment) -> Any:
         """Clear all crash points and restart the dead nodes.
@@ -154,7 +156,7 @@ async def _find_surviving_record_holders(environment: Environment, plan: Mapping
     return [node for node in home.nodes[: home.servers] if node not in away]
 
 
-async def _draw_plan(environment: Environment, given: Any) -> dict[str, Any]:
+async def _draw_crash_plan(environment: Environment, given: Any) -> dict[str, Any]:
     """Return the plan of a crash-point fault: its target, step and record, with randomly chosen nodes and
     restart delays.
 

@@ -60,7 +60,7 @@ class Disk:
         nodes, note = await targets.choose_nodes(environment, target)
         if condition in _PERMANENT:
             if not isinstance(given, Mapping):
-                nodes = self._limit_to_minority(environment, nodes)
+                nodes = self._limit_damage_to_minority(environment, nodes)
             damage = cluster.rot if condition == "rotten" else cluster.misdirect
             files = environment.system.files("log")
             note["damaged"] = {node: await damage(node, "log", files) for node in nodes}
@@ -73,7 +73,7 @@ class Disk:
                 await cluster.set_disk(node, condition)
         return {"target": targets.get_target_name(target), "nodes": nodes, "condition": condition, **note}
 
-    def _limit_to_minority(self, environment: Environment, nodes: Sequence[str]) -> list[str]:
+    def _limit_damage_to_minority(self, environment: Environment, nodes: Sequence[str]) -> list[str]:
         """Return those of `nodes` whose log can be corrupted while a majority of the servers stays undamaged.
 
         A server with a corrupt log may never start again, and a cluster without a majority cannot be tested.

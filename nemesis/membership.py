@@ -52,11 +52,11 @@ class Membership:
 
     async def invoke(self, environment: Environment, operation: Operation) -> Any:
         try:
-            return await self._perform_operation(environment, operation)
+            return await self._start_or_stop_fault(environment, operation)
         finally:
             environment.taken.clear()
 
-    async def _perform_operation(self, environment: Environment, operation: Operation) -> Any:
+    async def _start_or_stop_fault(self, environment: Environment, operation: Operation) -> Any:
         if operation.f == "stop-membership":
             environment.taken.update(self._lost, self._stopped)
             for node in list(self._lost):
@@ -85,7 +85,7 @@ class Membership:
             and (why := await self._explain_unsafe_disk_loss(environment, nodes[0]))
         ):
             done, note = "restart", {"note": f"{why}: it was only restarted"}
-        if not await self._perform_change(environment, system, done, nodes):
+        if not await self._apply_membership_change(environment, system, done, nodes):
             note = {"note": f"{nodes[0]} was not made the leader"}
         return {"target": target_name, "change": change, "nodes": nodes, "waited": waited, **note}
 
@@ -108,7 +108,7 @@ class Membership:
         others = nodes[1:2] or [node for node in running if node not in nodes]
         return nodes[:1] + environment.random.sample(others, min(1, len(others)))
 
-    async def _perform_change(
+    async def _apply_membership_change(
         self, environment: Environment, system: Any, change: str, nodes: Sequence[str]
     ) -> bool:
         """Apply a membership change to the nodes. Return False if it was a leadership hand-over that failed,
@@ -138,7 +138,7 @@ class Membership:
             case "clone", [node, other]:
                 await cluster.kill(node)
                 self._lost.append(node)
-                with _as_injection_error(f"{node} cannot be made a clone of {other}"):
+                with _convert_errors_to_injection_error(f"{node} cannot be made a clone of {other}"):
                     await system.impersonate(cluster, environment.options, node, other)
                 await environment.start(node)
             case _:
@@ -160,7 +160,7 @@ class Membership:
     async def _replace_node(self, environment: Environment, node: str) -> None:
         """Remove the stopped node from the cluster, wipe its data, and start it as a new member."""
         system: Any = environment.system
-        with _as_injection_error(f"{node} cannot be replaced"):
+        with _convert_errors_to_injection_error(f"{node} cannot be replaced"):
             await system.forget(environment.cluster, environment.options, node)
         await environment.start(node)
         self._lost.remove(node)
@@ -182,7 +182,7 @@ class Membership:
 
 
 @contextmanager
-def _as_injection_error(what: str) -> Iterator[None]:
+def _convert_errors_to_injection_error(what: str) -> Iterator[None]:
     """Turn an error of the adapter into an InjectionError whose message begins with `what`."""
     try:
         yield

@@ -178,7 +178,7 @@ class MomentTriggeredNemesis:
         self._logs = None
         given = operation.value if isinstance(operation.value, Mapping) else {}
         if "deposed" in given:
-            await _repeat_election(environment, given)
+            await _replay_election(environment, given)
         if "moment" in given:
             repeated = await self._nemesis.invoke(environment, operation)
             kept = ("moment", "missed", "deposed", *(["waited"] if "deposed" in given else []))
@@ -262,7 +262,7 @@ async def _cause_election(environment: Environment, note: dict[str, Any]) -> Non
         await asyncio.sleep(_POLL_SECONDS)
 
 
-async def _repeat_election(environment: Environment, recorded: Mapping[str, Any]) -> None:
+async def _replay_election(environment: Environment, recorded: Mapping[str, Any]) -> None:
     """Replay an election from a recorded run: depose the same leader, and wait for the recorded time."""
     loop = asyncio.get_running_loop()
     deposed, due = recorded["deposed"], loop.time() + recorded["waited"]
@@ -299,7 +299,7 @@ class _LogFollower:
 
     def __init__(self, cluster: Cluster) -> None:
         self._paths = {node: cluster.log(node) for node in cluster.nodes}
-        self._read = {node: _file_size(path) for node, path in self._paths.items()}
+        self._read = {node: _get_file_size(path) for node, path in self._paths.items()}
 
     async def await_line(self, text: str) -> str:
         """Wait until `text` appears in the log of any node, and return that node."""
@@ -314,12 +314,12 @@ class _LogFollower:
             await asyncio.sleep(_LOG_POLL_SECONDS)
 
 
-def _file_size(log: Path) -> int:
+def _get_file_size(log: Path) -> int:
     return log.stat().st_size if log.exists() else 0
 
 
 def _read_from_offset(log: Path, start: int) -> bytes:
-    if _file_size(log) <= start:
+    if _get_file_size(log) <= start:
         return b""
     with log.open("rb") as file:
         file.seek(start)

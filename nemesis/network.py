@@ -73,7 +73,7 @@ class Network:
 
     async def invoke(self, environment: Environment, operation: Operation) -> Any:
         cluster, distances = environment.cluster, environment.options.distances()
-        reset = await self._stop_repeating()
+        reset = await self._cancel_background_tasks()
         if operation.f == "stop-network":
             await cluster.shape(distances)
             return reset
@@ -91,7 +91,7 @@ class Network:
         await cluster.shape(shaped)
         if repeats.flap_seconds:
             self._repeat_in_background(
-                repeats.flap_seconds, _make_shape_cycler(cluster.shape, distances, shaped)
+                repeats.flap_seconds, _make_link_shape_rotator(cluster.shape, distances, shaped)
             )
         if repeats.reset_seconds:
             await self._reset_connections(environment, links)
@@ -112,7 +112,7 @@ class Network:
 
         self._repeating.append(asyncio.get_running_loop().create_task(repeat_forever()))
 
-    async def _stop_repeating(self) -> dict[str, Any]:
+    async def _cancel_background_tasks(self) -> dict[str, Any]:
         """Cancel the background tasks that flap links and reset connections.
 
         Returns {"reset": count} for the history, or {} if nothing was reset. Raises InjectionError if a task
@@ -130,7 +130,7 @@ class Network:
         return fields
 
 
-def _make_shape_cycler(
+def _make_link_shape_rotator(
     shape: Callable[[Any], Awaitable[None]], *shapes: Mapping[Link, Shape]
 ) -> Callable[[], Awaitable[None]]:
     """Return an async function that passes the next of `shapes` to `shape` on each call, and starts over

@@ -1,8 +1,9 @@
 """Repeats faults that missed.
 
-A fault that finds every node down waits until another fault's stop has started some (`RetryAfterRestart`). A
-kind that has not taken effect by the end of the main phase gets more turns, alone, on the healed cluster
-(`build_package_with_spare_faults`; `harness.run.phases` decides when).
+A fault that finds every node down waits until another fault's stop has started some nodes
+(`RetryingFaultSchedule`). A kind of fault that has had no effect by the end of the main phase is injected
+again, alone, on the healed cluster (`build_package_with_spare_faults`; `harness.run.phases` decides
+when).
 """
 
 from __future__ import annotations
@@ -36,7 +37,7 @@ SPARE_TURN_SECONDS = 4.0
 """The length of a spare fault and the quiet after it, unless the system needs longer."""
 
 
-class RetryAfterRestart(GeneratorWrapper, frozen=True):
+class RetryingFaultSchedule(GeneratorWrapper, frozen=True):
     """A wrapper around a fault schedule that retries a fault if it had no running node to hit.
 
     The schedule is suspended until a node has been restarted. Then the fault is repeated, and the schedule
@@ -67,11 +68,11 @@ class RetryAfterRestart(GeneratorWrapper, frozen=True):
         if not isinstance(again, Operation):
             return PENDING
         assert again.time is not None
-        return again, RetryAfterRestart(self.source, self.late + again.time - self.order.time, again)
+        return again, RetryingFaultSchedule(self.source, self.late + again.time - self.order.time, again)
 
     def update(self, context: Context, event: Op) -> Generator:
         updated = GeneratorWrapper.update(self, context, event)
-        assert isinstance(updated, RetryAfterRestart)
+        assert isinstance(updated, RetryingFaultSchedule)
         if self.order is None or not isinstance(event.value, Mapping) or not is_fault(event.f):
             return updated
         if event.f == self.order.f and event.value.get(ALL_DOWN):
@@ -112,6 +113,6 @@ def build_package_with_spare_faults(
 
     return replace(
         package,
-        generator=package.generator if timing.alone else RetryAfterRestart(gen.lift(package.generator)),
+        generator=package.generator if timing.alone else RetryingFaultSchedule(gen.lift(package.generator)),
         spare=dict.fromkeys(package.kinds, SpareFaults(draw_spare_schedule, seconds)),
     )

@@ -72,7 +72,11 @@ class Resources:
         ended = [node for node in hit if not cluster.running(node) and not ends[node].expected]
         known = {*ended, *self._closed}
         self._closed.clear()
-        lacked = [node for node in hit if node in known or _has_logged_shortage(cluster.log(node), hit[node])]
+        lacked = [
+            node
+            for node in hit
+            if node in known or _has_logged_resource_shortage(cluster.log(node), hit[node])
+        ]
         fields = {"lacked": lacked} if self._limits.processor == 1.0 else {}
         return {"nodes": await restart_nodes(environment, ended), **fields}
 
@@ -86,7 +90,7 @@ async def _is_refusing_connections(cluster: Cluster, node: str) -> bool:
     return bool(done.stdout)
 
 
-def _has_logged_shortage(log: Path, since: int) -> bool:
+def _has_logged_resource_shortage(log: Path, since: int) -> bool:
     """Return whether the log mentions running out of memory or file descriptors after the byte offset
     `since`."""
     with log.open("rb") as file:
@@ -94,7 +98,7 @@ def _has_logged_shortage(log: Path, since: int) -> bool:
         return _SHORTAGE_MESSAGE.search(file.read()) is not None
 
 
-def _make_factory(name: str) -> Factory:
+def _make_package_factory(name: str) -> Factory:
     limits, colour = KINDS[name]
 
     def build_package(nodes: int, timing: Timing, random: Random, able: frozenset[str]) -> Package:
@@ -112,4 +116,4 @@ def _make_factory(name: str) -> Factory:
     return build_package
 
 
-processor, memory, descriptors = map(_make_factory, KINDS)
+processor, memory, descriptors = map(_make_package_factory, KINDS)

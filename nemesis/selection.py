@@ -67,7 +67,7 @@ def build_package(
     skipped: dict[str, str] = {}
     in_part: dict[str, str] = {}
     together = nodes >= _ENOUGH_NODES or not timing.fault_seconds
-    factories = _order_factories(targets, known, from_record)
+    factories = _list_factories_in_heal_order(targets, known, from_record)
     taking_turns = [
         name
         for name, factory in factories.items()
@@ -129,7 +129,7 @@ def _parse_targets(
     return found
 
 
-def _order_factories(
+def _list_factories_in_heal_order(
     names: Iterable[str], known: Mapping[str, Factory], from_record: bool
 ) -> Mapping[str, Factory]:
     """Return the factories of the named nemeses, in the order in which their faults are healed. Users' own

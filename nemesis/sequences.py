@@ -51,7 +51,7 @@ def is_fault_sequence(timing: Timing) -> bool:
 def schedule_sequence(kind: str, nodes: int, timing: Timing, random: Random) -> list[Operation]:
     """Return the start and stop operations of a fault sequence, such as `rolling`, up to the time limit.
     `timing.targets` names the sequence."""
-    steps = _SequenceSteps(kind, nodes, timing, random)
+    steps = _FaultSequencePlanner(kind, nodes, timing, random)
     draw = {
         ROLLING: steps.draw_rolling_steps,
         RELAPSE: steps.draw_relapse_steps,
@@ -67,7 +67,7 @@ def schedule_sequence(kind: str, nodes: int, timing: Timing, random: Random) -> 
     return schedule
 
 
-class _SequenceSteps:
+class _FaultSequencePlanner:
     """Generates the endless, random steps of the fault sequences `rolling`, `relapse` and `successive`.
 
     A step is a pair: the target of a fault to start (None to stop the fault), and the seconds until the next

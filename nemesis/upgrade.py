@@ -38,7 +38,7 @@ class Upgrade:
     async def invoke(self, environment: Environment, operation: Operation) -> Any:
         if operation.f == "stop-upgrade":
             nodes = [node for node in environment.cluster.nodes if node in environment.changed]
-            await self._restart_in_turn(environment, nodes, environment.options)
+            await self._restart_nodes_one_by_one(environment, nodes, environment.options)
             environment.changed.clear()
             return {"nodes": nodes}
         loop = asyncio.get_running_loop()
@@ -46,7 +46,7 @@ class Upgrade:
         nodes, note = await targets.choose_nodes(environment, operation.value)
         waited = round(loop.time() - began, 9)
         environment.plans.append((loop.time(), operation.f, {"nodes": nodes}))
-        await self._restart_in_turn(environment, nodes, environment.options.upgraded())
+        await self._restart_nodes_one_by_one(environment, nodes, environment.options.upgraded())
         to = list(map(redaction.redact_assignment, environment.options.upgrade_to))
         return {
             "target": targets.get_target_name(operation.value),
@@ -56,7 +56,7 @@ class Upgrade:
             **note,
         }
 
-    async def _restart_in_turn(
+    async def _restart_nodes_one_by_one(
         self, environment: Environment, nodes: Sequence[str], options: Options
     ) -> None:
         """Restart the nodes one at a time with `options`, and wait for the cluster to be ready after each.

@@ -92,17 +92,17 @@ class InteractiveAtomicClient:
         self.close = client.close
 
     async def read(self, keys: Sequence[str]) -> Mapping[str, Any]:
-        async with self._transaction() as client:
+        async with self._open_transaction() as client:
             return {key: await client.read(key) for key in keys}
 
     async def change(self, keys: Sequence[str], change: Change) -> None:
-        async with self._transaction() as client:
+        async with self._open_transaction() as client:
             for key, value in change({key: await client.read(key) for key in keys}).items():
                 await client.write(key, value)
 
     async def perform(self, micros: list[list[Any]]) -> list[list[Any]]:
         done = []
-        async with self._transaction() as client:
+        async with self._open_transaction() as client:
             for f, key, argument in micros:
                 match f:
                     case "r":
@@ -118,7 +118,7 @@ class InteractiveAtomicClient:
         return done
 
     @asynccontextmanager
-    async def _transaction(self) -> AsyncIterator[Interactive]:
+    async def _open_transaction(self) -> AsyncIterator[Interactive]:
         try:
             await self._client.begin()
             yield self._client

@@ -8,7 +8,7 @@ from splitbrain.checkers.stats import Stats
 from splitbrain.harness.test import Checker, Test
 
 
-def common_checkers(test: Test) -> tuple[Checker, ...]:
+def build_common_checkers(test: Test) -> tuple[Checker, ...]:
     """Return the checkers that most workloads share: availability after the last fault, operation counts and
     latency."""
     return Availability(test.system.recovery_bound(test.options)), Stats(), Performance()

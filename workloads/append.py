@@ -18,7 +18,7 @@ from splitbrain.harness.generator import Operation, Source
 from splitbrain.harness.test import Checker, Client, Test, Workload
 from splitbrain.harness.worlds import Cluster
 from splitbrain.workloads._atomic import open_atomic_client
-from splitbrain.workloads._checkers import common_checkers
+from splitbrain.workloads._checkers import build_common_checkers
 from splitbrain.workloads._transactions import (
     PROBE,
     TransactionClient,
@@ -53,4 +53,6 @@ class Append(Workload):
         return TransactionClient(await open_atomic_client(test, cluster, node))
 
     def checkers(self, test: Test) -> Sequence[Checker]:
-        return Isolation(Transactions(self.model, consistency_models(test.promise))), *common_checkers(test)
+        return Isolation(Transactions(self.model, consistency_models(test.promise))), *build_common_checkers(
+            test
+        )

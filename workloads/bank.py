@@ -18,7 +18,7 @@ from splitbrain.harness.systems.clients import Refused
 from splitbrain.harness.test import Checker, Client, Test, Workload
 from splitbrain.harness.worlds import Cluster
 from splitbrain.workloads._atomic import AtomicClient, open_atomic_client
-from splitbrain.workloads._checkers import common_checkers
+from splitbrain.workloads._checkers import build_common_checkers
 
 ACCOUNTS = tuple(f"account{number}" for number in range(8))
 BEGINNING = 100
@@ -44,7 +44,7 @@ class Bank(Workload):
         return BankClient(await open_atomic_client(test, cluster, node))
 
     def checkers(self, test: Test) -> Sequence[Checker]:
-        return Balances(BEGINNING * len(ACCOUNTS)), *common_checkers(test)
+        return Balances(BEGINNING * len(ACCOUNTS)), *build_common_checkers(test)
 
 
 def _draw_transfer(context: Context) -> Operation:

@@ -28,10 +28,10 @@ class CoordinatesWorkload(Workload):
     rate = 10.0
 
     def generator(self, test: Test) -> Source:
-        def draw_request(context: Context) -> Operation:
+        def draw_distance_request(context: Context) -> Operation:
             return Operation("coordinates", time=max(context.time, nanoseconds(SETTLED)))
 
-        return draw_request
+        return draw_distance_request
 
     def probe(self) -> Operation:
         return Operation("coordinates")

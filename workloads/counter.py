@@ -16,7 +16,7 @@ from splitbrain.harness.generator import Operation, Source
 from splitbrain.harness.systems.clients import Counting
 from splitbrain.harness.test import Checker, Client, Test, Workload
 from splitbrain.harness.worlds import Cluster
-from splitbrain.workloads._checkers import common_checkers
+from splitbrain.workloads._checkers import build_common_checkers
 from splitbrain.workloads._settled import delay_by_staleness_bound
 
 KEY = "counter"
@@ -50,7 +50,7 @@ class Counter(Workload):
         return (
             bounds,
             *([Linearizable("counter")] if model == "linearizable" else []),
-            *common_checkers(test),
+            *build_common_checkers(test),
         )
 
 

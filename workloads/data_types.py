@@ -15,7 +15,7 @@ from splitbrain.harness.generator import Operation
 from splitbrain.harness.systems.clients import Collections
 from splitbrain.harness.test import Checker, Client, Test, Workload
 from splitbrain.harness.worlds import Cluster
-from splitbrain.workloads._checkers import common_checkers
+from splitbrain.workloads._checkers import build_common_checkers
 
 
 class DataType(Workload):
@@ -33,7 +33,7 @@ class DataType(Workload):
         return CollectionClient(await test.kv(cluster, node, "apply"))
 
     def checkers(self, test: Test) -> Sequence[Checker]:
-        return Linearizable(self.model), *common_checkers(test)
+        return Linearizable(self.model), *build_common_checkers(test)
 
 
 class Stack(DataType):

@@ -15,7 +15,7 @@ from splitbrain.harness.systems.clients import Echoing
 from splitbrain.harness.test import Checker, Client, Test, Workload
 from splitbrain.harness.verdict import Evidence, Verdict
 from splitbrain.harness.worlds import Cluster
-from splitbrain.workloads._checkers import common_checkers
+from splitbrain.workloads._checkers import build_common_checkers
 
 EVIDENCE_MAX = 5
 
@@ -35,7 +35,7 @@ class Echo(Workload):
         return EchoClient(await test.kv(cluster, node, "echo"))
 
     def checkers(self, test: Test) -> Sequence[Checker]:
-        return EchoChecker(), *common_checkers(test)
+        return EchoChecker(), *build_common_checkers(test)
 
 
 def _generate_requests() -> Iterator[Operation]:

@@ -14,7 +14,7 @@ from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import Operation, Source
 from splitbrain.harness.test import Checker, Client, Test, Workload
 from splitbrain.harness.worlds import Cluster, SetupError
-from splitbrain.workloads._checkers import common_checkers
+from splitbrain.workloads._checkers import build_common_checkers
 
 EVENTS_MAX = 200
 """The most events that a run fires. Agents keep only the latest ones (Consul: 256)."""
@@ -47,7 +47,7 @@ class Events(Workload):
     def checkers(self, test: Test) -> Sequence[Checker]:
         return Rumours(
             *_get_dissemination_bound(test), test.nodes, _get_rejoin_seconds(test)
-        ), *common_checkers(test)
+        ), *build_common_checkers(test)
 
 
 class EventsClient:

@@ -17,7 +17,7 @@ from splitbrain.harness.generator import Context, Generator, Operation, Source, 
 from splitbrain.harness.systems import Options, System
 from splitbrain.harness.test import Checker, Client, Test, Workload
 from splitbrain.harness.worlds import Cluster, SetupError
-from splitbrain.workloads._checkers import common_checkers
+from splitbrain.workloads._checkers import build_common_checkers
 from splitbrain.workloads.services import ServicesClient, discovery_bound_seconds
 
 SERVICE = "shop"
@@ -78,7 +78,7 @@ class FailoverWorkload(Workload):
                 discovery_bound_seconds(test) + test.system.recovery_bound(test.options),
                 datacenters,
             ),
-            *common_checkers(test),
+            *build_common_checkers(test),
         )
 
 
@@ -111,11 +111,11 @@ def _register_until_ok(datacenter: str, at_ns: int = 0) -> Generator:
     effect.
     """
 
-    def build_registration(context: Context) -> Operation:
+    def build_register_operation(context: Context) -> Operation:
         time = max(context.time, at_ns)
         return Operation("register", f"{datacenter}-{time}", SERVICE, time=time)
 
-    return gen.until_ok(build_registration)
+    return gen.until_ok(build_register_operation)
 
 
 def _schedule_service_outage(datacenter: str, back_ns: int) -> Source:

@@ -15,7 +15,7 @@ from splitbrain.harness.generator import Operation, Source
 from splitbrain.harness.systems import MembershipBounds, Options, System
 from splitbrain.harness.test import Checker, Client, Test, Workload
 from splitbrain.harness.worlds import Cluster, SetupError
-from splitbrain.workloads._checkers import common_checkers
+from splitbrain.workloads._checkers import build_common_checkers
 
 
 class Gossip(Workload):
@@ -39,16 +39,16 @@ class Gossip(Workload):
 
     def recovery_seconds(self, test: Test) -> float:
         # The convergence bound, plus a second to observe the result.
-        return _require_bounds(test).converge + 1.0
+        return _require_membership_bounds(test).converge + 1.0
 
     async def open(self, test: Test, cluster: Cluster, node: str) -> Client:
         return GossipClient(test, cluster, node)
 
     def checkers(self, test: Test) -> Sequence[Checker]:
-        bounds = _require_bounds(test)
+        bounds = _require_membership_bounds(test)
         return (
             GossipChecker(bounds.detect, bounds.converge, bounds.formula, test.nodes),
-            *common_checkers(test),
+            *build_common_checkers(test),
         )
 
 
@@ -67,7 +67,7 @@ class GossipClient:
         """Do nothing: each request has its own connection."""
 
 
-def _require_bounds(test: Test) -> MembershipBounds:
+def _require_membership_bounds(test: Test) -> MembershipBounds:
     bounds = test.system.membership_bounds(test.options)
     if bounds is None:
         raise SetupError(f"{test.system.name} has no gossip membership")

@@ -14,7 +14,7 @@ from splitbrain.harness.generator import Operation, Source
 from splitbrain.harness.systems import clients
 from splitbrain.harness.test import Checker, Client, Test, Workload
 from splitbrain.harness.worlds import Cluster
-from splitbrain.workloads._checkers import common_checkers
+from splitbrain.workloads._checkers import build_common_checkers
 
 KEY = "ids"
 
@@ -38,7 +38,7 @@ class Ids(Workload):
         return IdClient(await test.kv(cluster, node, "generate"))
 
     def checkers(self, test: Test) -> Sequence[Checker]:
-        return UniqueIds(), *common_checkers(test)
+        return UniqueIds(), *build_common_checkers(test)
 
 
 class IdClient:

@@ -20,7 +20,7 @@ from splitbrain.harness.generator import Operation, Source
 from splitbrain.harness.systems.clients import NOT_SENT, Refused, Streaming
 from splitbrain.harness.test import Checker, Client, Test, Workload
 from splitbrain.harness.worlds import Cluster
-from splitbrain.workloads._checkers import common_checkers
+from splitbrain.workloads._checkers import build_common_checkers
 from splitbrain.workloads._settled import delay_by_staleness_bound
 
 KEYS = ("1", "2", "3", "4")
@@ -49,7 +49,7 @@ class Kafka(Workload):
         return KafkaClient(await test.kv(cluster, node, "send", "poll", "commit_offset", "committed_offset"))
 
     def checkers(self, test: Test) -> Sequence[Checker]:
-        return Offsets(), *common_checkers(test)
+        return Offsets(), *build_common_checkers(test)
 
 
 def _generate_operations(random: Random) -> Iterator[Operation]:
@@ -79,12 +79,12 @@ class KafkaClient:
                 return [await self._client.send(key, operation.value), operation.value]
             case "poll":
                 records = await self._client.poll(key, position)
-                self._next[key] = _next_offset(records, position)
+                self._next[key] = _compute_next_offset(records, position)
                 if records:
                     self._polled[key] = records[-1][0]
                 return {"from": position, "records": records}
             case "drain":
-                return {"from": 0, "records": await self._drain(key)}
+                return {"from": 0, "records": await self._read_whole_log(key)}
             case "commit":
                 if key not in self._polled:
                     raise Refused(f"{NOT_SENT}: this client has polled no message")
@@ -96,14 +96,14 @@ class KafkaClient:
                 return committed
         raise ValueError(f"no such operation on a log: {operation.f}")
 
-    async def _drain(self, key: str) -> list[tuple[int, Any]]:
+    async def _read_whole_log(self, key: str) -> list[tuple[int, Any]]:
         records: list[tuple[int, Any]] = []
         now = asyncio.get_running_loop().time
         position, empty, since = 0, 0, now()
         while empty < EMPTY_POLLS and now() < since + EMPTY_SECONDS:
             polled = await self._client.poll(key, position)
             records += polled
-            if (after := _next_offset(polled, position)) > position:
+            if (after := _compute_next_offset(polled, position)) > position:
                 position, empty, since = after, 0, now()
             else:
                 empty += 1
@@ -111,5 +111,5 @@ class KafkaClient:
         return records
 
 
-def _next_offset(records: Sequence[tuple[int, Any]], position: int) -> int:
+def _compute_next_offset(records: Sequence[tuple[int, Any]], position: int) -> int:
     return max([position, *(offset + 1 for offset, _ in records)])

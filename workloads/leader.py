@@ -20,7 +20,7 @@ from splitbrain.harness.history import History
 from splitbrain.harness.test import Checker, Client, Test, Workload
 from splitbrain.harness.verdict import Verdict
 from splitbrain.harness.worlds import Cluster
-from splitbrain.workloads._checkers import common_checkers
+from splitbrain.workloads._checkers import build_common_checkers
 from splitbrain.workloads._contest import LockContentionGenerator
 
 LEASE_SECONDS = 2.0
@@ -56,7 +56,7 @@ class Leader(Workload):
 
     def checkers(self, test: Test) -> Sequence[Checker]:
         locks = Locks(fencing=True, lease_seconds=LEASE_SECONDS, free_seconds=FREE_SECONDS)
-        return locks if test.fresh else _StaleReadLockChecker(locks), *common_checkers(test)
+        return locks if test.fresh else _StaleReadLockChecker(locks), *build_common_checkers(test)
 
 
 @dataclass(frozen=True, slots=True)

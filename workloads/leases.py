@@ -22,7 +22,7 @@ from splitbrain.harness.systems import Options, System, clients
 from splitbrain.harness.systems.clients import KV, Indeterminate, Refused
 from splitbrain.harness.test import Checker, Client, Test, Workload
 from splitbrain.harness.worlds import Cluster
-from splitbrain.workloads._checkers import common_checkers
+from splitbrain.workloads._checkers import build_common_checkers
 
 ROOT = "leases/"
 TTL_SECONDS = (2, 3)
@@ -53,7 +53,7 @@ class Leases(Workload):
         return max(TTL_SECONDS) + 2.0  # an election, and then a whole TTL
 
     def final_generator(self, test: Test) -> Source:
-        reads = gen.delay(FINAL_INTERVAL_SECONDS, ReadsUntilEmpty())
+        reads = gen.delay(FINAL_INTERVAL_SECONDS, ReadUntilEmptyGenerator())
         return gen.time_limit(FINAL_SECONDS, gen.each_thread(reads))
 
     def probe(self) -> Operation:
@@ -64,7 +64,7 @@ class Leases(Workload):
         return LeasesClient(await test.kv(cluster, node, *methods))
 
     def checkers(self, test: Test) -> Sequence[Checker]:
-        return LeasesChecker(grace=test.system.recovery_bound(test.options)), *common_checkers(test)
+        return LeasesChecker(grace=test.system.recovery_bound(test.options)), *build_common_checkers(test)
 
 
 class LeasesClient:
@@ -162,7 +162,7 @@ class LeaseGenerator(msgspec.Struct, frozen=True):
         return process % context.concurrency % self.nodes
 
 
-class ReadsUntilEmpty(msgspec.Struct, frozen=True):
+class ReadUntilEmptyGenerator(msgspec.Struct, frozen=True):
     """A generator that repeats reads until one of them finds no keys."""
 
     is_done: bool = False
@@ -174,4 +174,4 @@ class ReadsUntilEmpty(msgspec.Struct, frozen=True):
         return PENDING if process is None else (Operation("read", None, None, process, context.time), self)
 
     def update(self, context: Context, event: Op) -> Generator:
-        return ReadsUntilEmpty(is_done=True) if event.type == "ok" and not event.value else self
+        return ReadUntilEmptyGenerator(is_done=True) if event.type == "ok" and not event.value else self

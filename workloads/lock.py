@@ -22,7 +22,7 @@ from splitbrain.harness.history import Op
 from splitbrain.harness.systems.clients import Disconnected, Refused
 from splitbrain.harness.test import Checker, Client, Test, Workload
 from splitbrain.harness.worlds import Cluster
-from splitbrain.workloads._checkers import common_checkers
+from splitbrain.workloads._checkers import build_common_checkers
 
 KEYS = 5
 USES_MAX = 4
@@ -69,7 +69,7 @@ class Lock(Workload):
         return LockClient(await test.kv(cluster, node, "acquire", "use", "release", "read"))
 
     def checkers(self, test: Test) -> Sequence[Checker]:
-        return Locks(fencing=True, free_seconds=FREE_SECONDS), *common_checkers(test)
+        return Locks(fencing=True, free_seconds=FREE_SECONDS), *build_common_checkers(test)
 
 
 class Mutex(Lock):
@@ -87,7 +87,7 @@ class Mutex(Lock):
         return NEVER_LATE_SECONDS if operation.f in ("acquire", "use") else 0.0
 
     def checkers(self, test: Test) -> Sequence[Checker]:
-        return Locks(free_seconds=FREE_SECONDS), *common_checkers(test)
+        return Locks(free_seconds=FREE_SECONDS), *build_common_checkers(test)
 
 
 class LockClient:
@@ -149,7 +149,7 @@ class LockGenerator(msgspec.Struct, frozen=True):
         ]
         next_ = min(ready, key=attrgetter("at"), default=None)
         if next_ is not None and (next_.at <= context.time or self.over or not others):
-            return self._use_or_release(next_, max(next_.at, context.time))
+            return self._use_or_release_lock(next_, max(next_.at, context.time))
         if self.over:
             return None if not self.held else PENDING
         if not others:
@@ -159,7 +159,7 @@ class LockGenerator(msgspec.Struct, frozen=True):
         key = self.own or f"l{context.random.randrange(KEYS)}"
         return Operation("acquire", None, key, context.random.choice(others), context.time), self
 
-    def _use_or_release(self, one: HeldLock, time: int) -> Step:
+    def _use_or_release_lock(self, one: HeldLock, time: int) -> Step:
         rest = tuple(other for other in self.held if other is not one)
         if not one.uses:
             done = msgspec.structs.replace(self, held=rest, over=bool(self.own))

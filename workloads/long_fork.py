@@ -19,7 +19,7 @@ from splitbrain.harness.history import Op
 from splitbrain.harness.test import Checker, Client, Test, Workload
 from splitbrain.harness.worlds import Cluster
 from splitbrain.workloads._atomic import open_atomic_client
-from splitbrain.workloads._checkers import common_checkers
+from splitbrain.workloads._checkers import build_common_checkers
 from splitbrain.workloads._transactions import PROBE, TransactionClient
 
 KEYS = 3
@@ -47,7 +47,7 @@ class LongFork(Workload):
         return TransactionClient(await open_atomic_client(test, cluster, node))
 
     def checkers(self, test: Test) -> Sequence[Checker]:
-        return Forks(), *common_checkers(test)
+        return Forks(), *build_common_checkers(test)
 
 
 class LongForkGenerator(msgspec.Struct, frozen=True):

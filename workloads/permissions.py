@@ -25,7 +25,7 @@ from splitbrain.harness.systems import clients
 from splitbrain.harness.systems.clients import KV, Indeterminate, Refused
 from splitbrain.harness.test import Checker, Client, Test, Workload
 from splitbrain.harness.worlds import Cluster, ClusterOfExistingNodes, SetupError
-from splitbrain.workloads._checkers import common_checkers
+from splitbrain.workloads._checkers import build_common_checkers
 
 ACTIVE_TENANTS = 2
 CHANGE_SHARE = 0.25
@@ -67,7 +67,7 @@ class Permissions(Workload):
         return PermissionsClient(client)
 
     def checkers(self, test: Test) -> Sequence[Checker]:
-        return PermissionsChecker(), *common_checkers(test)
+        return PermissionsChecker(), *build_common_checkers(test)
 
 
 class PermissionsClient:
@@ -140,7 +140,7 @@ class PermissionGenerator(msgspec.Struct, frozen=True):
         elif not self.tenants:
             return PENDING
         elif self.active and random.random() < CHANGE_SHARE:
-            operation = _draw_change(random, random.choice(self.active))
+            operation = _draw_permission_change(random, random.choice(self.active))
             if operation.f == "remove" and len(operation.value) == 1:
                 following = self._retire_tenant(operation.key)
         else:
@@ -158,7 +158,7 @@ class PermissionGenerator(msgspec.Struct, frozen=True):
         return replace(self, active=tuple(one for one in self.active if one != tenant))
 
 
-def _draw_change(random: Random, tenant: int) -> Operation:
+def _draw_permission_change(random: Random, tenant: int) -> Operation:
     user, role = random.choice(_list_user_names(tenant)), random.choice(_list_role_names(tenant))
     (f,) = random.choices(list(CHANGES), list(CHANGES.values()))
     if f == "permit":

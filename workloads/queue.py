@@ -21,7 +21,7 @@ from splitbrain.harness.history import Op
 from splitbrain.harness.systems.clients import Queueing
 from splitbrain.harness.test import Checker, Client, Test, Workload
 from splitbrain.harness.worlds import Cluster
-from splitbrain.workloads._checkers import common_checkers
+from splitbrain.workloads._checkers import build_common_checkers
 
 QUEUE = "queue"
 ENQUEUES_PER_DEQUEUE = 2
@@ -58,7 +58,9 @@ class Queue(Workload):
 
     def checkers(self, test: Test) -> Sequence[Checker]:
         model = (test.promise and test.promise.model) or "at-least-once"
-        return Linearizable("queue") if model == "linearizable" else delivery(model), *common_checkers(test)
+        return Linearizable("queue") if model == "linearizable" else delivery(model), *build_common_checkers(
+            test
+        )
 
 
 def _generate_operations(backlog_max: float) -> Iterator[Operation]:

@@ -25,7 +25,7 @@ from splitbrain.harness.history import UNSUPPORTED, Op
 from splitbrain.harness.systems.clients import KV, MISMATCH, NOT_SENT, Deleting, Refused
 from splitbrain.harness.test import SINGLE_KEYS, Checker, Client, Follower, Test, Workload
 from splitbrain.harness.worlds import Cluster
-from splitbrain.workloads._checkers import common_checkers
+from splitbrain.workloads._checkers import build_common_checkers
 
 KEYS_AT_A_TIME = 3
 OPERATIONS_PER_KEY = 250
@@ -72,7 +72,7 @@ class Register(Workload):
             if options.reads == "consistent":  # the run does not look for stale reads, so it misses none
                 servers = ()
             stale = StaleReads(promise.staleness, servers, test.nodes)
-        return stale or Linearizable("cas-register"), *common_checkers(test)
+        return stale or Linearizable("cas-register"), *build_common_checkers(test)
 
     def followers(self, test: Test) -> Sequence[Follower]:
         # A follower stops the run as `invalid`, also at a stale read or a loss that the promise allows.
@@ -127,12 +127,12 @@ class _ActiveKey(msgspec.Struct, frozen=True):
     """How many operations had begun at the last success."""
 
     @property
-    def is_used_up(self) -> bool:
+    def has_reached_operation_limit(self) -> bool:
         if self.is_deletable:
             return self.begun >= OPERATIONS_PER_MORTAL_KEY
         return self.begun >= OPERATIONS_PER_KEY and self.begun - self.succeeded < OUTAGE
 
-    def with_observed_value(self, value: int | None) -> _ActiveKey:
+    def copy_with_observed_value(self, value: int | None) -> _ActiveKey:
         if value == self.seen:
             return self
         before = self.before if self.seen is None else self.seen
@@ -146,7 +146,7 @@ class _ActiveKey(msgspec.Struct, frozen=True):
                 return Operation("write", None if drawn == "delete" else value, self.key, process)
         return Operation("cas", [self.seen if drawn == "cas" else self.before, value], self.key, process)
 
-    def build_replacement(self, number: int) -> _ActiveKey:
+    def build_replacement_key(self, number: int) -> _ActiveKey:
         """Return a fresh key with the serial number `number`, to take the place of this key once it has had
         its share of operations."""
         return _ActiveKey(f"{self.home}r{number}", is_deletable=self.is_deletable, home=self.home)
@@ -193,8 +193,8 @@ class RegisterGenerator(msgspec.Struct, frozen=True):
             return PENDING
         slot = msgspec.structs.replace(slot, begun=slot.begun + 1)
         keys = self.keys
-        if slot.is_used_up:
-            slot, keys = slot.build_replacement(keys), keys + 1
+        if slot.has_reached_operation_limit:
+            slot, keys = slot.build_replacement_key(keys), keys + 1
         slots = (*self.slots[:number], slot, *self.slots[number + 1 :])
         return operation, RegisterGenerator(slots, keys, values, self.compares)
 
@@ -208,7 +208,7 @@ class RegisterGenerator(msgspec.Struct, frozen=True):
             return self
         for number, slot in enumerate(self.slots):
             if slot.key == event.key:
-                slot = slot.with_observed_value(event.value[1] if event.f == "cas" else event.value)
+                slot = slot.copy_with_observed_value(event.value[1] if event.f == "cas" else event.value)
                 slot = msgspec.structs.replace(slot, succeeded=slot.begun)
                 slots = (*self.slots[:number], slot, *self.slots[number + 1 :])
                 return msgspec.structs.replace(self, slots=slots)

@@ -28,7 +28,7 @@ from splitbrain.harness.history import Op
 from splitbrain.harness.systems.clients import NOT_SENT, Ranges, Refused, Revisioned
 from splitbrain.harness.test import SINGLE_KEYS, Checker, Client, Test, Workload
 from splitbrain.harness.worlds import Cluster, ClusterOfExistingNodes, SetupError
-from splitbrain.workloads._checkers import common_checkers
+from splitbrain.workloads._checkers import build_common_checkers
 from splitbrain.workloads._settled import delay_by_staleness_bound
 
 ROOT = "rev/"
@@ -81,9 +81,9 @@ class Revisions(Workload):
     def generator(self, test: Test) -> Source:
         random = test.random("revisions")
         return RevisionGenerator(
-            (Watcher(),) * test.concurrency,
-            mixes=tuple(_draw_mix(random) for _ in range(int(test.time_limit / EPOCH_SECONDS) + 1)),
-            burst=Burst(WRITES_PER_BURST[-1]) if random.random() < BURSTY_SHARE else None,
+            (WatcherState(),) * test.concurrency,
+            mixes=tuple(_draw_operation_mix(random) for _ in range(int(test.time_limit / EPOCH_SECONDS) + 1)),
+            burst=WriteBurstState(WRITES_PER_BURST[-1]) if random.random() < BURSTY_SHARE else None,
             rotates=test.concurrency < 2 * len(test.nodes),
         )
 
@@ -108,7 +108,7 @@ class Revisions(Workload):
     def checkers(self, test: Test) -> Sequence[Checker]:
         model = (test.promise and test.promise.model) or "linearizable"
         is_fresh = model.startswith("linearizable") and test.options.reads != "stale"
-        return RevisionsChecker(is_fresh, dense=model.endswith(",dense")), *common_checkers(test)
+        return RevisionsChecker(is_fresh, dense=model.endswith(",dense")), *build_common_checkers(test)
 
 
 class RevisionsClient:
@@ -130,7 +130,7 @@ class RevisionsClient:
                     revision, changed = await self._client.change(value)
                 return {"revision": revision, "changed": list(changed)}
             case "read":
-                return await self._read(key, value)
+                return await self._read_prefix(key, value)
             case "compact":
                 await self._client.compact(value)
                 return value
@@ -140,10 +140,10 @@ class RevisionsClient:
                 self._is_watching = True
                 return revision
             case "poll":
-                return await self._poll(value["pause"], asks_progress=value["progress"])
+                return await self._poll_notifications(value["pause"], asks_progress=value["progress"])
         raise ValueError(f"no such operation on a store with revisions: {operation.f}")
 
-    async def _read(self, prefix: str, argument: Any) -> dict[str, Any]:
+    async def _read_prefix(self, prefix: str, argument: Any) -> dict[str, Any]:
         counted = {}
         if not isinstance(argument, Mapping):
             revision, items = await self._client.read_at(prefix, argument)
@@ -155,7 +155,7 @@ class RevisionsClient:
             items = dict(sorted(items.items())[: argument["limit"]])
         return {"revision": revision, "items": {key: list(item) for key, item in items.items()}, **counted}
 
-    async def _poll(self, pause: float, *, asks_progress: bool) -> list[Mapping[str, Any]]:
+    async def _poll_notifications(self, pause: float, *, asks_progress: bool) -> list[Mapping[str, Any]]:
         if not self._is_watching:
             raise Refused(f"{NOT_SENT}: this client has no watch")
         # An error may lose notifications, and the next poll would then look like a gap.
@@ -170,7 +170,7 @@ class RevisionsClient:
         return notifications
 
 
-class Watcher(msgspec.Struct, frozen=True):
+class WatcherState(msgspec.Struct, frozen=True):
     """The generator's state for one watching thread: the key that it watches, and how far it has read."""
 
     key: str = ROOT
@@ -193,7 +193,7 @@ class OperationMix(msgspec.Struct, frozen=True):
     delete_share: float = DELETE_SHARES[1]
 
 
-class Burst(msgspec.Struct, frozen=True):
+class WriteBurstState(msgspec.Struct, frozen=True):
     """The generator's state in a run that alternates bursts of writes with periods without writes.
 
     Times are in nanoseconds since the run began.
@@ -208,11 +208,11 @@ class RevisionGenerator(msgspec.Struct, frozen=True):
     """An endless generator in which half of the threads watch keys, and the others write, read and
     compact."""
 
-    watchers: tuple[Watcher, ...]
+    watchers: tuple[WatcherState, ...]
     """By thread."""
     mixes: tuple[OperationMix, ...] = (OperationMix(),)
     """By epoch, repeating."""
-    burst: Burst | None = None
+    burst: WriteBurstState | None = None
     """None if the run writes steadily."""
     rotates: bool = False
     """Whether threads change roles with each epoch, because a node has too few to fill both."""
@@ -229,11 +229,11 @@ class RevisionGenerator(msgspec.Struct, frozen=True):
         thread, epoch = process % context.concurrency, context.time // gen.nanoseconds(EPOCH_SECONDS)
         place = (thread + epoch * self.rotates) % context.concurrency
         if 2 * place < context.concurrency:
-            operation, burst = self._next_store_operation(context, self.mixes[epoch % len(self.mixes)])
+            operation, burst = self._draw_store_operation(context, self.mixes[epoch % len(self.mixes)])
             following = replace(self, writes=self.writes + 1, burst=burst)
         else:
-            operation, watcher = self._next_watch_operation(context.random, self.watchers[thread])
-            following = self._with_watcher(thread, watcher)
+            operation, watcher = self._draw_watch_operation(context.random, self.watchers[thread])
+            following = self._copy_with_watcher(thread, watcher)
         return Operation(operation.f, operation.value, operation.key, process, context.time), following
 
     def update(self, context: Context, event: Op) -> Generator:
@@ -247,33 +247,35 @@ class RevisionGenerator(msgspec.Struct, frozen=True):
         is_late = event.type != "info" and not context.is_free(event.process)
         if event.f not in ("watch", "poll") or is_late or thread >= len(self.watchers):
             return self
-        return self._with_watcher(thread, _advance_watcher(self.watchers[thread], event))
+        return self._copy_with_watcher(thread, _advance_watcher(self.watchers[thread], event))
 
-    def _with_watcher(self, thread: int, watcher: Watcher) -> RevisionGenerator:
+    def _copy_with_watcher(self, thread: int, watcher: WatcherState) -> RevisionGenerator:
         return replace(self, watchers=(*self.watchers[:thread], watcher, *self.watchers[thread + 1 :]))
 
-    def _next_store_operation(self, context: Context, mix: OperationMix) -> tuple[Operation, Burst | None]:
-        """Return the next write, read or compaction, and the updated `Burst` state (None if the run does not
+    def _draw_store_operation(
+        self, context: Context, mix: OperationMix
+    ) -> tuple[Operation, WriteBurstState | None]:
+        """Return the next write, read or compaction, and the updated burst state (None if the run does not
         write in bursts)."""
         random, burst, now = context.random, self.burst, context.time
         if burst is not None and burst.compact_at is not None and now >= burst.compact_at:
             return Operation("compact", self.latest), replace(burst, compact_at=None)
         if burst is not None and now < burst.quiet_until:
-            return self._draw_operation(random, random.choice(("read", "read past")), mix), burst
-        operation = self._draw_operation(random, _draw_weighted(random, mix.shares), mix)
+            return self._draw_operation_of_kind(random, random.choice(("read", "read past")), mix), burst
+        operation = self._draw_operation_of_kind(random, _draw_weighted_choice(random, mix.shares), mix)
         if burst is None or operation.f != "write":
             return operation, burst
         if burst.writes_left > 1:
             return operation, replace(burst, writes_left=burst.writes_left - 1)
         compact_at = now + gen.nanoseconds(SETTLE_SECONDS) if "compact" in mix.shares else None
         quiet_until = now + gen.nanoseconds(random.uniform(*QUIET_SECONDS))
-        return operation, Burst(random.choice(WRITES_PER_BURST), compact_at, quiet_until)
+        return operation, WriteBurstState(random.choice(WRITES_PER_BURST), compact_at, quiet_until)
 
-    def _draw_operation(self, random: Random, kind: str, mix: OperationMix) -> Operation:
+    def _draw_operation_of_kind(self, random: Random, kind: str, mix: OperationMix) -> Operation:
         prefix = random.choice(PREFIXES)
         match kind:
             case "write":
-                keys = random.sample(KEYS, _draw_weighted(random, KEYS_PER_WRITE))
+                keys = random.sample(KEYS, _draw_weighted_choice(random, KEYS_PER_WRITE))
                 values = {key: None if random.random() < mix.delete_share else self.writes for key in keys}
                 return Operation("write", values)
             case "clear":  # its value lists the keys, so that it is an ordinary write to the checker
@@ -291,7 +293,7 @@ class RevisionGenerator(msgspec.Struct, frozen=True):
             return Operation("read", {"revision": revision, "limit": random.randint(1, 4)}, prefix)
         return Operation("read", revision, prefix)
 
-    def _next_watch_operation(self, random: Random, watcher: Watcher) -> tuple[Operation, Watcher]:
+    def _draw_watch_operation(self, random: Random, watcher: WatcherState) -> tuple[Operation, WatcherState]:
         if watcher.polls_left:
             pause = round(random.uniform(0, PAUSE_SECONDS_MAX), 3) if watcher.is_slow else 0.0
             asked = {"pause": pause, "progress": random.random() < watcher.progress_share}
@@ -299,7 +301,7 @@ class RevisionGenerator(msgspec.Struct, frozen=True):
         is_prefix = random.random() < 0.75
         key = random.choice(PREFIXES if is_prefix else KEYS)
         start: int | None = None
-        match _draw_weighted(random, STARTS):
+        match _draw_weighted_choice(random, STARTS):
             case "resume":
                 key, is_prefix = watcher.key, watcher.is_prefix
                 start = watcher.position and min(watcher.position, self.latest + 1)
@@ -309,10 +311,10 @@ class RevisionGenerator(msgspec.Struct, frozen=True):
                 start = self._draw_revision_near_compaction(random)
             case "future":
                 start = self.latest + random.randint(1, random.choice(FUTURE_MAX))
-        polls, is_slow = _draw_weighted(random, POLLS_PER_WATCH), random.random() < SLOW_SHARE
+        polls, is_slow = _draw_weighted_choice(random, POLLS_PER_WATCH), random.random() < SLOW_SHARE
         if start is not None:
             polls = max(polls, min(start - self.latest, FUTURE_POLLS_MAX))
-        watcher = Watcher(key, is_prefix, start, polls, is_slow, random.choice(PROGRESS_SHARES))
+        watcher = WatcherState(key, is_prefix, start, polls, is_slow, random.choice(PROGRESS_SHARES))
         return Operation("watch", {"prefix": is_prefix, "start": start}, key), watcher
 
     def _draw_past_revision(self, random: Random) -> int:
@@ -322,13 +324,13 @@ class RevisionGenerator(msgspec.Struct, frozen=True):
         return max(1, self.oldest + random.choice((-1, 0, 0, 1)))
 
 
-def _draw_mix(random: Random) -> OperationMix:
+def _draw_operation_mix(random: Random) -> OperationMix:
     optional = ("clear", "read past", "compact")
     shares = {kind: share for kind, share in SHARES.items() if kind not in optional or random.random() < 0.75}
     return OperationMix(shares, random.choice(DELETE_SHARES))
 
 
-def _advance_watcher(watcher: Watcher, event: Op) -> Watcher:
+def _advance_watcher(watcher: WatcherState, event: Op) -> WatcherState:
     """Return a copy of `watcher` that is updated for `event`, the completion of a watch or poll operation.
 
     This updates the revision from which to resume, and the number of polls left.
@@ -345,5 +347,5 @@ def _advance_watcher(watcher: Watcher, event: Op) -> Watcher:
     return watcher
 
 
-def _draw_weighted(random: Random, shares: Mapping[_T, float]) -> _T:
+def _draw_weighted_choice(random: Random, shares: Mapping[_T, float]) -> _T:
     return random.choices(list(shares), list(shares.values()))[0]

@@ -14,7 +14,7 @@ from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import Operation, Source
 from splitbrain.harness.test import Checker, Client, Test, Workload
 from splitbrain.harness.worlds import Cluster
-from splitbrain.workloads._checkers import common_checkers
+from splitbrain.workloads._checkers import build_common_checkers
 from splitbrain.workloads._contest import LockContentionGenerator
 
 PLACES = 3
@@ -45,7 +45,7 @@ class Semaphore(Workload):
         return SemaphoreClient(await test.kv(cluster, node, "enter", "leave", "read"))
 
     def checkers(self, test: Test) -> Sequence[Checker]:
-        return Locks(lease_seconds=LEASE_SECONDS, places=PLACES), *common_checkers(test)
+        return Locks(lease_seconds=LEASE_SECONDS, places=PLACES), *build_common_checkers(test)
 
 
 class SemaphoreClient:

@@ -23,7 +23,7 @@ from splitbrain.harness.history import Op
 from splitbrain.harness.systems import Options, System
 from splitbrain.harness.test import Checker, Client, Test, Workload
 from splitbrain.harness.worlds import Cluster, SetupError
-from splitbrain.workloads._checkers import common_checkers
+from splitbrain.workloads._checkers import build_common_checkers
 from splitbrain.workloads._freshness import has_fresh_reads, list_monotonic_servers
 
 SERVICES = ("web", "db", "batch")
@@ -85,7 +85,7 @@ class Services(Workload):
                 discovery_bound_seconds(test), test.nodes, () if fresh else test.nodes[: test.options.servers]
             ),
             indexes,
-            *common_checkers(test),
+            *build_common_checkers(test),
         )
 
 

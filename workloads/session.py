@@ -25,7 +25,7 @@ from splitbrain.harness.history import Op, Versioned
 from splitbrain.harness.systems.clients import KV, Watching
 from splitbrain.harness.test import SINGLE_KEYS, Checker, Client, Test, Workload
 from splitbrain.harness.worlds import Cluster
-from splitbrain.workloads._checkers import common_checkers
+from splitbrain.workloads._checkers import build_common_checkers
 from splitbrain.workloads._freshness import has_fresh_reads, has_monotonic_server_reads
 
 KEYS = 3
@@ -69,7 +69,7 @@ class Session(Workload):
             *([servers] if has_monotonic_server_reads(test) else []),
             Sessions((*SINGLE, "causal") if has_fresh_reads(test) else ()),
             Staleness(0.0 if test.promise is None or test.promise.fresh else test.promise.staleness),
-            *common_checkers(test),
+            *build_common_checkers(test),
         )
 
 

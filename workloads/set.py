@@ -18,7 +18,7 @@ from splitbrain.harness.generator import Operation, Source
 from splitbrain.harness.systems.clients import KV
 from splitbrain.harness.test import SINGLE_KEYS, Checker, Client, Follower, Test, Workload
 from splitbrain.harness.worlds import Cluster, SetupError
-from splitbrain.workloads._checkers import common_checkers
+from splitbrain.workloads._checkers import build_common_checkers
 from splitbrain.workloads._settled import delay_by_staleness_bound
 
 PREFIX = "set/"
@@ -50,7 +50,7 @@ class Set(Workload):
         return (
             # Reads that are not consistent may be stale, but no element may be lost.
             SetFull(linearizable=test.fresh, converges=converges),
-            *common_checkers(test),
+            *build_common_checkers(test),
         )
 
     def followers(self, test: Test) -> Sequence[Follower]:

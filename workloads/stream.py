@@ -25,7 +25,7 @@ from splitbrain.harness.history import Op
 from splitbrain.harness.systems.publishing import Publishing
 from splitbrain.harness.test import Checker, Client, Test, Workload
 from splitbrain.harness.worlds import Cluster
-from splitbrain.workloads._checkers import common_checkers
+from splitbrain.workloads._checkers import build_common_checkers
 
 BURSTS = {1: 0.5, 4: 0.3, 16: 0.15, 64: 0.05}
 """The share of publishes with each number of messages."""
@@ -71,7 +71,7 @@ class Stream(Workload):
     def checkers(self, test: Test) -> Sequence[Checker]:
         model = _split_promised_model(test)
         contents = StreamContents(may_duplicate="at-least-once" in model, is_consumed="consumed" in model)
-        return contents, Publishers(), *common_checkers(test)
+        return contents, Publishers(), *build_common_checkers(test)
 
 
 def _split_promised_model(test: Test) -> list[str]:
@@ -98,7 +98,10 @@ class PublishGenerator(msgspec.Struct, frozen=True):
         thread, random = process % context.concurrency, context.random
         following = self
         if backoff := self.backoffs[thread]:
-            size, following = BACKOFF[(backoff - 1) % len(BACKOFF)], self._with_backoff(thread, backoff + 1)
+            size, following = (
+                BACKOFF[(backoff - 1) % len(BACKOFF)],
+                self._copy_with_backoff(thread, backoff + 1),
+            )
         elif random.random() < PROBE_SHARE:
             size = None
         else:
@@ -116,10 +119,14 @@ class PublishGenerator(msgspec.Struct, frozen=True):
         if thread >= len(self.backoffs):
             return self
         if event.type != "info":
-            return self._with_backoff(thread, 0) if self.backoffs[thread] else self
-        return self._with_backoff(thread, 1) if len(event.value) == 1 and not self.backoffs[thread] else self
+            return self._copy_with_backoff(thread, 0) if self.backoffs[thread] else self
+        return (
+            self._copy_with_backoff(thread, 1)
+            if len(event.value) == 1 and not self.backoffs[thread]
+            else self
+        )
 
-    def _with_backoff(self, thread: int, backoff: int) -> PublishGenerator:
+    def _copy_with_backoff(self, thread: int, backoff: int) -> PublishGenerator:
         return replace(self, backoffs=(*self.backoffs[:thread], backoff, *self.backoffs[thread + 1 :]))
 
 
@@ -174,7 +181,9 @@ class StreamClient:
     async def invoke(self, operation: Operation) -> Any:
         match operation.f:
             case "publish":
-                return _require_acknowledgement(await _publish(self._client, operation.value, WAIT_SECONDS))
+                return _require_acknowledgement(
+                    await _publish_and_list_acknowledged(self._client, operation.value, WAIT_SECONDS)
+                )
             case "flush":
                 return await self._probe_connection(*operation.value)
             case "exists":
@@ -183,10 +192,10 @@ class StreamClient:
                 except Indeterminate as error:
                     raise Unanswered(str(error)) from error
             case "read":
-                return await self._read_next_part()
+                return await self._read_next_batch()
         raise ValueError(f"no such operation on a stream: {operation.f}")
 
-    async def _read_next_part(self) -> dict[str, Any] | None:
+    async def _read_next_batch(self) -> dict[str, Any] | None:
         is_first, self._is_reading = not self._is_reading, False  # an error restarts the read
         part = await self._client.read_stream(restart=is_first)
         if part is None:
@@ -206,17 +215,17 @@ class StreamClient:
         now = asyncio.get_running_loop().time()
         if self._flushing_since is None:
             self._flushing_since = now
-        acknowledged = await _publish(self._client, [first], FLUSH_SECONDS)
+        acknowledged = await _publish_and_list_acknowledged(self._client, [first], FLUSH_SECONDS)
         if acknowledged or now - self._flushing_since < STALL_SECONDS:
             return _require_acknowledgement(acknowledged)
         try:
             other = await self._connect()
             try:
-                on_other = await _publish(other, [control], FLUSH_SECONDS / 2)
+                on_other = await _publish_and_list_acknowledged(other, [control], FLUSH_SECONDS / 2)
             finally:
                 await other.close()
             # The system may have recovered between the two publishes, so the old connection gets another try.
-            on_own = await _publish(self._client, [last], FLUSH_SECONDS / 2)
+            on_own = await _publish_and_list_acknowledged(self._client, [last], FLUSH_SECONDS / 2)
         except Refused as error:  # the first message has been sent
             raise Indeterminate(str(error)) from error
         if on_other and not on_own:
@@ -224,7 +233,9 @@ class StreamClient:
         return _require_acknowledgement(on_other + on_own)
 
 
-async def _publish(client: Publishing, messages: Sequence[Any], wait: float) -> list[list[Any]]:
+async def _publish_and_list_acknowledged(
+    client: Publishing, messages: Sequence[Any], wait: float
+) -> list[list[Any]]:
     return [list(record) for record in await client.publish(messages, wait)]
 
 

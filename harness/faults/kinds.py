@@ -13,7 +13,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from typing import Any, Literal
 
-Restarts = Literal["never", "during the operation", "while it lasts"]
+RestartTiming = Literal["never", "during the operation", "while it lasts"]
 
 
 @dataclass(frozen=True, slots=True)
@@ -32,7 +32,7 @@ class FaultKind:
     """The `nodes` of the start are dead until a later operation starts them."""
     pauses: bool = False
     """The `nodes` of the start are paused until the stop."""
-    restarts: Restarts = "never"
+    restarts: RestartTiming = "never"
     """When processes may end and start again without an event of their own in the history."""
     stop_starts: Literal["none", "named", "all"] = "none"
     """Which nodes the stop starts: those that its completion names, or every node that does not run."""

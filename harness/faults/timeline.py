@@ -82,7 +82,7 @@ def parse_fault_name(f: str) -> str:
     return f.partition("-")[2] if is_fault(f) else f
 
 
-def _read_nodes(value: Any, field: str) -> frozenset[str] | None:
+def _read_node_names(value: Any, field: str) -> frozenset[str] | None:
     """Return the node names in `value[field]`, or None if that is missing or is not a list of strings."""
     listed = value.get(field) if isinstance(value, Mapping) else None
     if isinstance(listed, list | tuple) and all(isinstance(name, str) for name in listed):
@@ -172,7 +172,7 @@ class Fault:
     @property
     def nodes(self) -> frozenset[str]:
         """The nodes that the fault targeted, from the "nodes" field of its value."""
-        return _read_nodes(self.value, "nodes") or frozenset()
+        return _read_node_names(self.value, "nodes") or frozenset()
 
 
 def list_cluster_conditions(history: History) -> list[Condition]:
@@ -184,7 +184,7 @@ def list_cluster_conditions(history: History) -> list[Condition]:
     end_ns = int(history.time[-1]) if len(history) else 0
     found: list[Condition] = []
     current = Condition(0, end_ns)
-    for begun, _, after in _replay_faults(history):
+    for begun, _, after in _iter_fault_operations_with_state(history):
         found.append(replace(current, end_ns=begun.time))
         if after is None:
             return found
@@ -192,7 +192,7 @@ def list_cluster_conditions(history: History) -> list[Condition]:
     return [*found, replace(current, end_ns=max(end_ns, current.begin_ns))]
 
 
-def _replay_faults(history: History) -> Iterator[tuple[Op, Op | None, Condition | None]]:
+def _iter_fault_operations_with_state(history: History) -> Iterator[tuple[Op, Op | None, Condition | None]]:
     """Yield (invocation, completion, cluster state afterwards) for each start and stop of a fault.
 
     The state is None if it is unknown.
@@ -230,8 +230,8 @@ def has_effect(value: Any) -> bool:
     for field in ("lacked", "done"):
         if field in value:
             return bool(value[field])
-    unwritten = _read_nodes(value, "unwritten")
-    if unwritten is not None and (_read_nodes(value, "nodes") or frozenset()) <= unwritten:
+    unwritten = _read_node_names(value, "unwritten")
+    if unwritten is not None and (_read_node_names(value, "nodes") or frozenset()) <= unwritten:
         return bool(value.get("leader"))
     if "fell" in value:
         return bool(value["fell"] or value.get("leader"))
@@ -253,12 +253,12 @@ def list_injected_faults(history: History) -> list[Fault]:
     found: list[Fault] = []
     lasting: dict[str, int] = {}
     leaders: list[tuple[int, str | None]] = []
-    for begun, completed, condition in _replay_faults(history):
+    for begun, completed, condition in _iter_fault_operations_with_state(history):
         verb, _, kind = begun.f.partition("-")
         for other, number in list(lasting.items()):
             if other == kind:
                 found[lasting.pop(other)] = _end_fault_at(found[number], begun, completed)
-            elif condition is not None and not _is_still_active(found[number], condition):
+            elif condition is not None and not _is_fault_still_active(found[number], condition):
                 found[lasting.pop(other)] = _end_fault_at(found[number], begun, None)
         if completed is None or completed.error is not None:
             continue
@@ -285,7 +285,7 @@ def find_election_kills(history: History) -> Iterator[Fault]:
         if (
             completed is not None
             and isinstance(leader, str)
-            and leader in (_read_nodes(value, "restarted") or ())
+            and leader in (_read_node_names(value, "restarted") or ())
         ):
             yield Fault(KILL.name, begun.time, completed.time, {"nodes": [leader]})
 
@@ -296,11 +296,11 @@ def list_effective_faults(history: History) -> list[Fault]:
     return [
         fault
         for fault in list_injected_faults(history)
-        if has_effect(fault.value) and _has_lasted_long_enough(fault, known)
+        if has_effect(fault.value) and _has_lasted_long_enough_to_matter(fault, known)
     ]
 
 
-def _has_lasted_long_enough(fault: Fault, known: Iterable[Condition]) -> bool:
+def _has_lasted_long_enough_to_matter(fault: Fault, known: Iterable[Condition]) -> bool:
     effects, length = fault.effects, fault.end_ns - fault.begin_ns
     if effects.kills or effects.restarts != "never" or effects.operator_action:
         return True
@@ -337,7 +337,7 @@ def _end_fault_at(fault: Fault, begun: Op, stop_completion: Op | None) -> Fault:
     return replace(fault, end_ns=begun.time, value=value)
 
 
-def _is_still_active(fault: Fault, condition: Condition) -> bool:
+def _is_fault_still_active(fault: Fault, condition: Condition) -> bool:
     """Return whether the fault is still in effect when the cluster is in the state `condition`.
 
     A kill or pause is over once none of its nodes is dead or paused, respectively. For other faults the
@@ -370,12 +370,12 @@ def compute_next_condition(current: Condition, completed: Op) -> Condition | Non
     if completed.error is not None or not isinstance(value, dict):
         return None
     kind = get_fault_kind(parse_fault_name(completed.f), value if starts else None)
-    nodes = _read_nodes(value, "nodes")
+    nodes = _read_node_names(value, "nodes")
     cut = parse_links(value, "cut") if kind.cuts else current.cut
     if cut is None or kind.damages_disk or (nodes is None and (kind.kills or kind.pauses)):
         return None
     nodes = nodes or frozenset()
-    restarted = _read_nodes(value, "restarted") or frozenset()
+    restarted = _read_node_names(value, "restarted") or frozenset()
     dead, paused, vague = current.dead - restarted, current.paused - restarted, current.vague
     if not kind.victims_known:
         vague = vague | {kind.name} if starts else vague - {kind.name}
@@ -417,7 +417,7 @@ def find_first_non_link_fault(history: History) -> Op | None:
     for begun, completed in history.nemesis:
         if begun.f in OBSERVATIONS or (is_fault(begun.f) and not is_start(begun.f)):
             continue
-        restarted = completed is not None and _read_nodes(completed.value, "restarted")
+        restarted = completed is not None and _read_node_names(completed.value, "restarted")
         if restarted or not get_fault_kind(parse_fault_name(begun.f)).affects_only_links:
             return begun
     return None
@@ -443,8 +443,8 @@ class Restarts:
                 continue
             starts = is_start(begun.f)
             kind = get_fault_kind(parse_fault_name(begun.f), (value or {}) if starts else None)
-            nodes = _read_nodes(value, "nodes")
-            if kind.restarts == "during the operation" or _read_nodes(value, "restarted"):
+            nodes = _read_node_names(value, "nodes")
+            if kind.restarts == "during the operation" or _read_node_names(value, "restarted"):
                 self._unseen.append((begun.index, end))
             if not starts and kind.name in lasting:
                 self._unseen.append((lasting.pop(kind.name), end))

@@ -29,10 +29,10 @@ from splitbrain.harness.history import NEMESIS, Op
 
 
 # --- Choosing a generator ----------------------------------------------------------------------------
-class _EarliestStep:
+class _EarliestStepSelector:
     """A helper that picks, from several generators' next operations, the one with the earliest time.
 
-    Ties are broken at random, in proportion to the weights passed to `offer`.
+    Ties are broken at random, in proportion to the weights passed to `consider_step`.
     """
 
     __slots__ = ("context", "pending", "step", "weight", "which")
@@ -44,7 +44,7 @@ class _EarliestStep:
         self.which: Any = None
         self.weight = 0
 
-    def offer(self, step: Step, which: Any, weight: int = 1) -> None:
+    def consider_step(self, step: Step, which: Any, weight: int = 1) -> None:
         if step is None:
             return
         if isinstance(step, Pending):
@@ -63,38 +63,38 @@ class _EarliestStep:
         self.step, self.which, self.weight = step, which, weight
 
 
-class _AnyOf(msgspec.Struct, frozen=True):
+class _AnyOfGenerator(msgspec.Struct, frozen=True):
     sources: tuple[Generator, ...]
     ends: Literal["all", "first"]
 
     def op(self, context: Context) -> Step:
-        soonest = _EarliestStep(context)
+        soonest = _EarliestStepSelector(context)
         for index, source in enumerate(self.sources):
             step = source.op(context)
             if step is None and self.ends == "first":
                 return None
-            soonest.offer(step, index)
+            soonest.consider_step(step, index)
         if soonest.step is None:
             return PENDING if soonest.pending else None
         operation, source = soonest.step
-        return operation, _AnyOf(replace_at(self.sources, soonest.which, source), self.ends)
+        return operation, _AnyOfGenerator(replace_at(self.sources, soonest.which, source), self.ends)
 
     def update(self, context: Context, event: Op) -> Generator:
         sources = update_all(self.sources, context, event)
-        return self if sources is self.sources else _AnyOf(sources, self.ends)
+        return self if sources is self.sources else _AnyOfGenerator(sources, self.ends)
 
 
 def any_of(*sources: Source) -> Generator:
     """Emit the earliest operation of any source, until all sources are exhausted."""
-    return _AnyOf(tuple(lift(source) for source in sources), "all")
+    return _AnyOfGenerator(tuple(lift(source) for source in sources), "all")
 
 
 def shortest_any(*sources: Source) -> Generator:
     """Emit the earliest operation of any source, until one source is exhausted."""
-    return _AnyOf(tuple(lift(source) for source in sources), "first")
+    return _AnyOfGenerator(tuple(lift(source) for source in sources), "first")
 
 
-class _Mix(msgspec.Struct, frozen=True):
+class _MixGenerator(msgspec.Struct, frozen=True):
     sources: tuple[Generator, ...]
 
     def op(self, context: Context) -> Step:
@@ -108,7 +108,7 @@ class _Mix(msgspec.Struct, frozen=True):
                 step = sources[index].op(context)
                 if isinstance(step, tuple):
                     rest = replace_at(sources, index, step[1])
-                    return step[0], self if rest is self.sources else _Mix(rest)
+                    return step[0], self if rest is self.sources else _MixGenerator(rest)
                 if step is None:
                     ended = index
                     break
@@ -126,10 +126,10 @@ def mix(*sources: Source) -> Generator:
 
     Unlike Jepsen's `mix`, this does not stall if the chosen source is pending: it tries the next one.
     """
-    return _Mix(tuple(lift(source) for source in sources))
+    return _MixGenerator(tuple(lift(source) for source in sources))
 
 
-class _FlipFlop(msgspec.Struct, frozen=True):
+class _FlipFlopGenerator(msgspec.Struct, frozen=True):
     sources: tuple[Generator, ...]
     turn: int
 
@@ -138,17 +138,17 @@ class _FlipFlop(msgspec.Struct, frozen=True):
         if not isinstance(step, tuple):
             return step
         sources = replace_at(self.sources, self.turn, step[1])
-        return step[0], _FlipFlop(sources, (self.turn + 1) % len(sources))
+        return step[0], _FlipFlopGenerator(sources, (self.turn + 1) % len(sources))
 
     def update(self, context: Context, event: Op) -> Generator:
         sources = update_all(self.sources, context, event)
-        return self if sources is self.sources else _FlipFlop(sources, self.turn)
+        return self if sources is self.sources else _FlipFlopGenerator(sources, self.turn)
 
 
 def flip_flop(first: Source, second: Source) -> Generator:
     """Alternate between the operations of two sources. Stop when the source whose turn it is has none
     left."""
-    return _FlipFlop((lift(first), lift(second)), 0)
+    return _FlipFlopGenerator((lift(first), lift(second)), 0)
 
 
 # --- Choosing threads --------------------------------------------------------------------------------
@@ -160,7 +160,7 @@ def _select_threads(predicate: Callable[[Thread], bool], concurrency: int, threa
     return sum(1 << i for i, name in enumerate(names) if threads >> i & 1 and predicate(name))
 
 
-class _OnThreads(GeneratorWrapper, frozen=True):
+class _ThreadRestrictedGenerator(GeneratorWrapper, frozen=True):
     mask: Callable[[int, int], int]
     """Maps the concurrency and the mask of available threads to the mask of selected threads."""
 
@@ -169,14 +169,14 @@ class _OnThreads(GeneratorWrapper, frozen=True):
         if not context.free & mask:
             return PENDING if mask else None
         step = self.source.op(context.narrow(mask))
-        return (step[0], _OnThreads(step[1], self.mask)) if isinstance(step, tuple) else step
+        return (step[0], _ThreadRestrictedGenerator(step[1], self.mask)) if isinstance(step, tuple) else step
 
     def update(self, context: Context, event: Op) -> Generator:
         mask = self.mask(context.concurrency, context.threads)
         if not mask & context.bit(context.thread(event.process)):
             return self
         source = self.source.update(context.narrow(mask), event)
-        return self if source is self.source else _OnThreads(source, self.mask)
+        return self if source is self.source else _ThreadRestrictedGenerator(source, self.mask)
 
 
 def on_threads(predicate: Callable[[Thread], bool], source: Source) -> Generator:
@@ -185,7 +185,7 @@ def on_threads(predicate: Callable[[Thread], bool], source: Source) -> Generator
     The predicate must be pure, because its results are cached.
     """
     # The cache belongs to the generator. A global one would keep alive all that a predicate refers to.
-    return _OnThreads(lift(source), cache(partial(_select_threads, predicate)))
+    return _ThreadRestrictedGenerator(lift(source), cache(partial(_select_threads, predicate)))
 
 
 def _is_client(thread: Thread) -> bool:
@@ -206,7 +206,7 @@ def nemesis(source: Source) -> Generator:
     return on_threads(_is_nemesis, source)
 
 
-class _CopyPerThread(msgspec.Struct, frozen=True):
+class _PerThreadGenerator(msgspec.Struct, frozen=True):
     """A generator that gives each thread or process its own copy of the generator `fresh`.
 
     A copy is created when it is first needed.
@@ -217,14 +217,14 @@ class _CopyPerThread(msgspec.Struct, frozen=True):
     copies: dict[Thread, Generator]
 
     def op(self, context: Context) -> Step:
-        soonest = _EarliestStep(context)
+        soonest = _EarliestStepSelector(context)
         for name in context.names(context.free):
             bit = context.bit(name)
             owner = name if self.by == "thread" else context.processes[bit.bit_length() - 1]
-            soonest.offer(self.copies.get(owner, self.fresh).op(context.narrow(bit)), owner)
+            soonest.consider_step(self.copies.get(owner, self.fresh).op(context.narrow(bit)), owner)
         if soonest.step is not None:
             operation, source = soonest.step
-            return operation, _CopyPerThread(self.fresh, self.by, {**self.copies, soonest.which: source})
+            return operation, _PerThreadGenerator(self.fresh, self.by, {**self.copies, soonest.which: source})
         if soonest.pending or context.free != context.threads:
             return PENDING  # a busy thread's copy may have more
         return None
@@ -237,21 +237,23 @@ class _CopyPerThread(msgspec.Struct, frozen=True):
             return self
         updated = copy.update(context.narrow(context.bit(thread)), event)
         return (
-            self if updated is copy else _CopyPerThread(self.fresh, self.by, {**self.copies, owner: updated})
+            self
+            if updated is copy
+            else _PerThreadGenerator(self.fresh, self.by, {**self.copies, owner: updated})
         )
 
 
 def each_thread(source: Source) -> Generator:
     """Run an independent copy of the source on every thread."""
-    return _CopyPerThread(lift(source), "thread", {})
+    return _PerThreadGenerator(lift(source), "thread", {})
 
 
 def each_process(source: Source) -> Generator:
     """Run an independent copy of the source in every process. After a crash, a thread starts a new copy."""
-    return _CopyPerThread(lift(source), "process", {})
+    return _PerThreadGenerator(lift(source), "process", {})
 
 
-class _Reserve(msgspec.Struct, frozen=True):
+class _ReservedThreadsGenerator(msgspec.Struct, frozen=True):
     counts: tuple[int, ...]
     sources: tuple[Generator, ...]
     """One generator for each count, followed by the default generator."""
@@ -259,27 +261,27 @@ class _Reserve(msgspec.Struct, frozen=True):
     masks: tuple[int, ...] = ()
 
     def op(self, context: Context) -> Step:
-        masks = self._compute_masks(context)
-        soonest = _EarliestStep(context)
+        masks = self._compute_thread_masks(context)
+        soonest = _EarliestStepSelector(context)
         for index, (mask, source) in enumerate(zip(masks, self.sources, strict=True)):
             if mask:
-                soonest.offer(source.op(context.narrow(mask)), index, mask.bit_count())
+                soonest.consider_step(source.op(context.narrow(mask)), index, mask.bit_count())
         if soonest.step is None:
             return PENDING if soonest.pending else None
         operation, source = soonest.step
-        return operation, _Reserve(
+        return operation, _ReservedThreadsGenerator(
             self.counts, replace_at(self.sources, soonest.which, source), context.threads, masks
         )
 
     def update(self, context: Context, event: Op) -> Generator:
         bit = context.bit(context.thread(event.process))
-        for index, mask in enumerate(self._compute_masks(context)):
+        for index, mask in enumerate(self._compute_thread_masks(context)):
             if mask & bit:
                 source = self.sources[index].update(context.narrow(mask), event)
                 return msgspec.structs.replace(self, sources=replace_at(self.sources, index, source))
         return self
 
-    def _compute_masks(self, context: Context) -> tuple[int, ...]:
+    def _compute_thread_masks(self, context: Context) -> tuple[int, ...]:
         if context.threads == self.masked_threads:
             return self.masks
         left = context.threads
@@ -300,4 +302,4 @@ def reserve(*reservations: tuple[int, Source], default: Source = None) -> Genera
     rest read. Operations for the same time are chosen at random, weighted by their sources' thread counts.
     """
     counts = tuple(count for count, _ in reservations)
-    return _Reserve(counts, (*(lift(source) for _, source in reservations), lift(default)))
+    return _ReservedThreadsGenerator(counts, (*(lift(source) for _, source in reservations), lift(default)))

@@ -46,32 +46,34 @@ def phases(*sources: Source) -> Generator:
     return lift([synchronize(source) for source in sources])
 
 
-class _Synchronize(GeneratorWrapper, frozen=True):
+class _BarrierGenerator(GeneratorWrapper, frozen=True):
     def op(self, context: Context) -> Step:
         return self.source.op(context) if context.free == context.threads else PENDING
 
 
 def synchronize(source: Source) -> Generator:
     """Wait until all threads are free at the same time, and then emit the source."""
-    return _Synchronize(lift(source))
+    return _BarrierGenerator(lift(source))
 
 
 # --- Repeating and limiting --------------------------------------------------------------------------
 
 
-class _Limit(GeneratorWrapper, frozen=True):
+class _CountLimitGenerator(GeneratorWrapper, frozen=True):
     remaining: int
 
     def op(self, context: Context) -> Step:
         if self.remaining <= 0:
             return None
         step = self.source.op(context)
-        return (step[0], _Limit(step[1], self.remaining - 1)) if isinstance(step, tuple) else step
+        return (
+            (step[0], _CountLimitGenerator(step[1], self.remaining - 1)) if isinstance(step, tuple) else step
+        )
 
 
 def limit(count: int, source: Source) -> Generator:
     """Emit at most `count` operations of the source."""
-    return _Limit(lift(source), count)
+    return _CountLimitGenerator(lift(source), count)
 
 
 def once(source: Source) -> Generator:
@@ -79,14 +81,16 @@ def once(source: Source) -> Generator:
     return limit(1, source)
 
 
-class _Repeat(GeneratorWrapper, frozen=True):
+class _RepeatGenerator(GeneratorWrapper, frozen=True):
     remaining: int
 
     def op(self, context: Context) -> Step:
         if self.remaining == 0:
             return None
         step = self.source.op(context)
-        return (step[0], _Repeat(self.source, self.remaining - 1)) if isinstance(step, tuple) else step
+        return (
+            (step[0], _RepeatGenerator(self.source, self.remaining - 1)) if isinstance(step, tuple) else step
+        )
 
 
 def repeat(source: Source, count: int = -1) -> Generator:
@@ -95,10 +99,10 @@ def repeat(source: Source, count: int = -1) -> Generator:
     For example, `repeat(Operation("read"), 3)` emits three reads. If the source is a function, it is called
     again for each repetition, so it can return a different operation each time.
     """
-    return _Repeat(lift(source), count)
+    return _RepeatGenerator(lift(source), count)
 
 
-class _Cycle(GeneratorWrapper, frozen=True):
+class _CycleGenerator(GeneratorWrapper, frozen=True):
     original: Generator
     remaining: int
 
@@ -107,22 +111,22 @@ class _Cycle(GeneratorWrapper, frozen=True):
             return None
         step = self.source.op(context)
         if isinstance(step, tuple):
-            return step[0], _Cycle(step[1], self.original, self.remaining)
+            return step[0], _CycleGenerator(step[1], self.original, self.remaining)
         if step is PENDING or self.remaining == 1:
             return step
         step = self.original.op(context)
         if isinstance(step, tuple):
-            return step[0], _Cycle(step[1], self.original, self.remaining - 1)
+            return step[0], _CycleGenerator(step[1], self.original, self.remaining - 1)
         return step
 
 
 def cycle(source: Source, count: int = -1) -> Generator:
     """Emit the whole source `count` times, or forever by default."""
     generator = lift(source)
-    return _Cycle(generator, generator, count)
+    return _CycleGenerator(generator, generator, count)
 
 
-class _ProcessLimit(GeneratorWrapper, frozen=True):
+class _ProcessLimitGenerator(GeneratorWrapper, frozen=True):
     count: int
     seen: frozenset[int | str]
 
@@ -133,7 +137,9 @@ class _ProcessLimit(GeneratorWrapper, frozen=True):
         process = step[0].process
         assert process is not None
         seen = self.seen if process in self.seen else self.seen | {process}
-        return None if len(seen) > self.count else (step[0], _ProcessLimit(step[1], self.count, seen))
+        return (
+            None if len(seen) > self.count else (step[0], _ProcessLimitGenerator(step[1], self.count, seen))
+        )
 
 
 def process_limit(count: int, source: Source) -> Generator:
@@ -143,10 +149,10 @@ def process_limit(count: int, source: Source) -> Generator:
     number of such operations that a checker must handle. Only processes that performed an operation count,
     whereas Jepsen counts all that could have.
     """
-    return _ProcessLimit(lift(source), count, frozenset())
+    return _ProcessLimitGenerator(lift(source), count, frozenset())
 
 
-class _ConcurrencyLimit(GeneratorWrapper, frozen=True):
+class _ConcurrencyLimitGenerator(GeneratorWrapper, frozen=True):
     count: int
     busy: frozenset[int | str]
 
@@ -157,25 +163,25 @@ class _ConcurrencyLimit(GeneratorWrapper, frozen=True):
         if not isinstance(step, tuple):
             return step
         assert step[0].process is not None
-        return step[0], _ConcurrencyLimit(step[1], self.count, self.busy | {step[0].process})
+        return step[0], _ConcurrencyLimitGenerator(step[1], self.count, self.busy | {step[0].process})
 
     def update(self, context: Context, event: Op) -> Generator:
         busy = self.busy
         if event.process in busy and _is_completion(event):
             busy = busy - {event.process}
-        return _ConcurrencyLimit(self.source.update(context, event), self.count, busy)
+        return _ConcurrencyLimitGenerator(self.source.update(context, event), self.count, busy)
 
 
 def concurrency_limit(count: int, source: Source) -> Generator:
     """Emit the source with at most `count` of its operations in flight. Use it for client operations only."""
-    return _ConcurrencyLimit(lift(source), count, frozenset())
+    return _ConcurrencyLimitGenerator(lift(source), count, frozenset())
 
 
 def _is_completion(event: Op) -> bool:
     return event.type != "invoke"
 
 
-class _UntilOk(GeneratorWrapper, frozen=True):
+class _UntilOkGenerator(GeneratorWrapper, frozen=True):
     active: frozenset[int | str]
     done: bool
 
@@ -186,34 +192,38 @@ class _UntilOk(GeneratorWrapper, frozen=True):
         if not isinstance(step, tuple):
             return step
         assert step[0].process is not None
-        return step[0], _UntilOk(step[1], self.active | {step[0].process}, False)
+        return step[0], _UntilOkGenerator(step[1], self.active | {step[0].process}, False)
 
     def update(self, context: Context, event: Op) -> Generator:
         source, active, done = self.source.update(context, event), self.active, self.done
         if event.process in active and _is_completion(event):
             active, done = active - {event.process}, done or event.type == "ok"
-        return _UntilOk(source, active, done)
+        return _UntilOkGenerator(source, active, done)
 
 
 def until_ok(source: Source) -> Generator:
     """Emit the source until one of its operations completes as `ok`."""
-    return _UntilOk(lift(source), frozenset(), False)
+    return _UntilOkGenerator(lift(source), frozenset(), False)
 
 
 # --- Transforming ------------------------------------------------------------------------------------
 
 
-class _Map(GeneratorWrapper, frozen=True):
+class _MapGenerator(GeneratorWrapper, frozen=True):
     function: Callable[[Operation], Operation]
 
     def op(self, context: Context) -> Step:
         step = self.source.op(context)
-        return (self.function(step[0]), _Map(step[1], self.function)) if isinstance(step, tuple) else step
+        return (
+            (self.function(step[0]), _MapGenerator(step[1], self.function))
+            if isinstance(step, tuple)
+            else step
+        )
 
 
 def map_operations(function: Callable[[Operation], Operation], source: Source) -> Generator:
     """Apply the function to each operation of the source, like Jepsen's `map`."""
-    return _Map(lift(source), function)
+    return _MapGenerator(lift(source), function)
 
 
 def f_map(names: dict[str, str], source: Source) -> Generator:
@@ -223,13 +233,13 @@ def f_map(names: dict[str, str], source: Source) -> Generator:
     With different names, one test can use the same generator twice and still tell the operations apart.
     """
 
-    def rename(operation: Operation) -> Operation:
+    def rename_operation(operation: Operation) -> Operation:
         return msgspec.structs.replace(operation, f=names.get(operation.f, operation.f))
 
-    return map_operations(rename, source)
+    return map_operations(rename_operation, source)
 
 
-class _Filter(GeneratorWrapper, frozen=True):
+class _FilterGenerator(GeneratorWrapper, frozen=True):
     predicate: Callable[[Operation], bool]
 
     def op(self, context: Context) -> Step:
@@ -239,25 +249,25 @@ class _Filter(GeneratorWrapper, frozen=True):
             if not isinstance(step, tuple):
                 return step
             if self.predicate(step[0]):
-                return step[0], _Filter(step[1], self.predicate)
+                return step[0], _FilterGenerator(step[1], self.predicate)
             source = step[1]
 
 
 def filter_operations(predicate: Callable[[Operation], bool], source: Source) -> Generator:
     """Emit only the operations that satisfy the predicate, like Jepsen's `filter`."""
-    return _Filter(lift(source), predicate)
+    return _FilterGenerator(lift(source), predicate)
 
 
-class _OnUpdate(GeneratorWrapper, frozen=True):
+class _UpdateHookGenerator(GeneratorWrapper, frozen=True):
     function: Callable[[Generator, Context, Op], Source]
 
     def op(self, context: Context) -> Step:
         step = self.source.op(context)
-        return (step[0], _OnUpdate(step[1], self.function)) if isinstance(step, tuple) else step
+        return (step[0], _UpdateHookGenerator(step[1], self.function)) if isinstance(step, tuple) else step
 
     def update(self, context: Context, event: Op) -> Generator:
         source = lift(self.function(self.source, context, event))
-        return self if source is self.source else _OnUpdate(source, self.function)
+        return self if source is self.source else _UpdateHookGenerator(source, self.function)
 
 
 def on_update(function: Callable[[Generator, Context, Op], Source], source: Source) -> Generator:
@@ -265,17 +275,17 @@ def on_update(function: Callable[[Generator, Context, Op], Source], source: Sour
 
     The source only receives the event if the function calls `source.update`.
     """
-    return _OnUpdate(lift(source), function)
+    return _UpdateHookGenerator(lift(source), function)
 
 
-class _WithOwnRandomStream(GeneratorWrapper, frozen=True):
+class _OwnRandomStreamGenerator(GeneratorWrapper, frozen=True):
     name: str
     position: int
 
     def op(self, context: Context) -> Step:
         step = self.source.op(context.using(context.streams.at(self.name, self.position)))
         return (
-            (step[0], _WithOwnRandomStream(step[1], self.name, self.position + 1))
+            (step[0], _OwnRandomStreamGenerator(step[1], self.name, self.position + 1))
             if isinstance(step, tuple)
             else step
         )
@@ -287,32 +297,34 @@ def keyed(name: str, source: Source) -> Generator:
     The numbers for its n-th operation depend only on the seed, `name` and n. Other generators cannot change
     them, and neither can operations that were generated but then discarded.
     """
-    return _WithOwnRandomStream(lift(source), name, 0)
+    return _OwnRandomStreamGenerator(lift(source), name, 0)
 
 
 # --- Debugging ---------------------------------------------------------------------------------------
 
 
-class _Trace(GeneratorWrapper, frozen=True):
+class _TracingGenerator(GeneratorWrapper, frozen=True):
     label: str
     write: Callable[[str], None]
 
     def op(self, context: Context) -> Step:
         step = self.source.op(context)
         self.write(f"{self.label} op at {context.time}: {step[0] if isinstance(step, tuple) else step}")
-        return (step[0], _Trace(step[1], self.label, self.write)) if isinstance(step, tuple) else step
+        return (
+            (step[0], _TracingGenerator(step[1], self.label, self.write)) if isinstance(step, tuple) else step
+        )
 
     def update(self, context: Context, event: Op) -> Generator:
         self.write(f"{self.label} update at {context.time}: {event}")
-        return _Trace(self.source.update(context, event), self.label, self.write)
+        return _TracingGenerator(self.source.update(context, event), self.label, self.write)
 
 
 def trace(label: str, source: Source, write: Callable[[str], None] = _log.info) -> Generator:
     """Emit the source, and log each call of its `op` and `update` methods through `write`."""
-    return _Trace(lift(source), label, write)
+    return _TracingGenerator(lift(source), label, write)
 
 
-class _Validate(GeneratorWrapper, frozen=True):
+class _ValidatingGenerator(GeneratorWrapper, frozen=True):
     def op(self, context: Context) -> Step:
         try:
             step = self.source.op(context)
@@ -326,7 +338,7 @@ class _Validate(GeneratorWrapper, frozen=True):
         if fault:
             raise GeneratorError(f"{fault}\nin {step!r}\nfrom {self.source!r}")
         assert isinstance(step, tuple)
-        return step[0], self if step[1] is self.source else _Validate(step[1])
+        return step[0], self if step[1] is self.source else _ValidatingGenerator(step[1])
 
     def update(self, context: Context, event: Op) -> Generator:
         try:
@@ -335,7 +347,7 @@ class _Validate(GeneratorWrapper, frozen=True):
             raise GeneratorError(
                 f"{type(error).__name__}: {error}\nin update of {self.source!r}\nwith {event!r}"
             ) from error
-        return self if source is self.source else _Validate(source)
+        return self if source is self.source else _ValidatingGenerator(source)
 
 
 def _find_step_error(step: Any, context: Context) -> str | None:
@@ -359,4 +371,4 @@ def validate(source: Source) -> Generator:
 
     The run loop validates every generator.
     """
-    return _Validate(lift(source))
+    return _ValidatingGenerator(lift(source))

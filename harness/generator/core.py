@@ -294,11 +294,11 @@ def lift(source: Source) -> Generator:
     if isinstance(source, Iterable):
         return IterableGenerator(LazyCell.from_iterator(iter(source)), None)
     if callable(source):
-        return FunctionGenerator(source, _takes_context(source), None)
+        return FunctionGenerator(source, _has_context_parameter(source), None)
     raise GeneratorError(f"{source!r} is not a generator, Operation, iterable, function or None")
 
 
-def _takes_context(function: Callable[..., Any]) -> bool:
+def _has_context_parameter(function: Callable[..., Any]) -> bool:
     """Return whether a source function expects the `Context` as an argument, that is, has one required
     parameter.
 
@@ -424,7 +424,9 @@ class FunctionGenerator(msgspec.Struct, frozen=True):
                 if isinstance(result, Operation):
                     operation = fill(result, context)
                     return (
-                        PENDING if isinstance(operation, Pending) else (operation, self._with_current(None))
+                        PENDING
+                        if isinstance(operation, Pending)
+                        else (operation, self._copy_with_current_source(None))
                     )
                 if result is None:
                     return None
@@ -433,16 +435,20 @@ class FunctionGenerator(msgspec.Struct, frozen=True):
                 current = lift(result)
             step = current.op(context)
             if isinstance(step, tuple):
-                return step[0], self._with_current(step[1])
+                return step[0], self._copy_with_current_source(step[1])
             if step is PENDING:
                 return PENDING
             current = None
         raise GeneratorError(f"{self.function!r} returned 1000 exhausted generators: return None to end")
 
     def update(self, context: Context, event: Op) -> Generator:
-        return self if self.current is None else self._with_current(self.current.update(context, event))
+        return (
+            self
+            if self.current is None
+            else self._copy_with_current_source(self.current.update(context, event))
+        )
 
-    def _with_current(self, current: Generator | None) -> FunctionGenerator:
+    def _copy_with_current_source(self, current: Generator | None) -> FunctionGenerator:
         return (
             self if current is self.current else FunctionGenerator(self.function, self.takes_context, current)
         )

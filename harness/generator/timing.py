@@ -29,7 +29,7 @@ def nanoseconds(seconds: float) -> int:
     return round(seconds * SECOND)
 
 
-class _TimeLimit(GeneratorWrapper, frozen=True):
+class _TimeLimitGenerator(GeneratorWrapper, frozen=True):
     duration: int
     end: int | None
 
@@ -42,15 +42,15 @@ class _TimeLimit(GeneratorWrapper, frozen=True):
         time = step[0].time
         assert time is not None
         end = time + self.duration if self.end is None else self.end
-        return None if time >= end else (step[0], _TimeLimit(step[1], self.duration, end))
+        return None if time >= end else (step[0], _TimeLimitGenerator(step[1], self.duration, end))
 
 
 def time_limit(seconds: float, source: Source) -> Generator:
     """Emit the source for `seconds`, counted from its first operation."""
-    return _TimeLimit(lift(source), nanoseconds(seconds), None)
+    return _TimeLimitGenerator(lift(source), nanoseconds(seconds), None)
 
 
-class _Stagger(GeneratorWrapper, frozen=True):
+class _StaggerGenerator(GeneratorWrapper, frozen=True):
     interval: int
     next_time: int
 
@@ -61,11 +61,11 @@ class _Stagger(GeneratorWrapper, frozen=True):
         operation, source = step
         assert operation.time is not None
         if operation.time < self.next_time:
-            operation = _with_time(operation, self.next_time)
+            operation = _copy_with_time(operation, self.next_time)
         time = operation.time
         assert time is not None
         gap = int(context.random.random() * 2 * self.interval)
-        return operation, _Stagger(source, self.interval, time + gap)
+        return operation, _StaggerGenerator(source, self.interval, time + gap)
 
 
 def stagger(seconds: float, source: Source) -> Generator:
@@ -74,10 +74,10 @@ def stagger(seconds: float, source: Source) -> Generator:
     The intervals apply to all threads together, so they set the total rate. If operations fall behind, the
     generator does not catch up, so a cluster that recovers is not hit by a burst.
     """
-    return _Stagger(lift(source), nanoseconds(seconds), 0)
+    return _StaggerGenerator(lift(source), nanoseconds(seconds), 0)
 
 
-class _Delay(GeneratorWrapper, frozen=True):
+class _FixedIntervalGenerator(GeneratorWrapper, frozen=True):
     interval: int
     next_time: int | None
 
@@ -89,17 +89,17 @@ class _Delay(GeneratorWrapper, frozen=True):
         assert operation.time is not None
         next_time = operation.time if self.next_time is None else self.next_time
         if operation.time < next_time:
-            operation = _with_time(operation, next_time)
-        return operation, _Delay(source, self.interval, next_time + self.interval)
+            operation = _copy_with_time(operation, next_time)
+        return operation, _FixedIntervalGenerator(source, self.interval, next_time + self.interval)
 
 
 def delay(seconds: float, source: Source) -> Generator:
     """Emit the source with exactly `seconds` between operations. If they fall behind, emit them faster to
     catch up."""
-    return _Delay(lift(source), nanoseconds(seconds), None)
+    return _FixedIntervalGenerator(lift(source), nanoseconds(seconds), None)
 
 
-def _with_time(operation: Operation, time: int) -> Operation:
+def _copy_with_time(operation: Operation, time: int) -> Operation:
     return Operation(operation.f, operation.value, operation.key, operation.process, time, operation.kind)
 
 
@@ -113,7 +113,7 @@ def log(message: str) -> Operation:
     return Operation("log", value=message, kind="log")
 
 
-class _CycleTimes(msgspec.Struct, frozen=True):
+class _TimedRotationGenerator(msgspec.Struct, frozen=True):
     durations: tuple[int, ...]
     sources: tuple[Generator, ...]
     start: int | None
@@ -137,13 +137,17 @@ class _CycleTimes(msgspec.Struct, frozen=True):
                 return None
             assert step[0].time is not None
             if step[0].time < window_end:
-                return step[0], _CycleTimes(self.durations, replace_at(self.sources, current, step[1]), start)
+                return step[0], _TimedRotationGenerator(
+                    self.durations, replace_at(self.sources, current, step[1]), start
+                )
             time = window_end
         return PENDING
 
     def update(self, context: Context, event: Op) -> Generator:
         sources = update_all(self.sources, context, event)
-        return self if sources is self.sources else _CycleTimes(self.durations, sources, self.start)
+        return (
+            self if sources is self.sources else _TimedRotationGenerator(self.durations, sources, self.start)
+        )
 
 
 def cycle_times(*schedule: float | Source) -> Generator:
@@ -162,4 +166,4 @@ def cycle_times(*schedule: float | Source) -> Generator:
             raise GeneratorError("cycle_times takes alternating seconds (more than 0) and generators")
         durations.append(nanoseconds(duration))
         sources.append(lift(source))
-    return _CycleTimes(tuple(durations), tuple(sources), None)
+    return _TimedRotationGenerator(tuple(durations), tuple(sources), None)

@@ -75,15 +75,17 @@ class _RealConsulKV(ConsulKV):
 
     async def _create_leader_session(self, seconds: float) -> str:
         # Consul checks a lock delay before it commits an acquire, and calls the delay "not bulletproof".
-        return await self._create_timed_session(seconds, {"LockDelay": "0s"})
+        return await self._create_ttl_only_session(seconds, {"LockDelay": "0s"})
 
     # --- Leases: a lease is a session that deletes its keys
 
     async def grant_lease(self, seconds: int) -> tuple[str, float]:
-        return await self._create_timed_session(seconds, {"LockDelay": "0s", "Behavior": "delete"}), seconds
+        return await self._create_ttl_only_session(
+            seconds, {"LockDelay": "0s", "Behavior": "delete"}
+        ), seconds
 
     async def put_leased(self, key: str, value: Any, lease: str) -> None:
-        if not await self._put(f"/v1/kv/{quote(key)}?acquire={lease}", value):
+        if not await self._put_json(f"/v1/kv/{quote(key)}?acquire={lease}", value):
             raise Refused("another session holds the key")
 
     async def renew_lease(self, lease: str) -> None:
@@ -113,7 +115,7 @@ class Consul(Proconsul):
     operations = ("reload", "snapshot")
 
     def promises(self, options: Options) -> Mapping[str, Promise]:
-        return consul_promises.build_consul_promises(options, self._get_known_bounds(options))
+        return consul_promises.build_consul_promises(options, self._get_gossip_bounds_if_known(options))
 
     def missing(self, options: Options) -> str | None:
         return (

@@ -101,32 +101,32 @@ class ConsulKV:
         return Versioned(_decode_value(entry), shown)
 
     async def write(self, key: str, value: Any) -> None:
-        if not await self._put(f"/v1/kv/{quote(key)}", value):
+        if not await self._put_json(f"/v1/kv/{quote(key)}", value):
             raise Refused("PUT answered false")
 
     async def cas(self, key: str, old: Any, new: Any) -> bool:
         # The index ties the write to the value that was read, so any write in between makes it fail.
         index = self._read.get((key, msgspec.json.encode(old)))
-        if index is not None and await self._put(f"/v1/kv/{quote(key)}?cas={index}", new):
+        if index is not None and await self._put_json(f"/v1/kv/{quote(key)}?cas={index}", new):
             return True
         entry = await self._fetch_entry(key, "?consistent")
         if (None if entry is None else _decode_value(entry)) != old:
             return False
         index = 0 if entry is None else entry["ModifyIndex"]
-        return await self._put(f"/v1/kv/{quote(key)}?cas={index}", new)
+        return await self._put_json(f"/v1/kv/{quote(key)}?cas={index}", new)
 
     async def delete(self, key: str) -> None:
         check_response(await self._client.request("DELETE", f"/v1/kv/{quote(key)}"))
 
     async def acquire(self, key: str) -> int:
         with auxiliary():
-            await self._end_session(key)
+            await self._destroy_lock_session(key)
         session = {"LockDelay": "0s", "TTL": LOCK_TTL}
         answer = check_response(
             await self._client.request("PUT", "/v1/session/create", msgspec.json.encode(session))
         )
         self._sessions[key] = id_ = msgspec.json.decode(answer.body)["ID"]
-        if await self._put(f"/v1/kv/{quote(key)}?acquire={id_}", None):
+        if await self._put_json(f"/v1/kv/{quote(key)}?acquire={id_}", None):
             try:
                 entry = await self._fetch_entry(key, "?consistent")
             except Refused as error:
@@ -134,7 +134,7 @@ class ConsulKV:
             if entry is not None and entry.get("Session") == id_:
                 return int(entry["LockIndex"])
             raise Indeterminate("locked, and lost at once")
-        await self._end_session(key)
+        await self._destroy_lock_session(key)
         raise Refused("another one has it")
 
     async def use(self, key: str, token: int) -> None:
@@ -148,9 +148,9 @@ class ConsulKV:
         check_response(answer)
 
     async def release(self, key: str) -> None:
-        await self._end_session(key)
+        await self._destroy_lock_session(key)
 
-    async def _end_session(self, key: str) -> None:
+    async def _destroy_lock_session(self, key: str) -> None:
         """Destroy the session with which this client holds the lock `key`, if any. That releases the lock."""
         if key in self._sessions:
             check_response(await self._client.request("PUT", f"/v1/session/destroy/{self._sessions[key]}"))
@@ -162,7 +162,7 @@ class ConsulKV:
         if (term := await self._renew_session(name)) is not None:
             return term
         session = await self._create_leader_session(seconds)
-        if not await self._put(f"/v1/kv/{quote(name)}?acquire={session}", None):
+        if not await self._put_json(f"/v1/kv/{quote(name)}?acquire={session}", None):
             await self._abandon_session(session)
             raise Refused("another one leads")
         self._leases[name] = session, 0  # keep the session even if the next read fails
@@ -179,7 +179,7 @@ class ConsulKV:
         if name not in self._leases:
             return
         # An explicit release has no lock delay.
-        await self._put(f"/v1/kv/{quote(name)}?release={self._leases[name][0]}", None)
+        await self._put_json(f"/v1/kv/{quote(name)}?release={self._leases[name][0]}", None)
         try:
             await self.leave(name)
         except Refused as error:
@@ -197,9 +197,9 @@ class ConsulKV:
         """
         if await self._renew_session(name) is not None:
             return
-        session = await self._create_timed_session(seconds, {"LockDelay": "0s", "Behavior": "delete"})
+        session = await self._create_ttl_only_session(seconds, {"LockDelay": "0s", "Behavior": "delete"})
         with auxiliary():
-            contends = await self._put(f"/v1/kv/{quote(name)}/{session}?acquire={session}", None)
+            contends = await self._put_json(f"/v1/kv/{quote(name)}/{session}?acquire={session}", None)
         if contends:
             for _ in range(CAS_TRIES):
                 path = f"/v1/kv/{quote(name)}/?recurse&consistent"
@@ -211,7 +211,7 @@ class ConsulKV:
                 if len(holders) >= places:
                     break
                 index = 0 if lock is None else lock["ModifyIndex"]
-                if await self._put(f"/v1/kv/{quote(name)}/.lock?cas={index}", [*holders, session]):
+                if await self._put_json(f"/v1/kv/{quote(name)}/.lock?cas={index}", [*holders, session]):
                     self._leases[name] = session, 0
                     return
         await self._abandon_session(session)
@@ -248,7 +248,7 @@ class ConsulKV:
             {"TTL": _format_duration(seconds), "LockDelay": _format_duration(seconds)}
         )
 
-    async def _create_timed_session(self, seconds: float, given: Mapping[str, Any]) -> str:
+    async def _create_ttl_only_session(self, seconds: float, given: Mapping[str, Any]) -> str:
         """Create a session with a TTL of `seconds`, and return its ID. `given` has further fields of the
         session.
 
@@ -336,7 +336,8 @@ class ConsulKV:
         here = known.get(self._name(node))
         places = [known.get(self._name(other)) for other in others]
         return [
-            0.0 if here is None or there is None else _compute_round_trip(here, there) for there in places
+            0.0 if here is None or there is None else _estimate_round_trip_seconds(here, there)
+            for there in places
         ]
 
     async def scan(self, prefix: str) -> dict[str, Any]:
@@ -387,7 +388,7 @@ class ConsulKV:
             return None
         return msgspec.json.decode(check_response(answer).body, type=list[dict[str, Any]])[0]
 
-    async def _put(self, path: str, value: Any) -> bool:
+    async def _put_json(self, path: str, value: Any) -> bool:
         answer = check_response(await self._client.request("PUT", path, msgspec.json.encode(value)))
         return msgspec.json.decode(answer.body, type=bool)
 
@@ -401,7 +402,7 @@ def _parse_index(answer: Answer) -> int:
     return int(answer.headers.get("x-consul-index", 0))
 
 
-def _compute_round_trip(one: Mapping[str, Any], other: Mapping[str, Any]) -> float:
+def _estimate_round_trip_seconds(one: Mapping[str, Any], other: Mapping[str, Any]) -> float:
     """Return the estimated round-trip seconds between two network coordinates, as `consul rtt` computes them
     (command/rtt)."""
     seconds: float = math.dist(one["Vec"], other["Vec"]) + one["Height"] + other["Height"]

@@ -70,7 +70,8 @@ def build_proconsul_promises(
     the number of seconds by which a default read may be stale.
     """
     return {
-        name: replace(one, source=MANUAL) for name, one in _build_promises(options, bounds, window).items()
+        name: replace(one, source=MANUAL)
+        for name, one in _build_common_promises(options, bounds, window).items()
     }
 
 
@@ -81,7 +82,7 @@ def build_consul_promises(options: Options, bounds: MembershipBounds | None) -> 
     weakened, or marked as `given=False`. `bounds` has the time bounds of gossip, or is None if they are
     unknown.
     """
-    promised = _build_promises(options, bounds, None)
+    promised = _build_common_promises(options, bounds, None)
     if options.reads == "consistent" and options.datacenters == 1:
         promised["leases"] = Promise(
             "A session lasts for at least its TTL after each renewal. When it ends, its keys are deleted."
@@ -100,10 +101,10 @@ def build_consul_promises(options: Options, bounds: MembershipBounds | None) -> 
     return {name: replace(one, source=_CONSUL_SOURCES[name]) for name, one in promised.items()}
 
 
-def _build_promises(
+def _build_common_promises(
     options: Options, bounds: MembershipBounds | None, window: float | None
 ) -> dict[str, Promise]:
-    promised = _build_key_promises(options, window)
+    promised = _build_kv_workload_promises(options, window)
     if options.datacenters == 1:
         return promised | ({} if bounds is None else _build_gossip_promises(options, bounds))
     reads = promised["register"]
@@ -121,7 +122,7 @@ def _build_promises(
     return promised
 
 
-def _build_key_promises(options: Options, window: float | None) -> dict[str, Promise]:
+def _build_kv_workload_promises(options: Options, window: float | None) -> dict[str, Promise]:
     reads = _build_read_promise(options, window)
     stale_sessions = Promise(
         "Any server answers from its own state, which only moves forward through one log. A session may miss "

@@ -24,7 +24,7 @@ from splitbrain.harness.systems import Exemption, Options, Promise, System, awai
 from splitbrain.harness.systems.clients import KV, Indeterminate, Refused
 from splitbrain.harness.systems.etcd_client import LOCK_SECONDS as LOCK_SECONDS
 from splitbrain.harness.systems.etcd_client import EtcdKV as EtcdKV
-from splitbrain.harness.systems.etcd_gateway import Gateway, LeaseExpired
+from splitbrain.harness.systems.etcd_gateway import GatewayConnection, LeaseExpired
 from splitbrain.harness.systems.etcd_search import SEARCH_SPACE
 from splitbrain.harness.systems.http import HttpClient
 from splitbrain.harness.systems.known import KnownResult
@@ -139,7 +139,7 @@ class Etcd(System):
         return set()
 
     @cached_property
-    def _learner_choices(self) -> Iterator[bool]:
+    def _join_as_learner_choices(self) -> Iterator[bool]:
         """An iterator that alternates True and False, so that every other replacement joins as a learner."""
         return cycle((True, False))
 
@@ -199,7 +199,7 @@ class Etcd(System):
             "--initial-cluster-state": (await cluster.read(node, STATE)).decode(),
             "--logger": "zap",
             "--bcrypt-cost": "4",  # the minimum: at the default, each login takes 64 times as long
-            **_format_flags(options),
+            **_convert_settings_to_flags(options),
         }
         is_replaced = arguments["--initial-cluster-state"] == "existing"
         is_joining = is_replaced and not await self._has_joined(cluster, node)
@@ -208,7 +208,7 @@ class Etcd(System):
         program = options.agent or ["etcd"]
         await cluster.start(node, [*program, *(f"{name}={value}" for name, value in arguments.items())], {})
         if is_joining:
-            await self._await_promotion(cluster, options)
+            await self._promote_learners_until_done(cluster, options)
 
     async def await_ready(self, cluster: Cluster, options: Options, timeout: float) -> None:
         async def explain_not_ready(node: str) -> str:
@@ -289,12 +289,12 @@ class Etcd(System):
         others = [one for one in options.nodes if one != node]
         url = f"http://{cluster.address(node)}:{PEER_PORT}"
         async with asyncio.timeout(CHANGE_SECONDS):
-            while (gone := (await self._list_members(cluster, others)).get(node)) is not None:
+            while (gone := (await self._fetch_member_ids(cluster, others)).get(node)) is not None:
                 await self._try_membership_change(cluster, others, "cluster/member/remove", {"ID": gone})
             await cluster.wipe(node)
             await cluster.write(node, STATE, b"existing")
-            member = {"peerURLs": [url], "isLearner": next(self._learner_choices)}
-            while node not in await self._list_members(cluster, others):
+            member = {"peerURLs": [url], "isLearner": next(self._join_as_learner_choices)}
+            while node not in await self._fetch_member_ids(cluster, others):
                 await self._try_membership_change(cluster, others, "cluster/member/add", member)
             if member["isLearner"]:
                 self._learners.add(node)
@@ -304,7 +304,7 @@ class Etcd(System):
             await self._request_as_admin(
                 cluster, node, "kv/range", _ANY_KEY
             )  # fails on a learner, and without a quorum
-        members = await self._list_members(cluster, options.nodes)
+        members = await self._fetch_member_ids(cluster, options.nodes)
         states = [
             await self._request_as_admin(cluster, node, "maintenance/status", {}) for node in options.nodes
         ]
@@ -315,7 +315,7 @@ class Etcd(System):
     async def hand_over(self, cluster: Cluster, options: Options, node: str) -> bool:
         leader, members = (
             await self.leader(cluster, options),
-            await self._list_members(cluster, options.nodes),
+            await self._fetch_member_ids(cluster, options.nodes),
         )
         if leader is None or node not in members:
             return False
@@ -335,7 +335,7 @@ class Etcd(System):
             elif leader := await self.leader(cluster, options):  # followers forward it without the token
                 await self._request_as_admin(cluster, leader, "cluster/member/promote", {"ID": member["ID"]})
 
-    async def _await_promotion(self, cluster: Cluster, options: Options) -> None:
+    async def _promote_learners_until_done(self, cluster: Cluster, options: Options) -> None:
         """Keep trying to promote the learners to voters, for at most CHANGE_SECONDS.
 
         The aim is to finish before the next fault starts. After a timeout, `settled` tries again.
@@ -366,12 +366,14 @@ class Etcd(System):
         others = [one for one in options.nodes if one != node]
         deadline = asyncio.get_running_loop().time() + JOIN_SECONDS
         while asyncio.get_running_loop().time() < deadline:
-            known = await asyncio.gather(*(self._has_all_members(cluster, options, one) for one in others))
+            known = await asyncio.gather(
+                *(self._has_complete_member_list(cluster, options, one) for one in others)
+            )
             if False not in known and 2 * known.count(True) > len(options.nodes):
                 return
             await asyncio.sleep(0.2)
 
-    async def _has_all_members(self, cluster: Cluster, options: Options, node: str) -> bool | None:
+    async def _has_complete_member_list(self, cluster: Cluster, options: Options, node: str) -> bool | None:
         """Return whether the node serves a linearizable read and its member list is complete.
 
         Return None if the node is down or does not respond in time.
@@ -399,7 +401,7 @@ class Etcd(System):
         except _FAILURES:
             await asyncio.sleep(0.2)
 
-    async def _list_members(self, cluster: Cluster, nodes: Sequence[str]) -> dict[str, str]:
+    async def _fetch_member_ids(self, cluster: Cluster, nodes: Sequence[str]) -> dict[str, str]:
         """Fetch etcd's member list from one of `nodes`, and return a mapping from node name to member ID."""
         listed = await self._request_from_any_member(cluster, nodes, "cluster/member/list", {})
         return {_find_node(cluster, member): member["ID"] for member in listed["members"]}
@@ -425,14 +427,16 @@ class Etcd(System):
 
         With `decoded=False`, return the raw body. A streamed response needs that.
         """
-        gateway = Gateway(HttpClient(cluster, node, CLIENT_PORT), self._get_tokens(cluster, node))
+        gateway = GatewayConnection(
+            HttpClient(cluster, node, CLIENT_PORT), self._get_auth_tokens(cluster, node)
+        )
         try:
             async with asyncio.timeout(2):
                 return await (gateway.call if decoded else gateway.call_raw)(what, request)
         finally:
             await gateway.close()
 
-    def _get_tokens(self, cluster: Cluster, node: str) -> dict[str, str] | None:
+    def _get_auth_tokens(self, cluster: Cluster, node: str) -> dict[str, str] | None:
         """Return the node's cached authentication tokens, by user.
 
         Return None if the harness did not start the cluster, because it then has no users to log in as.
@@ -447,7 +451,7 @@ class Etcd(System):
             HttpClient(cluster, node, CLIENT_PORT),
             serializable=serializable,
             connect=partial(open_stream, cluster, node, CLIENT_PORT),
-            tokens=self._get_tokens(cluster, node),
+            tokens=self._get_auth_tokens(cluster, node),
         )
 
     # --- Replicated
@@ -496,14 +500,17 @@ def _find_node(cluster: Cluster, member: Mapping[str, Any]) -> str:
     return nodes[member["peerURLs"][0]]
 
 
-def _format_flags(options: Options) -> dict[str, str]:
+def _convert_settings_to_flags(options: Options) -> dict[str, str]:
     """Return the settings as command-line flags."""
     return {f"--{name.lstrip('-')}": value for name, value in (options.extra or {}).items()}
 
 
 def _is_fsync_disabled(options: Options) -> bool:
     """Return whether `unsafe-no-fsync` is on: as a flag of the agent, in its environment, or as a setting."""
-    words = [*(options.agent or ()), *(f"{name}={value}" for name, value in _format_flags(options).items())]
+    words = [
+        *(options.agent or ()),
+        *(f"{name}={value}" for name, value in _convert_settings_to_flags(options).items()),
+    ]
     found = [re.fullmatch(r"(?:--?unsafe-no-fsync|ETCD_UNSAFE_NO_FSYNC)(?:=(.*))?", word) for word in words]
     given = [match[1] or "true" for match in found if match]
     return bool(given) and given[-1].lower() in ("1", "t", "true")  # Go's flags: the last one counts
@@ -514,7 +521,7 @@ def _find_flag_error(options: Options) -> str | None:
 
     This runs `etcd --version` with the flags, which etcd parses before it prints its version.
     """
-    flags = [f"{name}={value}" for name, value in _format_flags(options).items()]
+    flags = [f"{name}={value}" for name, value in _convert_settings_to_flags(options).items()]
     if not flags:
         return None
     result = subprocess.run(

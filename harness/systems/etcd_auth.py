@@ -9,7 +9,7 @@ from splitbrain.harness.systems.etcd_gateway import (
     PASSWORD,
     ROOT,
     AccessDenied,
-    Gateway,
+    GatewayConnection,
     build_prefix_range,
     encode_base64,
     encode_value,
@@ -21,7 +21,7 @@ _PERMISSION_TYPES = {"r": "READ", "w": "WRITE", "rw": "READWRITE"}
 class EtcdPermissions:
     """A mixin of `EtcdKV` that manages etcd's users, roles and permissions. It implements `Permissions`."""
 
-    _gateway: Gateway
+    _gateway: GatewayConnection
 
     async def enable_access_control(self) -> None:
         await self.add_user(ROOT)
@@ -32,29 +32,31 @@ class EtcdPermissions:
     async def add_user(self, user: str) -> None:
         # Some versions discard the password of a request without options.
         request = {"name": user, "password": PASSWORD, "options": {"no_password": False}}
-        await self._change_idempotently("user/add", request, "already exists")
+        await self._send_idempotent_auth_request("user/add", request, "already exists")
 
     async def remove_user(self, user: str) -> None:
-        await self._change_idempotently("user/delete", {"name": user}, "user name not found")
+        await self._send_idempotent_auth_request("user/delete", {"name": user}, "user name not found")
 
     async def add_role(self, role: str) -> None:
-        await self._change_idempotently("role/add", {"name": role}, "already exists")
+        await self._send_idempotent_auth_request("role/add", {"name": role}, "already exists")
 
     async def remove_role(self, role: str) -> None:
-        await self._change_idempotently("role/delete", {"role": role}, "role name not found")
+        await self._send_idempotent_auth_request("role/delete", {"role": role}, "role name not found")
 
     async def assign_role(self, user: str, role: str, is_assigned: bool) -> None:
         if is_assigned:
             await self._gateway.call("auth/user/grant", {"user": user, "role": role})
         else:
-            await self._change_idempotently("user/revoke", {"name": user, "role": role}, "is not granted")
+            await self._send_idempotent_auth_request(
+                "user/revoke", {"name": user, "role": role}, "is not granted"
+            )
 
     async def set_permission(self, role: str, prefix: str, modes: str) -> None:
         if modes:
             permission = {"permType": _PERMISSION_TYPES[modes], **build_prefix_range(prefix)}
             await self._gateway.call("auth/role/grant", {"name": role, "perm": permission})
         else:
-            await self._change_idempotently(
+            await self._send_idempotent_auth_request(
                 "role/revoke", {"role": role, **build_prefix_range(prefix)}, "is not granted"
             )
 
@@ -70,7 +72,9 @@ class EtcdPermissions:
             return False
         return True
 
-    async def _change_idempotently(self, method: str, request: dict[str, Any], already_done: str) -> None:
+    async def _send_idempotent_auth_request(
+        self, method: str, request: dict[str, Any], already_done: str
+    ) -> None:
         """Send a request to etcd's auth API. An error that contains the text `already_done` counts as
         success."""
         try:

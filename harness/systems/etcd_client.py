@@ -13,7 +13,7 @@ from splitbrain.harness.history import Versioned
 from splitbrain.harness.systems.clients import NOT_SENT, Indeterminate, Refused
 from splitbrain.harness.systems.etcd_auth import EtcdPermissions
 from splitbrain.harness.systems.etcd_gateway import (
-    Gateway,
+    GatewayConnection,
     LeaseExpired,
     build_prefix_range,
     decode_base64,
@@ -45,7 +45,7 @@ class EtcdKV(EtcdPermissions):
         connect: Connect | None = None,
         tokens: dict[str, str] | None = None,
     ) -> None:
-        self._gateway = Gateway(client, tokens)
+        self._gateway = GatewayConnection(client, tokens)
         self._call = self._gateway.call
         self._serializable = serializable
         self._connect = connect
@@ -126,7 +126,7 @@ class EtcdKV(EtcdPermissions):
     async def read_at(self, prefix: str, revision: int | None) -> tuple[int, Mapping[str, Versioned]]:
         request = build_prefix_range(prefix) | {"revision": revision or 0, "serializable": self._serializable}
         answer = await self._call("kv/range", request)
-        return _parse_revision(answer), _parse_items(answer)
+        return _parse_revision(answer), _parse_versioned_values(answer)
 
     async def compact(self, revision: int) -> None:
         await self._call("kv/compaction", {"revision": revision})
@@ -178,7 +178,7 @@ class EtcdKV(EtcdPermissions):
     ) -> tuple[int, Mapping[str, Versioned], int]:
         options = {"revision": revision or 0, "limit": limit, "serializable": self._serializable}
         answer = await self._call("kv/range", build_prefix_range(prefix) | options)
-        return _parse_revision(answer), _parse_items(answer), int(answer.get("count", 0))
+        return _parse_revision(answer), _parse_versioned_values(answer), int(answer.get("count", 0))
 
     # --- Leases
 
@@ -239,7 +239,7 @@ class EtcdKV(EtcdPermissions):
             "range_end": encode_base64("\0"),
             "serializable": self._serializable,
         }
-        return _parse_items(await self._call("kv/range", request))
+        return _parse_versioned_values(await self._call("kv/range", request))
 
     async def close(self) -> None:
         self._close_watch()
@@ -255,7 +255,7 @@ def _parse_revision(response: Mapping[str, Any]) -> int:
     return int(response["header"].get("revision", 0))
 
 
-def _parse_items(response: Mapping[str, Any]) -> dict[str, Versioned]:
+def _parse_versioned_values(response: Mapping[str, Any]) -> dict[str, Versioned]:
     return {
         decode_base64(pair["key"]): Versioned(_decode_value(pair), int(pair["mod_revision"]))
         for pair in response.get("kvs", ())

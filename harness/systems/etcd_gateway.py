@@ -36,7 +36,7 @@ class AccessDenied(Refused):
     """The error for a request whose user lacks the permission, or does not exist."""
 
 
-class Gateway:
+class GatewayConnection:
     """A connection to an etcd member's JSON API (its gRPC gateway). It logs in when the member requires that.
 
     `tokens` caches each user's authentication token, and several connections may share it. If `tokens` is

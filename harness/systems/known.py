@@ -16,7 +16,7 @@ if TYPE_CHECKING:  # clients import adapters on hosts that have only the standar
     from splitbrain.harness.verdict import Verdict
 
 
-class _Results(Protocol):
+class _RunResults(Protocol):
     """The part of a run's results (`harness.store.Results`) that `KnownResult.matches` reads."""
 
     @property
@@ -43,7 +43,7 @@ class KnownResult:
     short: bool = False
     """Whether the run is quick and reliable enough for every change."""
 
-    def matches(self, results: _Results) -> bool:
+    def matches(self, results: _RunResults) -> bool:
         """Return whether a run reproduced this result: it has the expected outcome, and its summary or
         evidence contains the text `shown`."""
         texts = [results.summary, *(one.summary for verdict in results.verdicts for one in verdict.evidence)]

@@ -215,7 +215,7 @@ class MongoDB(System):
                         cluster, node, one.port, {"replSetStepDown": 2, "secondaryCatchUpPeriodSecs": 1}
                     )
                 case "reconfiguration":
-                    await _toggle_priority(cluster, options, one, node)
+                    await _toggle_election_priority(cluster, options, one, node)
                 case "compaction":
                     command = {"compact": "kv", "force": True}
                     await _run_command(cluster, node, one.port, command, database="splitbrain")
@@ -396,7 +396,7 @@ async def _await_replication(cluster: Cluster, options: Options, one: ReplicaSet
     await _run_command(cluster, await _find_primary(cluster, options, one), one.port, note)
 
 
-async def _toggle_priority(cluster: Cluster, options: Options, one: ReplicaSet, node: str) -> None:
+async def _toggle_election_priority(cluster: Cluster, options: Options, one: ReplicaSet, node: str) -> None:
     """Switch the node's election priority in the replica set `one` between 1 and 2.
 
     A member with a higher priority than the primary takes over from it.

@@ -51,12 +51,12 @@ class MongoKV:
         self._session = driver.start_session(causal_consistency=False)
 
     def read(self, key: str) -> Any:
-        with _errors_as_refused():
+        with _convert_errors_to_refused():
             found = self._reads.find_one({"_id": key}, max_time_ms=_READ_MILLISECONDS, session=self._session)
         return found and found["value"]
 
     def scan(self, prefix: str) -> dict[str, Any]:
-        with _errors_as_refused():
+        with _convert_errors_to_refused():
             found = self._scans.find({"_id": {"$regex": f"^{re.escape(prefix)}"}}, session=self._session)
             return {one["_id"]: one["value"] for one in found.batch_size(100_000)}
 
@@ -81,7 +81,7 @@ class MongoKV:
         change = {"$set": {"value": new}, "$inc": {"writes": 1}}
         update = {"q": {"_id": key, "value": old}, "u": change, "upsert": old is None}
         command = {"update": COLLECTION, "updates": [update], "writeConcern": self._write_concern.document}
-        with _errors_as_indeterminate():
+        with _convert_errors_to_indeterminate():
             reply = self._writes.database.command(command, session=self._session)
         errors = [error for error in reply.get("writeErrors", ()) if error["code"] != _DUPLICATE_KEY]
         if errors or "writeConcernError" in reply:
@@ -116,7 +116,11 @@ class MongoKV:
         self._session.end_session()
 
     def _upsert(self, key: str, change: Document) -> None:
-        with _errors_as_refused() if self._session.in_transaction else _errors_as_indeterminate():
+        with (
+            _convert_errors_to_refused()
+            if self._session.in_transaction
+            else _convert_errors_to_indeterminate()
+        ):
             self._writes.update_one({"_id": key}, change, upsert=True, session=self._session)
 
 
@@ -130,14 +134,14 @@ class Administrator:
     def run_command(self, database: str, command: Mapping[str, Any]) -> Any:
         """Run a command on the database, and return the reply. The command and the reply are in MongoDB's
         Extended JSON."""
-        with _errors_as_indeterminate():
+        with _convert_errors_to_indeterminate():
             reply = self._driver[database].command(json_util.loads(json.dumps(command)))
         if "writeConcernError" in reply:
             raise Indeterminate(reply["writeConcernError"]["errmsg"])
         return json.loads(json_util.dumps(reply))
 
     def read_documents(self) -> list[Document]:
-        with _errors_as_refused():
+        with _convert_errors_to_refused():
             return list(self._driver[DATABASE][COLLECTION].find())
 
 
@@ -156,7 +160,7 @@ def _describe_error(error: PyMongoError) -> str:
 
 
 @contextmanager
-def _errors_as_refused() -> Iterator[None]:
+def _convert_errors_to_refused() -> Iterator[None]:
     """Raise Refused for any driver error in the block.
 
     Use it for a read, or for a statement in a transaction that is not committed after an error.
@@ -168,7 +172,7 @@ def _errors_as_refused() -> Iterator[None]:
 
 
 @contextmanager
-def _errors_as_indeterminate() -> Iterator[None]:
+def _convert_errors_to_indeterminate() -> Iterator[None]:
     """Raise Indeterminate for a driver error in a write, or Refused if no server was found to send it to."""
     try:
         yield

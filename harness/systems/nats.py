@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any
 from splitbrain.harness.systems import Exemption, Options, Promise, System, await_nodes, nats_settings
 from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.systems.known import KnownResult, describe_missing_dependency
-from splitbrain.harness.systems.nats_admin import MOVES, OPERATIONS, Admin, fetch_monitoring_data
+from splitbrain.harness.systems.nats_admin import MOVES, OPERATIONS, NatsAdmin, fetch_monitoring_data
 from splitbrain.harness.systems.nats_client import connect
 from splitbrain.harness.worlds import Cluster, SetupError
 
@@ -107,7 +107,7 @@ class Nats(System):
     async def start(self, cluster: Cluster, options: Options, node: str) -> None:
         text = nats_settings.render_config(
             options,
-            name=await Admin(cluster, options).read_server_name(node),
+            name=await NatsAdmin(cluster, options).read_server_name(node),
             address=cluster.address(node),
             routes=[cluster.address(one) for one in options.nodes],
             store=f"{cluster.home(node)}/data",
@@ -151,14 +151,14 @@ class Nats(System):
 
     async def settled(self, cluster: Cluster, options: Options) -> bool:
         """Return whether each server has caught up with all of its streams."""
-        return await Admin(cluster, options).are_healthy(options.nodes)
+        return await NatsAdmin(cluster, options).are_healthy(options.nodes)
 
     async def version(self, cluster: Cluster, options: Options) -> str:
         return str((await fetch_monitoring_data(cluster, options.nodes[0], "/varz"))["version"])
 
     async def leader(self, cluster: Cluster, options: Options) -> str | None:
         """Return the node that most servers name as the leader of the stream in use."""
-        return await Admin(cluster, options).find_leader()
+        return await NatsAdmin(cluster, options).find_leader()
 
     async def kv(self, cluster: Cluster, options: Options, node: str) -> Any:
         return await cluster.client(connect, cluster.address(node), nats_settings.get_payload_bytes(options))
@@ -177,20 +177,22 @@ class Nats(System):
             raise Refused(f"another {task[1]} is under way")
         self._under_way.add(task)
         try:
-            await Admin(cluster, options).operate(node, operation)
+            await NatsAdmin(cluster, options).operate(node, operation)
         finally:
             self._under_way.discard(task)
 
     # --- Reconfigurable
 
     async def forget(self, cluster: Cluster, options: Options, node: str) -> None:
-        await Admin(cluster, options).remove_server(node)
+        await NatsAdmin(cluster, options).remove_server(node)
 
     async def is_whole(self, cluster: Cluster, options: Options) -> bool:
-        return (cluster, _MOVE) not in self._under_way and await Admin(cluster, options).can_lose_a_server()
+        return (cluster, _MOVE) not in self._under_way and await NatsAdmin(
+            cluster, options
+        ).can_lose_a_server()
 
     async def hand_over(self, cluster: Cluster, options: Options, node: str) -> bool:
-        return await Admin(cluster, options).hand_over(node)
+        return await NatsAdmin(cluster, options).hand_over(node)
 
     # --- Replicated
 
@@ -201,5 +203,5 @@ class Nats(System):
         """Return the size of each stream, with its last sequence number as the version."""
         from splitbrain.harness.history import Versioned
 
-        sizes = await Admin(cluster, options).measure_streams(node)
+        sizes = await NatsAdmin(cluster, options).measure_streams(node)
         return {stream: Versioned(*size) for stream, size in sizes.items()}

@@ -54,7 +54,7 @@ async def fetch_monitoring_data(cluster: Cluster, node: str, path: str) -> Any:
 
 
 @dataclass(frozen=True, slots=True)
-class Replica:
+class StreamReplica:
     """The state of a stream, and its leader and followers, as one NATS server reports them."""
 
     stream: str
@@ -65,7 +65,7 @@ class Replica:
 
 
 @dataclass(frozen=True, slots=True)
-class Admin:
+class NatsAdmin:
     """Monitors and maintains a NATS cluster, as an operator would.
 
     Its methods raise `Refused`, `Indeterminate` or TimeoutError if a request fails.
@@ -125,9 +125,9 @@ class Admin:
         )
         return are_redundant and await self.are_healthy(self.options.nodes)
 
-    async def _fetch_replicas(self) -> dict[str, dict[str, Replica]]:
+    async def _fetch_replicas(self) -> dict[str, dict[str, StreamReplica]]:
         """Return the replicas of each server that responds, by node and stream."""
-        views: dict[str, dict[str, Replica]] = {}
+        views: dict[str, dict[str, StreamReplica]] = {}
 
         async def fetch_node_replicas(node: str) -> None:
             with suppress(*_FAILURES):
@@ -135,7 +135,7 @@ class Admin:
                     "account_details", ()
                 )
                 details = [one for account in accounts for one in account.get("stream_detail", ())]
-                views[node] = {one["name"]: _to_replica(one, self.options) for one in details}
+                views[node] = {one["name"]: _parse_replica(one, self.options) for one in details}
 
         await asyncio.gather(
             *(fetch_node_replicas(node) for node in self.options.nodes if self.cluster.running(node))
@@ -147,7 +147,11 @@ class Admin:
     async def operate(self, node: str, operation: str) -> None:
         """Perform a maintenance operation, one of `OPERATIONS`, by sending its requests to the node."""
         if operation in MOVES:
-            await (self._remove_peer(node) if operation == "peer-removal" else self._scale_and_restore(node))
+            await (
+                self._relocate_replica(node)
+                if operation == "peer-removal"
+                else self._rescale_stream_and_restore(node)
+            )
             return
         stream = _find_stream_in_use(await self._fetch_replicas())
         async with self._connect(node, is_admin=operation in ("meta-step-down", "reload")) as client:
@@ -159,7 +163,7 @@ class Admin:
                 case "meta-step-down":
                     await client.request("$JS.API.META.LEADER.STEPDOWN")
                 case "backup":
-                    await client.back_up(stream)
+                    await client.download_snapshot(stream)
                 case "reload":
                     server = (await fetch_monitoring_data(self.cluster, node, "/varz"))["server_id"]
                     await client.request(f"$SYS.REQ.SERVER.{server}.RELOAD")
@@ -182,46 +186,47 @@ class Admin:
         await _retry_until_true(step_down_unless_node_leads, _HAND_OVER_SECONDS)
         return await self.find_leader() == node
 
-    async def _remove_peer(self, node: str) -> None:
-        """Move the node's replica of the stream to a server that has none.
+    async def _relocate_replica(self, node: str) -> None:
+        """Move one replica of the workload's stream to a server that has none. The node's own replica is
+        preferred.
 
         If there is no such server, lower the stream's number of replicas by one, and then restore it.
         """
-        leading = await self._require_redundancy()
+        leading = await self._require_redundant_replicas()
         peers = [str(leading.leader), *leading.followers]
         spares = [one for one in self.options.nodes if one not in peers and self.cluster.running(one)]
         if not spares:
-            await self._resize_temporarily(node, leading.stream, len(peers) - 1)
+            await self._set_replica_count_temporarily(node, leading.stream, len(peers) - 1)
             return
         peer = node if node in peers else peers[-1]
         async with self._connect(node) as client:
             request = {"peer": await self.read_server_name(peer)}
             await client.request(f"$JS.API.STREAM.PEER.REMOVE.{leading.stream}", request)
-        await self._await_peers(leading.stream, len(peers), without=peer)
+        await self._await_current_replicas(leading.stream, len(peers), without=peer)
 
-    async def _scale_and_restore(self, node: str) -> None:
+    async def _rescale_stream_and_restore(self, node: str) -> None:
         """Change the number of replicas of the workload's stream, and then change it back.
 
         The temporary number is five or the number of nodes, whichever is less. If the stream already has that
         many replicas, it loses one instead.
         """
-        leading = await self._require_redundancy()
+        leading = await self._require_redundant_replicas()
         count, most = len(leading.followers) + 1, min(5, len(self.options.nodes))
-        await self._resize_temporarily(node, leading.stream, most if count < most else count - 1)
+        await self._set_replica_count_temporarily(node, leading.stream, most if count < most else count - 1)
 
-    async def _resize_temporarily(self, node: str, stream: str, count: int) -> None:
+    async def _set_replica_count_temporarily(self, node: str, stream: str, count: int) -> None:
         try:
             await self._set_replica_count(node, stream, count)
-            await self._await_peers(stream, count)
+            await self._await_current_replicas(stream, count)
         finally:
             await self._restore_replica_count(node, stream)
 
     async def _restore_replica_count(self, node: str, stream: str) -> None:
         count = get_replica_count(self.options)
         await self._set_replica_count(node, stream, count)
-        await self._await_peers(stream, count)
+        await self._await_current_replicas(stream, count)
 
-    async def _require_redundancy(self) -> Replica:
+    async def _require_redundant_replicas(self) -> StreamReplica:
         """Check that the workload's stream has at least three replicas, all up to date, and return the
         leader's replica.
 
@@ -246,7 +251,7 @@ class Admin:
                     raise Refused("scaling down now could remove the current replicas")
             await client.request(f"$JS.API.STREAM.UPDATE.{stream}", {**config, "num_replicas": count})
 
-    async def _await_peers(self, stream: str, count: int, without: str = "") -> None:
+    async def _await_current_replicas(self, stream: str, count: int, without: str = "") -> None:
         async def has_expected_peers() -> bool:
             leading = _find_leader_replica(await self._fetch_replicas(), stream)
             peers = {leading.leader, *leading.followers}
@@ -259,7 +264,7 @@ class Admin:
         name = await self.read_server_name(node)
         others = [one for one in self.options.nodes if one != node]
 
-        async def is_removed_by(other: str) -> bool:
+        async def try_removal_through(other: str) -> bool:
             group = (await fetch_monitoring_data(self.cluster, other, "/jsz")).get("meta_cluster", {})
             if _parse_node_name(group.get("leader", "")) != other:
                 return False
@@ -269,10 +274,10 @@ class Admin:
                 await client.request("$JS.API.SERVER.REMOVE", {"peer": name})
             return False
 
-        async def is_removed() -> bool:
-            return True in await asyncio.gather(*map(is_removed_by, others), return_exceptions=True)
+        async def try_removal() -> bool:
+            return True in await asyncio.gather(*map(try_removal_through, others), return_exceptions=True)
 
-        await _retry_until_true(is_removed, _REMOVAL_SECONDS)
+        await _retry_until_true(try_removal, _REMOVAL_SECONDS)
         await self.cluster.wipe(node)
         generation = int(name.partition(_GENERATION)[2] or 0) + 1
         await self.cluster.write(node, _NAME_FILE, f"{node}{_GENERATION}{generation}".encode())
@@ -300,23 +305,25 @@ def _parse_node_name(server: str) -> str:
     return server.partition(_GENERATION)[0]
 
 
-def _to_replica(detail: Mapping[str, Any], options: Options) -> Replica:
+def _parse_replica(detail: Mapping[str, Any], options: Options) -> StreamReplica:
     group = detail.get("cluster") or {}
     leader = _parse_node_name(group.get("leader", ""))
     followers = {
         _parse_node_name(peer["name"]): peer["current"] and not peer.get("offline")
         for peer in group.get("replicas") or ()
     }
-    return Replica(detail["name"], detail["state"], leader if leader in options.nodes else None, followers)
+    return StreamReplica(
+        detail["name"], detail["state"], leader if leader in options.nodes else None, followers
+    )
 
 
-def _find_stream_in_use(views: Mapping[str, Mapping[str, Replica]]) -> str:
+def _find_stream_in_use(views: Mapping[str, Mapping[str, StreamReplica]]) -> str:
     """Return the name of the stream that the workload uses: the one with the highest sequence number."""
     every = [replica for view in views.values() for replica in view.values()]
     return max(every, key=lambda replica: replica.state["last_seq"]).stream if every else STREAM
 
 
-def _find_leader_replica(views: Mapping[str, Mapping[str, Replica]], stream: str) -> Replica:
+def _find_leader_replica(views: Mapping[str, Mapping[str, StreamReplica]], stream: str) -> StreamReplica:
     """Return the leader's view of the stream. Raises Refused unless exactly one server claims to lead."""
     leading = [view[stream] for node, view in views.items() if stream in view and view[stream].leader == node]
     if len(leading) != 1:
@@ -324,5 +331,5 @@ def _find_leader_replica(views: Mapping[str, Mapping[str, Replica]], stream: str
     return leading[0]
 
 
-def _has_redundant_replicas(leading: Replica) -> bool:
+def _has_redundant_replicas(leading: StreamReplica) -> bool:
     return len(leading.followers) >= 2 and all(leading.followers.values())

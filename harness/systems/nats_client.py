@@ -94,7 +94,7 @@ class NatsClient:
             raise Indeterminate(f"{subject}: {response['error'].get('description')}")
         return response
 
-    async def back_up(self, stream: str) -> None:
+    async def download_snapshot(self, stream: str) -> None:
         """Download a snapshot of the stream, and discard it."""
         finished = asyncio.Event()
 
@@ -151,14 +151,14 @@ class NatsClient:
                 return message
             consumer = await self._streams.consumer_info(STREAM, queue)
         except (Silence, NoRespondersError, NotFoundError):  # which one depends on the server's version
-            if await self._is_destroyed(queue):
+            if await self._is_queue_lost(queue):
                 return None
             raise
         if consumer.num_pending or consumer.num_ack_pending:
             raise Refused("other clients hold unacknowledged messages")
         return None
 
-    async def _is_destroyed(self, queue: str) -> bool:
+    async def _is_queue_lost(self, queue: str) -> bool:
         """Return whether the cluster has lost the queue: its stream is gone, or is empty and lacks the
         queue's consumer.
 

@@ -153,13 +153,15 @@ class Patroni(postgres.Postgres):
         """
         votes: list[str | None] = []
 
-        async def collect_leader_vote(node: str) -> None:
+        async def record_reported_leader(node: str) -> None:
             with suppress(Refused, Indeterminate, TimeoutError, ValueError):
                 response = await _call_rest_api(cluster, node, "GET", "cluster", timeout=1.5)
                 members = json.loads(response)["members"]
                 votes.append(next((one["name"] for one in members if one["role"] == "leader"), None))
 
-        await asyncio.gather(*map(collect_leader_vote, filter(cluster.running, list_database_nodes(options))))
+        await asyncio.gather(
+            *map(record_reported_leader, filter(cluster.running, list_database_nodes(options)))
+        )
         return next((name for name, count in Counter(votes).items() if 2 * count > len(votes)), None)
 
     async def settled(self, cluster: Cluster, options: Options) -> bool:

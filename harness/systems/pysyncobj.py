@@ -226,13 +226,17 @@ async def _call_node(cluster: Cluster, node: str, name: str, *arguments: Any, ti
 async def _call_all_nodes(cluster: Cluster, options: Options, name: str, timeout: float = 1.5) -> list[Any]:
     """Send a request to every node, and return the results of those that succeed in time."""
 
-    async def try_call(node: str) -> list[Any]:
+    async def call_node_ignoring_errors(node: str) -> list[Any]:
         try:
             return [await _call_node(cluster, node, name, timeout=timeout)]
         except (Refused, Indeterminate, TimeoutError):
             return []
 
-    return [result for results in await asyncio.gather(*map(try_call, options.nodes)) for result in results]
+    return [
+        result
+        for results in await asyncio.gather(*map(call_node_ignoring_errors, options.nodes))
+        for result in results
+    ]
 
 
 def _build_syncobj_conf(options: Options) -> dict[str, Any]:

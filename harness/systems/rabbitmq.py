@@ -25,7 +25,7 @@ from splitbrain.harness.systems.rabbitmq_log import LOG
 from splitbrain.harness.systems.rabbitmq_settings import (
     build_queue_arguments,
     get_setting,
-    parse_release,
+    parse_major_minor_version,
     uses_khepri,
 )
 from splitbrain.harness.worlds import Cluster, SetupError
@@ -158,14 +158,14 @@ class RabbitMQ(System):
         home, program = cluster.home(node), options.agent or [SERVER]
         listed = await cluster.run(node, ["sh", "-c", _LIST_APPLICATION, "sh", program[-1]])
         version = listed.stdout.decode().rpartition("/rabbit-")[2]
-        members = [_erlang_node_name(cluster, one) for one in options.nodes]
+        members = [_format_erlang_node_name(cluster, one) for one in options.nodes]
         await cluster.write(
             node, "rabbitmq.conf", rabbitmq_settings.render_config(options, members, version).encode()
         )
         await cluster.write(node, "enabled_plugins", b"[].")
         environment = {
             "HOME": home,
-            "RABBITMQ_NODENAME": _erlang_node_name(cluster, node),
+            "RABBITMQ_NODENAME": _format_erlang_node_name(cluster, node),
             "RABBITMQ_USE_LONGNAME": "true",
             "RABBITMQ_CONFIG_FILE": f"{home}/rabbitmq.conf",
             "RABBITMQ_ENABLED_PLUGINS_FILE": f"{home}/enabled_plugins",
@@ -174,7 +174,7 @@ class RabbitMQ(System):
             "RABBITMQ_LOG_BASE": home,
             "RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS": f"-setcookie {COOKIE} {_SMALL_MACHINE}",
         }
-        if uses_khepri(options, version) and parse_release(version) == (4, 1):
+        if uses_khepri(options, version) and parse_major_minor_version(version) == (4, 1):
             environment["RABBITMQ_FEATURE_FLAGS"] = "+khepri_db"  # spares the migration that 4.0 needs
         await cluster.start(node, ["sh", "-c", START, "sh", *program], environment)
 
@@ -217,7 +217,7 @@ class RabbitMQ(System):
         """Return the node that most brokers name as the leader or master of the queue in use."""
         running = [node for node in options.nodes if cluster.running(node)]
         responses = await asyncio.gather(*(_evaluate_erlang(cluster, node, LEADER) for node in running))
-        node_of = {f"{{ok, '{_erlang_node_name(cluster, node)}'}}": node for node in options.nodes}
+        node_of = {f"{{ok, '{_format_erlang_node_name(cluster, node)}'}}": node for node in options.nodes}
         leaders = [node_of[one] for one in responses if one in node_of]
         return max(leaders, key=leaders.count) if leaders else None
 
@@ -264,7 +264,7 @@ async def _run_setup_expression(cluster: Cluster, node: str, expression: str, fa
         raise SetupError(f"{failure}: {response or 'no response'}")
 
 
-def _erlang_node_name(cluster: Cluster, node: str) -> str:
+def _format_erlang_node_name(cluster: Cluster, node: str) -> str:
     """Return the name of the node's broker in the Erlang cluster, "rabbit@ADDRESS"."""
     return f"rabbit@{cluster.address(node)}"
 
@@ -281,7 +281,7 @@ async def _evaluate_erlang(cluster: Cluster, node: str, expression: str, seconds
         expression,
         str(seconds),
         COOKIE,
-        _erlang_node_name(cluster, node),
+        _format_erlang_node_name(cluster, node),
         caller,
     ]
     return " ".join((await cluster.run(node, words, seconds + 10)).stdout.decode().split())

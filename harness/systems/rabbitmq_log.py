@@ -55,7 +55,7 @@ class StreamQueueClient:
                 await self._reader.open()
                 await self._reader.call(partial(self._reader.channel.queue_declare, LOG, passive=True))
         except (Indeterminate, TimeoutError) as error:
-            self._replace_reader()
+            self._reset_reader_channel()
             if "NOT_FOUND - no queue" in str(error):  # a queue that is down is NOT_FOUND in other words
                 return False
             raise Indeterminate(str(error) or f"no response within {seconds:g} s") from error
@@ -64,8 +64,8 @@ class StreamQueueClient:
     async def read(self, *, restart: bool) -> tuple[Sequence[Record], bool] | None:
         if restart:
             if self._is_stream:
-                self._replace_reader()
-            if not self._is_consuming and not await self._queue_exists_or_refuse():
+                self._reset_reader_channel()
+            if not self._is_consuming and not await self._is_queue_present():
                 return None
             self._marker = f"marker-{uuid.uuid4()}"
             self._has_ended.clear()
@@ -84,7 +84,7 @@ class StreamQueueClient:
         self._publisher.close()
         self._reader.close()
 
-    async def _queue_exists_or_refuse(self) -> bool:
+    async def _is_queue_present(self) -> bool:
         try:
             return await self.exists(_READ_SECONDS)
         except Indeterminate as error:  # nothing has been consumed
@@ -95,9 +95,9 @@ class StreamQueueClient:
             self._is_consuming = True
             self._reader.channel.basic_qos(prefetch_count=_PREFETCH)
             arguments = {"x-stream-offset": "first"} if self._is_stream else None
-            self._reader.channel.basic_consume(LOG, self._on_delivery, arguments=arguments)
+            self._reader.channel.basic_consume(LOG, self._record_delivered_message, arguments=arguments)
 
-    def _on_delivery(self, channel: Any, delivery: Any, properties: Any, body: bytes) -> None:
+    def _record_delivered_message(self, channel: Any, delivery: Any, properties: Any, body: bytes) -> None:
         if channel is not self._reader.channel or not channel.is_open:
             return
         message = json.loads(body)
@@ -109,7 +109,7 @@ class StreamQueueClient:
         if delivery.delivery_tag % (_PREFETCH // 4) == 0:
             channel.basic_ack(delivery.delivery_tag, multiple=True)
 
-    def _replace_reader(self) -> None:
+    def _reset_reader_channel(self) -> None:
         self._reader.close()
         self._reader, self._is_consuming, self._records = _Channel(self._parameters), False, []
 
@@ -131,16 +131,20 @@ class _Channel:
         from pika.adapters.asyncio_connection import AsyncioConnection
 
         def connect(callback: Callable[[Any], None]) -> None:
-            self._connection = AsyncioConnection(self._parameters, callback, self._on_close, self._on_close)
+            self._connection = AsyncioConnection(
+                self._parameters, callback, self._handle_channel_loss, self._handle_channel_loss
+            )
 
         if self._error is not None:
             raise Indeterminate(self._error)
         if self._connection is None:
             await self.call(connect)
             self.channel = await self.call(lambda callback: self._connection.channel(None, callback))
-            self.channel.add_on_close_callback(self._on_close)
-            self.channel.add_on_return_callback(lambda *_: self._on_close(None, "a message was returned"))
-            await self.call(partial(self.channel.confirm_delivery, self._on_confirm))
+            self.channel.add_on_close_callback(self._handle_channel_loss)
+            self.channel.add_on_return_callback(
+                lambda *_: self._handle_channel_loss(None, "a message was returned")
+            )
+            await self.call(partial(self.channel.confirm_delivery, self._record_publisher_confirm))
 
     async def call(self, method: Callable[..., Any]) -> Any:
         """Call an asynchronous pika method, wait until it invokes its `callback`, and return the value passed
@@ -151,7 +155,7 @@ class _Channel:
         try:
             method(callback=lambda result: None if response.done() else response.set_result(result))
         except AMQPError as error:
-            self._on_close(None, error)
+            self._handle_channel_loss(None, error)
         return await response
 
     async def publish(self, messages: Sequence[Any], wait: float) -> Sequence[Record]:
@@ -165,14 +169,14 @@ class _Channel:
                 self._confirms.add_pending(self._sent, message)
                 self.channel.basic_publish("", LOG, json.dumps(message).encode(), persistent, mandatory=True)
         except AMQPError as error:
-            self._on_close(None, error)
+            self._handle_channel_loss(None, error)
         return await self._confirms.collect(wait)
 
     def close(self) -> None:
         if self._connection is not None and not (self._connection.is_closing or self._connection.is_closed):
             self._connection.close()
 
-    def _on_confirm(self, frame: Any) -> None:
+    def _record_publisher_confirm(self, frame: Any) -> None:
         last = frame.method.delivery_tag
         tags = [tag for tag in self._confirms.pending if tag <= last] if frame.method.multiple else [last]
         if frame.method.NAME == "Basic.Ack":
@@ -181,7 +185,7 @@ class _Channel:
         else:
             self._confirms.discard_pending(tags)
 
-    def _on_close(self, _: Any, reason: object) -> None:
+    def _handle_channel_loss(self, _: Any, reason: object) -> None:
         """Handle the loss of the channel: record the error, stop waiting for confirms, and fail the call in
         progress.
 

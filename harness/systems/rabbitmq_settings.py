@@ -67,12 +67,12 @@ def get_setting(options: Options, name: str) -> str:
     return (options.extra or {}).get(name, SETTINGS[name][0])
 
 
-def parse_release(version: str) -> tuple[int, ...]:
+def parse_major_minor_version(version: str) -> tuple[int, ...]:
     return tuple(map(int, re.findall(r"\d+", version)[:2])) if version[:1].isdigit() else ()
 
 
 def uses_khepri(options: Options, version: str) -> bool:
-    return parse_release(version) >= (4, 0) and "partitions" not in (options.extra or {})
+    return parse_major_minor_version(version) >= (4, 0) and "partitions" not in (options.extra or {})
 
 
 def build_queue_arguments(options: Options, kind: str) -> dict[str, Any]:
@@ -122,7 +122,7 @@ def find_setting_error(options: Options) -> str | None:
 
 def find_unsupported_setting(options: Options, version: str) -> str | None:
     """Return an error message if this version of RabbitMQ lacks or ignores one of the settings."""
-    release = parse_release(version)
+    release = parse_major_minor_version(version)
     if release >= (4, 0) and get_setting(options, "queue") == "classic-mirrored":
         return f"RabbitMQ {version} has no mirrored queues: use --setting=queue=quorum, or version 3"
     if release >= (4, 3) and "partitions" in (options.extra or {}):

@@ -51,7 +51,7 @@ class RedisKV:
             raise Refused(f"no master: {error}") from error
 
     def read(self, key: str) -> Any:
-        return _decode(self._execute("GET", key))
+        return _decode_json_value(self._execute("GET", key))
 
     def write(self, key: str, value: Any) -> None:
         self._execute_write("SET", key, json.dumps(value))
@@ -82,22 +82,22 @@ class RedisKV:
         self._execute_write("RPUSH", queue, json.dumps(element))
 
     def dequeue(self, queue: str) -> Any:
-        return _decode(self._execute_write("LPOP", queue))
+        return _decode_json_value(self._execute_write("LPOP", queue))
 
     def apply(self, key: str, function: str, argument: int | None) -> Any:
         match function:
             case "push" | "append":
                 return self._execute_write("RPUSH", key, argument) - 1
             case "pop":
-                return _decode(self._execute_write("RPOP", key))
+                return _decode_json_value(self._execute_write("RPOP", key))
             case "read":
-                return _decode(self._execute("LINDEX", key, argument))
+                return _decode_json_value(self._execute("LINDEX", key, argument))
             case "tail":
                 return self._execute("LLEN", key)
             case "insert":
                 return self._execute_write("ZADD", key, argument, argument)
             case "delete-min":
-                return _decode(
+                return _decode_json_value(
                     self._execute_write("EVAL", "return redis.call('ZPOPMIN', KEYS[1])[1]", 1, key)
                 )
             case "add":
@@ -137,5 +137,5 @@ class RedisKV:
         return reply
 
 
-def _decode(value: bytes | None) -> Any:
+def _decode_json_value(value: bytes | None) -> Any:
     return None if value is None else json.loads(value)

@@ -30,7 +30,13 @@ from splitbrain.harness.systems.redis import (
 from splitbrain.harness.systems.redis_admin import LOOKUP_SECONDS, PORT, send_command
 from splitbrain.harness.systems.redis_client import ANSWER_SECONDS, RedisKV
 from splitbrain.harness.systems.redis_search import CLUSTER_SEARCH_SPACE
-from splitbrain.harness.systems.redis_topology import Migrations, View, fetch_view, fetch_views, find_node
+from splitbrain.harness.systems.redis_topology import (
+    ClusterView,
+    SlotMigrator,
+    fetch_view,
+    fetch_views,
+    find_node,
+)
 from splitbrain.harness.worlds import Cluster
 
 if TYPE_CHECKING:
@@ -80,7 +86,7 @@ class RedisCluster(Redis):
     settings = ("min-replicas-to-write", "wait", *(one.name for one in search_space.settings))
 
     def __init__(self) -> None:
-        self._migrations = Migrations()
+        self._migrations = SlotMigrator()
         self._removed: set[str] = set()
         """The ids of the nodes that were replaced."""
         self._joining: dict[str, int] = {}
@@ -110,7 +116,9 @@ class RedisCluster(Redis):
                 async with asyncio.timeout(2):
                     while node in self._joining:
                         await asyncio.sleep(_POLL_SECONDS)
-                        await self._continue_replacements(cluster, await fetch_views(cluster, options.nodes))
+                        await self._continue_node_replacements(
+                            cluster, await fetch_views(cluster, options.nodes)
+                        )
 
     async def form(self, cluster: Cluster, options: Options) -> None:
         async def explain_not_ready(node: str) -> str:
@@ -122,7 +130,7 @@ class RedisCluster(Redis):
         create = ["redis-cli", "--cluster", "create", *addresses, "--cluster-replicas", replicas]
         (await cluster.run(options.nodes[0], [*create, "--cluster-yes"])).check()
         members = (await fetch_view(cluster, options.nodes[0])).members
-        self._migrations = Migrations(sorted(one.slots[0].start for one in members if one.slots), [SLOT])
+        self._migrations = SlotMigrator(sorted(one.slots[0].start for one in members if one.slots), [SLOT])
         self._removed, self._joining = set(), {}
 
     async def settled(self, cluster: Cluster, options: Options) -> bool:
@@ -132,10 +140,10 @@ class RedisCluster(Redis):
         operator would.
         """
         views = await fetch_views(cluster, options.nodes)
-        await self._continue_replacements(cluster, views)
+        await self._continue_node_replacements(cluster, views)
         if len(views) < len(options.nodes) or self._joining:
             return False
-        self._migrations.mark_confirmed(list(views.values()))
+        self._migrations.confirm_agreed_migrations(list(views.values()))
         for node, view in views.items():
             if len(view.members) != len(views) or not all(member.is_healthy for member in view.members):
                 return False
@@ -219,7 +227,7 @@ class RedisCluster(Redis):
                     self._joining[node] = self._find_smallest_shard(views[0], records[0].id)
                 else:
                     await asyncio.sleep(_POLL_SECONDS)
-            self._migrations.abandon_unconfirmed()
+            self._migrations.abandon_unconfirmed_migrations()
         await cluster.wipe(node)
         (await cluster.run(node, ["rm", "-f", f"{cluster.home(node)}/nodes.conf"])).check()
         await self.install(cluster, options, node)
@@ -242,10 +250,10 @@ class RedisCluster(Redis):
             await asyncio.sleep(_POLL_SECONDS)
         return False
 
-    def _is_shard_master(self, cluster: Cluster, view: View, node: str) -> bool:
+    def _is_shard_master(self, cluster: Cluster, view: ClusterView, node: str) -> bool:
         return any(find_node(cluster, view.find_owner(shard)) == node for shard in self._migrations.shards)
 
-    def _find_smallest_shard(self, view: View, leaving: str) -> int:
+    def _find_smallest_shard(self, view: ClusterView, leaving: str) -> int:
         """Return the first slot of the shard with the fewest replicas, not counting the member `leaving`."""
         masters = [one.master for one in view.members if one.id != leaving]
 
@@ -255,7 +263,7 @@ class RedisCluster(Redis):
 
         return min(self._migrations.shards, key=count_replicas)
 
-    async def _continue_replacements(self, cluster: Cluster, views: Mapping[str, View]) -> None:
+    async def _continue_node_replacements(self, cluster: Cluster, views: Mapping[str, ClusterView]) -> None:
         """Advance the unfinished node replacements by one step, given each node's view of the cluster.
 
         Every node is told to forget the removed members, and each new node is told to meet the others and
@@ -306,16 +314,16 @@ class ClusterKV(RedisKV):
     def _execute(self, *command: Any, replicas: int = 0) -> Any:
         try:
             if replicas:
-                return self._execute_and_wait(command, replicas)
+                return self._write_and_await_replicas(command, replicas)
             return self._cluster.execute_command(*command)
         except (ResponseError, SlotNotCoveredError) as error:
             # After a lost connection the library may reload the slots, and raise the error of that instead.
-            outcome = Indeterminate if _is_after_lost_connection(error) else Refused
+            outcome = Indeterminate if _is_caused_by_lost_connection(error) else Refused
             raise outcome(str(error)) from error
         except (RedisError, RedisClusterException) as error:
             raise Indeterminate(str(error)) from error
 
-    def _execute_and_wait(self, command: tuple[Any, ...], replicas: int) -> Any:
+    def _write_and_await_replicas(self, command: tuple[Any, ...], replicas: int) -> Any:
         """Execute a write on the master, and wait until `replicas` replicas have confirmed it.
 
         Redis's WAIT command covers only its own connection, so this method bypasses the library's routing.
@@ -330,12 +338,12 @@ class ClusterKV(RedisKV):
             raise
 
 
-def _is_after_lost_connection(error: BaseException) -> bool:
+def _is_caused_by_lost_connection(error: BaseException) -> bool:
     """Return whether the error was raised while a lost connection or a timeout was being handled."""
     earlier = error.__context__
     if earlier is None:
         return False
-    return isinstance(earlier, (redis.ConnectionError, redis.TimeoutError)) or _is_after_lost_connection(
+    return isinstance(earlier, (redis.ConnectionError, redis.TimeoutError)) or _is_caused_by_lost_connection(
         earlier
     )
 

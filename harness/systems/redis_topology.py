@@ -56,7 +56,7 @@ class Member:
         return self.flags.isdisjoint({"fail", "fail?", "handshake", "noaddr"})
 
 
-class View:
+class ClusterView:
     """One node's view of the cluster, parsed from its reply to `CLUSTER NODES`."""
 
     def __init__(self, text: str) -> None:
@@ -75,18 +75,18 @@ class View:
         return owners
 
 
-async def fetch_view(cluster: Cluster, node: str, timeout: float = TIMEOUT_SECONDS) -> View:
+async def fetch_view(cluster: Cluster, node: str, timeout: float = TIMEOUT_SECONDS) -> ClusterView:
     """Ask the node for its view of the cluster (`CLUSTER NODES`). Raises Refused or Indeterminate if the
     request fails."""
-    return View(await send_command(cluster, node, "CLUSTER", "NODES", timeout=timeout))
+    return ClusterView(await send_command(cluster, node, "CLUSTER", "NODES", timeout=timeout))
 
 
 async def fetch_views(
     cluster: Cluster, nodes: Sequence[str], timeout: float = TIMEOUT_SECONDS
-) -> dict[str, View]:
+) -> dict[str, ClusterView]:
     """Return the views of the nodes that respond."""
 
-    async def try_fetch_view(node: str) -> View | None:
+    async def try_fetch_view(node: str) -> ClusterView | None:
         with suppress(Refused, Indeterminate):
             return await fetch_view(cluster, node, timeout)
         return None
@@ -100,7 +100,7 @@ def find_node(cluster: Cluster, member: Member | None) -> str | None:
     return next((node for node in cluster.nodes if member and cluster.address(node) == member.address), None)
 
 
-class Migrations:
+class SlotMigrator:
     """Migrates slots between the shards of one cluster, and records which shard should own each migrated
     slot."""
 
@@ -109,7 +109,7 @@ class Migrations:
         """The first slot of each shard."""
         self.lock = asyncio.Lock()
         """Held during a migration. Redis's epochs do not protect simultaneous ones from each other."""
-        self._unused = _generate_tags({*shards, *reserved})
+        self._unused = _generate_unused_hash_tags({*shards, *reserved})
         self._random = Random(0)
         self._unchecked: set[int] = set()
         self._complete: dict[int, int] = {}
@@ -130,7 +130,7 @@ class Migrations:
             raise Refused(failures[-1])
         views = await fetch_views(cluster, nodes, LOOKUP_SECONDS)
         if len(views) == len(nodes):
-            self.mark_confirmed(list(views.values()))
+            self.confirm_agreed_migrations(list(views.values()))
 
     async def _migrate_slot(self, cluster: Cluster, entry: str) -> None:
         """Move a slot with a few keys to a random other shard, in the steps of `redis-cli --cluster reshard`.
@@ -158,8 +158,8 @@ class Migrations:
                     cluster, source, "MIGRATE", taker.address, PORT, "", 0, _MIGRATE_TIMEOUT_MS, "KEYS", *keys
                 )
                 closing = [(*setslot, "NODE", taker.id), ("CLUSTER", "NODES")]
-                imported = View((await send_commands(cluster, target, closing))[1]).myself
-                released = View((await send_commands(cluster, source, closing))[1]).myself
+                imported = ClusterView((await send_commands(cluster, target, closing))[1]).myself
+                released = ClusterView((await send_commands(cluster, source, closing))[1]).myself
             except (Refused, Indeterminate):
                 await _send_ignoring_errors(cluster, [source, target], *setslot, "STABLE")
                 raise
@@ -170,7 +170,7 @@ class Migrations:
             others = [one for one in masters if one is not None and one not in (source, target)]
             await _send_ignoring_errors(cluster, others, *setslot, "NODE", taker.id)
 
-    def mark_confirmed(self, views: Sequence[View]) -> None:
+    def confirm_agreed_migrations(self, views: Sequence[ClusterView]) -> None:
         """Mark each completed slot migration as confirmed if all nodes agree on the slot's new owner.
 
         `views` must have the view of every node.
@@ -180,7 +180,7 @@ class Migrations:
             if None not in owners and len({owner.id for owner in owners if owner}) == 1:
                 self._confirmed.add(slot)
 
-    def abandon_unconfirmed(self) -> None:
+    def abandon_unconfirmed_migrations(self) -> None:
         """Stop checking the slot migrations whose result not all nodes have seen yet.
 
         Call this method when a node's disk is wiped, because that disk may have held the only record of such
@@ -190,7 +190,7 @@ class Migrations:
             self._unchecked.add(slot)
             del self._complete[slot]
 
-    def describe_slot_owners(self, view: View, names: Mapping[str, str], node: str) -> dict[str, str]:
+    def describe_slot_owners(self, view: ClusterView, names: Mapping[str, str], node: str) -> dict[str, str]:
         """Return the slot owners in `view`, the view of `node`, as entries such as `{"slot 7": "owned by
         n2"}`.
 
@@ -218,14 +218,14 @@ class Migrations:
 async def _send_ignoring_errors(cluster: Cluster, nodes: Sequence[str], *command: object) -> None:
     """Send the command to the nodes, and ignore those that fail."""
 
-    async def send(node: str) -> None:
+    async def send_to_node(node: str) -> None:
         with suppress(Refused, Indeterminate):
             await send_command(cluster, node, *command, timeout=LOOKUP_SECONDS)
 
-    await asyncio.gather(*map(send, nodes))
+    await asyncio.gather(*map(send_to_node, nodes))
 
 
-def _generate_tags(used: set[int]) -> Iterator[tuple[int, int]]:
+def _generate_unused_hash_tags(used: set[int]) -> Iterator[tuple[int, int]]:
     """Yield (hash tag, slot) pairs. No slot is yielded twice, and the slots in `used` are skipped."""
     for tag in count():
         slot = binascii.crc_hqx(str(tag).encode(), 0) % SLOTS

@@ -91,7 +91,7 @@ class ZooKeeper(System):
             )
         lock = "A holder may lose the lock without knowing it; transaction ids are fencing tokens"
         multi = "A multi is one linearizable write, so transactions that check their reads are as well"
-        unless = (UNSYNCED,) if any(map(_skips_fsync, list_configurations(options))) else ()
+        unless = (UNSYNCED,) if any(map(_is_fsync_disabled, list_configurations(options))) else ()
         return {
             "register": Promise(register, INTERNALS, "consistent-prefix", unless=unless),
             "ids": Promise("The number of a sequence node is unique to its parent", GUIDE, unless=unless),
@@ -108,7 +108,7 @@ class ZooKeeper(System):
         return {"log": ("version-2/log.*",), "snapshot": ("version-2/snapshot.*",)}.get(record, ("**",))
 
     async def install(self, cluster: Cluster, options: Options, node: str) -> None:
-        members = [_format_member(cluster, options, one, "participant") for one in options.nodes]
+        members = [_format_server_config_line(cluster, options, one, "participant") for one in options.nodes]
         await cluster.write(node, "zoo.cfg", "\n".join(members).encode())
 
     async def start(self, cluster: Cluster, options: Options, node: str) -> None:
@@ -128,7 +128,7 @@ class ZooKeeper(System):
     async def await_ready(self, cluster: Cluster, options: Options, timeout: float) -> None:
         await super().await_ready(cluster, options, timeout)
         if not options.adopted:
-            await zookeeper_jvm.create_archive(cluster, options, options.nodes[-1])
+            await zookeeper_jvm.create_class_archive(cluster, options, options.nodes[-1])
 
     async def version(self, cluster: Cluster, options: Options) -> str:
         found = re.search(r"version: ([\d.]+)", await _fetch_status(cluster, options.nodes[0]))
@@ -183,7 +183,7 @@ class ZooKeeper(System):
     """A demotion makes a server an observer for a moment. If the server leads, another takes over."""
 
     async def operate(self, cluster: Cluster, options: Options, node: str, operation: str) -> None:
-        await _demote_and_promote(cluster, options, node)
+        await _demote_and_promote_node(cluster, options, node)
 
     # --- Reconfigurable
 
@@ -194,11 +194,11 @@ class ZooKeeper(System):
         lost.
         """
         async with asyncio.timeout(_RECONFIGURATION_SECONDS):
-            await _ensure_role(cluster, options, node, None)
+            await _ensure_server_role(cluster, options, node, None)
             await cluster.wipe(node)
             await cluster.run(node, ["sh", "-c", 'rm -f -- "$0"/zoo.cfg.*', cluster.home(node)])
             await self.install(cluster, options, node)
-            await _ensure_role(cluster, options, node, "participant")
+            await _ensure_server_role(cluster, options, node, "participant")
 
     async def is_whole(self, cluster: Cluster, options: Options) -> bool:
         voters = {_get_server_id(options, node): "participant" for node in options.nodes}
@@ -220,7 +220,7 @@ class ZooKeeper(System):
         """
         leader = await self.leader(cluster, options)
         if leader not in (None, node):
-            await _demote_and_promote(cluster, options, str(leader))
+            await _demote_and_promote_node(cluster, options, str(leader))
         return await self.leader(cluster, options) == node
 
 
@@ -233,7 +233,7 @@ async def _open_admin(cluster: Cluster, node: str) -> AsyncIterator[Any]:
         await admin.close()
 
 
-async def _demote_and_promote(cluster: Cluster, options: Options, node: str) -> None:
+async def _demote_and_promote_node(cluster: Cluster, options: Options, node: str) -> None:
     """Demote the node to an observer, and then promote it to a voter again.
 
     A fault may prevent the promotion, which leaves a valid ensemble with one voter less. So if the ensemble
@@ -246,13 +246,15 @@ async def _demote_and_promote(cluster: Cluster, options: Options, node: str) -> 
             if len(roles) < max(3, len(options.nodes)):
                 raise Refused("the ensemble has too few voters")
             with suppress(Indeterminate):  # a server that changes its role drops its connections
-                await admin.reconfigure(_format_member(cluster, options, node, "observer"), None, version)
+                await admin.reconfigure(
+                    _format_server_config_line(cluster, options, node, "observer"), None, version
+                )
     await asyncio.sleep(0 if observers else _OBSERVER_SECONDS)
     async with asyncio.timeout(ANSWER_SECONDS):
-        await _ensure_role(cluster, options, (observers or [node])[0], "participant", may_add=False)
+        await _ensure_server_role(cluster, options, (observers or [node])[0], "participant", may_add=False)
 
 
-async def _ensure_role(
+async def _ensure_server_role(
     cluster: Cluster, options: Options, node: str, role: Role | None, *, may_add: bool = True
 ) -> None:
     """Reconfigure the ensemble so that the node has `role`, or remove the node if `role` is None. Retry until
@@ -261,7 +263,7 @@ async def _ensure_role(
     If `may_add` is false, a node that is not a member is left out of the ensemble.
     """
     member = _get_server_id(options, node)
-    change = (_format_member(cluster, options, node, role), None) if role else (None, str(member))
+    change = (_format_server_config_line(cluster, options, node, role), None) if role else (None, str(member))
     while True:
         for other in options.nodes:
             if other == node or "Mode: " not in await _fetch_status(cluster, other):
@@ -279,7 +281,7 @@ def _get_server_id(options: Options, node: str) -> int:
     return options.nodes.index(node) + 1
 
 
-def _format_member(cluster: Cluster, options: Options, node: str, role: Role) -> str:
+def _format_server_config_line(cluster: Cluster, options: Options, node: str, role: Role) -> str:
     return f"server.{_get_server_id(options, node)}={cluster.address(node)}:2888:3888:{role};{CLIENT_PORT}"
 
 
@@ -299,7 +301,7 @@ def _find_wrong_setting(options: Options) -> str | None:
     return None
 
 
-def _skips_fsync(options: Options) -> bool:
+def _is_fsync_disabled(options: Options) -> bool:
     flags = [
         word for word in zookeeper_jvm.build_command(options) if word.startswith("-Dzookeeper.forceSync=")
     ]

@@ -70,15 +70,15 @@ class ZooKeeperKV(_Session):
 
     def read(self, key: str) -> Any:
         if self._sync:
-            self._request("sync", _to_path(key))
+            self._request("sync", _to_znode_path(key))
         try:
-            return json.loads(self._request("get", _to_path(key))[0])
+            return json.loads(self._request("get", _to_znode_path(key))[0])
         except NoNodeError:
             return None
 
     def write(self, key: str, value: Any) -> None:
         try:
-            self._request("set", _to_path(key), _encode(value))
+            self._request("set", _to_znode_path(key), _encode_json_value(value))
         except NoNodeError:
             if not self.cas(key, None, value):
                 raise Refused("another client created the key") from None
@@ -86,18 +86,20 @@ class ZooKeeperKV(_Session):
     def cas(self, key: str, old: Any, new: Any) -> bool:
         try:
             if old is None:
-                self._request("create", _to_path(key), _encode(new))
+                self._request("create", _to_znode_path(key), _encode_json_value(new))
                 return True
-            found, stat = self._request("get", _to_path(key))
+            found, stat = self._request("get", _to_znode_path(key))
             if json.loads(found) != old:
                 return False
-            self._request("set", _to_path(key), _encode(new), version=stat.version)
+            self._request("set", _to_znode_path(key), _encode_json_value(new), version=stat.version)
         except (NoNodeError, NodeExistsError, BadVersionError):
             return False
         return True
 
     def generate(self, name: str) -> int:
-        return _parse_sequence(self._request("create", f"{_to_path(name)}/", sequence=True, makepath=True))
+        return _parse_sequence_number(
+            self._request("create", f"{_to_znode_path(name)}/", sequence=True, makepath=True)
+        )
 
     # --- Transactions. A key's version is that of its znode plus 1, because 0 means a missing key.
 
@@ -115,15 +117,15 @@ class ZooKeeperKV(_Session):
         unread = {key: self._read_versioned(key)[1] for key in values if key not in versions}
         multi = self._client.transaction()
         for key, version in {**versions, **unread}.items():
-            path = _to_path(key)
+            path = _to_znode_path(key)
             if key in values and version:
-                multi.set_data(path, _encode(values[key]), version - 1)
+                multi.set_data(path, _encode_json_value(values[key]), version - 1)
             elif key in values:
-                multi.create(path, _encode(values[key]))
+                multi.create(path, _encode_json_value(values[key]))
             elif version:
                 multi.check(path, version - 1)
             else:  # the only way to assert that a znode is missing
-                multi.create(path, _encode(None))
+                multi.create(path, _encode_json_value(None))
                 multi.delete(path)
         errors = [one for one in self._await_response(multi.commit_async()) if isinstance(one, Exception)]
         if any(isinstance(one, (NoNodeError, NodeExistsError, BadVersionError)) for one in errors):
@@ -134,7 +136,7 @@ class ZooKeeperKV(_Session):
 
     def _read_versioned(self, key: str) -> tuple[Any, int]:
         try:
-            data, stat = self._request("get", _to_path(key))
+            data, stat = self._request("get", _to_znode_path(key))
         except NoNodeError:
             return None, 0
         value = json.loads(data)
@@ -145,10 +147,15 @@ class ZooKeeperKV(_Session):
 
     def acquire(self, key: str) -> int:
         znode, stat = self._request(
-            "create", f"{_to_path(key)}/", ephemeral=True, sequence=True, makepath=True, include_data=True
+            "create",
+            f"{_to_znode_path(key)}/",
+            ephemeral=True,
+            sequence=True,
+            makepath=True,
+            include_data=True,
         )
-        waiting = sorted(map(_parse_sequence, self._request("get_children", _to_path(key))))
-        if waiting[:1] != [_parse_sequence(znode)]:
+        waiting = sorted(map(_parse_sequence_number, self._request("get_children", _to_znode_path(key))))
+        if waiting[:1] != [_parse_sequence_number(znode)]:
             with suppress(NoNodeError):  # the session has expired, which deleted the znode
                 self._request("delete", znode)
             raise Refused("another client holds the lock")
@@ -156,12 +163,12 @@ class ZooKeeperKV(_Session):
         return int(stat.czxid)
 
     def use(self, key: str, token: int) -> None:
-        used = f"{_to_path(key)}.used"
+        used = f"{_to_znode_path(key)}.used"
         try:
             last, stat = self._request("get", used)
             if json.loads(last) > token:
                 raise Refused("a later holder has written")
-            self._request("set", used, _encode(token), version=stat.version)
+            self._request("set", used, _encode_json_value(token), version=stat.version)
         except NoNodeError:
             if not self.cas(f"{key}.used", None, token):
                 raise Refused("another holder has written") from None
@@ -223,14 +230,14 @@ class ZooKeeperAdmin(_Session):
             raise Refused("another reconfiguration came first") from error
 
 
-def _to_path(key: str) -> str:
+def _to_znode_path(key: str) -> str:
     return "/" + key.replace("/", ".")
 
 
-def _encode(value: Any) -> bytes:
+def _encode_json_value(value: Any) -> bytes:
     return json.dumps(value).encode()
 
 
-def _parse_sequence(path: str) -> int:
+def _parse_sequence_number(path: str) -> int:
     """Return the number at the end of a sequence znode's name."""
     return int(path[-10:])

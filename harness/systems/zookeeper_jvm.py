@@ -56,9 +56,9 @@ def build_script(options: Options, *arguments: str) -> str:
     """Return a shell script that runs Java with `arguments`, which name a class and its arguments.
 
     The script uses the class data sharing archive, which speeds up the JVM's start, if the node can see one.
-    Otherwise it makes the JVM list the classes that it loads, so that `create_archive` can build an archive.
+    Otherwise it makes the JVM list the classes that it loads, so that `create_class_archive` can build one.
     """
-    archive = shlex.quote(str(_locate_archive(options)))
+    archive = shlex.quote(str(_get_class_archive_path(options)))
     fallback = f"-XX:DumpLoadedClassList={_CLASS_LIST}"
     return (
         f"if [ -f {archive} ]; then sharing=-XX:SharedArchiveFile={archive}; else sharing={fallback}; fi; "
@@ -66,13 +66,13 @@ def build_script(options: Options, *arguments: str) -> str:
     )
 
 
-async def create_archive(cluster: Cluster, options: Options, node: str) -> None:
+async def create_class_archive(cluster: Cluster, options: Options, node: str) -> None:
     """Archive the classes that the node's server has loaded, so that later starts need not parse them.
 
     The archive goes into the user's cache directory. Nothing happens if it exists, if the node has its own
     file system, or if the JVM cannot create one.
     """
-    archive = _locate_archive(options)
+    archive = _get_class_archive_path(options)
     if archive.exists() or not _list_jars(tuple(_get_java_command(options))):
         return
     with suppress(OSError):  # a read-only cache, or a timeout
@@ -137,7 +137,7 @@ def _read_setting_names(java: tuple[str, ...]) -> frozenset[str]:
     return frozenset(name.decode() for name in names)
 
 
-def _locate_archive(options: Options) -> Path:
+def _get_class_archive_path(options: Options) -> Path:
     """Return the path of the JVM's class data sharing archive in the user's cache directory.
 
     The file's name is a hash of the Java command, and of the modification times of the JVM and the jars.

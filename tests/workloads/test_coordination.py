@@ -86,12 +86,12 @@ def test_an_index_that_goes_back_is_allowed_where_that_is_documented(monkeypatch
 
 
 def test_a_semaphore_without_compare_and_set_has_too_many_in_it(monkeypatch: pytest.MonkeyPatch) -> None:
-    put = ConsulKV._put
+    put = ConsulKV._put_json
 
     async def careless(self: ConsulKV, path: str, value: Any) -> bool:
         return await put(self, path.partition("?cas=")[0], value)
 
-    monkeypatch.setattr(ConsulKV, "_put", careless)
+    monkeypatch.setattr(ConsulKV, "_put_json", careless)
     outcome = first_failure("semaphore", 2.0, nemesis="none", rate=120.0)
     assert outcome.failure == "invalid: locks"
     assert "Too many holders" in outcome.results.summary

@@ -14,15 +14,15 @@ from splitbrain.harness.cli import main
 from splitbrain.harness.generator import Context
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.store import read_results
-from splitbrain.harness.systems.memory import MemoryKV, _Table
+from splitbrain.harness.systems.memory import MemoryKV, _SharedTable
 from splitbrain.harness.worlds import ClusterOfExistingNodes
 from splitbrain.workloads.revisions import (
-    Burst,
     RevisionGenerator,
     Revisions,
     RevisionsChecker,
     RevisionsClient,
-    Watcher,
+    WatcherState,
+    WriteBurstState,
 )
 
 WATCH = Operation("watch", {"prefix": True, "start": None}, "k")
@@ -33,12 +33,12 @@ def drive(monkeypatch, fault=None, burst=None):
     """Return the history of 3,000 operations on the memory system, one at a time and without waiting."""
     monkeypatch.setattr("splitbrain.workloads.revisions.PAUSE_SECONDS_MAX", 0.0)
     monkeypatch.setattr("splitbrain.workloads.revisions.WAIT_SECONDS", 0.0)
-    cluster, options = Mock(state={"table": _Table()}), Mock(extra={"fault": fault})
+    cluster, options = Mock(state={"table": _SharedTable()}), Mock(extra={"fault": fault})
     clients = [RevisionsClient(MemoryKV(cluster, "n1", options)) for _ in range(4)]
     ops = []
 
     async def run():
-        context, generator = Context.initial(4, 1), RevisionGenerator((Watcher(),) * 4, burst=burst)
+        context, generator = Context.initial(4, 1), RevisionGenerator((WatcherState(),) * 4, burst=burst)
         context = context.narrow(context.client_mask)
         for _ in range(3000):
             op, generator = generator.op(context.at(len(ops) * 10**6))
@@ -65,7 +65,7 @@ def test_a_correct_store_passes_and_every_feature_is_used(monkeypatch):
 
 
 def test_a_burst_may_end_with_a_compaction_at_a_delete_and_a_pause(monkeypatch):
-    history = drive(monkeypatch, burst=Burst(1))
+    history = drive(monkeypatch, burst=WriteBurstState(1))
     assert RevisionsChecker(dense=True).check(history).valid == "valid"
     done = [pair for pair in history.pairs() if pair[0].f in ("write", "compact") and pair[1].type == "ok"]
     assert any(

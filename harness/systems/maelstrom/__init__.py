@@ -94,7 +94,7 @@ class Maelstrom(System):
             *_make_paths_absolute(options.agent or []),
         ]
         await cluster.start(node, command, {"DATA_DIR": f"{home}/data"})
-        hub.attach_process(node)
+        hub.connect_to_new_process(node)
 
     async def await_ready(self, cluster: Cluster, options: Options, timeout: float) -> None:
         async def explain_not_ready(node: str) -> str:

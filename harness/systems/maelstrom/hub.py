@@ -34,7 +34,7 @@ FIRST_N0 = "add --setting=first=n0"
 
 
 @dataclass
-class _Process:
+class _ProcessState:
     """The hub's state for one process of a node's program. A restart of the node creates a new instance."""
 
     writer: asyncio.StreamWriter | None = None
@@ -60,7 +60,7 @@ class Hub:
         self._services = Services()
         self._clock = Clock(0.0)
         self._ids = itertools.count(1)
-        self._processes = {node: _Process() for node in cluster.nodes}
+        self._processes = {node: _ProcessState() for node in cluster.nodes}
         self._attending: dict[str, asyncio.Task[None]] = {}
         self._all_listen = asyncio.Event()
         self._broadcasting = False
@@ -72,13 +72,13 @@ class Hub:
         self._requests: dict[tuple[str, int], tuple[str, asyncio.Future[Body]]] = {}
         """By client and msg_id: the node that was asked, and the reply."""
 
-    def attach_process(self, node: str) -> None:
+    def connect_to_new_process(self, node: str) -> None:
         """Start a background task that connects to the node's newly started program and sends it Maelstrom's
         `init` message."""
         if node in self._attending:
             self._attending[node].cancel()
-        self._processes[node] = process = _Process()
-        self._attending[node] = asyncio.create_task(self._keep_connected(node, process))
+        self._processes[node] = process = _ProcessState()
+        self._attending[node] = asyncio.create_task(self._keep_relay_connected(node, process))
 
     def check_ready(self, node: str) -> None:
         """Check that the node can take client requests.
@@ -120,7 +120,7 @@ class Hub:
 
     # --- The connection to a process
 
-    async def _keep_connected(self, node: str, process: _Process) -> None:
+    async def _keep_relay_connected(self, node: str, process: _ProcessState) -> None:
         try:
             while self.cluster.running(node):
                 with suppress(OSError):  # the relay does not listen yet, or has ended
@@ -130,7 +130,7 @@ class Hub:
             pass  # the cluster is closed
 
     async def _serve_connection(
-        self, node: str, process: _Process, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
+        self, node: str, process: _ProcessState, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
     ) -> None:
         process.writer = writer
         if all(one.writer is not None for one in self._processes.values()):
@@ -139,7 +139,7 @@ class Hub:
         try:
             with closing(writer):
                 while (line := await reader.readline()).endswith(b"\n"):
-                    self._handle_report(node, process, msgspec.convert(json.loads(line), Report))
+                    self._handle_relay_report(node, process, msgspec.convert(json.loads(line), Report))
         finally:
             process.writer = None
             initializing.cancel()
@@ -147,7 +147,9 @@ class Hub:
                 if asked == node and not reply.done():
                     reply.set_exception(Indeterminate(f"{node} ended"))
 
-    async def _initialize_process(self, node: str, process: _Process, writer: asyncio.StreamWriter) -> None:
+    async def _initialize_process(
+        self, node: str, process: _ProcessState, writer: asyncio.StreamWriter
+    ) -> None:
         await self._all_listen.wait()  # a program may greet its peers at once
         with suppress(Refused, Indeterminate, SetupError):  # `check_ready` reports the error
             if not process.ready:
@@ -192,16 +194,18 @@ class Hub:
 
     def _send_message(self, sender: str, node: str, body: Body) -> None:
         id_ = next(self._ids)
-        self.journal.record_send(str(id_), self._now(), sender, node, relay.summarize_body(body))
+        self.journal.record_send(
+            str(id_), self._get_current_moment(), sender, node, relay.summarize_body(body)
+        )
         message = {"id": id_, "src": sender, "dest": self.names[node], "body": body}
         if (writer := self._processes[node].writer) is not None:
             writer.write(f"{id_} {json.dumps(message)}\n".encode())
 
-    def _handle_report(self, node: str, process: _Process, report: Report) -> None:
+    def _handle_relay_report(self, node: str, process: _ProcessState, report: Report) -> None:
         if report.mistake:
             self.fail_all_requests(f"{node} printed {report.mistake}")
             return
-        now = self._now()
+        now = self._get_current_moment()
         moment = process.clock.observe_timestamp(report.at, now[1])
         if report.to is None:
             self.journal.record_delivery(report.id, moment)
@@ -246,7 +250,7 @@ class Hub:
                 reply.set_exception(SetupError(self._mistake))
         return SetupError(self._mistake)
 
-    def _now(self) -> Moment:
+    def _get_current_moment(self) -> Moment:
         return self._clock, asyncio.get_running_loop().time()
 
 

@@ -63,7 +63,7 @@ def summarize_body(body: dict[str, Any]) -> str:
     return " ".join(filter(None, parts))
 
 
-class _LimitExceeded(Exception):
+class _OutputLimitExceeded(Exception):
     """The error for program output that exceeds a limit, such as the nesting depth of a message.
 
     The exception's text describes the output. It completes a sentence such as "n1 printed ...", which the
@@ -99,12 +99,12 @@ class Relay:
         peers = await asyncio.start_server(
             self._receive_over_tcp, self._addresses[self._node], PEER_PORT, backlog=4096
         )
-        hub = await asyncio.start_server(self._serve_hub, "0.0.0.0", HUB_PORT, limit=REPORT_MAX)
+        hub = await asyncio.start_server(self._serve_hub_connection, "0.0.0.0", HUB_PORT, limit=REPORT_MAX)
         assert self._program.stdout is not None
         with closing(peers), closing(hub):
             try:
-                await self._read_output(self._program.stdout)
-            except _LimitExceeded as error:
+                await self._route_program_output(self._program.stdout)
+            except _OutputLimitExceeded as error:
                 self._mistake = str(error)
                 self._report_to_hub(id="", mistake=self._mistake)
                 while await self._program.stdout.read(1 << 20):
@@ -112,13 +112,13 @@ class Relay:
 
     # --- From the program
 
-    async def _read_output(self, output: asyncio.StreamReader) -> None:
+    async def _route_program_output(self, output: asyncio.StreamReader) -> None:
         while True:
             try:
                 line = await output.readline()
             except ValueError:
                 limit = f"{LINE_MAX >> 20} MiB"
-                raise _LimitExceeded(
+                raise _OutputLimitExceeded(
                     f"a line over the limit of {limit}: write one message per line"
                 ) from None
             if not line:
@@ -137,15 +137,21 @@ class Relay:
             if to not in self._addresses:
                 _check_nesting(body)
         except RecursionError:
-            raise _LimitExceeded(f"a message that is nested over the limit of {NESTING_MAX} levels") from None
+            raise _OutputLimitExceeded(
+                f"a message that is nested over the limit of {NESTING_MAX} levels"
+            ) from None
         except (ValueError, KeyError, TypeError) as error:
             if type(error) is ValueError:  # not one of its subclasses, which are syntax errors
-                raise _LimitExceeded("a number over the limit of 4,300 digits: send it as a string") from None
+                raise _OutputLimitExceeded(
+                    "a number over the limit of 4,300 digits: send it as a string"
+                ) from None
             if line.strip():
-                _warn(f"ignored a line that is no message with dest and body; log to stderr: {line[:500]!r}")
+                _log_warning(
+                    f"ignored a line that is no message with dest and body; log to stderr: {line[:500]!r}"
+                )
             return
         if to[:1] == "c" and to[1:].isdigit() and body.get("in_reply_to") is None:
-            _warn(f"{to} ignores a message without `in_reply_to`: {says}")
+            _log_warning(f"{to} ignores a message without `in_reply_to`: {says}")
         id_ = next(self._ids)
         self._report_to_hub(id=id_, to=to, says=says, body=None if to in self._addresses else body)
         if to not in self._addresses:
@@ -159,7 +165,7 @@ class Relay:
         try:
             self._socket.sendto(data, (self._addresses[to], PEER_PORT))
         except OSError as error:
-            _warn(f"lost a message to {to}: {error}")
+            _log_warning(f"lost a message to {to}: {error}")
 
     async def _send_over_tcp(self, to: str, data: bytes) -> None:
         loop = asyncio.get_running_loop()
@@ -172,7 +178,7 @@ class Relay:
                 stream.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, 0)
                 await loop.sock_sendall(stream, data)
         except OSError as error:
-            _warn(f"lost a message to {to}: {error}")
+            _log_warning(f"lost a message to {to}: {error}")
 
     def _report_to_hub(self, **fields: Any) -> None:
         if self._hub is not None:
@@ -186,7 +192,9 @@ class Relay:
                 data, ancillary, _, _ = self._socket.recvmsg(DATAGRAM_MAX, socket.CMSG_SPACE(4))
                 dropped = struct.unpack("I", ancillary[0][2])[0] if ancillary else 0
                 if dropped > self._overflowed:
-                    _warn(f"the kernel dropped {dropped - self._overflowed} messages: too many, or damaged")
+                    _log_warning(
+                        f"the kernel dropped {dropped - self._overflowed} messages: too many, or damaged"
+                    )
                     self._overflowed = dropped
                 self._receive_message(data)
 
@@ -199,13 +207,15 @@ class Relay:
     def _receive_message(self, data: bytes) -> None:
         assert self._program.stdin is not None
         if self._program.stdin.transport.get_write_buffer_size() > LINE_MAX:
-            _warn(f"lost a message: the program has {LINE_MAX >> 20} MiB of input that it has not read")
+            _log_warning(
+                f"lost a message: the program has {LINE_MAX >> 20} MiB of input that it has not read"
+            )
         elif self._early is None:
             self._deliver_to_program(data)
         else:
             self._early.append(data)
 
-    async def _serve_hub(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    async def _serve_hub_connection(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         with closing(writer), suppress(OSError, asyncio.CancelledError):
             async for line in reader:
                 self._hub = writer  # only after a line: the nemesis `descriptors` opens idle connections
@@ -239,7 +249,7 @@ def _check_nesting(body: dict[str, Any]) -> None:
 _warnings = itertools.count(1)
 
 
-def _warn(text: str) -> None:
+def _log_warning(text: str) -> None:
     if (count := next(_warnings)) <= _WARNINGS_MAX:
         last = " (further warnings are not logged)" if count == _WARNINGS_MAX else ""
         sys.stderr.write(f"[WARN] splitbrain: {text}{last}\n")
@@ -250,7 +260,9 @@ async def _main(settings: dict[str, Any], command: list[str]) -> int:
     try:
         program = await asyncio.create_subprocess_exec(*command, stdin=pipe, stdout=pipe, limit=LINE_MAX)
     except OSError as error:
-        _warn(f"cannot run {command[0]}: {error.strerror}. A script's first line names its interpreter: #!")
+        _log_warning(
+            f"cannot run {command[0]}: {error.strerror}. A script's first line names its interpreter: #!"
+        )
         return 1
     asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, program.terminate)
     await Relay(settings["node"], settings["addresses"], program).run()

@@ -60,7 +60,7 @@ class Services:
         store = self._stores.get(service)
         if store is None or kind not in ("read", "write", "cas"):
             return _build_error(DefiniteErrorCode.NOT_SUPPORTED, f"{service} knows no {kind!r}")
-        return store.serve(node, _to_canonical_json(body.get("key")), body)
+        return store.execute_request(node, _to_canonical_json(body.get("key")), body)
 
 
 def _evaluate_request(body: _Fields, value: Any) -> tuple[_Fields, Any]:
@@ -101,7 +101,7 @@ class _LinearizableStore:
         self._writes = 0
         self._versions: defaultdict[str, list[tuple[int, Any]]] = defaultdict(list)
 
-    def serve(self, node: str, key: str, body: _Fields) -> _Fields:
+    def execute_request(self, node: str, key: str, body: _Fields) -> _Fields:
         """Execute a read, write or cas, and return the reply."""
         return self._execute_on_state(key, body, self._writes)
 
@@ -130,7 +130,7 @@ class _SequentialStore(_LinearizableStore):
         super().__init__()
         self._seen: defaultdict[str, int] = defaultdict(int)
 
-    def serve(self, node: str, key: str, body: _Fields) -> _Fields:
+    def execute_request(self, node: str, key: str, body: _Fields) -> _Fields:
         oldest = max(self._seen[node], self._writes - _STALE_STATES_MAX)
         self._seen[node] = self._random.randint(oldest, self._writes)
         value = self._find_value_in_state(key, self._seen[node])
@@ -148,7 +148,7 @@ class _LastWriteWinsStore(_LinearizableStore):
 
     _replica = 0
 
-    def serve(self, node: str, key: str, body: _Fields) -> _Fields:
+    def execute_request(self, node: str, key: str, body: _Fields) -> _Fields:
         if self._random.random() < 0.25:
             self._replica = self._writes
         return self._execute_on_state(key, body, self._random.choice((self._replica, self._writes)))

@@ -137,7 +137,7 @@ def admin_of(monkeypatch, followers, last_seqs):
         return {"status": "ok", "account_details": [{"stream_detail": [log]}]}
 
     monkeypatch.setattr(nats_admin, "fetch_monitoring_data", monitor)
-    return nats_admin.Admin(SimpleNamespace(running=lambda _: True), with_settings())
+    return nats_admin.NatsAdmin(SimpleNamespace(running=lambda _: True), with_settings())
 
 
 def test_only_the_peers_of_a_stream_are_compared(monkeypatch):

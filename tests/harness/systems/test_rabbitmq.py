@@ -111,8 +111,8 @@ def test_a_multiple_confirm_skips_rejected_messages_and_covers_earlier_publishes
         channel = _Channel(None)
         channel.channel = Mock()
         assert await channel.publish(["a", "b", "c", "d"], 0) == []
-        channel._on_confirm(SimpleNamespace(method=spec.Basic.Nack(2)))
-        channel._on_confirm(SimpleNamespace(method=spec.Basic.Ack(3, multiple=True)))
+        channel._record_publisher_confirm(SimpleNamespace(method=spec.Basic.Nack(2)))
+        channel._record_publisher_confirm(SimpleNamespace(method=spec.Basic.Ack(3, multiple=True)))
         return await channel.publish([], 60)
 
     assert asyncio.run(publish()) == [(None, "a"), (None, "c")]
