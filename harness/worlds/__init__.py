@@ -272,9 +272,9 @@ class Cluster(Protocol):
     ) -> None:
         """Set a crash point: cut the node's power at an exact moment while it writes data to its disk.
 
-        `step` is the moment, such as "synced" (right after the sync). `record` is the type of data, as the
-        system under test names it, or "any". `sprung` is called after the power was cut. The crash point is
-        removed when the node's current process exits.
+        `step` is the moment, such as "synced" (right after the sync). `record` restricts the crash point to
+        one type of data, as the system under test names it; "any" matches all data. The callback `sprung` is
+        called after the power was cut. The crash point is removed when the node's current process exits.
         """
         ...
 
@@ -517,7 +517,7 @@ class BaseCluster:
 
 
 def make_unsupported_error(cluster: object, *capabilities: str) -> InjectionError:
-    """Return the error that a cluster raises when it lacks the given capabilities."""
+    """Return an InjectionError saying that `cluster` does not support the given capabilities."""
     return InjectionError(
         f"{type(cluster).__name__} cannot {', '.join(CAPABILITIES[one] for one in capabilities)}"
     )
@@ -537,7 +537,7 @@ class CleanableWorld(Protocol):
 
 @runtime_checkable
 class ConfigurableWorld(Protocol):
-    """A world that takes command-line options and reports the progress of slow steps."""
+    """A world that takes command-line options, and reports the progress of slow steps such as image builds."""
 
     options: dict[str, str | None]
     """The world's options by name. An option that was not given is None."""
@@ -586,7 +586,10 @@ class OnDemandFeatureWorld(Protocol):
 
 @runtime_checkable
 class PackageInstaller(Protocol):
-    """A world whose nodes have their own file system, so that Python packages must be sent to them."""
+    """A world that installs Python packages on its nodes, because they have their own file system.
+
+    The harness sets `packages` before it opens a cluster.
+    """
 
     packages: tuple[str, ...]
     """Import names of the packages that the next cluster's `python` can import, with their dependencies."""
@@ -610,8 +613,10 @@ class TrafficShapingWorld(Protocol):
 
 @runtime_checkable
 class AdoptingWorld(Protocol):
-    """A world that can be configured to use nodes on which the system is already running (see
-    `ClusterOfExistingNodes`)."""
+    """A world that can use existing nodes, on which the system is already running, instead of creating them.
+
+    Its clusters then implement `ClusterOfExistingNodes`.
+    """
 
     adopts: bool
     """Whether the world is configured to adopt existing nodes."""

@@ -16,7 +16,7 @@ if TYPE_CHECKING:  # history imports third-party packages, which a client's host
 
 
 class Attempt:
-    """A handle on one client operation, which records its outcome and runs callbacks if it fails."""
+    """The state of one client operation: its completion event, and the callbacks to run if it fails."""
 
     __slots__ = ("completion", "on_fail")
 

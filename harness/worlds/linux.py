@@ -83,7 +83,8 @@ def pidfd_open(pid: int) -> int:
 def spawn_detached(argv: Sequence[str], env: Mapping[str, str], **options: Any) -> int:
     """Start a program in a new session, and return its pid.
 
-    If this Python cannot do that, the program gets a new process group instead.
+    If this build of Python lacks `posix_spawn`'s `setsid` option, the program gets a new process group
+    instead.
     """
     try:
         return os.posix_spawnp(argv[0], list(argv), env, setsid=True, **options)
@@ -96,9 +97,10 @@ def prctl(option: int, value: int) -> None:
 
 
 def die_with_parent() -> None:
-    """Have the kernel SIGKILL this process when the thread that started it ends.
+    """Have the kernel send SIGKILL to this process when the parent thread that started it ends.
 
-    The kernel forgets this when the process's credentials or id maps change, so call it again afterwards.
+    The kernel clears this setting when the process's credentials or id maps change, so call this function
+    again after such a change.
     """
     prctl(_PR_SET_PDEATHSIG, int(signal.SIGKILL))
 

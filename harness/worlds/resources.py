@@ -107,8 +107,9 @@ class ResourceLimiter:
     def _restore_limits(self) -> None:
         """Restore the original rlimits of all processes.
 
-        A process that was forked meanwhile has inherited a reduced limit, and gets its parent's original one.
-        The scan repeats because a parent may fork before its own limit is restored.
+        A process that was forked while the limits applied has inherited them, and gets its parent's original
+        ones. The processes are scanned repeatedly, because a parent may fork before its own limits are
+        restored.
         """
         import resource
 

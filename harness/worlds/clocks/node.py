@@ -61,10 +61,10 @@ class Clock:
             self._unpatch_all()
 
     def tick(self) -> None:
-        """Do the periodic work that keeps the clock skewed.
+        """Keep the clock skew in force. Call this periodically, when `next_tick_ms` says.
 
-        This patches the processes that are new, or that lost their patch in an exec. It also wakes the
-        threads whose timeout has expired according to the skewed clock.
+        Processes that are new, or that have called exec, get their clock functions patched. Threads whose
+        timeout has expired according to the skewed clock are woken.
         """
         if self.is_skewed:
             there = _list_processes()
@@ -173,6 +173,7 @@ class Clock:
                 ptrace.resume(thread)
 
     def handle_exit(self, thread: int) -> None:
+        """Remove a thread that has exited from the set of traced threads."""
         self._traced.pop(thread, None)
 
     def _apply_skew_and_resume(self, process: int) -> None:

@@ -52,10 +52,11 @@ def trace_me() -> None:
 
 
 def seize_child(child: int, options: int) -> None:
-    """Switch a child that called `trace_me` over to being traced with PTRACE_SEIZE.
+    """Switch a child process that called `trace_me` to being traced with PTRACE_SEIZE.
 
-    That is needed because PTRACE_TRACEME does not allow interrupting or pausing the child. The child stays
-    stopped before the first instruction of its program. Raises ProcessLookupError if it has exited.
+    The tracing mode that `trace_me` sets up does not allow interrupting or pausing the child. `options` are
+    the ptrace options to set. The child stays stopped before the first instruction of its program. Raises
+    ProcessLookupError if it has exited.
     """
     if await_stop(child) is None:
         raise ProcessLookupError(child)
@@ -164,10 +165,11 @@ def block_signals(thread: int, *allowed: signal.Signals) -> Iterator[None]:
 
 
 def await_stop(thread: int) -> int | None:
-    """Wait for the thread to stop, and return its wait status.
+    """Wait for a traced thread to stop, and return its wait status.
 
-    Returns None if it has exited, in which case its parent can still reap it. Also returns None if it stays
-    in an uninterruptible wait; it will then stop before it returns to user space.
+    Returns None if the thread has exited, in which case its parent can still reap it. Also returns None on a
+    timeout, which means that the thread is in an uninterruptible wait. Such a thread will stop before it
+    returns to user space.
     """
     deadline = time.monotonic() + _STOP_SECONDS
     while True:
@@ -231,8 +233,10 @@ def list_threads(process: int) -> set[int]:
 
 @contextmanager
 def stop_process(process: int) -> Iterator[list[int]]:
-    """Stop all threads of the process during the block, and yield their ids. Raises ProcessLookupError if it
-    has none."""
+    """Stop all threads of the process during the block, and yield their ids.
+
+    Raises ProcessLookupError if no thread could be stopped, as when the process has exited.
+    """
     stopped: dict[int, int] = {}
     seen: set[int] = set()
     try:

@@ -179,7 +179,10 @@ def _find_vdso(process: int) -> int:
 
 
 def _build_jump_instructions() -> dict[int, bytes]:
-    """Return the jump instructions that overwrite the start of the vDSO's functions, by offset."""
+    """Return the jump instructions that redirect the vDSO's clock functions to the code that skews the time.
+
+    Each instruction is keyed by the offset of the function whose first bytes it overwrites.
+    """
     layout = _read_layout()
     code = layout.room + VARIABLES.size
     return {
@@ -189,8 +192,10 @@ def _build_jump_instructions() -> dict[int, bytes]:
 
 
 def read_entry_points(process: int) -> bytes:
-    """Return the first bytes of each clock function in the process. Raises ProcessLookupError if it has
-    exited."""
+    """Return the first bytes of each of the process's vDSO clock functions, which `patch` overwrites.
+
+    Raises ProcessLookupError if the process has exited.
+    """
     base = _find_vdso(process)
     return b"".join(
         ptrace.read(process, base + place, len(jump)) for place, jump in _build_jump_instructions().items()
@@ -203,9 +208,10 @@ def is_patched(process: int) -> bool:
 
 
 def patch(process: int, skew: Skew, since_ns: int) -> None:
-    """Stop the process and skew its wall clock, as if `skew` had been applied at `since_ns`.
+    """Skew the process's wall clock, by patching its vDSO while the process is briefly stopped.
 
-    Raises ClockUnsupported, or ProcessLookupError if the process has exited.
+    The clock behaves as if `skew` had been applied at the time `since_ns`. Raises ClockUnsupported if the
+    vDSO cannot be patched, and ProcessLookupError if the process has exited.
     """
     _read_layout()  # raise ClockUnsupported before touching the process
     try:

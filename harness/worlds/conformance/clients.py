@@ -102,7 +102,11 @@ async def a_client_placed_on_a_node_survives_a_kill(probes: Probes) -> None:
 
 @check("clients", name="outcomes_arrive_as_they_are_and_bugs_with_their_place")
 async def client_exceptions_reach_the_caller(probes: Probes) -> None:
-    """Check that a client's Refused and Indeterminate reach the caller, and other errors name their line."""
+    """Check that the exceptions of a client's methods reach the caller of its proxy.
+
+    Refused and Indeterminate keep their type. Any other exception becomes a ClientError that names the source
+    line where it was raised.
+    """
     await probes.start("n1")
     client = await probes.cluster.client(BlockingClient, probes.cluster.address("n1"))
     await assert_raises(Refused, client.refuse())

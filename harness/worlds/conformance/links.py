@@ -136,7 +136,7 @@ async def late_datagrams_come_later_and_none_is_lost(probes: Probes) -> None:
 
 @check("delay", name="ten_milliseconds_are_ten_and_links_that_are_not_shaped_pay_nothing")
 async def added_latency_is_accurate_and_spares_other_links(probes: Probes) -> None:
-    """Check that 10 ms of injected latency add 10 ms to that link's round trip, and none to other links."""
+    """Check that 10 ms of latency on one link add 10 ms to its round trip, and do not affect other links."""
     await probes.start()
     for name in ("n2", "n3"):
         assert await probes.dials("n1", name, name)
@@ -149,9 +149,10 @@ async def added_latency_is_accurate_and_spares_other_links(probes: Probes) -> No
 
 
 async def _await_round_trip_time(probes: Probes, name: str, expected_ms: float, within: float) -> None:
-    """Measure the round-trip time of n1's connection `name` repeatedly, until it is about `expected_ms`.
+    """Wait until the round-trip time of a connection is within `within` milliseconds of `expected_ms`.
 
-    `within` is the tolerance in milliseconds. A single measurement could be too slow on a busy machine.
+    `name` identifies a connection that node n1 has opened with `Probes.dials`. The measurement is repeated
+    until a timeout, because a single one could be too slow on a busy machine.
     """
     deadline = asyncio.get_running_loop().time() + suite.PATIENCE_SECONDS
     while abs((took := await _measure_round_trip_ms(probes, name)) - expected_ms) > within:
@@ -233,9 +234,10 @@ async def shaping_an_unknown_link_fails_and_changes_nothing(probes: Probes) -> N
 
 @check("corruption", "commands")
 async def damaged_datagrams_are_thrown_away(probes: Probes) -> None:
-    """Check that the receiver drops corrupted datagrams because of their checksums.
+    """Check that the receiver drops corrupted datagrams because their checksums are wrong.
 
-    A few may still arrive, because the flipped bit was in the source MAC address.
+    A few may still arrive, because the flipped bit can be in the source MAC address, which no checksum
+    covers.
     """
     await probes.start("n1", "n2")
     before, long = await _count_checksum_errors(probes, "n2"), "damaged " * 12

@@ -73,9 +73,10 @@ async def a_crash_point_cuts_power_at_the_given_sync_step(probes: Probes) -> Non
 
 
 async def _crash_during_sync(probes: Probes, step: CrashStep) -> str:
-    """Append "y" to n1's file, and cut the power at `step` of the sync.
+    """Cut node n1's power while it syncs an append, and return how much of the appended text survives.
 
-    Restart n1, and return the part of the appended text that survived.
+    The appended text is "y", so the result is "y" if the write was kept. `step` is the moment of the sync at
+    which the power is cut. The node is restarted afterwards.
     """
     sprung = asyncio.Event()
     await probes.ask("n1", "append", "x")
@@ -199,13 +200,13 @@ async def clock_drift_accumulates_over_time(probes: Probes) -> None:
 
 
 async def _read_clocks(probes: Probes) -> list[list[float]]:
-    """Return the monotonic and the wall clock of n1 and of n2."""
+    """Read the clocks of nodes n1 and n2, and return a [monotonic time, wall time] pair for each."""
     return [await probes.ask(node, "clocks") for node in ("n1", "n2")]
 
 
 @check("clock strobe", name="a_strobe_has_a_clock_jump_there_and_back")
 async def a_strobe_alternates_between_true_and_shifted_time(probes: Probes) -> None:
-    """Check that a strobe makes the wall clock alternate between the true and the shifted time."""
+    """Check that `Skew.strobe` makes the wall clock alternate between the true time and a shifted time."""
     await probes.start("n1", "n2")
     await probes.cluster.set_clock("n1", Skew(strobe=100.0, period=0.01))
     seen: set[int] = set()

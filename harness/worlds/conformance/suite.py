@@ -195,10 +195,11 @@ PROBE_ARGUMENTS = ("-S", "-c", PROBE)
 
 @dataclass(frozen=True)
 class Check:
-    """A test of one guarantee of `Cluster`.
+    """A conformance test, which verifies that a world's clusters keep one guarantee of `Cluster`.
 
-    `await check(world, directory)` opens a cluster, runs the test, and closes the cluster. The optional
-    `probe` is the command that starts the probe, for nodes that cannot run `PROBE` with their Python.
+    `await check(world, directory)` opens a cluster, runs the test, and closes the cluster. The test starts a
+    small test program, the probe, on the nodes. If their Python cannot run the default one (`PROBE`), pass
+    another command as the argument `probe`.
     """
 
     name: str
@@ -352,6 +353,7 @@ class Probes:
 
 
 async def exchange(reader: asyncio.StreamReader, writer: asyncio.StreamWriter, *request: Any) -> Any:
+    """Send one request to the test program over an open connection, and return its decoded response."""
     writer.write(json.dumps(request).encode() + b"\n")
     line = await reader.readline()
     if not line:

@@ -56,10 +56,10 @@ def _write_durably(file: int, at: int, data: bytes) -> None:
 
 
 def _data_length(path: str) -> int:
-    """Return the length of the file's data, without trailing zeros. The scan stops at the first all-zero
-    block.
+    """Return the length of the data at the start of the file, without the zeros that follow it.
 
-    etcd preallocates 64 MB for a few KB. Reading all that would block its disk for seconds.
+    The scan stops at the first block that is all zeros. Files can be mostly preallocated space: etcd reserves
+    64 MB for a few KB, and reading all of it would block the node's disk for seconds.
     """
     written = 0
     with open(path, "rb") as file:

@@ -37,7 +37,7 @@ _ALLOCATE = struct.Struct("<8xQQI4x")
 
 
 class _File:
-    """A file or directory that the kernel has looked up."""
+    """The state of one file or directory of the FUSE file system: its links, open handle and unsynced writes."""
 
     __slots__ = ("content", "handle", "hidden_links", "last", "names", "number", "opened")
 
@@ -75,7 +75,10 @@ class _File:
 
 
 class FileSystem:
-    """The handlers of FUSE requests for one backing directory. Use it only on the serving thread."""
+    """A FUSE file system that passes each request through to a real directory, and records how to undo it.
+
+    Use it only on the thread that serves the FUSE requests.
+    """
 
     def __init__(self) -> None:
         self._names = DirectoryJournal()
@@ -168,7 +171,10 @@ class FileSystem:
     # --- Names
 
     def _parse_directory_entry(self, request: Request, start: int = 0) -> tuple[_File, str, str]:
-        """Return the directory, name and path of the entry that the request refers to."""
+        """Return the parent directory, name and path of the directory entry that a FUSE request refers to.
+
+        `start` is the offset of the name in the request's body.
+        """
         directory = self._get_file(request.node)
         name = _decode_name(request.body, start)
         return directory, name, f"{directory.path()}/{name}"
@@ -193,8 +199,10 @@ class FileSystem:
     def _record_creation(
         self, request: Request, directory: _File, name: str, path: str
     ) -> tuple[_File, bytes]:
-        """Set the owner of a new entry and record how to undo its creation. Return the file and its FUSE
-        entry."""
+        """Give a new file or directory to the requesting user, and record how to undo its creation.
+
+        Returns the file, and the encoded response to the FUSE request.
+        """
         if (request.uid, request.gid) != (os.geteuid(), os.getegid()):
             os.lchown(path, request.uid, request.gid)
         remove = os.rmdir if stat.S_ISDIR(os.lstat(path).st_mode) else os.unlink

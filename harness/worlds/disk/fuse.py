@@ -228,8 +228,10 @@ def _pack_attributes(status: os.stat_result, hidden: int) -> bytes:
 
 
 def encode_directory(entries: list[tuple[str, int, int]], start: int, room: int) -> bytes:
-    """Encode the response to READDIR: as many (name, inode, mode) entries from `start` as fit in `room`
-    bytes."""
+    """Encode the response to a READDIR request.
+
+    It lists the (name, inode, mode) `entries` from the index `start` on, as many as fit in `room` bytes.
+    """
     found = bytearray()
     for position, (name, inode, mode) in enumerate(entries[start:], start + 1):
         encoded = os.fsencode(name)

@@ -55,9 +55,10 @@ class _CrashPoint(NamedTuple):
 
 
 class Disk:
-    """A FUSE mount with injectable faults, served by its own thread in the node's init.
+    """A node's faulty disk: a FUSE mount that can be slow, full or failing, and can lose unsynced data.
 
-    The init must not access the mount while it holds the GIL, or it deadlocks with that thread.
+    A thread of the node's init process serves the mount. The init's other threads must not access the mount
+    while they hold the GIL, or they deadlock with that thread.
     """
 
     def __init__(self, directory: str) -> None:
@@ -130,9 +131,10 @@ class Disk:
         self._call_on_thread(lambda: self._set_crash_point(None))
 
     def _unmount(self) -> None:
-        """Unmount the disk.
+        """Unmount the disk, if it is mounted.
 
-        The kernel then writes back modified mmap pages, so the disk's thread must not be blocked.
+        The thread that serves FUSE requests must not be blocked meanwhile, because unmounting makes the
+        kernel write back modified mmap pages.
         """
         if self._mounted:
             self._mounted = False

@@ -170,7 +170,10 @@ class DirectoryJournal:
         """The sequence number of the latest operation."""
 
     def add(self, undo: Callable[[], object], commit: Callable[[], object] | None = None) -> int:
-        """Record a directory operation, and return its sequence number for `sync`."""
+        """Record a directory operation, and return its sequence number for `sync`.
+
+        `undo` is called if a power cut loses the operation. `commit` is called when it becomes durable.
+        """
         now = time.monotonic()
         self._commit_expired_changes(now)
         self.number += 1

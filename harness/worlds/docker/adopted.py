@@ -283,7 +283,10 @@ class AdoptedCluster(ContainerCluster):
             task.add_done_callback(self._restart_watchers.discard)
 
     async def _await_restart(self, node: str) -> None:
-        """Wait to see whether a restart policy restarts the container, and supervise it again if so."""
+        """Wait to see whether Docker's restart policy restarts the node's container after it has exited.
+
+        If it does, the node counts as running again.
+        """
         try:
             # The engine pauses before it restarts a container, so the cuts are in place first.
             await self._request_hub({"op": "expect", "node": self._index[node]})
@@ -342,8 +345,8 @@ class AdoptedCluster(ContainerCluster):
 def _disconnect_clients(starting: asyncio.Task[Any], node: str) -> None:
     """Disconnect the clients that shared the network of `node`, because its container has stopped.
 
-    All their calls fail from now on. `starting` is the finished task whose result is the clients'
-    `ClientHost`.
+    All their calls fail from now on. `starting` is the task that started the clients' process. It must be
+    done, and its result is the `ClientHost` to disconnect.
     """
     if not starting.cancelled() and starting.exception() is None:
         starting.result().disconnect(f"{node} has ended, and the network of its container with it")

@@ -156,9 +156,10 @@ class Docker:
             return _probed[engine.url]
 
     def _probe_engine_host(self, engine: Engine, what: str, rights: Mapping[str, Sequence[str]]) -> Any:
-        """Test which faults the engine's host supports, in a temporary container, and return the result.
+        """Test which faults the Docker engine's machine supports, and return the test's decoded JSON output.
 
-        `what` selects the test: "probe" or "disks". `rights` are the container's privileges.
+        The test runs in a temporary container, with the privileges in `rights`. `what` is the argument of the
+        `hub` module that selects the test: "probe" or "disks".
         """
         own = images.build_default_image(engine, self.tell)
         command, host = own.build_module_command("hub", what), {"network_mode": "none", **rights}

@@ -47,10 +47,10 @@ def _is_either_a_prefix(one: str, other: str) -> bool:
 
 
 def _read_rules(dockerfile: Path) -> list[tuple[re.Pattern[str], str | None]]:
-    """Parse the .dockerignore file into a list of (regular expression, prefix) pairs.
+    """Parse the .dockerignore file, and return a (regular expression, prefix) pair for each pattern.
 
-    The prefix is None for an ordinary pattern. For a `!` pattern, it is the text before the first wildcard:
-    `!src/*.py` has "src/".
+    The prefix is None for a pattern that excludes files. For a `!` pattern, which includes them again, it is
+    the text before the first wildcard: "src/" for `!src/*.py`.
     """
     candidates = (dockerfile.with_name(name) for name in (f"{dockerfile.name}.dockerignore", ".dockerignore"))
     if (file := next((one for one in candidates if one.is_file()), None)) is None:

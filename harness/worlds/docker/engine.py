@@ -43,7 +43,8 @@ class Engine:
     """A client of the Docker engine.
 
     It connects to DOCKER_HOST if that is set, and otherwise uses the `docker` command's current context. The
-    constructor raises SetupError if the engine is unusable. Most methods do so if it refuses a request.
+    constructor raises SetupError if the engine is unusable. Most methods raise SetupError if the engine
+    refuses their request.
     """
 
     def __init__(self) -> None:
@@ -315,7 +316,10 @@ class AttachedStreams:
             self._raw.close()
 
     def as_socket(self) -> socket.socket:
-        """Return a socket that two threads relay to the program's stdin and from its stdout."""
+        """Return a socket that is connected to the program's standard streams.
+
+        Two background threads copy the socket's data to the program's stdin, and its stdout to the socket.
+        """
         ours, theirs = socket.socketpair()
         theirs_too = theirs.dup()
         threading.Thread(target=self._copy_socket_to_stdin, args=(theirs,), daemon=True).start()

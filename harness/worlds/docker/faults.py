@@ -22,7 +22,7 @@ one."""
 
 
 def decode_start_time(noted: bytes) -> str:
-    """Return the container start time in the raw contents of a `FaultRecordFile`, or "" if it is empty."""
+    """Decode the container's start time from the contents of a `FaultRecordFile`. Return "" if empty."""
     return noted.decode().rstrip()
 
 
@@ -40,7 +40,7 @@ class FaultRecordFile:
         return decode_start_time(os.pread(self._file, 100, 0))
 
     def write(self, started: str) -> None:
-        """Record the start time durably and atomically, even across a power cut."""
+        """Store the container's start time in the file. The write is atomic, and survives a power cut."""
         if self.read() != started:
             os.pwrite(self._file, started.encode().ljust(_WIDTH), 0)
             os.fsync(self._file)

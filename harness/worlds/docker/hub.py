@@ -82,7 +82,7 @@ def read_network_namespace_id() -> str:
 
 
 def serve(control: socket.socket, switch: Switch | None = None) -> None:
-    """Handle requests until the harness disconnects, then heal all links."""
+    """Handle the harness's requests to cut and shape links until it disconnects, then heal all links."""
     bridge: Bridge | None = None
     while message := _receive_request(control):
         request = json.loads(message)
@@ -128,7 +128,10 @@ def _receive_request(control: socket.socket) -> bytes:
 
 
 def _find_ports(pid: int) -> list[Port]:
-    """Return the bridge ports whose veth peers are in the process's network namespace."""
+    """Return the ports through which the process `pid` is attached to this machine's network bridges.
+
+    Each is the near end of a veth pair whose other end is in the process's network namespace.
+    """
     ends = Path(f"/proc/{pid}/root/sys/class/net").glob("*/iflink")
     here = {int(path.read_text()): path.with_name("address").read_text().strip() for path in ends}
     return [

@@ -102,7 +102,10 @@ def build_default_image(engine: Engine, report: Callable[[str], None]) -> Image:
 
 
 def add_packages(engine: Engine, base: Image, names: Sequence[str], report: Callable[[str], None]) -> Image:
-    """Return the default image `base`, with these Python packages and their dependencies installed in it."""
+    """Return a copy of the default image `base` that also has the Python packages `names`.
+
+    Their dependencies are included. The copy is built only if it does not exist yet.
+    """
     if not (files := packages.list_files_with_dependencies(packages.require(names))):
         return base
     paths = [path for path, _ in files]

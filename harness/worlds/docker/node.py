@@ -19,7 +19,7 @@ from splitbrain.harness.worlds.node.power import PowerAndDisk
 
 
 def main() -> None:
-    """Serve until the harness disconnects. The container exits with this process."""
+    """Run the node's init process in a container, until the harness disconnects. The container then exits."""
     home, *disk = sys.argv[1:]
     os.makedirs(f"{home}/data", exist_ok=True)
     os.chdir(home)

@@ -155,9 +155,10 @@ class ContainerCluster(DiskFaultCluster):
         )
 
     def _reset_from_container(self, node: str, order: str) -> Sequence[Connection]:
-        """Reset the node's TCP connections, using a temporary container that shares the node's network.
+        """Reset the node's TCP connections from a temporary container in its network, and return them.
 
-        The node's own container cannot do it, because it lacks the NET_ADMIN capability.
+        `order` is the argument of the program `links.reset`, which selects the connections. The node's own
+        container cannot reset them, because it lacks the NET_ADMIN capability.
         """
         command = self._own.build_module_command("reset", order, package="splitbrain.harness.worlds.links")
         host = {"network_mode": f"container:{self.get_container_name(node)}", "cap_add": ["NET_ADMIN"]}

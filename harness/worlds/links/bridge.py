@@ -33,10 +33,10 @@ Shapes = Sequence[tuple[Mapping[str, Any], Sequence[Link]]]
 
 
 def describe_shaper() -> str:
-    """Return the name of the mechanism that delays and drops packets here.
+    """Return the name of the mechanism that delays and drops packets on this machine.
 
-    This is "netem" if that works. Otherwise the text names the user-space switch, and says why netem is
-    unavailable. Call this only in a private network namespace.
+    The result is "netem" if the kernel's netem works. Otherwise it names the fallback, splitbrain's
+    user-space switch, and says why netem is unavailable. Call this only in a private network namespace.
     """
     missing = netem.why_unavailable()
     return "netem" if missing is None else f"splitbrain's own switch, since {missing}"

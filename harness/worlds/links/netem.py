@@ -37,8 +37,11 @@ _DEVIATIONS, _UNIT = 4, 8192
 
 
 def why_unavailable() -> str | None:
-    """Return why netem is unavailable, or None. This tests on `lo`, so the network namespace must be
-    private."""
+    """Return why netem is unavailable, or None if it works.
+
+    Call this only in a private network namespace, because the test installs a queue on the loopback
+    interface.
+    """
     if shutil.which("tc") is None:
         return "tc (package iproute2) is not installed"
     return None if is_supported_on("lo") else "the kernel has no netem"
@@ -79,11 +82,11 @@ class Queues:
         """The queues of each interface, as (shape, link). The link is "" for a shared queue."""
 
     def add(self, interface: str, fields: Mapping[str, Any], link: str) -> str:
-        """Plan a queue on `interface` that impairs packets as `fields` specifies, and return its `tc` class
-        id.
+        """Add a queue on `interface` to the set, and return its `tc` class id.
 
-        `fields` are the fields of a `worlds.Shape`. Links with equal fields share a queue, unless they have a
-        rate limit or jitter. In that case, each distinct `link` gets its own.
+        The queue takes effect with `install`. `fields` are the fields of the `worlds.Shape` that the queue
+        applies. `link` identifies the link that will use the queue. Links with equal shapes share a queue,
+        unless the shape has a rate limit or jitter.
         """
         shape = Shape(**fields)
         wanted = shape, link if shape.rate_kbit or shape.jitter_ms else ""
@@ -93,9 +96,10 @@ class Queues:
         return f"{self.handle}:{shapes.index(wanted) + 2:x}"
 
     def install(self, filters: Sequence[str] = ()) -> None:
-        """Install the queues, replacing all others with this handle. `filters` are additional `tc` commands.
+        """Install the queues in the kernel, in place of any earlier ones that have the same qdisc handle.
 
-        Raises OSError, after which nothing is shaped.
+        `filters` are additional `tc` commands to run. Raises OSError on failure, and then leaves no queue
+        installed.
         """
         remove_queues(self.handle)
         try:

@@ -12,7 +12,10 @@ from splitbrain.harness.worlds.shapes import QUEUE_SECONDS, Shape
 
 
 class Arrival(NamedTuple):
-    """One delivery of a packet. A lost packet has none, and a duplicated packet has two."""
+    """The time at which a packet reaches its receiver, and whether it is corrupted.
+
+    A lost packet has no arrival, and a duplicated packet has two.
+    """
 
     due: float
     damaged: bool = False
@@ -29,7 +32,10 @@ class LinkModel:
         """The arrival time of the latest packet."""
 
     def draw_arrivals(self, size: int, now: float) -> list[Arrival]:
-        """Draw the arrivals of a packet of `size` bytes that is sent at `now`."""
+        """Decide at random when a packet of `size` bytes that is sent at `now` reaches the receiver.
+
+        Returns no arrival if the packet is lost, two if it is duplicated, and otherwise one.
+        """
         shape, roll = self.shape, random.random()
         if roll < shape.lost:
             return []

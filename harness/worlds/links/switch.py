@@ -80,7 +80,10 @@ class Switch:
         ours.close()
 
     def configure(self, carried: Configuration) -> None:
-        """Replace the switch's configuration. Raises OSError, after which the configuration is unknown."""
+        """Tell the switch which links to forward, and with which impairments, in place of the previous ones.
+
+        Raises OSError on failure, after which the switch's configuration is unknown.
+        """
         try:
             self._control.write(json.dumps(carried) + "\n")
             self._control.flush()
@@ -260,7 +263,7 @@ def _open_packet_socket(port: str, protocol: int) -> socket.socket:
 
 
 def _open_capture_socket(port: str, addresses: Iterable[bytes]) -> socket.socket:
-    """Open a socket that captures the packets which enter through `port` for the given MAC addresses."""
+    """Open a socket that captures the packets that enter bridge port `port` for the MAC `addresses`."""
     sock = _open_packet_socket(port, 0)
     sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, BUFFER_BYTES)
     sock.setsockopt(_SOL_PACKET, _PACKET_IGNORE_OUTGOING, 1)

@@ -346,7 +346,9 @@ class Hub:
     ) -> None:
         """Start the process in which clients run.
 
-        It is outside every node's pid namespace, so that killing or pausing a node does not affect it.
+        It uses the network of node number `at`, or the hub's if `at` is None. `fds` are the process's socket
+        to the harness and its log file. The process is outside every node's pid namespace, so that killing or
+        pausing a node does not affect it.
         """
         sock, log = fds
         actions = [
@@ -397,7 +399,10 @@ class Hub:
 
 @contextmanager
 def _suspend_auto_reaping() -> Iterator[None]:
-    """Suspend automatic reaping for the duration of the block, so that `subprocess` can get exit statuses."""
+    """Stop the kernel from reaping exited child processes during the block.
+
+    `subprocess` can then get their exit statuses.
+    """
     signal.signal(signal.SIGCHLD, signal.SIG_DFL)
     try:
         yield

@@ -48,7 +48,7 @@ _IDLE_SECONDS = 0.02
 
 
 def main() -> None:
-    """Serve requests until the harness closes the socket."""
+    """Create clients and execute their method calls for the harness, until it closes the socket."""
     asyncio.run(_serve(int(sys.argv[1])))
     os._exit(0)  # threads may be blocked in a library forever
 
@@ -70,7 +70,7 @@ async def _receive_message(reader: asyncio.StreamReader) -> Any:
 
 
 class _ClientRegistry:
-    """All clients of this process, by number."""
+    """The clients that run in this process. It creates, calls and closes them at the harness's request."""
 
     def __init__(self, writer: asyncio.StreamWriter) -> None:
         self._writer = writer
@@ -110,7 +110,10 @@ class _ClientRegistry:
         self._writer.write(length.to_bytes(LENGTH_BYTES) + call.to_bytes(CALL_BYTES) + answer)
 
     async def _create_client(self, number: int, pickled: bytes) -> list[str]:
-        """Create a client, and return the names of its public methods."""
+        """Create a client from a pickled (factory, arguments) pair, and return its public method names.
+
+        Later requests refer to the client by `number`.
+        """
         factory, arguments = pickle.loads(pickled)
         if _is_async_factory(factory):
             client = factory(*arguments)
@@ -134,10 +137,10 @@ class _ClientRegistry:
         return [name for name in dir(kind) if name[0] != "_" and callable(getattr(kind, name))]
 
     async def _release_constructor_slot(self, thread: _WorkerThread, made: asyncio.Future[Any]) -> None:
-        """Wait until a client's constructor has finished or has stopped using the CPU, then release its slot.
+        """Let another client be constructed, as soon as this client's constructor has finished or gone idle.
 
-        The slots are a semaphore that limits how many constructors use the CPU at a time. `thread` runs the
-        constructor, and `made` is the future of its result.
+        A semaphore limits how many constructors use the CPU at a time, and this releases one of its slots.
+        `thread` runs the constructor, and `made` is the future of its result.
         """
         ran, before = thread.cpu_seconds(), -1.0
         while not made.done() and ran > before:

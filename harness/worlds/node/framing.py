@@ -132,7 +132,11 @@ class HarnessEnd:
 
 
 def serve(greeting: object, serve_control: Callable[[socket.socket], None]) -> None:
-    """Send `greeting` to the harness, then call `serve_control` with a socket that carries its requests."""
+    """Run the node's end of the tunnel to the harness, over this process's stdin and stdout.
+
+    This sends `greeting` as the first message. It then calls `serve_control` with a socket on which the
+    harness's requests arrive.
+    """
     control, inner = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
     # Redirect stdout, so that stray output cannot corrupt the frames.
     outlet = os.dup(1)
@@ -144,6 +148,11 @@ def serve(greeting: object, serve_control: Callable[[socket.socket], None]) -> N
 
 
 class _NodeEnd:
+    """The node's end of the tunnel to the harness.
+
+    It relays requests to the init, and responses and output back.
+    """
+
     def __init__(self, inner: socket.socket, outlet: int) -> None:
         self._inner = inner
         self._outlet = outlet

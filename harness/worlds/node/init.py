@@ -87,7 +87,7 @@ class FaultHandler(Protocol):
         """Whether a crash point has cut the node's power.
 
         While this is true, process exits are expected, and are not reported as crashes. The init then
-        finishes the power cut by sending this handler a "lose" request.
+        finishes the power cut: it sends this handler the request "lose", which discards unsynced data.
         """
         ...
 
@@ -150,6 +150,8 @@ def serve(
 
 
 class _Node:
+    """The state of a node's init process, with the handlers of the harness's requests."""
+
     def __init__(self, control: socket.socket, spawn_as: SpawnAs, faults: FaultHandler | None) -> None:
         self._control = control
         self._spawn_as = spawn_as
@@ -268,7 +270,11 @@ class _Node:
             raise Refused(str(error)) from error
 
     def reap_children(self) -> None:
-        """Reap all exited children. If a crash point killed them, finish the power cut."""
+        """Reap all child processes that have exited.
+
+        If a crash point has cut the node's power, also kill the remaining processes and discard unsynced
+        data.
+        """
         while self._reap_one_child(os.WNOHANG):
             pass
         if self._faults is not None and self._faults.has_no_power:
@@ -350,7 +356,10 @@ def _spawn(argv: list[str], env: dict[str, str], fds: list[int]) -> int:
 
 
 def spawn_forked(argv: list[str], env: dict[str, str], fds: list[int], **child: Any) -> int:
-    """Start a program with fork and exec, and return its pid. `child` is passed to `subprocess.Popen`."""
+    """Start a program with fork and exec, and return its pid.
+
+    `fds` are its stdout and stderr. The keyword arguments in `child` are passed to `subprocess.Popen`.
+    """
     import subprocess  # imported late: few nodes need it
 
     stdout, stderr = fds
@@ -368,7 +377,7 @@ def spawn_forked(argv: list[str], env: dict[str, str], fds: list[int], **child: 
 
 
 def _do_nothing() -> None:
-    """Serve as an empty `preexec_fn`, which makes Popen use fork instead of vfork.
+    """Do nothing. Passing this function as `preexec_fn` makes Popen use fork instead of vfork.
 
     vfork would block the init process until the child calls exec.
     """
@@ -432,6 +441,10 @@ def _make_user_environment(ids: struct_passwd) -> dict[str, str]:
 
 
 def _await_thread_states(what: str, done: Callable[[str], bool]) -> None:
+    """Wait until `done` accepts the state (proc(5)) of every thread on the node, except the init's.
+
+    Raises Refused on a timeout. `what` names the awaited state in that error's message.
+    """
     deadline = time.monotonic() + STOP_TIMEOUT_SECONDS
     while waiting := [(thread, state) for _, thread, state in _list_threads() if not done(state)]:
         if time.monotonic() > deadline:

@@ -39,7 +39,7 @@ _FLAGS = struct.Struct("16sH14x")
 
 
 class PowerAndDisk:
-    """A node's power supply and disk. Implements `node.init.FaultHandler`."""
+    """The handler of a node's power cuts and disk faults. Implements `node.init.FaultHandler`."""
 
     has_disk = True
 
@@ -93,7 +93,7 @@ class PowerAndDisk:
             os.kill(-1, signal.SIGKILL)
 
     def heal(self) -> None:
-        """Do nothing: the mount and the interface disappear with the node."""
+        """Do nothing. The node's disk mount and network interface disappear when its init exits."""
 
 
 def _set_interface_down(down: bool) -> None:

@@ -47,11 +47,14 @@ _UNUSED = re.compile(
 
 
 class MissingFileError(Exception):
-    """An error for a file that the bundle needs and this machine lacks. The message includes the remedy."""
+    """An error raised when this machine lacks a file that must be copied to the nodes.
+
+    The message includes the remedy.
+    """
 
 
 def find_python_executable() -> str:
-    """Return the path of the Python interpreter, with symlinks such as a virtual environment's resolved."""
+    """Return the real path of the Python interpreter. In a virtual environment, that is the base interpreter."""
     return os.path.realpath(sys.executable)
 
 
@@ -104,7 +107,10 @@ def find_libraries(files: Iterable[str]) -> tuple[str, set[str]]:
 
 
 def fingerprint(files: Iterable[str]) -> str:
-    """Return a hash of the files' metadata. Bytecode is ignored, because Python creates it on demand."""
+    """Return a short hash of the files' paths, sizes, modification times and modes.
+
+    Bytecode files are ignored, because Python creates them on demand.
+    """
     digest = hashlib.sha256()
     for file in files:
         if "/__pycache__/" in file:

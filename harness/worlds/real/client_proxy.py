@@ -51,9 +51,10 @@ class ClientHost:
     async def from_socket(
         cls, sock: socket.socket, log: Path, path: Sequence[str] | None = None
     ) -> ClientHost:
-        """Create a ClientHost that takes ownership of `sock`, a socket connected to the process.
+        """Create a ClientHost from a socket that is connected to the clients' process.
 
-        `log` is the process's log file. `path` is the `sys.path` for it, by default the harness's own.
+        The ClientHost takes ownership of `sock`. `log` is the log file of that process. `path` becomes its
+        `sys.path`, and defaults to the harness's own.
         """
         return cls(*await asyncio.open_connection(sock=sock), log, sys.path if path is None else path)
 
@@ -74,7 +75,7 @@ class ClientHost:
 
     @property
     def has_ended(self) -> bool:
-        """Whether the process has exited, so that a new one is needed."""
+        """Whether the clients' process has exited, so that further clients need a new process."""
         return self._writer.is_closing()
 
     def close(self) -> None:

@@ -116,7 +116,7 @@ class RealCluster(ABC):
     async def _kill_nodes(self) -> None:
         """Kill the processes on all nodes, and close the control connections.
 
-        A node responds to the kill only after its remaining output has reached the log.
+        This waits, up to a timeout, for each node to confirm the kill. By then its log is complete.
         """
         with suppress(TimeoutError):
             async with asyncio.timeout(_SHUTDOWN_SECONDS):
@@ -195,10 +195,10 @@ class RealCluster(ABC):
     async def _reset_connections(
         self, node: str, peers: Sequence[str], spared: Sequence[int]
     ) -> Sequence[Connection]:
-        """Reset the node's TCP connections to `peers`, except those on the `spared` ports, and return them.
+        """Reset the node's TCP connections to the addresses `peers`, and return those connections.
 
-        The node's init does this itself, because on a slow host starting a process takes longer than the
-        fault lasts.
+        Connections on the `spared` ports are left alone. The node's init does the work itself, because on a
+        slow host starting a process takes longer than the fault lasts.
         """
         return await self._hosts[node].reset(peers, spared)
 

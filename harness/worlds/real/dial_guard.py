@@ -17,8 +17,7 @@ from splitbrain.harness.worlds import SetupError
 
 
 class ClusterNetworkSocket(socket.socket):
-    """A socket that was created in the cluster's network, and so may connect to addresses that
-    `forbid_connections` forbids."""
+    """A socket that is exempt from `forbid_connections`, because it was created inside the cluster's network."""
 
 
 _DIALLING = ("socket.connect", "socket.sendto", "socket.sendmsg")
@@ -43,7 +42,10 @@ def allow_connections(prefix: str) -> None:
 
 @cache
 def _install_hook() -> None:
-    """Install the audit hook, once. Audit hooks cannot be removed."""
+    """Install the Python audit hook that blocks connections to forbidden addresses.
+
+    This is done only once, because audit hooks cannot be removed.
+    """
     sys.addaudithook(_check_destination)
 
 

@@ -52,7 +52,10 @@ def find(name: str) -> Package | None:
 
 
 def require(names: Iterable[str]) -> list[Package]:
-    """Return the packages that a system declares. Raises SetupError if one is not installed."""
+    """Look up installed packages by import name, skipping those of the standard library.
+
+    Raises SetupError if a package is not installed.
+    """
     found = []
     for name in dict.fromkeys(one.partition(".")[0] for one in names):
         if package := find(name):

@@ -14,8 +14,11 @@ _Result = TypeVar("_Result")
 async def run_on_thread(
     function: Callable[..., _Result], *arguments: Any, threads: Executor | None = None
 ) -> _Result:
-    """Run a blocking function on a thread. On cancellation, wait for it to finish so that no work outlives
-    the caller."""
+    """Run a blocking function on a thread, and return its result.
+
+    If the caller is cancelled, this still waits for the function to finish, so that no work outlives the
+    caller.
+    """
     call = asyncio.get_running_loop().run_in_executor(threads, partial(function, *arguments))
     try:
         return await asyncio.shield(call)

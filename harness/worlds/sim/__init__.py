@@ -43,8 +43,9 @@ class Sim:
     ) -> None:
         """Create the simulated world.
 
-        `departures` lists the lost, duplicated and delayed events to replay. By default they are drawn at
-        random. If `tells` is true, a trace of the nodes' protocol steps is recorded.
+        To replay a run, pass `departures`: the packets and disk syncs that are lost, duplicated or delayed.
+        By default they are chosen at random. If `tells` is true, a trace of the nodes' protocol steps is
+        recorded.
         """
         self.cluster: SimCluster | None = None
         """The most recently opened cluster."""

@@ -94,7 +94,10 @@ class Clock:
             timer.cancel()
 
     def to_virtual_time(self, when_ns: int) -> int:
-        """Return the virtual time at which the monotonic clock first reads `when_ns`."""
+        """Convert `when_ns`, a reading of this node's monotonic clock, to the event loop's virtual time.
+
+        The result is the first virtual time at which the clock has reached that reading.
+        """
         left_ns = when_ns - self._base_ns
         if self._rate_ppb != PPB:
             left_ns = -(-left_ns * PPB // self._rate_ppb)

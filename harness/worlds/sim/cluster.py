@@ -472,7 +472,10 @@ class SimCluster:
         return check_invariants
 
     def _report_violation_soon(self, what: str) -> None:
-        """Report a violation after the current callback, which may belong to a process."""
+        """Schedule the report of an invariant violation for after the current callback.
+
+        The report must run as harness code, and the current callback may belong to a simulated process.
+        """
         with self._loop.as_harness():
             self._loop.call_soon(self._report_violation, what, context=harness_context())
 

@@ -49,11 +49,11 @@ class Departures:
     _streams: dict[str, RandomStream] = field(default_factory=dict)
 
     def at(self, place: str, number: int, shape: Shape) -> Departure | None:
-        """Decide whether one event is lost, duplicated or delayed, and record that. Return None if it is
-        normal.
+        """Decide whether one event, such as sending a datagram, is lost, duplicated or delayed.
 
-        For example, `place` "n1>n2 datagram" with `number` 17 means datagram number 17 from n1 to n2. `shape`
-        gives the probabilities.
+        Returns that fault and records it, or returns None if the event is unaffected. `place` and `number`
+        identify the event: "n1>n2 datagram" and 17 mean datagram number 17 from n1 to n2. `shape` gives the
+        probabilities.
         """
         if self.listed is not None:
             departure = self.listed.get((place, number))

@@ -85,9 +85,9 @@ class _File:
             self.content = _apply_change(self.content, change)
 
     def make_durable(self, upto: int) -> None:
-        """Apply unsynced changes to the durable contents, until `upto` changes have been synced in total.
+        """Make the file's first `upto` changes durable, by applying them to its durable contents.
 
-        `upto` counts from the file's first change, so it includes those that were synced earlier.
+        `upto` counts all changes since the file's first, including those that are already durable.
         """
         count = max(0, upto - self.synced)
         for change in self.changes[:count]:
@@ -201,10 +201,10 @@ class Disk:
         await asyncio.sleep(duration_ns / 1e9)
 
     def _lose_writes_of_failed_sync(self, file: _File, count: int) -> None:
-        """Simulate the data loss of a failed sync.
+        """Simulate the data loss of a failed sync, by zeroing random sectors of the data being synced.
 
-        Random sectors of the appends among the first `count` unsynced changes are overwritten with zeros.
-        Only the data that goes to the disk is damaged: reads still return the original, as from a page cache.
+        The sync covered the file's first `count` unsynced changes, of which only appends are affected. Reads
+        still return the original data, as from a page cache.
         """
         offset = 0 if file.durable is None else len(file.durable)
         for number, change in enumerate(file.changes[: max(0, count)]):
@@ -215,9 +215,10 @@ class Disk:
     # --- What a nemesis does
 
     def handle_process_death(self) -> None:
-        """Decide the outcome of the file replacements that were in progress when the node's process died.
+        """Resolve the calls of `replace` that were in progress when the node's process died.
 
-        Each one either takes effect, unsynced, or is discarded, at random. All other writes are kept.
+        Each is chosen at random to be discarded, or to take effect as an unsynced change. All other writes
+        are kept.
         """
         for name, change in self._replacing.items():
             if self._random_below(2):
@@ -245,8 +246,10 @@ class Disk:
                 self._files[name] = _File(left, bytearray(left))
 
     def rot(self, name: str) -> int | None:
-        """Flip one bit of the file's durable contents. Return the byte's offset, or None if there are
-        none."""
+        """Flip one random bit of the file's durable contents, and return the offset of the damaged byte.
+
+        Returns None if the file has no durable contents.
+        """
         file = self._files.get(name)
         if file is None or not file.durable:
             return None

@@ -28,7 +28,7 @@ class Endpoints(asyncio.BaseEventLoop):
     """The part of the simulated event loop that creates connections, servers and datagram endpoints."""
 
     def refuse(self, call: str, use: str) -> NotSimulated:
-        """Return a NotSimulated error saying that `call` is unavailable, and to use `use` instead."""
+        """Return a NotSimulated error saying that `call` is unavailable, and that `use` is the alternative."""
         raise NotImplementedError
 
     async def create_connection(  # type: ignore[override]

@@ -35,15 +35,20 @@ class LedgerReporter(Protocol):
     """An invariant checker (`Watch`) that can also report requested and applied writes to a `Ledger`."""
 
     def report_to(self, ledger: Ledger) -> None:
-        """Report to `ledger` the writes that are requested of, or applied by, processes that start from now
-        on.
+        """Start reporting to `ledger` the write requests that processes receive, and the writes they apply.
+
+        This affects only the processes that start after this call.
         """
         ...
 
 
 @dataclass(slots=True)
 class _ChangeRecord:
-    """The ledger's entry for one write: its requests, their client operations, and its effects."""
+    """The ledger's record of one write.
+
+    It counts the requests for the write, and lists the client operations that sent them and the effects that
+    they had.
+    """
 
     requests: int = 0
     attempts: list[Attempt] = field(default_factory=list)
@@ -80,8 +85,8 @@ class Ledger:
     def note_effect(self, change: Hashable, effect: Hashable, description: str) -> None:
         """Record that a node applied the write `change`.
 
-        Every replica applies the same request, but it must count only once. The replicas therefore pass equal
-        values of `effect` for the same request. `description` is shown if a violation is reported.
+        `effect` identifies this application of the write. All replicas that apply the same request must pass
+        an equal value, so that it counts only once. `description` is shown if a violation is reported.
         """
         account = self._accounts.get(change)
         if account is not None and effect not in account.effects:

@@ -111,7 +111,7 @@ class Callback(msgspec.Struct, eq=False):
 
 
 class Task(asyncio.Task[_Result]):
-    """A task that knows its process, and has a deterministic hash."""
+    """An asyncio task that records which simulated process owns it. Its hash is the same in every replay."""
 
     def __init__(self, coro: Any, *, loop: SimulatedLoop, name: str | None = None, **options: Any) -> None:
         self.number = loop.next_sequence_number()
@@ -125,7 +125,7 @@ class Task(asyncio.Task[_Result]):
 
 
 class Future(asyncio.Future[_Result]):
-    """A future with a deterministic hash.
+    """An asyncio future whose hash is the same in every replay.
 
     The hash is assigned on first use, because few futures are ever hashed.
     """
@@ -227,7 +227,11 @@ class SimulatedLoop(Endpoints):
             self.running = process
 
     def _run_once(self) -> None:
-        """Run callbacks until `stop`. There is no I/O to poll for, so one iteration covers the whole run."""
+        """Run callbacks until `stop` is called.
+
+        This overrides one iteration of asyncio's loop. A simulation has no I/O to poll for between
+        iterations, so a single one covers the whole run.
+        """
         ready = self._ready  # type: ignore[attr-defined]
         while not self._stopping:
             if not ready:
@@ -285,7 +289,10 @@ class SimulatedLoop(Endpoints):
         )
 
     def _check_progress(self) -> None:
-        """Check for a livelock, and collect garbage."""
+        """Raise Livelock if too many callbacks have run without virtual time advancing.
+
+        Otherwise run the garbage collector.
+        """
         self._check_at = self.callbacks + CHECK_CALLBACKS
         if self.callbacks - self._moment_began >= LIVELOCK_CALLBACKS:
             raise Livelock(
@@ -431,8 +438,10 @@ class SimulatedLoop(Endpoints):
             self._drop_cancelled_timers()
 
     def reschedule(self, callbacks: Iterable[Callback]) -> None:
-        """Requeue callbacks whose due times have changed. They count as newly scheduled, in the given
-        order."""
+        """Reinsert callbacks into the timer heap after their due times have changed.
+
+        Among timers with equal due times, they fire last, in the given order.
+        """
         anew = {id(callback): callback for callback in callbacks}
         self._queue = [entry for entry in self._queue if id(entry[2]) not in anew]
         heapq.heapify(self._queue)
@@ -516,8 +525,11 @@ class SimulatedLoop(Endpoints):
         """Do nothing. asyncio would record the async generator here, in order to close it at shutdown."""
 
     def _asyncgen_finalizer_hook(self, generator: AsyncGenerator[Any, Any]) -> None:
-        """Close an abandoned async generator in the context of the process that dropped it, unless that is
-        dead."""
+        """Schedule the closing of an async generator that is being garbage-collected.
+
+        It is closed in the context of the running process, or of the harness. If that process is dead, the
+        generator is set aside instead, so that none of its code runs.
+        """
         if self.running is not None and not self.running.alive:
             self._dead.append(generator)
         elif not self.is_closed():
@@ -616,8 +628,8 @@ def _describe_stack(task: Task[Any]) -> str:
 def disable_automatic_gc() -> Iterator[None]:
     """Disable automatic garbage collection during the block.
 
-    Objects that already exist are frozen (`gc.freeze`), so that explicit collections skip them. That includes
-    the garbage of earlier simulations. A caller that runs many simulations should therefore run and inspect
+    Objects that exist when the block starts are frozen (`gc.freeze`), so that explicit collections skip them.
+    The garbage of earlier simulations is then not collected either. To run many simulations, run and inspect
     them all inside one block.
     """
     if not gc.isenabled():

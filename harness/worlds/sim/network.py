@@ -74,7 +74,10 @@ class Network:
         self._by_address[host.address] = host
 
     def get_wire(self, source: Host, target: Host) -> Wire:
-        """Return the wire from `source` to `target`, which may be the same host. Creates it on first use."""
+        """Return the one-way link from `source` to `target`, creating it on first use.
+
+        `source` and `target` may be the same host.
+        """
         wire = source.wires.get(target)
         if wire is None:
             wire = self._create_wire(source, target)
@@ -84,7 +87,7 @@ class Network:
         return wire
 
     def list_wires(self) -> list[Wire]:
-        """Return all wires that have been used so far."""
+        """Return all one-way links between hosts that have been used so far."""
         return [wire for host in (*self.hosts.values(), self.outside) for wire in host.wires.values()]
 
     def _create_wire(self, source: Host, target: Host) -> Wire:
@@ -118,7 +121,7 @@ class Network:
                             end.peer.start_keep_alive()
 
     def shape(self, shapes: Mapping[Link, Shape]) -> None:
-        """Apply the given shapes, and unshape all other links."""
+        """Give each link in `shapes` its impairments, such as loss, and return all other links to normal."""
         self._shapes = dict(shapes)
         for source in self.hosts.values():
             for target, wire in source.wires.items():

@@ -82,8 +82,8 @@ class Process:
     async def halt_if_dead(self) -> None:
         """Block forever if the process is dead.
 
-        A process can be killed in the middle of its own callback, such as by a crash point. Simulated I/O
-        calls this to keep it from running any further.
+        A process can be killed in the middle of its own callback, for example by a crash point. Simulated I/O
+        operations call this method, so that such a process runs no further.
         """
         if not self.alive:
             await asyncio.get_running_loop().create_future()

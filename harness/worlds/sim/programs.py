@@ -102,8 +102,11 @@ class Watch(Protocol):
         ...
 
     def records(self, node: str, file: str, data: bytes) -> frozenset[str]:
-        """Return the kinds of record in the `data` that the node is writing to `file`. Crash points match on
-        them."""
+        """Return the types of the records in `data`, which the node is writing to `file`.
+
+        The simulator uses them to trigger the crash points that were set for one type of record (see
+        `Cluster.set_trap`).
+        """
         ...
 
 

@@ -35,9 +35,15 @@ class RandomStream:
         return x ^ (x >> 31)
 
     def uniform(self, position: int, draw: int = 0) -> float:
-        """Return a random float in [0, 1)."""
+        """Return the random float in [0, 1) at `position` of the sequence.
+
+        `draw` (0 to 7) selects one of the position's independent values.
+        """
         return self.draw_bits(position, draw) / 18446744073709551616.0
 
     def draw_integer_below(self, limit: int, position: int, draw: int = 0) -> int:
-        """Return a random integer from 0 to `limit` - 1."""
+        """Return the random integer from 0 to `limit` - 1 at `position` of the sequence.
+
+        `draw` (0 to 7) selects one of the position's independent values.
+        """
         return self.draw_bits(position, draw) * limit >> 64

@@ -69,8 +69,8 @@ def _lower_recursion_limit() -> Iterator[None]:
 def _ignore_unraisable() -> Iterator[None]:
     """Suppress Python's "Exception ignored in" messages during the block.
 
-    `sys.stderr` is set to None too, because a replacement `sys.unraisablehook` cannot run at the recursion
-    limit.
+    Replacing `sys.unraisablehook` is not enough, because the replacement cannot be called while the stack is
+    at the recursion limit. `sys.stderr` is therefore set to None too.
     """
     hook, stderr = sys.unraisablehook, sys.stderr
     sys.unraisablehook, sys.stderr = _discard_unraisable, None

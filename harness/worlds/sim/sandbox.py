@@ -126,7 +126,10 @@ _imported: dict[str, random.Random] = {}
 
 
 class AsyncioRunCalled(BaseException):
-    """An exception that unwinds a starting script's stack when it reaches `asyncio.run(main)`."""
+    """An exception that stops a simulated script at its call of `asyncio.run(main)`.
+
+    It carries the coroutine `main`, so that the simulator can run it on the simulated event loop.
+    """
 
     def __init__(self, main: Coroutine[Any, Any, Any]) -> None:
         super().__init__()
@@ -135,7 +138,10 @@ class AsyncioRunCalled(BaseException):
 
 @contextmanager
 def isolate(loop: SimulatedLoop) -> Iterator[None]:
-    """Sandbox the processes of `loop` for the duration of the block."""
+    """Isolate the simulated processes of `loop` from the real machine, for the duration of the block.
+
+    Their calls for the time, random numbers and the like are simulated. Other calls raise NotSimulated.
+    """
     global _sandboxed_loop, _hooked
     if _sandboxed_loop is not None:
         raise RuntimeError("one simulation at a time")
@@ -171,10 +177,10 @@ def _set_time_zone(zone: str | None) -> str | None:
 
 
 def _get_running_process() -> Process | None:
-    """Return the simulated process whose code is running, or None if the harness's code is.
+    """Return the simulated process whose code is running, or None if the harness's code is running.
 
-    Also returns None outside a simulation. This can be called there, because a module may have kept a
-    reference to one of the sandbox's replacement functions.
+    Also returns None if no simulation is in progress. That case occurs when a module has kept a reference to
+    one of the sandbox's replacement functions.
     """
     return None if _sandboxed_loop is None else _sandboxed_loop.get_calling_process()
 
@@ -333,7 +339,11 @@ def _make_seed_method(real: Callable[..., None]) -> Callable[..., None]:
 
 
 def _list_process_tasks(real: Callable[..., set[Any]], process: Process, loop: Any = None) -> set[Any]:
-    """Return only the process's own tasks, so that cancelling all tasks does not affect other nodes."""
+    """Return the unfinished tasks of one simulated process.
+
+    This replaces `asyncio.all_tasks`, so that a process that cancels all tasks does not affect other nodes.
+    `real` is the original function.
+    """
     return {task for task in real(loop) if isinstance(task, Task) and task.process is process}
 
 
@@ -441,7 +451,10 @@ def _find_module_being_imported() -> str | None:
 
 
 def _is_internal_call() -> bool:
-    """Return whether the call comes from Python itself: an import, a traceback or a translation."""
+    """Return whether Python itself made the current call.
+
+    That is the case while it imports a module, formats a traceback or loads a translation.
+    """
     frame: FrameType | None = sys._getframe(1)
     while frame is not None:
         name = frame.f_code.co_filename

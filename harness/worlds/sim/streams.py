@@ -353,8 +353,11 @@ class ConnectionEnd(asyncio.Transport):
             self._keep_alive_pending = False
 
     def _handle_keep_alive_timeout(self, heard_ns: int) -> None:
-        """Break the connection after an unanswered keep-alive probe, unless the peer was heard from
-        meanwhile."""
+        """Break the connection because a keep-alive probe got no response.
+
+        `heard_ns` is the time of the last contact with the peer before the probe. If there has been contact
+        since, the keep-alive timer is restarted instead.
+        """
         if not self._gone:
             self._keep_alive_pending = False
             if self._heard_ns == heard_ns:
@@ -427,8 +430,10 @@ class ConnectionEnd(asyncio.Transport):
             self._ended = self._ended and kind != FIN
 
     def lose_power(self) -> None:
-        """Drop the connection because its host lost power. Segments in flight arrive, but none is
-        retransmitted."""
+        """Drop the connection because its host lost power.
+
+        Segments that are already in flight can still arrive, but lost ones are not retransmitted.
+        """
         self._closing = self._closed = True
         self._drop_unsent()
         flight = self._flight
@@ -439,7 +444,7 @@ class ConnectionEnd(asyncio.Transport):
         self.peer.start_keep_alive()
 
     def _send_reset(self) -> None:
-        """Forget the connection, and send a reset to the peer."""
+        """Remove this end of the connection from its host, and send a TCP reset to the peer."""
         if not self._gone:
             self._remove_from_host()
             arrival_ns = max(self._last_arrival_ns, self._loop.now_ns + self.wire.latency_ns)
@@ -457,7 +462,7 @@ class ConnectionEnd(asyncio.Transport):
             end._fail_connection(make_connection_error(errno.ECONNRESET))
 
     def _fail_connection(self, why: OSError) -> None:
-        """Forget the connection, and report `why` to the protocol's `connection_lost`."""
+        """Break this end of the connection, and pass the error `why` to the protocol's `connection_lost`."""
         if not self._gone:
             self._remove_from_host()
             self.peer.start_keep_alive()

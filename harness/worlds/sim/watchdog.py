@@ -32,7 +32,11 @@ class Endless(WorldError):
 
 @contextmanager
 def detect_endless_callbacks(loop: SimulatedLoop) -> Iterator[None]:
-    """Run the watchdog during the block. It fails the loop with `Endless` if a callback does not return."""
+    """Watch for infinite loops in simulated processes during the block.
+
+    If a process's callback uses `ENDLESS_SECONDS` of CPU time without returning, the simulation fails with
+    `Endless`.
+    """
     if (
         not hasattr(signal, "setitimer")
         or threading.current_thread() is not threading.main_thread()

@@ -191,7 +191,10 @@ def _probe_hosts(there: tuple[hosts.Host, ...], own_clocks: bool) -> Sequence[Li
 
 
 def _find_extra_capabilities(lacking: Iterable[Limitations], own_clocks: bool) -> frozenset[str]:
-    """Return the optional capabilities that all hosts have, given their test results."""
+    """Return the optional capabilities that every host supports. `lacking` has the limitations of each host.
+
+    `own_clocks` says whether clock faults set the hosts' system clocks, instead of skewing single processes.
+    """
     items = list(lacking)
     shapes = SHAPE_CAPABILITIES if all(len(one.links) < shaping.MECHANISMS for one in items) else frozenset()
     own = HOST_CLOCK_CAPABILITIES if own_clocks else CLOCK_CAPABILITIES
@@ -250,9 +253,9 @@ class SshCluster(DiskFaultCluster):
     ) -> None:
         """Prepare a cluster with one node for each SSH connection in `remotes`.
 
-        If `own_clocks` is true, clock faults set the hosts' system clocks instead of skewing single
-        processes. `wanted` lists the packages that the command from `python` must be able to import on the
-        hosts.
+        `tell` receives progress messages, and `disks` enables disk and power faults. If `own_clocks` is true,
+        clock faults set the hosts' system clocks instead of skewing single processes. `wanted` lists the
+        packages that Python programs on the hosts must be able to import.
         """
         super().__init__(tuple(remotes), directory)
         self.run_name = uuid.uuid4().hex[:8]
@@ -651,7 +654,7 @@ class SshCluster(DiskFaultCluster):
         return await ClientHost.from_socket(ours, log)
 
     def _spawn_client_host(self, node: str) -> socket.socket:
-        """Start a client host process on the node's host, and return a socket to it."""
+        """Start a process in which clients run on the node's machine, and return a socket to it."""
         remote, kind = self._remotes[node], self._machines[node].kind
         order = LaunchPlan([upload.make_harness_directory()], "splitbrain.harness.worlds.ssh.client_host")
         visit = program.retry(remote, lambda: program.start(remote, lambda host: order, self._tell))

@@ -28,7 +28,7 @@ _CHUNK_BYTES = 1 << 16
 
 
 class ConnectionLost(Exception):
-    """An error raised when the host is unreachable for the moment."""
+    """An error raised when the SSH connection to a host is lost or cannot be opened. A retry may succeed."""
 
 
 class _UntrustedKey(Exception):
@@ -43,7 +43,7 @@ class _HostKeyCheck:
         self._known = known_hosts.find(host)
 
     def make_transport(self, sock: Any, **options: Any) -> Any:
-        """Return a paramiko transport that prefers the host key types in known_hosts."""
+        """Return a paramiko transport that prefers the types of host key that known_hosts lists for the host."""
         import paramiko
 
         types = {kind for kind, _ in self._known.plain}
@@ -228,8 +228,10 @@ class Remote:
 
 
 def send(channel: Any, data: bytes) -> None:
-    """Send all of `data`. Raises OSError if the connection is lost; paramiko's EOFError becomes
-    ConnectionResetError."""
+    """Send all of `data` on an SSH channel.
+
+    Raises OSError if the connection is lost. paramiko's EOFError is converted to ConnectionResetError.
+    """
     try:
         channel.sendall(data)
     except EOFError as error:
@@ -243,7 +245,10 @@ def close(channel: Any) -> None:
 
 
 def as_socket(channel: Any) -> socket.socket:
-    """Return a socket that two threads relay to and from the channel."""
+    """Return a local socket that is connected to an SSH channel.
+
+    Two background threads copy the data between them.
+    """
     ours, theirs = socket.socketpair()
     channel.settimeout(None)
 

@@ -27,8 +27,13 @@ _SILENCING = (("_deaf", _PLACE, "-i"), ("_dumb", ("raw", "OUTPUT"), "-o"))
 
 
 class Firewall(Protocol):
+    """The packet filter rules with which one run cuts the links to this host."""
+
     def drop(self, senders: Sequence[str]) -> None:
-        """Drop packets from `senders`, and from no other address. If this raises OSError, nothing changed."""
+        """Drop incoming packets from the addresses `senders`, and stop dropping those from all others.
+
+        If this raises OSError, nothing changed.
+        """
         ...
 
     def set_disconnected(self, silent: bool) -> None:

@@ -15,9 +15,10 @@ NESTING_MAX = 16
 
 
 def read_text(path: Path) -> str:
-    """Read a file in UTF-8 or UTF-16, with any line ending. Raises SetupError.
+    """Read a text file in UTF-8 or UTF-16, and convert its line endings to newlines.
 
-    Bytes of other encodings, which occur in comments, become lone surrogates.
+    Bytes that are not valid UTF-8, as in a comment in another encoding, become lone surrogates. Raises
+    SetupError if the file is unreadable, too large, or not text.
     """
     try:
         with path.open("rb") as file:

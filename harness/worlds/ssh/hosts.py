@@ -41,7 +41,7 @@ _BASTION_NAME = re.compile(rf"(?:^|[_-]){_BASTION}(?:$|[\d_.-])", re.IGNORECASE)
 
 @dataclass(frozen=True)
 class HostList:
-    """The hosts that become nodes, in order."""
+    """The result of parsing `--hosts`: the hosts to use as nodes, in node order, with notes for the user."""
 
     hosts: tuple[Host, ...]
     notes: tuple[str, ...]
@@ -192,7 +192,8 @@ class _HostsOptionParser:
     def _find_bastions(self, unselected: Iterable[str], find: Callable[[str], Candidate | None]) -> None:
         """Record the jump hosts (bastions) through which the `unselected` hosts are reached.
 
-        The user's selection may include one of these jump hosts, and it must still be recognized as one.
+        A host that the user did select may be one of these jump hosts, and must be recognized as such. `find`
+        looks up a host by name.
         """
         for name in sorted(unselected):
             with suppress(SetupError):  # a selection is the remedy for hosts that cannot be resolved
@@ -268,9 +269,9 @@ def _parse_ip_address(name: str) -> IPv4Address | IPv6Address | None:
 
 
 def _is_in_other_network(host: Host, bastion: Host) -> bool:
-    """Return whether `host` is a different machine from `bastion`, although they have the same address.
+    """Return whether `host` is a different machine from the jump host `bastion`, which has the same address.
 
-    That is the case if the address is private, and `host` is reached through unrelated jump hosts.
+    They differ if the address is private, and the two are reached through unrelated jump hosts.
     """
     address = _parse_ip_address(host.hostname)
     if address is None or host.jump is None or bastion.command is not None:

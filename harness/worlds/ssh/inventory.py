@@ -39,7 +39,7 @@ class Group:
 
 @dataclass
 class Entry:
-    """A host of the inventory."""
+    """One host of an Ansible inventory, with its groups and its own variables."""
 
     where: str
     user: str | None
@@ -87,7 +87,11 @@ class Inventory:
             yield entry
 
     def rank_groups(self, where: str) -> list[str]:
-        """Return the groups in the order in which their variables apply: by depth, priority and name."""
+        """Return the group names from lowest to highest precedence of their variables.
+
+        As in Ansible, they are sorted by nesting depth, then priority, then name. Raises SetupError, which
+        cites the location `where`, if a group contains itself.
+        """
         depths: dict[str, int] = {}
         parents = {
             name: group.parents | ({"all"} if name != "all" else set()) for name, group in self.groups.items()

@@ -37,7 +37,7 @@ _CONFIGURED = re.compile(
 
 @dataclass(frozen=True)
 class Candidate:
-    """A host that may become a node, before ssh's configuration is applied."""
+    """A host that may become a node, as the user specified it. Its connection settings are not resolved yet."""
 
     name: str
     target: openssh.Target

@@ -66,7 +66,7 @@ class WatchdogStream:
             self._flush()
 
     def close(self) -> None:
-        """Send EOF to the init, which makes it exit. Idempotent."""
+        """Send EOF to the node's init process on the host, which makes it exit. Idempotent."""
         with self._lock:
             if not self._closing:
                 self._closing = True

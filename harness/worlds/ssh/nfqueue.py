@@ -61,7 +61,10 @@ class _HeldPacket(NamedTuple):
 
 
 class Queues:
-    """A shaper that holds outgoing packets in netfilter queues, for as long as this process lives."""
+    """An injector that delays, drops or duplicates outgoing packets, using netfilter queues.
+
+    It works only as long as this process lives.
+    """
 
     def __init__(self, ports: Sequence[int]) -> None:
         """Bind the netfilter queues, and start the thread that serves them.
@@ -138,7 +141,10 @@ class Queues:
                 _send_duplicate_packet(held.copy)
 
     def _send_verdict(self, queue: int, packet: int, verdict: int, content: bytes | None = None) -> None:
-        """Send the kernel the verdict on a packet. `content`, if given, replaces the packet's bytes."""
+        """Tell the kernel whether to accept or drop (`verdict`) the queued packet with the id `packet`.
+
+        `content`, if given, replaces the packet's bytes.
+        """
         attributes = {_VERDICT_HEADER: struct.pack("!II", verdict, packet)}
         if content is not None:
             attributes[_PAYLOAD] = content

@@ -52,7 +52,7 @@ class JumpHostLoopError(SetupError):
 
 @dataclass(frozen=True)
 class Target:
-    """The arguments of one ssh command."""
+    """The arguments of an ssh command that say where to connect: destination, options and configuration file."""
 
     destination: str
     options: tuple[str, ...] = ()
@@ -155,7 +155,11 @@ class Resolver(ExitStack):
         self._texts[path] = text
 
     def resolve(self, name: str, target: Target, where: str, depth: int = 0) -> Host:
-        """Return the host that ssh would connect to. Raises SetupError."""
+        """Return the host that ssh would connect to with the arguments `target`, and give it the name `name`.
+
+        `depth` is the nesting level when a jump host is resolved. Raises SetupError, which cites the location
+        `where`, if the settings are invalid.
+        """
         self._hops = self._hops + 1 if depth else 0
         if depth > NESTING_MAX or self._hops > _HOPS_MAX:
             raise JumpHostLoopError(f"{where}: the jump hosts of {quote(name)} form a loop")
@@ -300,7 +304,11 @@ class Resolver(ExitStack):
         return self._caches[config]
 
     def _copy_config(self, config: Path | None) -> str:
-        """Return the path of a copy of `config` that ssh can read, or "" for ssh's default files."""
+        """Copy the configuration file `config` to a temporary file for ssh to read, and return its path.
+
+        If `config` is None, ssh's default files apply. The result is then "", unless $HOME was changed: ssh
+        ignores $HOME, so it needs a file that includes the configuration from there.
+        """
         if config not in self._copies:
             if config is not None:
                 text = self._read_config(config)
@@ -321,7 +329,11 @@ class Resolver(ExitStack):
         return self._texts[config]
 
     def _evaluate_without_ssh(self, target: Target, where: str) -> Settings:
-        """Evaluate `Host` blocks on a machine without OpenSSH's client."""
+        """Compute the ssh settings for `target` on a machine that lacks the ssh command.
+
+        This reads the configuration files directly, and supports only `Host` blocks. A `Match` line raises
+        SetupError.
+        """
         path = target.config or Path(os.path.expanduser("~/.ssh/config"))
         lines = ssh_config.parse(Path(where), "\n".join(target.options))
         if target.config is not None or os.path.isfile(path):

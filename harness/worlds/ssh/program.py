@@ -43,7 +43,10 @@ class LaunchPlan:
 
 
 class RemoteProgram:
-    """A remote process on an SSH channel. It speaks JSON lines at first, and then its own protocol."""
+    """A process that runs on a remote host, and the SSH channel to its standard streams.
+
+    During start-up the two sides exchange lines of JSON. Afterwards the program uses its own protocol.
+    """
 
     def __init__(self, remote: Remote, timeout: float | None = None) -> None:
         """Start Python on the host, where it waits for the source of the bootstrap program.

@@ -20,10 +20,10 @@ _PIECE_BYTES_MAX = 1 << 16
 
 
 class ResumableStream:
-    """One end of a resumable stream.
+    """One end of a byte stream that continues, without loss, on a new connection when the old one breaks.
 
-    Pass outgoing data to `send`, and bytes from the connection to `receive`. Write the result of
-    `take_output` to the connection.
+    It does no I/O itself. Pass outgoing data to `send`, and bytes from the connection to `receive`. Write the
+    result of `take_output` to the connection.
     """
 
     def __init__(self) -> None:
@@ -48,8 +48,10 @@ class ResumableStream:
         return len(self._unacknowledged)
 
     def connect(self) -> None:
-        """Start using a new connection. The first output tells the peer how many bytes have arrived so
-        far."""
+        """Reset the framing state for a new connection.
+
+        This also queues the count of bytes received so far, from which the peer knows what to resend.
+        """
         self._unread = b""
         self._greeted = False
         self._out = bytearray(self._received.to_bytes(COUNT_BYTES, "big"))

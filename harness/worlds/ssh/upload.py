@@ -45,7 +45,10 @@ class Directory:
     """A function that creates a compressed tar of the contents."""
 
     def archive(self) -> bytes:
-        """Return the compressed tar. It is created only once, even if several hosts need it concurrently."""
+        """Return the directory's contents as a compressed tar archive.
+
+        The archive is created only once, even if several hosts need it concurrently.
+        """
         with _packing:
             if self.name not in _packed_once:
                 _packed_once[self.name] = self.pack()

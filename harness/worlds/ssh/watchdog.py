@@ -74,9 +74,9 @@ class Refused(SystemExit):
 
 
 def exit_with_watchdog() -> None:
-    """Make this process exit when the watchdog does.
+    """Make this process exit when the host's watchdog process exits.
 
-    Otherwise it could stay forever, because it may never notice that its SSH connection is lost.
+    Otherwise this process could run forever, because it may never notice that its SSH connection is lost.
     """
 
     def wait_for_watchdog_exit() -> None:
@@ -190,9 +190,9 @@ def take_over(run: str) -> int:
 
 
 def _request_host_release(run: str) -> None:
-    """Ask the watchdog of the run that is using this host to release it.
+    """Ask the watchdog of the run that is using this host to release the host for the new run `run`.
 
-    Raises Refused if it declines. Otherwise the caller should try to acquire the host's lock again.
+    Raises Refused if the watchdog declines. Otherwise the caller should try to acquire the host's lock again.
     """
     with socket.socket(socket.AF_UNIX) as sock:
         try:
@@ -228,8 +228,10 @@ def _make_greeting(own_clock: bool) -> dict[str, Any]:
 
 
 def _answer_reachability_tests(server: socket.socket, token: str) -> None:
-    """Send the token to every connection on the reachability port, until the port has been idle for a
-    while."""
+    """Send `token` to each client that connects to `server`, to prove that the client has reached this host.
+
+    Returns once no client has connected for a while.
+    """
     server.settimeout(_REACHABILITY_SECONDS)
     with server:
         while True:
@@ -258,9 +260,10 @@ _STDERR_BYTES_MAX = 4096
 
 
 def _run_watchdog(order: dict[str, Any], listener: socket.socket, lock: int, output: int) -> NoReturn:
-    """Run the watchdog: start the init, serve until the harness is gone, and clean up.
+    """Run the watchdog: start the node's init, relay its traffic until the harness is gone, and clean up.
 
-    A start-up error is written to the descriptor `output`.
+    `order` has the run's settings. `listener` accepts the harness's connections, and `lock` is the descriptor
+    of the host's lock, which stays open. A start-up error is written to the descriptor `output`.
     """
     home = Path(order["home"])
     try:
@@ -333,7 +336,10 @@ def _detach(keep: tuple[int, ...]) -> None:
 
 
 def _start_init(order: dict[str, Any]) -> tuple[int, socket.socket, int]:
-    """Fork the node's init. Return its pid, its stream, and the read end of its stderr."""
+    """Fork the node's init process, with the run's settings from `order`.
+
+    Returns its pid, a socket that is connected to its stdin and stdout, and the read end of its stderr.
+    """
     ours, theirs = socket.socketpair()
     stderr_read, stderr_write = os.pipe()
     own = os.open("/proc/self/ns/pid", os.O_RDONLY)
