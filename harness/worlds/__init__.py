@@ -537,7 +537,7 @@ class CleanableWorld(Protocol):
 
 @runtime_checkable
 class ConfigurableWorld(Protocol):
-    """A world that takes command-line options, and reports the progress of slow steps such as image builds."""
+    """A world that takes command-line options, and reports the progress of slow steps such as builds."""
 
     options: dict[str, str | None]
     """The world's options by name. An option that was not given is None."""

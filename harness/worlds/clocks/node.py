@@ -150,7 +150,7 @@ class Clock:
         ptrace.seize(process, ptrace.FOLLOW)
         self._traced[process] = signals
 
-    def handle_stop(self, thread: int, status: int) -> None:
+    def handle_ptrace_stop(self, thread: int, status: int) -> None:
         """Handle the ptrace stop of a traced thread, and resume the thread."""
         event, number = status >> 16, os.WSTOPSIG(status)
         is_new = thread not in self._traced
@@ -172,7 +172,7 @@ class Clock:
             else:
                 ptrace.resume(thread)
 
-    def handle_exit(self, thread: int) -> None:
+    def handle_thread_exit(self, thread: int) -> None:
         """Remove a thread that has exited from the set of traced threads."""
         self._traced.pop(thread, None)
 
@@ -182,7 +182,7 @@ class Clock:
             if self.is_skewed:
                 vdso.write_patch(process, process, self._skew, self._since_ns)
             elif vdso.is_patched(process):
-                vdso.write_original(process, process)
+                vdso.write_original_code(process, process)
         ptrace.resume(process)
 
     def _stop_tracing(self, process: int) -> None:

@@ -264,10 +264,10 @@ def unpatch(process: int) -> None:
     """Stop the process and restore its original vDSO functions. Raises ProcessLookupError if it has
     exited."""
     with ptrace.stop_process(process) as threads:
-        write_original(process, threads[0])
+        write_original_code(process, threads[0])
 
 
-def write_original(process: int, thread: int) -> None:
+def write_original_code(process: int, thread: int) -> None:
     """Restore the original vDSO clock functions of a stopped process.
 
     `thread` is any thread of the process; ptrace writes to the memory through it.

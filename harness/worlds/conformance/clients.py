@@ -27,13 +27,13 @@ class BlockingClient:
     def sleep(self, seconds: float) -> None:
         time.sleep(seconds)
 
-    def refuse(self) -> None:
+    def raise_refused(self) -> None:
         raise Refused("not today")
 
     def raise_indeterminate(self) -> None:
         raise Indeterminate("who knows")
 
-    def fail(self) -> None:
+    def raise_key_error(self) -> None:
         raise KeyError("a bug")
 
     def close(self) -> None:
@@ -109,10 +109,10 @@ async def client_exceptions_reach_the_caller(probes: Probes) -> None:
     """
     await probes.start("n1")
     client = await probes.cluster.client(BlockingClient, probes.cluster.address("n1"))
-    await assert_raises(Refused, client.refuse())
+    await assert_raises(Refused, client.raise_refused())
     await assert_raises(Indeterminate, client.raise_indeterminate())
     try:
-        await client.fail()
+        await client.raise_key_error()
         raise AssertionError("a bug was swallowed")
     except ClientError as error:
         assert "KeyError: 'a bug'" in str(error)

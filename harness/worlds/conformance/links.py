@@ -111,15 +111,15 @@ async def cutting_an_unknown_link_fails_and_changes_nothing(probes: Probes) -> N
 async def loss_and_duplication_affect_only_the_given_links(probes: Probes) -> None:
     await probes.start()
     await probes.cluster.shape({("n1", "n2"): Shape(lost=1.0), ("n2", "n3"): Shape(twice=1.0)})
-    counts = await _count_arrivals(probes, "a")
+    counts = await _send_and_count_datagrams(probes, "a")
     assert counts == {**dict.fromkeys(ALL_LINKS, DATAGRAMS), ("n1", "n2"): 0, ("n2", "n3"): 2 * DATAGRAMS}
     await probes.cluster.shape({("n3", "n1"): Shape(lost=0.5)})
-    counts = await _count_arrivals(probes, "b")
+    counts = await _send_and_count_datagrams(probes, "b")
     some = counts.pop(("n3", "n1"))
     assert 0 < some < DATAGRAMS
     assert set(counts.values()) == {DATAGRAMS}, "the earlier shapes must be removed"
     await probes.cluster.shape({})
-    assert await _count_arrivals(probes, "c") == dict.fromkeys(ALL_LINKS, DATAGRAMS)
+    assert await _send_and_count_datagrams(probes, "c") == dict.fromkeys(ALL_LINKS, DATAGRAMS)
 
 
 @check("delay")
@@ -331,7 +331,7 @@ async def reset_breaks_only_the_given_nodes_connections(probes: Probes) -> None:
     await assert_raises(InjectionError, probes.cluster.reset([("n1", "n9")]))
 
 
-async def _count_arrivals(probes: Probes, tag: str) -> dict[Link, int]:
+async def _send_and_count_datagrams(probes: Probes, tag: str) -> dict[Link, int]:
     """Send `DATAGRAMS` datagrams over each link, and return how many arrive on each."""
     for a, b in ALL_LINKS:
         await probes.ask(a, "send", probes.cluster.address(b), tag + a, DATAGRAMS)

@@ -301,7 +301,7 @@ async def killing_a_node_where_nothing_runs_does_nothing(probes: Probes) -> None
 async def a_paused_node_is_silent_and_answers_when_resumed(probes: Probes) -> None:
     await probes.start()
     async with probes.stream("n1") as stream:
-        await _assert_pause_and_resume(probes, stream)
+        await _assert_pause_delays_response(probes, stream)
     assert probes.cluster.exits == []
 
 
@@ -311,10 +311,10 @@ async def pause_and_resume_reach_daemons(probes: Probes) -> None:
     await probes.ask("n1", "daemon")
     await probes.ask("n1", "pid", port=DAEMON_PORT)
     async with probes.stream("n1", DAEMON_PORT) as stream:
-        await _assert_pause_and_resume(probes, stream)
+        await _assert_pause_delays_response(probes, stream)
 
 
-async def _assert_pause_and_resume(
+async def _assert_pause_delays_response(
     probes: Probes, stream: tuple[asyncio.StreamReader, asyncio.StreamWriter]
 ) -> None:
     await probes.cluster.pause("n1")
@@ -381,7 +381,7 @@ async def a_cpu_limit_throttles_the_process_until_removed(probes: Probes) -> Non
     await probes.cluster.starve("n1", ResourceLimits(processor=0.5))
     await _await_throttling(probes)
     async with probes.stream("n1") as stream:
-        await _assert_pause_and_resume(probes, stream)
+        await _assert_pause_delays_response(probes, stream)
     await probes.cluster.starve("n1", NO_LIMITS)
     before = await probes.ask("n1", "continuations")
     await asyncio.sleep(suite.SILENCE_SECONDS)

@@ -55,7 +55,7 @@ def _write_durably(file: int, at: int, data: bytes) -> None:
     os.fsync(file)
 
 
-def _data_length(path: str) -> int:
+def _find_data_length(path: str) -> int:
     """Return the length of the data at the start of the file, without the zeros that follow it.
 
     The scan stops at the first block that is all zeros. Files can be mostly preallocated space: etcd reserves
@@ -79,7 +79,7 @@ def main() -> None:
     }
     damage = {"rot": rot, "misdirect": misdirect}[kind]
     for path in random.sample(sorted(files), len(files)):
-        done = damage(path, _data_length(path))
+        done = damage(path, _find_data_length(path))
         if done is not None:
             sys.stdout.write(done)
             return

@@ -37,7 +37,7 @@ _ALLOCATE = struct.Struct("<8xQQI4x")
 
 
 class _File:
-    """The state of one file or directory of the FUSE file system: its links, open handle and unsynced writes."""
+    """One file or directory of the FUSE file system, with its links, open handle and unsynced writes."""
 
     __slots__ = ("content", "handle", "hidden_links", "last", "names", "number", "opened")
 
@@ -91,28 +91,28 @@ class FileSystem:
         """The entries of each open directory, by handle."""
         self._invalidate_node_ids()
         self.handlers: fuse.Handlers = {
-            fuse.LOOKUP: self._look_up,
+            fuse.LOOKUP: self._look_up_name,
             fuse.GETATTR: lambda request: self._get_file(request.node).encode_attributes(),
             fuse.SETATTR: self._set_attributes,
             fuse.READLINK: lambda request: os.fsencode(os.readlink(self._get_file(request.node).path())),
             fuse.SYMLINK: self._make_symlink,
-            fuse.MKNOD: self._make_node,
+            fuse.MKNOD: self._make_file_node,
             fuse.MKDIR: self._make_directory,
-            fuse.UNLINK: self._remove,
+            fuse.UNLINK: self._remove_file,
             fuse.RMDIR: self._remove_directory,
             fuse.RENAME: self._rename,
             fuse.RENAME2: self._rename_with_flags,
             fuse.LINK: self._make_hard_link,
-            fuse.OPEN: self._open,
-            fuse.READ: self._read,
+            fuse.OPEN: self._open_file,
+            fuse.READ: self._read_file,
             fuse.WRITE: self.write,
-            fuse.RELEASE: self._release,
-            fuse.FSYNC: self._sync,
+            fuse.RELEASE: self._close_file,
+            fuse.FSYNC: self._sync_file,
             fuse.OPENDIR: self._open_directory,
             fuse.READDIR: self._read_directory,
-            fuse.RELEASEDIR: self._release_directory,
-            fuse.FSYNCDIR: self._sync,
-            fuse.CREATE: self._create,
+            fuse.RELEASEDIR: self._close_directory,
+            fuse.FSYNCDIR: self._sync_file,
+            fuse.CREATE: self._create_and_open_file,
             fuse.FALLOCATE: self._fallocate,
         }
 
@@ -192,7 +192,7 @@ class FileSystem:
             file.names.insert(0, (directory, name))
         return file, fuse.encode_entry(file.number, status, file.hidden_links)
 
-    def _look_up(self, request: Request) -> bytes:
+    def _look_up_name(self, request: Request) -> bytes:
         directory, name, _ = self._parse_directory_entry(request)
         return self._find_entry(directory, name)[1]
 
@@ -222,7 +222,7 @@ class FileSystem:
         os.symlink(_decode_name(request.body, len(os.fsencode(name)) + 1), path)
         return self._record_creation(request, directory, name, path)[1]
 
-    def _make_node(self, request: Request) -> bytes:
+    def _make_file_node(self, request: Request) -> bytes:
         directory, name, path = self._parse_directory_entry(request, 16)
         os.mknod(path, *_MAKE.unpack_from(request.body))
         return self._record_creation(request, directory, name, path)[1]
@@ -240,7 +240,7 @@ class FileSystem:
         self._record_directory_operation(lambda: os.unlink(path), directory, file)
         return entry
 
-    def _remove(self, request: Request) -> bytes:
+    def _remove_file(self, request: Request) -> bytes:
         directory, name, path = self._parse_directory_entry(request)
         undo, commit = self._unlink_undoably(directory, name, path)
         self._record_directory_operation(undo, directory, commit=commit)
@@ -342,20 +342,20 @@ class FileSystem:
                 os.close(file.handle)
                 file.handle = -1
 
-    def _open(self, request: Request) -> bytes:
+    def _open_file(self, request: Request) -> bytes:
         file = self._get_file(request.node)
         with self._open_backing_file(file):
             file.opened += 1
         return _OPENED.pack(file.number, 0, 0)
 
-    def _create(self, request: Request) -> bytes:
+    def _create_and_open_file(self, request: Request) -> bytes:
         directory, name, path = self._parse_directory_entry(request, 16)
         (mode,) = _CREATE.unpack_from(request.body)
         os.close(os.open(path, os.O_RDWR | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, mode))
         file, entry = self._record_creation(request, directory, name, path)
-        return entry + self._open(request._replace(node=file.number))
+        return entry + self._open_file(request._replace(node=file.number))
 
-    def _release(self, request: Request) -> bytes:
+    def _close_file(self, request: Request) -> bytes:
         file = self._get_file(request.node)
         file.opened -= 1
         if not file.opened:
@@ -369,7 +369,7 @@ class FileSystem:
         if not file.names and not file.opened and file.number != fuse.ROOT:
             del self._files[file.number]
 
-    def _read(self, request: Request) -> bytes:
+    def _read_file(self, request: Request) -> bytes:
         _, offset, size = _READ.unpack_from(request.body)
         return os.pread(self._get_file(request.node).handle, size, offset)
 
@@ -379,7 +379,7 @@ class FileSystem:
         offset, size = _WRITE.unpack_from(request.body)
         size = size if bytes_max is None else min(size, bytes_max)
         file = self._get_file(request.node)
-        file.content.write(file.handle, offset, size)
+        file.content.record_write(file.handle, offset, size)
         written = os.pwrite(file.handle, request.body[_WRITE.size : _WRITE.size + size], offset)
         return _WRITTEN.pack(written, 0)
 
@@ -390,11 +390,11 @@ class FileSystem:
         if mode:
             raise OSError(errno.EOPNOTSUPP, "fallocate modes are not supported")
         if os.fstat(file.handle).st_size < offset + length:
-            file.content.resize(file.handle, offset + length)
+            file.content.record_resize(file.handle, offset + length)
             os.ftruncate(file.handle, offset + length)
         return b""
 
-    def _sync(self, request: Request) -> bytes:
+    def _sync_file(self, request: Request) -> bytes:
         self.sync(request.node, time.monotonic())
         return b""
 
@@ -403,7 +403,7 @@ class FileSystem:
         file = self._get_file(request.node)
         if wanted & fuse.SET_SIZE:
             with self._open_backing_file(file) as handle:
-                file.content.resize(handle, size)
+                file.content.record_resize(handle, size)
                 os.ftruncate(handle, size)
         if wanted & (fuse.SET_UID | fuse.SET_GID):
             owner, group = wanted & fuse.SET_UID, wanted & fuse.SET_GID
@@ -438,7 +438,7 @@ class FileSystem:
                 ]
         return fuse.encode_directory(self._listings[handle], start, room)
 
-    def _release_directory(self, request: Request) -> bytes:
+    def _close_directory(self, request: Request) -> bytes:
         del self._listings[_HANDLE.unpack_from(request.body)[0]]
         return b""
 

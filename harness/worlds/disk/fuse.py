@@ -132,7 +132,7 @@ class Session:
         """Close the device, which fails all pending and future requests."""
         os.close(self.device)
 
-    def serve(self) -> bool:
+    def serve_one_request(self) -> bool:
         """Read and handle one request. Return False if the file system has been unmounted."""
         try:
             length = os.readv(self.device, [self._buffer])

@@ -152,12 +152,12 @@ class Disk:
 
     def _run_thread(self) -> None:
         try:
-            self._serve()
+            self._serve_requests_and_calls()
         except BaseException:
             traceback.print_exc()
             os._exit(1)  # processes would hang forever; this way the harness sees a lost node
 
-    def _serve(self) -> None:
+    def _serve_requests_and_calls(self) -> None:
         linux.unshare(linux.CLONE_FS)
         os.umask(0)
         left = None
@@ -172,7 +172,7 @@ class Disk:
                     done.put(error)
                 else:
                     done.put(None)
-            elif ready and self._session is not None and not self._session.serve():
+            elif ready and self._session is not None and not self._session.serve_one_request():
                 self._abort_session()
             left = None if self._session is None else self._session.run_due_callbacks()
             if self.has_no_power:
@@ -213,10 +213,10 @@ class Disk:
         """Return the handler for an opcode, wrapped so that it applies the disk's current fault."""
         handler = self._filesystem.handlers[kind]
         special = {
-            fuse.OPEN: self._open,
-            fuse.WRITE: self._write,
-            fuse.FSYNC: self._fsync,
-            fuse.FSYNCDIR: self._fsync,
+            fuse.OPEN: self._handle_open,
+            fuse.WRITE: self._handle_write,
+            fuse.FSYNC: self._handle_fsync,
+            fuse.FSYNCDIR: self._handle_fsync,
         }
         if kind in special:
             return special[kind]
@@ -233,12 +233,12 @@ class Disk:
 
         return handle_modification
 
-    def _open(self, request: Request) -> bytes | DelayedResponse:
+    def _handle_open(self, request: Request) -> bytes | DelayedResponse:
         if self._condition == "read-only" and fuse.is_open_for_writing(request):
             raise OSError(errno.EROFS, "the disk is read-only")
         return self._filesystem.handlers[fuse.OPEN](request)
 
-    def _write(self, request: Request) -> bytes | DelayedResponse:
+    def _handle_write(self, request: Request) -> bytes | DelayedResponse:
         self.was_written = True
         if self._condition == "read-only":
             raise OSError(errno.EROFS, "the disk is read-only")
@@ -249,7 +249,7 @@ class Disk:
         room, self._room = self._room, 0
         return self._filesystem.write(request, room)
 
-    def _fsync(self, request: Request) -> bytes | DelayedResponse:
+    def _handle_fsync(self, request: Request) -> bytes | DelayedResponse:
         if self._condition == "failing":
             self._filesystem.mark_unsynced_as_lost(request.node)
             raise OSError(errno.EIO, "the disk has failed to write")

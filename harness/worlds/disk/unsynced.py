@@ -56,13 +56,13 @@ class UnsyncedWrites:
         self._dropped: list[_WriteUndoRecord] = []
         """The changes that a failed fsync has dropped."""
 
-    def write(self, file: int, offset: int, length: int) -> None:
+    def record_write(self, file: int, offset: int, length: int) -> None:
         """Save the bytes that a write is about to overwrite, so that a power cut can undo the write."""
         size = os.fstat(file).st_size
         before = os.pread(file, length, offset) if offset < size else b""
         self._add_undo_record(offset, length, before, size)
 
-    def resize(self, file: int, length: int) -> None:
+    def record_resize(self, file: int, length: int) -> None:
         """Save what is needed to undo a change of the file's size to `length`. Call this before resizing."""
         size = os.fstat(file).st_size
         start, before = length, b""

@@ -85,7 +85,7 @@ class AdoptedCluster(ContainerCluster):
         found, self._network = await run_on_thread(find_containers, self._engine, self._named)
         self._found = dict(zip(self.nodes, found, strict=True))
         try:
-            await self._open_hub(
+            await self._start_hub(
                 self._make_resource_name(HUB),
                 labels={ADOPTED: ",".join(one.id for one in found)},
                 # The hub reads the containers' interfaces, and must stay until it has undone all faults.
@@ -138,7 +138,7 @@ class AdoptedCluster(ContainerCluster):
 
     def _start_supervisor(self, node: str) -> HarnessEnd:
         command = self._own.build_module_command("supervisor", self._found[node].id)
-        attached = self._engine.execute(self._attached[HUB].container, command)
+        attached = self._engine.start_command(self._attached[HUB].container, command)
         end, _ = self._await_greeting(attached, f"{self._make_resource_name(HUB)}, for {node},")
         return end
 
@@ -242,7 +242,7 @@ class AdoptedCluster(ContainerCluster):
         async with self._starts[node]:
             if self.running(node):
                 return
-            await self._request_hub({"op": "expect", "node": self._index[node]})
+            await self._send_request_to_hub({"op": "expect", "node": self._index[node]})
             try:
                 await self._start_process(node, [self._found[node].name], {})
             finally:
@@ -263,7 +263,7 @@ class AdoptedCluster(ContainerCluster):
             self._located.add(node)
             dial_guard.forbid_connections(f"{address}.")
         pid = container["State"]["Pid"]
-        await self._request_hub({"op": "found", "node": self._index[node], "pid": pid})
+        await self._send_request_to_hub({"op": "found", "node": self._index[node], "pid": pid})
 
     def _inspect_container_of_node(self, node: str) -> Any:
         with self._engine.translate_errors(f"inspect the container {self._found[node].name}"):
@@ -289,7 +289,7 @@ class AdoptedCluster(ContainerCluster):
         """
         try:
             # The engine pauses before it restarts a container, so the cuts are in place first.
-            await self._request_hub({"op": "expect", "node": self._index[node]})
+            await self._send_request_to_hub({"op": "expect", "node": self._index[node]})
             while (state := (await run_on_thread(self._inspect_container_of_node, node))["State"])["Running"]:
                 if not state["Restarting"]:
                     await self.start_again(node)
@@ -302,7 +302,7 @@ class AdoptedCluster(ContainerCluster):
             # The crash is already reported, and the node counts as dead. If it stayed expected, the bridge
             # rules would keep blocking all new containers on this engine.
             with suppress(InjectionError):
-                await self._request_hub({"op": "found", "node": self._index[node], "pid": 0})
+                await self._send_request_to_hub({"op": "found", "node": self._index[node], "pid": 0})
 
     async def run(
         self, node: str, argv: Sequence[str], timeout: float = 10.0, user: str | None = None

@@ -254,8 +254,8 @@ class DockerCluster(ContainerCluster):
 
     async def boot(self) -> None:
         self._make_directories()
-        await self._open_hub()
-        await run_on_thread(self._make_network)
+        await self._start_hub()
+        await run_on_thread(self._create_network)
         ports = []
         failed: SetupError | None = None
         for node, started in zip(self.nodes, await run_on_thread(self._start_nodes), strict=True):
@@ -270,7 +270,7 @@ class DockerCluster(ContainerCluster):
             raise failed
         await self._create_firewall_rules(ports)
 
-    def _make_network(self) -> None:
+    def _create_network(self) -> None:
         """Create the run's network on a random free /24 of the block that RFC 2544 reserves for
         benchmarks."""
         from docker.types import IPAMConfig, IPAMPool

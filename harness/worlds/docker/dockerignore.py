@@ -35,14 +35,16 @@ def list_context_files(dockerfile: Path) -> Iterator[str]:
                 yield path
             # An ignored directory may be huge or unreadable: enter it only for an exception below it.
             exceptions = (start for _, start in rules[last:] if start is not None)
-            may_matter = not is_ignored or any(_is_either_a_prefix(start, f"{path}/") for start in exceptions)
+            may_matter = not is_ignored or any(
+                _is_one_prefix_of_other(start, f"{path}/") for start in exceptions
+            )
             if may_matter and (context / path).is_dir() and not (context / path).is_symlink():
                 yield from walk_directory(path)
 
     return walk_directory("")
 
 
-def _is_either_a_prefix(one: str, other: str) -> bool:
+def _is_one_prefix_of_other(one: str, other: str) -> bool:
     return one.startswith(other) or other.startswith(one)
 
 

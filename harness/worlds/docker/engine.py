@@ -223,7 +223,7 @@ class Engine:
                 raise
         return attached
 
-    def execute(self, container: str, command: Sequence[str]) -> AttachedStreams:
+    def start_command(self, container: str, command: Sequence[str]) -> AttachedStreams:
         """Start a command in a running container, and return its attached standard streams.
 
         Closing the streams closes the command's stdin.

@@ -94,7 +94,7 @@ def build_default_image(engine: Engine, report: Callable[[str], None]) -> Image:
                     bundle.pack(tar, "sources", sources)
                     for directory, mode in (("tmp", 0o1777), ("root", 0o700), ("home", 0o755)):
                         _add_directory(tar, f"programs/{directory}", mode)
-                _build(engine, name, context, report, labels={LOADER_LABEL: json.dumps(loading)})
+                _build_image(engine, name, context, report, labels={LOADER_LABEL: json.dumps(loading)})
     except bundle.MissingFileError as error:
         raise SetupError(f"no image can be made from this machine's files: {error}") from error
     loader, *directories = json.loads(engine.inspect_image(name)["Config"]["Labels"][LOADER_LABEL])
@@ -124,7 +124,7 @@ def add_packages(engine: Engine, base: Image, names: Sequence[str], report: Call
                 )
                 for path, relative in files:
                     tar.add(os.path.realpath(path), f"site/{relative}", recursive=False)
-            _build(engine, name, context, report)
+            _build_image(engine, name, context, report)
     return replace(base, name=name)
 
 
@@ -151,7 +151,7 @@ def extend_user_image(engine: Engine, base: Image, wanted: str, report: Callable
         with tempfile.TemporaryFile() as context:
             with tarfile.open(fileobj=context, mode="w") as tar:
                 _add_text_file(tar, "Dockerfile", dockerfile)
-            _build(engine, name, context, report)
+            _build_image(engine, name, context, report)
     environment = dict(pair.split("=", 1) for pair in attributes["Config"].get("Env") or ())
     return replace(base, name=name, prefix=bundle.PREFIX, environment=environment)
 
@@ -180,7 +180,7 @@ def _build_without_buildkit(
                 f"{dockerfile} cannot be built: {error}. Files that .dockerignore lists are not read"
             ) from error
         try:
-            _build(engine, name, context, report, dockerfile.name)
+            _build_image(engine, name, context, report, dockerfile.name)
         except SetupError as error:
             raise SetupError(
                 f"{str(error).rstrip()}\nBuildKit was not used, because {reason}. If {dockerfile} needs it, "
@@ -188,7 +188,7 @@ def _build_without_buildkit(
             ) from error
 
 
-def _build(
+def _build_image(
     engine: Engine,
     name: str,
     context: IO[bytes],

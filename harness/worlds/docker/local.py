@@ -54,7 +54,7 @@ class LocalEngine:
     def unpause(self, container: str) -> None:
         self._request("POST", f"/containers/{container}/unpause")
 
-    def watch(self, container: str) -> Callable[[], int]:
+    def watch_for_exit(self, container: str) -> Callable[[], int]:
         """Start watching for the container's next exit, and return a function that waits for it.
 
         That function returns the exit status. It sees the exit even if the container restarts right away.
@@ -85,7 +85,7 @@ class LocalEngine:
         """Remove the container, killing it if it is running."""
         self._request("DELETE", f"/containers/{container}?force=1&v=1")
 
-    def logs(self, container: str, *, terminal: bool, since: str | None) -> Iterator[bytes]:
+    def stream_logs(self, container: str, *, terminal: bool, since: str | None) -> Iterator[bytes]:
         """Yield the container's output until it exits, starting now or at the Unix time `since`.
 
         `terminal` says whether the container has a TTY, in which case the output is not framed.

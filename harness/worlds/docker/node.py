@@ -15,7 +15,7 @@ import sys
 from pathlib import Path
 
 from splitbrain.harness.worlds.node import framing, init
-from splitbrain.harness.worlds.node.power import PowerAndDisk
+from splitbrain.harness.worlds.node.power import PowerAndDiskFaults
 
 
 def main() -> None:
@@ -25,7 +25,7 @@ def main() -> None:
     os.chdir(home)
     interface = Path("/sys/class/net/eth0")
     port = int((interface / "iflink").read_text()), (interface / "address").read_text().strip()
-    faults = PowerAndDisk("data") if disk else None
+    faults = PowerAndDiskFaults("data") if disk else None
     framing.serve(port, lambda control: init.serve(control, init.spawn_as_user_using_root, faults))
 
 

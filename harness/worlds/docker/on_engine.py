@@ -67,7 +67,7 @@ class ContainerCluster(DiskFaultCluster):
         except OSError as error:
             raise SetupError(f"logs cannot be written to {self._directory}: {error}") from error
 
-    async def _open_hub(self, *arguments: str, labels: Mapping[str, str] | None = None, **host: Any) -> None:
+    async def _start_hub(self, *arguments: str, labels: Mapping[str, str] | None = None, **host: Any) -> None:
         """Start the hub, the helper container that injects network faults.
 
         It must be the run's first container, because `clean` assumes that a run without a hub is dead.
@@ -83,7 +83,7 @@ class ContainerCluster(DiskFaultCluster):
         """Have the hub create its nftables rules. `ports` lists each node's (bridge port index, MAC address)
         pairs."""
         try:
-            await self._request_hub({"op": "boot", "run": self.run_name, "ports": ports})
+            await self._send_request_to_hub({"op": "boot", "run": self.run_name, "ports": ports})
         except InjectionError as error:
             raise SetupError(
                 f"the network of the Docker engine at {self._engine.url} cannot be cut: {error}. It needs "
@@ -142,10 +142,10 @@ class ContainerCluster(DiskFaultCluster):
     # --- Links and clients
 
     async def cut(self, links: Iterable[Link]) -> None:
-        await self._request_hub({"op": "cut", "links": to_numbered_links(links, self._index)})
+        await self._send_request_to_hub({"op": "cut", "links": to_numbered_links(links, self._index)})
 
     async def shape(self, links: Mapping[Link, Shape]) -> None:
-        await self._request_hub({"op": "shape", "shapes": encode_shapes(links, self._index)})
+        await self._send_request_to_hub({"op": "shape", "shapes": encode_shapes(links, self._index)})
 
     async def _reset_connections(
         self, node: str, peers: Sequence[str], spared: Sequence[int]
@@ -175,7 +175,7 @@ class ContainerCluster(DiskFaultCluster):
             self._engine.await_removal(attached.container)
             del self._attached[role]
 
-    async def _request_hub(self, message: Mapping[str, Any]) -> None:
+    async def _send_request_to_hub(self, message: Mapping[str, Any]) -> None:
         if self._hub is None:
             raise InjectionError("the docker world is closed")
         await self._hub.request(message)
@@ -204,7 +204,9 @@ class ContainerCluster(DiskFaultCluster):
 
         The hub can reach the nodes' network even where the harness cannot.
         """
-        stream = self._engine.execute(self._attached[HUB].container, self._own.build_module_command("relay"))
+        stream = self._engine.start_command(
+            self._attached[HUB].container, self._own.build_module_command("relay")
+        )
         stream.write(f"{address} {port}\n".encode())
         answer = stream.read_line()
         if answer.strip():
@@ -213,14 +215,14 @@ class ContainerCluster(DiskFaultCluster):
         return stream.as_socket()
 
     async def _start_client_host(self, at: str | None) -> ClientHost:
-        attached = await run_on_thread(self._start_clients, at)
+        attached = await run_on_thread(self._start_client_container, at)
         return await ClientHost.from_socket(attached.as_socket(), self._directory / "clients.log")
 
     def _get_extra_hosts_entries(self) -> dict[str, str]:
         """Return the extra /etc/hosts entries for clients, beyond what Docker's DNS resolves."""
         return {}
 
-    def _start_clients(self, at: str | None) -> AttachedStreams:
+    def _start_client_container(self, at: str | None) -> AttachedStreams:
         """Start the container in which clients run.
 
         It mounts this machine's libraries, since a client may import any of them.

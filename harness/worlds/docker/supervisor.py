@@ -131,7 +131,7 @@ class _ContainerSupervisor:
             self._engine.start(self._name)
         self._note.clear()
         self._asked = False
-        container, end = self._engine.inspect_container(self._name), self._engine.watch(self._name)
+        container, end = self._engine.inspect_container(self._name), self._engine.watch_for_exit(self._name)
         life = (number, os.dup(log), container, end)
         self._follower = threading.Thread(target=self._copy_logs_until_exit, args=life, daemon=True)
         self._follower.start()
@@ -152,7 +152,7 @@ class _ContainerSupervisor:
     def _copy_logs_until_exit(self, number: int, log: int, container: Any, end: Callable[[], int]) -> None:
         try:
             terminal = container["Config"]["Tty"]
-            for data in self._engine.logs(self._name, terminal=terminal, since=self._ended_at):
+            for data in self._engine.stream_logs(self._name, terminal=terminal, since=self._ended_at):
                 _write_all(log, data)
         except (EngineError, OSError) as error:
             _write_all(log, f"(the container's output cannot be read: {error})\n".encode())
@@ -171,7 +171,7 @@ class _ContainerSupervisor:
             except OSError:
                 time.sleep(_ENGINE_SECONDS)
             try:
-                end = self._engine.watch(self._name)
+                end = self._engine.watch_for_exit(self._name)
             except EngineError:
                 return 128 + signal.SIGKILL  # the container was removed
             except OSError:
@@ -197,7 +197,9 @@ class _ContainerSupervisor:
         self._commands[request["id"]] = state["Pid"]
         outlets = {1: os.dup(fds[0]), 2: os.dup(fds[1])}
         threading.Thread(
-            target=self._await_command, args=(request["id"], exec_id, output, outlets), daemon=True
+            target=self._copy_command_output_until_exit,
+            args=(request["id"], exec_id, output, outlets),
+            daemon=True,
         ).start()
 
     def _kill_command(self, number: int) -> None:
@@ -207,7 +209,7 @@ class _ContainerSupervisor:
         except ProcessLookupError:
             pass  # it has just exited
 
-    def _await_command(
+    def _copy_command_output_until_exit(
         self, number: int, exec_id: str, output: Iterator[tuple[int, bytes]], outlets: dict[int, int]
     ) -> None:
         for stream, data in output:

@@ -291,16 +291,16 @@ class NetnsCluster(DiskFaultCluster):
         return await self._hosts[node].run(argv, dict(os.environ), timeout, user)
 
     async def cut(self, links: Iterable[Link]) -> None:
-        await self._request_hub({"op": "cut", "links": to_numbered_links(links, self._index)})
+        await self._send_request_to_hub({"op": "cut", "links": to_numbered_links(links, self._index)})
 
     async def shape(self, links: Mapping[Link, Shape]) -> None:
-        await self._request_hub({"op": "shape", "shapes": encode_shapes(links, self._index)})
+        await self._send_request_to_hub({"op": "shape", "shapes": encode_shapes(links, self._index)})
 
     async def connect(
         self, factory: Callable[[], asyncio.Protocol], node: str, port: int
     ) -> tuple[asyncio.Transport, asyncio.Protocol]:
         loop = asyncio.get_running_loop()
-        (fd,) = await self._request_hub({"op": "socket"})
+        (fd,) = await self._send_request_to_hub({"op": "socket"})
         sock = dial_guard.ClusterNetworkSocket(fileno=fd)
         try:
             sock.setblocking(False)
@@ -323,13 +323,13 @@ class NetnsCluster(DiskFaultCluster):
         log = self._directory / "clients.log"
         try:
             with theirs, log.open("ab") as file:
-                await self._request_hub(request, [theirs.fileno(), file.fileno()])
+                await self._send_request_to_hub(request, [theirs.fileno(), file.fileno()])
             return await ClientHost.from_socket(ours, log)
         except BaseException:
             ours.close()
             raise
 
-    async def _request_hub(self, message: dict[str, Any], fds: Sequence[int] = ()) -> list[int]:
+    async def _send_request_to_hub(self, message: dict[str, Any], fds: Sequence[int] = ()) -> list[int]:
         if self._hub is None:
             raise InjectionError("the netns world is closed")
         return await self._hub.request(message, fds)

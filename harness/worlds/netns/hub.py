@@ -239,9 +239,9 @@ def _fork_node(node: NodeSpec) -> tuple[int, int]:
         faults = None
         if node["disk"]:
             # imported late: most runs do not need it
-            from splitbrain.harness.worlds.node.power import PowerAndDisk
+            from splitbrain.harness.worlds.node.power import PowerAndDiskFaults
 
-            faults = PowerAndDisk("data")
+            faults = PowerAndDiskFaults("data")
         init.serve(socket.socket(fileno=node["fd"]), faults=faults)
     linux.setns(own, linux.CLONE_NEWPID)
     os.close(own)

@@ -141,13 +141,13 @@ def serve(greeting: object, serve_control: Callable[[socket.socket], None]) -> N
     # Redirect stdout, so that stray output cannot corrupt the frames.
     outlet = os.dup(1)
     os.dup2(2, 1)
-    end = _NodeEnd(inner, outlet)
+    end = _NodeTunnelEnd(inner, outlet)
     end.send_frame(0, json.dumps(greeting).encode())
     threading.Thread(target=end.relay, daemon=True).start()
     serve_control(control)
 
 
-class _NodeEnd:
+class _NodeTunnelEnd:
     """The node's end of the tunnel to the harness.
 
     It relays requests to the init, and responses and output back.

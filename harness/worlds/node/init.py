@@ -119,7 +119,7 @@ def serve(
     control: socket.socket, spawn_as: SpawnAs | None = None, faults: FaultHandler | None = None
 ) -> NoReturn:
     """Handle requests until the harness disconnects, then exit, which kills the whole node."""
-    node = _Node(control, spawn_as or _spawn_as, faults)
+    node = _InitProcess(control, spawn_as or _spawn_in_user_namespace, faults)
     wake_read, wake_write = os.pipe()
     os.set_blocking(wake_read, False)
     os.set_blocking(wake_write, False)
@@ -149,7 +149,7 @@ def serve(
                     os.close(fd)
 
 
-class _Node:
+class _InitProcess:
     """The state of a node's init process, with the handlers of the harness's requests."""
 
     def __init__(self, control: socket.socket, spawn_as: SpawnAs, faults: FaultHandler | None) -> None:
@@ -291,10 +291,10 @@ class _Node:
             return False
         if os.WIFSTOPPED(status):
             if self._clock is not None:
-                self._clock.handle_stop(pid, status)
+                self._clock.handle_ptrace_stop(pid, status)
             return True
         if self._clock is not None:
-            self._clock.handle_exit(pid)
+            self._clock.handle_thread_exit(pid)
         if pid in self._ids:
             asked = pid in self._expected_exits or (self._faults is not None and self._faults.has_no_power)
             self._expected_exits.discard(pid)
@@ -383,7 +383,7 @@ def _do_nothing() -> None:
     """
 
 
-def _spawn_as(user: str, argv: list[str], env: dict[str, str], fds: list[int]) -> int:
+def _spawn_in_user_namespace(user: str, argv: list[str], env: dict[str, str], fds: list[int]) -> int:
     """Start a program as `user`, in a new user namespace that maps `user` to the init's own uid.
 
     The program is not root, but owns the same files as the init. This needs no privileges.

@@ -38,7 +38,7 @@ _GET_FLAGS, _SET_FLAGS, _UP = 0x8913, 0x8914, 0x1
 _FLAGS = struct.Struct("16sH14x")
 
 
-class PowerAndDisk:
+class PowerAndDiskFaults:
     """The handler of a node's power cuts and disk faults. Implements `node.init.FaultHandler`."""
 
     has_disk = True

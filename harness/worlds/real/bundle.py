@@ -54,7 +54,7 @@ class MissingFileError(Exception):
 
 
 def find_python_executable() -> str:
-    """Return the real path of the Python interpreter. In a virtual environment, that is the base interpreter."""
+    """Return the real path of the Python interpreter, resolving symlinks such as those of a venv."""
     return os.path.realpath(sys.executable)
 
 

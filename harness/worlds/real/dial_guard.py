@@ -17,7 +17,7 @@ from splitbrain.harness.worlds import SetupError
 
 
 class ClusterNetworkSocket(socket.socket):
-    """A socket that is exempt from `forbid_connections`, because it was created inside the cluster's network."""
+    """A socket that is exempt from `forbid_connections`, because it belongs to the cluster's network."""
 
 
 _DIALLING = ("socket.connect", "socket.sendto", "socket.sendmsg")

@@ -1,4 +1,4 @@
-"""Power and disk faults for clusters whose inits have a `power.PowerAndDisk`."""
+"""Power and disk faults for clusters whose inits have a `power.PowerAndDiskFaults`."""
 
 from __future__ import annotations
 
@@ -15,9 +15,9 @@ from splitbrain.harness.worlds.real.cluster import RealCluster
 DISK_CAPABILITIES = frozenset(
     {"power", "slow disk", "full disk", "failing disk", "read-only disk", "flush trap"}
 )
-"""The capabilities that a `power.PowerAndDisk` adds."""
+"""The capabilities that a `power.PowerAndDiskFaults` adds."""
 CORRUPTION_CAPABILITIES = frozenset({"rotten disk", "misdirected disk"})
-"""The disk corruption capabilities. They need only Python on the node, and no `power.PowerAndDisk`."""
+"""The disk corruption capabilities. They need only Python on the node, and no `power.PowerAndDiskFaults`."""
 
 
 class DiskFaultCluster(RealCluster, BaseCluster):
@@ -81,7 +81,7 @@ class DiskFaultCluster(RealCluster, BaseCluster):
     async def has_written(self, node: str) -> bool:
         if not self._has_disks:
             return await super().has_written(node)
-        return bool(await self._hosts[node].ask({"op": "written"}))
+        return bool(await self._hosts[node].request_result({"op": "written"}))
 
     async def set_disk(self, node: str, condition: DiskCondition) -> None:
         if not self._has_disks:

@@ -63,7 +63,7 @@ class Sim:
         raises.
         """
         loop = self.loop = SimulatedLoop()
-        with sandbox.isolate(loop), route_output(loop), detect_endless_callbacks(loop):
+        with sandbox.isolate_processes(loop), route_output(loop), detect_endless_callbacks(loop):
             return loop.run(main)
 
     async def open(self, nodes: tuple[str, ...], directory: Path, seed: int) -> SimCluster:

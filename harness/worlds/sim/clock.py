@@ -55,7 +55,7 @@ class Clock:
             timer.when_ns = max(self._loop.now_ns, self.to_virtual_time(timer.due_ns))
         self._loop.reschedule(timers)
 
-    def skew(self, skew: Skew) -> None:
+    def set_skew(self, skew: Skew) -> None:
         """Replace the clock's current skew with `skew`."""
         self.set_rate(skew.rate)
         self.wall_offset_ns = skew.offset_ns_at(0)

@@ -163,11 +163,13 @@ class SimCluster:
 
     def count_packets_sent(self) -> tuple[int, int]:
         """Return the total numbers of datagrams and of TCP segments sent so far, including the clients'."""
-        wires = self._network.list_wires()
+        wires = self._network.list_used_links()
         return sum(wire.datagrams for wire in wires), sum(wire.segments for wire in wires)
 
     async def send_probes(self, token: str, links: Iterable[Link], count: int) -> None:
-        self._probes = {link: arrived for link in links if (arrived := self._network.probe(link, count))}
+        self._probes = {
+            link: arrived for link in links if (arrived := self._network.estimate_arrivals(link, count))
+        }
 
     async def receive_probes(self, token: str) -> Mapping[Link, int]:
         arrived, self._probes = self._probes, {}
@@ -293,7 +295,7 @@ class SimCluster:
             return
         at.process = None
         self._loop.kill(process)
-        with self._loop.as_harness():
+        with self._loop.run_as_harness():
             harness_context().run(self._clean_up_process, at, process, Exit(node, status, expected))
 
     def _clean_up_process(self, at: _Node, process: Process, record: Exit) -> None:
@@ -336,7 +338,7 @@ class SimCluster:
         return links
 
     async def set_clock(self, node: str, skew: Skew) -> None:
-        self._nodes[node].clock.skew(skew)
+        self._nodes[node].clock.set_skew(skew)
 
     async def wipe(self, node: str) -> None:
         self._nodes[node].disk.wipe()
@@ -394,7 +396,7 @@ class SimCluster:
         self._trigger_crash_points(at, [trap for trap in reached if trap[0] == step])
         if step == "synced" and any(trap[0] == "sent" for trap in reached):
             # The process reacts to the sync within this callback, so the next one runs after its sends.
-            with self._loop.as_harness():
+            with self._loop.run_as_harness():
                 harness_context().run(
                     self._loop.call_soon, self._trigger_crash_points_after_send, at, reached
                 )
@@ -407,7 +409,7 @@ class SimCluster:
             self._power_off(at, f"power cut when {traps[0][1]} was {traps[0][0]}")
         for _, _, sprung in traps:
             if sprung is not None:
-                with self._loop.as_harness():
+                with self._loop.run_as_harness():
                     harness_context().run(sprung)
 
     def _clear_crash_points(self, at: _Node) -> None:
@@ -476,7 +478,7 @@ class SimCluster:
 
         The report must run as harness code, and the current callback may belong to a simulated process.
         """
-        with self._loop.as_harness():
+        with self._loop.run_as_harness():
             self._loop.call_soon(self._report_violation, what, context=harness_context())
 
     def _report_violation(self, what: str) -> None:

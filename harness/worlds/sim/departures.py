@@ -48,7 +48,7 @@ class Departures:
     happened: dict[tuple[str, int], Departure] = field(default_factory=dict)
     _streams: dict[str, RandomStream] = field(default_factory=dict)
 
-    def at(self, place: str, number: int, shape: Shape) -> Departure | None:
+    def decide_fault(self, place: str, number: int, shape: Shape) -> Departure | None:
         """Decide whether one event, such as sending a datagram, is lost, duplicated or delayed.
 
         Returns that fault and records it, or returns None if the event is unaffected. `place` and `number`

@@ -132,7 +132,7 @@ class Disk:
         self._check_writable(name)
         file = self._files.setdefault(_check_file_name(name), _File())
         if self.condition == "full" and data:
-            file.apply(_Change("append", bytes(data[: self._random_below(len(data))])))
+            file.apply(_Change("append", bytes(data[: self._draw_integer_below(len(data))])))
             raise _make_os_error(errno.ENOSPC, name)
         file.apply(_Change("append", bytes(data)))
 
@@ -169,7 +169,7 @@ class Disk:
         await self._await_sync_latency()
         del self._replacing[name]
         if self.condition == "failing":
-            if self._random_below(2):  # it was the directory's flush that failed
+            if self._draw_integer_below(2):  # it was the directory's flush that failed
                 self._files.setdefault(name, _File()).apply(change)
             raise _make_os_error(errno.EIO, name)
         file = self._files.setdefault(name, _File())
@@ -195,7 +195,7 @@ class Disk:
         self._syncs += 1
         duration_ns = SYNC_NS
         shape = SLOW if self.condition == "slow" else ORDINARY
-        departure = self._departures.at(self._place, self._syncs, shape)
+        departure = self._departures.decide_fault(self._place, self._syncs, shape)
         if departure is not None:
             duration_ns += departure.delay_ns
         await asyncio.sleep(duration_ns / 1e9)
@@ -221,7 +221,7 @@ class Disk:
         are kept.
         """
         for name, change in self._replacing.items():
-            if self._random_below(2):
+            if self._draw_integer_below(2):
                 self._files.setdefault(name, _File()).apply(change)
         self._replacing.clear()
 
@@ -253,8 +253,8 @@ class Disk:
         file = self._files.get(name)
         if file is None or not file.durable:
             return None
-        at = self._random_below(len(file.durable))
-        file.durable[at] ^= 1 << self._random_below(8)
+        at = self._draw_integer_below(len(file.durable))
+        file.durable[at] ^= 1 << self._draw_integer_below(8)
         file.rebuild_content()
         return at
 
@@ -269,8 +269,8 @@ class Disk:
         )
         if file is None or file.durable is None or sectors < 2:
             return None
-        source = self._random_below(sectors)
-        target = (source + 1 + self._random_below(sectors - 1)) % sectors
+        source = self._draw_integer_below(sectors)
+        target = (source + 1 + self._draw_integer_below(sectors - 1)) % sectors
         source_at, target_at = source * SECTOR_BYTES, target * SECTOR_BYTES
         file.durable[target_at : target_at + SECTOR_BYTES] = file.durable[
             source_at : source_at + SECTOR_BYTES
@@ -281,20 +281,20 @@ class Disk:
 
     def _draw_contents_after_power_cut(self, file: _File) -> bytearray | None:
         """Draw the contents that the file has after a power cut, or None if it is gone."""
-        survivors = self._random_below(len(file.changes) + 1)
+        survivors = self._draw_integer_below(len(file.changes) + 1)
         left = file.durable
         for change in file.changes[:survivors]:
             left = _apply_change(left, change)
         if survivors < len(file.changes):
             change = file.changes[survivors]
-            if change.kind == "append" and self._random_below(2):
+            if change.kind == "append" and self._draw_integer_below(2):
                 left = bytearray() if left is None else left
                 left += self._draw_torn_write(change.data, len(left))
         return left
 
     def _draw_torn_write(self, data: bytes, offset: int) -> bytes:
-        if self._random_below(2):
-            return data[: self._random_below(len(data) + 1)]
+        if self._draw_integer_below(2):
+            return data[: self._draw_integer_below(len(data) + 1)]
         return self._zero_sectors(data, offset)
 
     def _zero_sectors(self, data: bytes, offset: int) -> bytes:
@@ -303,12 +303,12 @@ class Disk:
         begin = 0
         while begin < len(data):
             end = min(len(data), begin + SECTOR_BYTES - (offset + begin) % SECTOR_BYTES)
-            if self._random_below(2):
+            if self._draw_integer_below(2):
                 left[begin:end] = bytes(end - begin)
             begin = end
         return bytes(left)
 
-    def _random_below(self, limit: int) -> int:
+    def _draw_integer_below(self, limit: int) -> int:
         """Return a random integer from 0 to `limit` - 1.
 
         The result depends on the current virtual time, but not on how many numbers were drawn at earlier

@@ -27,8 +27,8 @@ _IGNORED_OPTIONS = frozenset(
 class Endpoints(asyncio.BaseEventLoop):
     """The part of the simulated event loop that creates connections, servers and datagram endpoints."""
 
-    def refuse(self, call: str, use: str) -> NotSimulated:
-        """Return a NotSimulated error saying that `call` is unavailable, and that `use` is the alternative."""
+    def refuse_unsimulated_call(self, call: str, use: str) -> NotSimulated:
+        """Return a NotSimulated error saying that `call` is unavailable, and suggesting `use` instead."""
         raise NotImplementedError
 
     async def create_connection(  # type: ignore[override]
@@ -92,10 +92,10 @@ class Endpoints(asyncio.BaseEventLoop):
         """
         process = current_process()
         if process is None or process.network is None:
-            raise self.refuse(call, "Cluster.connect, from outside of the processes")
+            raise self.refuse_unsimulated_call(call, "Cluster.connect, from outside of the processes")
         for name, value in options.items():
             if value and name not in _IGNORED_OPTIONS:
-                raise self.refuse(f"{call}({name}=...)", "plain streams and datagrams")
+                raise self.refuse_unsimulated_call(f"{call}({name}=...)", "plain streams and datagrams")
         return process.network
 
 
@@ -120,10 +120,10 @@ _REFUSED = {
 
 
 def _make_refusing_method(name: str, use: str) -> Callable[..., NoReturn]:
-    def refuse(self: Endpoints, *args: Any, **kwargs: Any) -> NoReturn:
-        raise self.refuse(f"loop.{name}", use)
+    def raise_not_simulated(self: Endpoints, *args: Any, **kwargs: Any) -> NoReturn:
+        raise self.refuse_unsimulated_call(f"loop.{name}", use)
 
-    return refuse
+    return raise_not_simulated
 
 
 for _use, _names in _REFUSED.items():

@@ -202,7 +202,7 @@ class SimulatedLoop(Endpoints):
             self._failure = error
             self._stopping = True
 
-    def refuse(self, call: str, use: str) -> NotSimulated:
+    def refuse_unsimulated_call(self, call: str, use: str) -> NotSimulated:
         """Return a NotSimulated error saying that `call` is unavailable, and that `use` is the alternative.
 
         If a simulated process made the call, this also makes the simulation fail with that error.
@@ -215,7 +215,7 @@ class SimulatedLoop(Endpoints):
         return error
 
     @contextmanager
-    def as_harness(self) -> Iterator[None]:
+    def run_as_harness(self) -> Iterator[None]:
         """Treat the code in the block as the harness's, even if a simulated process called it.
 
         The sandbox's restrictions then do not apply to it.
@@ -371,7 +371,7 @@ class SimulatedLoop(Endpoints):
 
     def stop(self) -> None:
         if self.running is not None:
-            raise self.refuse("loop.stop", "a return from its `main`, or os._exit")
+            raise self.refuse_unsimulated_call("loop.stop", "a return from its `main`, or os._exit")
         super().stop()
 
     # --- Time
@@ -403,7 +403,7 @@ class SimulatedLoop(Endpoints):
         *args: Any,
         context: contextvars.Context | None = None,
     ) -> Callback:
-        return self.at(self.now_ns + round(delay * 1e9), callback, *args, context=context)
+        return self.call_at_ns(self.now_ns + round(delay * 1e9), callback, *args, context=context)
 
     def call_at(  # type: ignore[override]
         self,
@@ -412,9 +412,9 @@ class SimulatedLoop(Endpoints):
         *args: Any,
         context: contextvars.Context | None = None,
     ) -> Callback:
-        return self.at(round(when * 1e9), callback, *args, context=context)
+        return self.call_at_ns(round(when * 1e9), callback, *args, context=context)
 
-    def at(
+    def call_at_ns(
         self,
         when_ns: int,
         callback: Callable[..., object],

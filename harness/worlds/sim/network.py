@@ -73,24 +73,24 @@ class Network:
         self.hosts[host.name] = host
         self._by_address[host.address] = host
 
-    def get_wire(self, source: Host, target: Host) -> Wire:
+    def get_link(self, source: Host, target: Host) -> Wire:
         """Return the one-way link from `source` to `target`, creating it on first use.
 
         `source` and `target` may be the same host.
         """
         wire = source.wires.get(target)
         if wire is None:
-            wire = self._create_wire(source, target)
+            wire = self._create_link(source, target)
             if target is not source:
-                wire.back = self._create_wire(target, source)
+                wire.back = self._create_link(target, source)
                 wire.back.back = wire
         return wire
 
-    def list_wires(self) -> list[Wire]:
+    def list_used_links(self) -> list[Wire]:
         """Return all one-way links between hosts that have been used so far."""
         return [wire for host in (*self.hosts.values(), self.outside) for wire in host.wires.values()]
 
-    def _create_wire(self, source: Host, target: Host) -> Wire:
+    def _create_link(self, source: Host, target: Host) -> Wire:
         wire = source.wires[target] = Wire(source, target, self._choose_latency_ns(source, target))
         link = (source.name, target.name)
         wire.cut, wire.cut_since_ns = link in self._cut, self.loop.now_ns
@@ -127,7 +127,7 @@ class Network:
             for target, wire in source.wires.items():
                 wire.set_shape(self._shapes.get((source.name, target.name), ORDINARY))
 
-    def probe(self, link: Link, count: int) -> int:
+    def estimate_arrivals(self, link: Link, count: int) -> int:
         """Return how many of `count` datagrams would cross the link on average, without sending any.
 
         Sending them would break replays: a scenario identifies lost and delayed datagrams by their sequence
@@ -189,7 +189,7 @@ class Network:
         self, source: Host, factory: Callable[[], asyncio.BaseProtocol], address: Address
     ) -> tuple[ConnectionEnd, asyncio.BaseProtocol]:
         """Open a connection from `source`, owned by the calling process or the harness."""
-        wire = self.get_wire(source, self.find_host_by_address(address[0], source))
+        wire = self.get_link(source, self.find_host_by_address(address[0], source))
         began_ns = self.loop.now_ns
         for try_ns in CONNECT_TRIES_NS:
             await self._sleep_until(began_ns + try_ns)
@@ -365,16 +365,16 @@ class DatagramSocket(asyncio.DatagramTransport):
         if len(data) > DATAGRAM_BYTES_MAX:
             self._protocol.error_received(OSError(errno.EMSGSIZE, os.strerror(errno.EMSGSIZE)))
             return
-        wire = source.wires.get(target) or network.get_wire(source, target)
+        wire = source.wires.get(target) or network.get_link(source, target)
         arrival_ns = loop.now_ns + wire.latency_ns
         wire.datagrams += 1
-        departure = network.departures.at(wire.datagram_place, wire.datagrams, wire.shape)
+        departure = network.departures.decide_fault(wire.datagram_place, wire.datagrams, wire.shape)
         if departure is not None:
             if departure.kind == "lost":
                 return
             later_ns = arrival_ns + departure.delay_ns
             if departure.kind == "twice":
-                loop.at(later_ns, self._handle_arrival, wire, (host, port), data, context=_KERNEL)
+                loop.call_at_ns(later_ns, self._handle_arrival, wire, (host, port), data, context=_KERNEL)
             else:
                 arrival_ns = later_ns
         loop.schedule(Callback(arrival_ns, self._handle_arrival, (wire, (host, port), data), _KERNEL, None))

@@ -66,7 +66,7 @@ class LogFile:
 
     def _shorten_if_too_large(self) -> None:
         self._unchecked = 0
-        with self._loop.as_harness():  # the sandbox would refuse these files to the writing process
+        with self._loop.run_as_harness():  # the sandbox would refuse these files to the writing process
             harness_context().run(node_logs.shorten_log, self._path)
 
 

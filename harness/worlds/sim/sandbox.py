@@ -137,7 +137,7 @@ class AsyncioRunCalled(BaseException):
 
 
 @contextmanager
-def isolate(loop: SimulatedLoop) -> Iterator[None]:
+def isolate_processes(loop: SimulatedLoop) -> Iterator[None]:
     """Isolate the simulated processes of `loop` from the real machine, for the duration of the block.
 
     Their calls for the time, random numbers and the like are simulated. Other calls raise NotSimulated.
@@ -215,7 +215,7 @@ def _find_random_generator() -> random.Random | None:
 
 def _make_not_simulated_error(call: str, use: str) -> BaseException:
     assert _sandboxed_loop is not None
-    return _sandboxed_loop.refuse(call, use)
+    return _sandboxed_loop.refuse_unsimulated_call(call, use)
 
 
 def _list_replacements() -> Iterator[tuple[Any, str, Any]]:
@@ -225,8 +225,8 @@ def _list_replacements() -> Iterator[tuple[Any, str, Any]]:
             if hasattr(holder, name):
                 yield holder, name, _make_refusing_wrapper(holder, name, use)
     for name in CLOCKS:
-        yield time, name, _make_clock(name, 1e9)
-        yield time, f"{name}_ns", _make_clock(f"{name}_ns", 1)
+        yield time, name, _make_time_function(name, 1e9)
+        yield time, f"{name}_ns", _make_time_function(f"{name}_ns", 1)
     for name, arguments_max in DEFAULT_TO_NOW.items():
         yield time, name, _make_time_conversion_wrapper(name, arguments_max)
     for name in RANDOM_FUNCTIONS:
@@ -284,7 +284,7 @@ def _make_seeded_wrapper(holder: Any, name: str, draw: Callable[..., Any]) -> Ca
     return call_seeded_or_real
 
 
-def _make_clock(name: str, unit: float) -> Callable[[], float]:
+def _make_time_function(name: str, unit: float) -> Callable[[], float]:
     """Return a replacement for the function `time.<name>` that reads the calling process's simulated clock.
 
     `unit` is the number of nanoseconds in one unit of the result. The harness still gets the real time.

@@ -136,7 +136,7 @@ class ConnectionEnd(asyncio.Transport):
 
     def set_protocol(self, protocol: asyncio.BaseProtocol) -> None:
         if isinstance(protocol, asyncio.BufferedProtocol):
-            raise self._loop.refuse("a stream with a BufferedProtocol", "Protocol")
+            raise self._loop.refuse_unsimulated_call("a stream with a BufferedProtocol", "Protocol")
         self._protocol = cast(asyncio.Protocol, protocol)
 
     def is_closing(self) -> bool:
@@ -228,7 +228,7 @@ class ConnectionEnd(asyncio.Transport):
             self._update_flow_control()
 
     def _draw_delay_ns(self, wire: Wire) -> int:
-        departure = self._network.departures.at(wire.segment_place, wire.segments, wire.shape)
+        departure = self._network.departures.decide_fault(wire.segment_place, wire.segments, wire.shape)
         if departure is None or departure.kind == "twice":  # the kernel drops duplicates
             return 0
         if departure.kind == "late":
@@ -249,7 +249,9 @@ class ConnectionEnd(asyncio.Transport):
                 self._stuck = True
                 self._stuck_since_ns = self._loop.now_ns
                 self._retransmit_ns = RETRANSMIT_NS_MIN
-                self._loop.at(self._loop.now_ns + RETRANSMIT_NS_MIN, self._retransmit, context=_KERNEL)
+                self._loop.call_at_ns(
+                    self._loop.now_ns + RETRANSMIT_NS_MIN, self._retransmit, context=_KERNEL
+                )
 
     def _transfer_next_segment(self) -> None:
         """Hand the first segment in flight to the peer, and process its acknowledgement."""
@@ -266,7 +268,7 @@ class ConnectionEnd(asyncio.Transport):
             self._heard_ns = loop.now_ns
         elif self._unacknowledged_since_ns is None:
             self._unacknowledged_since_ns = loop.now_ns
-            loop.at(loop.now_ns + UNACKNOWLEDGED_NS_MAX, self._check_ack_timeout, context=_KERNEL)
+            loop.call_at_ns(loop.now_ns + UNACKNOWLEDGED_NS_MAX, self._check_ack_timeout, context=_KERNEL)
         if peer._gone:
             return
         peer._heard_ns = loop.now_ns
@@ -293,7 +295,7 @@ class ConnectionEnd(asyncio.Transport):
                 self._transfer_next_segment()
             self._retransmit_ns *= 2
             again_ns = min(loop.now_ns + self._retransmit_ns, self._stuck_since_ns + UNACKNOWLEDGED_NS_MAX)
-            loop.at(again_ns, self._retransmit, context=_KERNEL)
+            loop.call_at_ns(again_ns, self._retransmit, context=_KERNEL)
 
     def _check_ack_timeout(self) -> None:
         """Time out the connection if the peer's acknowledgements have been blocked for too long.
@@ -313,7 +315,7 @@ class ConnectionEnd(asyncio.Transport):
         else:  # healed and cut again, so the timeout restarts from the new cut
             self._unacknowledged_since_ns = back.cut_since_ns
             again_ns = back.cut_since_ns + UNACKNOWLEDGED_NS_MAX
-            self._loop.at(again_ns, self._check_ack_timeout, context=_KERNEL)
+            self._loop.call_at_ns(again_ns, self._check_ack_timeout, context=_KERNEL)
 
     def _update_flow_control(self) -> None:
         """Pause or resume the protocol's writing when the write buffer crosses its limits."""
@@ -333,7 +335,7 @@ class ConnectionEnd(asyncio.Transport):
         """Start the keep-alive timer, because the peer may have become unreachable."""
         if not self._keep_alive_pending and not self._gone:
             self._keep_alive_pending = True
-            self._loop.at(self._loop.now_ns + IDLE_NS_MAX, self._send_keep_alive, context=_KERNEL)
+            self._loop.call_at_ns(self._loop.now_ns + IDLE_NS_MAX, self._send_keep_alive, context=_KERNEL)
 
     def _send_keep_alive(self) -> None:
         """Send a keep-alive probe if the connection has been idle for long enough, and otherwise reschedule
@@ -342,9 +344,9 @@ class ConnectionEnd(asyncio.Transport):
         if self._gone:
             return
         if loop.now_ns < self._heard_ns + IDLE_NS_MAX:
-            loop.at(self._heard_ns + IDLE_NS_MAX, self._send_keep_alive, context=_KERNEL)
+            loop.call_at_ns(self._heard_ns + IDLE_NS_MAX, self._send_keep_alive, context=_KERNEL)
         elif not self.wire.is_open_both_ways():
-            loop.at(
+            loop.call_at_ns(
                 loop.now_ns + IDLE_NS_MAX, self._handle_keep_alive_timeout, self._heard_ns, context=_KERNEL
             )
         elif self.peer._gone:
@@ -448,7 +450,7 @@ class ConnectionEnd(asyncio.Transport):
         if not self._gone:
             self._remove_from_host()
             arrival_ns = max(self._last_arrival_ns, self._loop.now_ns + self.wire.latency_ns)
-            self._loop.at(arrival_ns, self._deliver_reset, context=_KERNEL)
+            self._loop.call_at_ns(arrival_ns, self._deliver_reset, context=_KERNEL)
 
     def _deliver_reset(self) -> None:
         if self.wire.is_open():

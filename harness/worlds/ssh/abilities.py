@@ -11,7 +11,7 @@ from splitbrain.harness.worlds.links import reset
 from splitbrain.harness.worlds.ssh import boot, own_clock, shaping
 
 
-class Limitations(NamedTuple):
+class HostLimitations(NamedTuple):
     """The reasons why a host does not support each kind of fault."""
 
     links: list[str]
@@ -24,14 +24,14 @@ class Limitations(NamedTuple):
     """Why connection resets are unavailable, or None."""
 
 
-def find_limitations(own_clock_: bool) -> Limitations:
+def find_limitations(own_clock_: bool) -> HostLimitations:
     """Test which faults this host supports, and return the reasons why the others are unavailable.
 
     If `own_clock_` is true, test whether the system clock can be set. Otherwise test whether the clocks of
     single processes can be skewed.
     """
     clocks = own_clock.why_unavailable() if own_clock_ else vdso.why_unavailable()
-    return Limitations(
+    return HostLimitations(
         list(shaping.why_unavailable()), clocks, fuse.why_unavailable(), reset.why_unavailable()
     )
 

@@ -41,7 +41,7 @@ def as_socket(program: RemoteProgram, kind: Mapping[str, Any], log: Path) -> soc
         close(program.channel)
 
     def relay_from_host() -> None:
-        offered: dict[str, upload.Directory] = {}
+        offered: dict[str, upload.DirectoryToUpload] = {}
         with suppress(EOFError, OSError):
             while True:
                 channel, data = read_frame(program.read)
@@ -72,10 +72,10 @@ def as_socket(program: RemoteProgram, kind: Mapping[str, Any], log: Path) -> soc
 
 
 def _serve_import(
-    request: Mapping[str, str], kind: Mapping[str, Any], offered: dict[str, upload.Directory]
+    request: Mapping[str, str], kind: Mapping[str, Any], offered: dict[str, upload.DirectoryToUpload]
 ) -> bytes:
     if "folder" in request:
-        return offered[request["folder"]].archive()
+        return offered[request["folder"]].build_archive()
     directory = upload.make_client_directory(request["module"], kind)
     if directory is None:
         return b"null"

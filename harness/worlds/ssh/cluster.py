@@ -46,7 +46,7 @@ from splitbrain.harness.worlds.real.threads import create_on_thread, run_on_thre
 from splitbrain.harness.worlds.resources import RESOURCE_CAPABILITIES
 from splitbrain.harness.worlds.ssh import abilities, hosts, leftovers, program, shaping, upload, watchdog
 from splitbrain.harness.worlds.ssh import client_proxy as ssh_client_proxy
-from splitbrain.harness.worlds.ssh.abilities import Limitations
+from splitbrain.harness.worlds.ssh.abilities import HostLimitations
 from splitbrain.harness.worlds.ssh.connection import ConnectionLost, Remote, as_socket, close
 from splitbrain.harness.worlds.ssh.line import RunEnded, WatchdogStream
 from splitbrain.harness.worlds.ssh.program import LaunchPlan, RemoteProgram
@@ -96,13 +96,13 @@ class Ssh:
         return None
 
     def places(self) -> Sequence[str]:
-        return [host.name for host in self._hosts()]
+        return [host.name for host in self._list_hosts()]
 
     def besides(self) -> frozenset[str]:
         return _find_extra_capabilities(self._get_limitations(), self._sets_host_clocks)
 
-    def _get_limitations(self) -> Sequence[Limitations]:
-        return _probe_hosts(tuple(self._hosts()), self._sets_host_clocks)
+    def _get_limitations(self) -> Sequence[HostLimitations]:
+        return _probe_hosts(tuple(self._list_hosts()), self._sets_host_clocks)
 
     @property
     def _sets_host_clocks(self) -> bool:
@@ -113,7 +113,7 @@ class Ssh:
         return reported is not None
 
     def forbidden(self) -> Mapping[str, str]:
-        there = self._hosts()
+        there = self._list_hosts()
         return {
             capability: f"{host.name}: {why}"
             for host, lacking in zip(there, self._get_limitations(), strict=True)
@@ -131,7 +131,7 @@ class Ssh:
         ways = {f"netfilter's queues, since {one.links[0]}" if one.links else "netem" for one in lacking}
         return " and ".join(sorted(ways))
 
-    def _hosts(self) -> Sequence[hosts.Host]:
+    def _list_hosts(self) -> Sequence[hosts.Host]:
         return self._load_host_list().hosts
 
     def _load_host_list(self) -> hosts.HostList:
@@ -173,16 +173,18 @@ class Ssh:
 
 
 @functools.cache
-def _probe_hosts(there: tuple[hosts.Host, ...], own_clocks: bool) -> Sequence[Limitations]:
+def _probe_hosts(there: tuple[hosts.Host, ...], own_clocks: bool) -> Sequence[HostLimitations]:
     """Test which faults each host supports. Raises SetupError if a host is unreachable."""
 
-    def probe_host(host: hosts.Host) -> Limitations:
+    def probe_host(host: hosts.Host) -> HostLimitations:
         remote = Remote(host.name, host)
         try:
             order = LaunchPlan([upload.make_harness_directory()], abilities.__name__, own_clocks)
-            return Limitations(*program.start(remote, lambda reported: order, lambda line: None).read_json())
+            return HostLimitations(
+                *program.start(remote, lambda reported: order, lambda line: None).read_json()
+            )
         except ConnectionLost as error:
-            remote.fail(str(error))
+            remote.raise_setup_error(str(error))
         finally:
             remote.close()
 
@@ -190,7 +192,7 @@ def _probe_hosts(there: tuple[hosts.Host, ...], own_clocks: bool) -> Sequence[Li
         return list(threads.map(probe_host, there))
 
 
-def _find_extra_capabilities(lacking: Iterable[Limitations], own_clocks: bool) -> frozenset[str]:
+def _find_extra_capabilities(lacking: Iterable[HostLimitations], own_clocks: bool) -> frozenset[str]:
     """Return the optional capabilities that every host supports. `lacking` has the limitations of each host.
 
     `own_clocks` says whether clock faults set the hosts' system clocks, instead of skewing single processes.
@@ -228,7 +230,7 @@ class _HostInfo:
     """The Python packages that the system needs on the host."""
 
     @cached_property
-    def agent_directories(self) -> Sequence[upload.Directory]:
+    def agent_directories(self) -> Sequence[upload.DirectoryToUpload]:
         """The directories to upload before Python programs can run on this host.
 
         They hold splitbrain's reference system, and the packages that the system under test needs.
@@ -354,18 +356,18 @@ class SshCluster(DiskFaultCluster):
         try:
             relay, greeting = open_relay(again=False)
         except (ConnectionLost, RunEnded) as error:
-            remote.fail(str(error))
+            remote.raise_setup_error(str(error))
         off = greeting["clock"] - time.time()
         if abs(off) > _CLOCK_SECONDS_MAX:
             self._tell(
                 f"{remote}: its clock is {abs(off):,.0f} s {'ahead' if off > 0 else 'behind'}, and its log "
                 "with it: sudo timedatectl set-ntp true"
             )
-        line = WatchdogStream(remote, relay, lambda: open_relay()[0], self._log)
+        line = WatchdogStream(remote, relay, lambda: open_relay()[0], self._report_and_log)
         try:
             read_frame(line.read)
         except EOFError:
-            remote.fail(f"nothing can be run there: {line.why}")
+            remote.raise_setup_error(f"nothing can be run there: {line.why}")
         self._lines[node] = line
         self._ends[node] = HarnessEnd(line)
         source_address = self._test_direct_route(remote, greeting)
@@ -404,7 +406,7 @@ class SshCluster(DiskFaultCluster):
             return None
         return source_address if word.decode(errors="replace") == greeting["word"] else None
 
-    def _log(self, line: str) -> None:
+    def _report_and_log(self, line: str) -> None:
         self._tell(line)
         with (self._directory / "ssh.log").open("a") as log:
             log.write(f"{time.strftime('%H:%M:%S')} {line}\n")
@@ -455,7 +457,7 @@ class SshCluster(DiskFaultCluster):
         if dialled in own:
             return dialled
         if len(own) != 1:
-            remote.fail(
+            remote.raise_setup_error(
                 f"where do the other nodes find it ({', '.join(own) or 'nowhere'})? Say address=... "
                 "behind it, in a file for --hosts"
             )
@@ -492,7 +494,7 @@ class SshCluster(DiskFaultCluster):
     # --- Processes
 
     def enter(self, node: str) -> str:
-        return f"{shlex.join(self._remotes[node].host.ssh('-t'))} sh"
+        return f"{shlex.join(self._remotes[node].host.build_ssh_command('-t'))} sh"
 
     def python(self, node: str) -> Sequence[str]:
         path = "PYTHONPATH=" + ":".join(folder.path for folder in self._machines[node].agent_directories)
@@ -536,7 +538,7 @@ class SshCluster(DiskFaultCluster):
             LaunchPlan(self._machines[node].agent_directories),
         )
         try:
-            program.retry(remote, lambda: program.start(remote, lambda host: order, self._tell).end())
+            program.retry(remote, lambda: program.start(remote, lambda host: order, self._tell).await_exit())
         finally:
             remote.close()
 
@@ -607,8 +609,8 @@ class SshCluster(DiskFaultCluster):
         else:
             await self._hosts[node].request({"op": "date", "offset": skew.offset})
 
-    def _get_limitations(self, node: str) -> Limitations:
-        return Limitations(*self._machines[node].greeting["lacking"])
+    def _get_limitations(self, node: str) -> HostLimitations:
+        return HostLimitations(*self._machines[node].greeting["lacking"])
 
     async def connect(
         self, factory: Callable[[], asyncio.Protocol], node: str, port: int
@@ -627,7 +629,7 @@ class SshCluster(DiskFaultCluster):
             raise
 
     def _open_tunnel(self, node: str, port: int) -> socket.socket:
-        return as_socket(self._remotes[node].dial(self.address(node), port))
+        return as_socket(self._remotes[node].open_forwarded_connection(self.address(node), port))
 
     async def _start_client_host(self, at: str | None) -> ClientHost:
         log = self._directory / "clients.log"
@@ -636,7 +638,7 @@ class SshCluster(DiskFaultCluster):
             return await ClientHost.from_socket(sock, log, path=())
         for node in self.nodes:
             if self._machines[node].direct != self.address(node):
-                self._remotes[node].fail(
+                self._remotes[node].raise_setup_error(
                     f"clients with sockets of their own do not reach {self.address(node)} from this machine: "
                     "run the harness in the nodes' network, or make them `at` a node"
                 )

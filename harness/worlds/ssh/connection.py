@@ -28,7 +28,7 @@ _CHUNK_BYTES = 1 << 16
 
 
 class ConnectionLost(Exception):
-    """An error raised when the SSH connection to a host is lost or cannot be opened. A retry may succeed."""
+    """A temporary error: the SSH connection to a host was lost, or could not be opened."""
 
 
 class _UntrustedKey(Exception):
@@ -43,7 +43,7 @@ class _HostKeyCheck:
         self._known = known_hosts.find(host)
 
     def make_transport(self, sock: Any, **options: Any) -> Any:
-        """Return a paramiko transport that prefers the types of host key that known_hosts lists for the host."""
+        """Return a paramiko transport that prefers the key types that known_hosts lists for the host."""
         import paramiko
 
         types = {kind for kind, _ in self._known.plain}
@@ -100,12 +100,12 @@ class Remote:
     def __str__(self) -> str:
         return self.node if self.node == self.host.name else f"{self.node} ({self.host.name})"
 
-    def fail(self, why: str) -> NoReturn:
+    def raise_setup_error(self, why: str) -> NoReturn:
         raise SetupError(f"{self}: {why}")
 
     # --- The connection
 
-    def transport(self) -> Any:
+    def get_or_open_transport(self) -> Any:
         """Return the paramiko transport, reconnecting if necessary.
 
         Raises SetupError if authentication or the host key check fails, and ConnectionLost if the host is
@@ -121,14 +121,14 @@ class Remote:
                 self._answered = True
             return self._client.get_transport()
 
-    def drop(self) -> None:
+    def close_for_reconnect(self) -> None:
         """Close an unresponsive connection, so that the next call reconnects."""
         with self._lock:
             self._close_client()
 
     def close(self) -> None:
         self._closed = True
-        self.drop()
+        self.close_for_reconnect()
         self.threads.shutdown(wait=False)
 
     def _close_client(self) -> None:
@@ -185,7 +185,7 @@ class Remote:
 
     def _close_and_fail(self, client: Any, why: str) -> NoReturn:
         client.close()
-        self.fail(why)
+        self.raise_setup_error(why)
 
     def _open_socket(self, host: Host) -> Any:
         """Return a socket to the host's SSH server: direct, through a jump host, or through a
@@ -209,17 +209,17 @@ class Remote:
             self.peer = sock.getpeername()[0]
         return sock
 
-    def dial(self, address: str, port: int) -> Any:
+    def open_forwarded_connection(self, address: str, port: int) -> Any:
         """Open a forwarded TCP connection from the host to `address` and `port`. Raises OSError."""
         import paramiko
 
         try:
-            return self.transport().open_channel(
+            return self.get_or_open_transport().open_channel(
                 "direct-tcpip", (address, port), ("", 0), timeout=CONNECT_SECONDS
             )
         except paramiko.ChannelException as error:
             if error.code == 1:  # RFC 4254, 5.1: administratively prohibited
-                self.fail(
+                self.raise_setup_error(
                     "its SSH server forbids forwarding: AllowTcpForwarding yes, in /etc/ssh/sshd_config"
                 )
             raise ConnectionRefusedError(str(error)) from error

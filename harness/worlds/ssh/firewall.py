@@ -29,7 +29,7 @@ _SILENCING = (("_deaf", _PLACE, "-i"), ("_dumb", ("raw", "OUTPUT"), "-o"))
 class Firewall(Protocol):
     """The packet filter rules with which one run cuts the links to this host."""
 
-    def drop(self, senders: Sequence[str]) -> None:
+    def drop_packets_from(self, senders: Sequence[str]) -> None:
         """Drop incoming packets from the addresses `senders`, and stop dropping those from all others.
 
         If this raises OSError, nothing changed.
@@ -91,7 +91,7 @@ class _NftablesFirewall:
             """
         )
 
-    def drop(self, senders: Sequence[str]) -> None:
+    def drop_packets_from(self, senders: Sequence[str]) -> None:
         commands = ""
         for name, six in (("deaf4", False), ("deaf6", True)):
             commands += f"flush set {self._table} {name}\n"
@@ -140,8 +140,8 @@ class _IptablesFirewall:
         self._chain = iptables.Chain(f"{_NAME}{run}", *_PLACE, ports)
         self._silencing: list[iptables.Chain] = []
 
-    def drop(self, senders: Sequence[str]) -> None:
-        self._chain.write([(address, f"-s {address} -j DROP") for address in senders])
+    def drop_packets_from(self, senders: Sequence[str]) -> None:
+        self._chain.set_rules([(address, f"-s {address} -j DROP") for address in senders])
 
     def set_disconnected(self, silent: bool) -> None:
         if not self._silencing:
@@ -151,7 +151,7 @@ class _IptablesFirewall:
             ]
         for chain, (_, _, interface) in zip(self._silencing, _SILENCING, strict=True):
             drop = f"! {interface} lo -j DROP"
-            chain.write([("0.0.0.0", drop), ("::", drop)] if silent else [])
+            chain.set_rules([("0.0.0.0", drop), ("::", drop)] if silent else [])
 
     @staticmethod
     def list_runs() -> list[str]:

@@ -44,7 +44,7 @@ class Host:
         """Return the line that the command `splitbrain hosts` prints for this host."""
         return f"{self.name} {self.user}@{self.endpoint}"
 
-    def ssh(self, *options: str) -> list[str]:
+    def build_ssh_command(self, *options: str) -> list[str]:
         """Return an ssh command line that connects to this host in the same way as the harness does."""
         words = ["ssh", *options, "-p", str(self.port)]
         for key in self.keys:
@@ -56,7 +56,7 @@ class Host:
             settings["HostKeyAlias"] = self.key_alias
         command = self.command
         if command is None and self.jump is not None:
-            command = shlex.join(self.jump.ssh("-W", self.endpoint))
+            command = shlex.join(self.jump.build_ssh_command("-W", self.endpoint))
         if command is not None:
             settings["ProxyCommand"] = command.replace("%", "%%")
         for name, value in settings.items():

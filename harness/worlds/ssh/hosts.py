@@ -23,7 +23,7 @@ from splitbrain.harness.worlds import SetupError
 from splitbrain.harness.worlds.ssh import inventory_files, openssh, ssh_config
 from splitbrain.harness.worlds.ssh.host import Host
 from splitbrain.harness.worlds.ssh.host_files import check_host_count, quote, read_text
-from splitbrain.harness.worlds.ssh.inventory_hosts import Candidate, InventoryHosts
+from splitbrain.harness.worlds.ssh.inventory_hosts import CandidateHost, InventoryHosts
 
 __all__ = ["Host", "HostList", "import_paramiko", "load", "read"]
 
@@ -72,7 +72,7 @@ def load(value: str, *, may_query_dns: bool = True) -> HostList:
     """
     notes: list[str] = []
     try:
-        with openssh.Resolver(notes, may_query_dns=may_query_dns) as resolver:
+        with openssh.SshHostResolver(notes, may_query_dns=may_query_dns) as resolver:
             return _HostsOptionParser(f"--hosts={value}", resolver, notes).read(value)
     except OSError as error:
         raise SetupError(f"{error.filename or value}: it cannot be read: {error.strerror}") from error
@@ -81,7 +81,7 @@ def load(value: str, *, may_query_dns: bool = True) -> HostList:
 class _HostsOptionParser:
     """The parser of one `--hosts` value, which turns it into a list of hosts."""
 
-    def __init__(self, where: str, resolver: openssh.Resolver, notes: list[str]) -> None:
+    def __init__(self, where: str, resolver: openssh.SshHostResolver, notes: list[str]) -> None:
         self._where = where
         self._resolver = resolver
         self._notes = notes
@@ -111,7 +111,7 @@ class _HostsOptionParser:
         if twice := sorted({name for name in names if names.count(name) > 1}):
             raise SetupError(f"{self._where}: {', '.join(twice)} is there twice")
         return self._resolve_candidates(
-            [Candidate(one.destination, one, self._where) for one in targets], names
+            [CandidateHost(one.destination, one, self._where) for one in targets], names
         )
 
     def _read_file(self, path: Path, selection: Sequence[str]) -> list[Host]:
@@ -125,7 +125,7 @@ class _HostsOptionParser:
         for name in groups:
             if any(map(_BASTION_GROUP.fullmatch, groups[name])):
                 self._resolver.bastions.add((name, None))
-        self._find_bastions(groups.keys() - set(names), inventory.make_candidate)
+        self._record_bastions(groups.keys() - set(names), inventory.make_candidate)
         return self._resolve_candidates(
             [one for one in map(inventory.make_candidate, names) if one is not None], selection
         )
@@ -148,8 +148,10 @@ class _HostsOptionParser:
         names = self._select_hosts(dict.fromkeys(declared, ()), selection)
         if not names:
             self._notes.append(f"if its Host lines are patterns, add the names: {path}:db1,db2")
-        candidates = {name: Candidate(name, openssh.Target(name, (), path), str(path)) for name in declared}
-        self._find_bastions(declared.keys() - set(names), candidates.get)
+        candidates = {
+            name: CandidateHost(name, openssh.SshArguments(name, (), path), str(path)) for name in declared
+        }
+        self._record_bastions(declared.keys() - set(names), candidates.get)
         hosts: list[Host] = []
         first: dict[object, Host] = {}
         for host in self._resolve_candidates([candidates[name] for name in names], selection):
@@ -189,7 +191,9 @@ class _HostsOptionParser:
                 chosen = chosen - matching if pattern[0] == "!" else chosen | matching
         return [name for name in groups if name in chosen]
 
-    def _find_bastions(self, unselected: Iterable[str], find: Callable[[str], Candidate | None]) -> None:
+    def _record_bastions(
+        self, unselected: Iterable[str], find: Callable[[str], CandidateHost | None]
+    ) -> None:
         """Record the jump hosts (bastions) through which the `unselected` hosts are reached.
 
         A host that the user did select may be one of these jump hosts, and must be recognized as such. `find`
@@ -200,12 +204,12 @@ class _HostsOptionParser:
                 if candidate := find(name):
                     self._resolver.resolve(name, candidate.target, candidate.where)
 
-    def _resolve_candidates(self, candidates: Sequence[Candidate], named: Collection[str]) -> list[Host]:
+    def _resolve_candidates(self, candidates: Sequence[CandidateHost], named: Collection[str]) -> list[Host]:
         """Return the connection settings of each candidate, leaving out the bastions (jump hosts).
 
         A bastion is kept if it is in `named`, the hosts that the command line names explicitly.
         """
-        resolved: list[tuple[Candidate, Host]] = []
+        resolved: list[tuple[CandidateHost, Host]] = []
         for candidate in candidates:
             try:
                 host = self._resolver.resolve(candidate.name, candidate.target, candidate.where)

@@ -32,13 +32,13 @@ Variables = dict[str, Variable]
 
 
 @dataclass
-class Group:
+class HostGroup:
     parents: set[str] = field(default_factory=set)
     variables: Variables = field(default_factory=dict)
 
 
 @dataclass
-class Entry:
+class HostEntry:
     """One host of an Ansible inventory, with its groups and its own variables."""
 
     where: str
@@ -56,15 +56,15 @@ class Inventory:
     """The content of one or more inventory files. Hosts are in the order of their first appearance."""
 
     def __init__(self, notes: list[str]) -> None:
-        self.hosts: dict[str, Entry] = {}
-        self.groups: dict[str, Group] = {"all": Group(), "ungrouped": Group()}
+        self.hosts: dict[str, HostEntry] = {}
+        self.groups: dict[str, HostGroup] = {"all": HostGroup(), "ungrouped": HostGroup()}
         self.notes = notes
 
-    def add_group(self, name: str) -> Group:
+    def add_group(self, name: str) -> HostGroup:
         """Create the group if it does not exist yet, and return it."""
-        return self.groups.setdefault(name, Group())
+        return self.groups.setdefault(name, HostGroup())
 
-    def add_hosts(self, pattern: str, group: str, where: str) -> Iterator[Entry]:
+    def add_hosts(self, pattern: str, group: str, where: str) -> Iterator[HostEntry]:
         """Add the hosts that `pattern` names to `group`, and yield their entries.
 
         The pattern has the form `[user@]name[:port]`, and the name may contain ranges such as `db[1:3]`.
@@ -73,7 +73,7 @@ class Inventory:
         for word in expand_ranges(pattern, where):
             user, name, port = split_destination(word, where)
             if name not in self.hosts:
-                self.hosts[name] = Entry(where, user, port)
+                self.hosts[name] = HostEntry(where, user, port)
                 check_host_count(len(self.hosts), where)
                 if port is not None:
                     self.hosts[name].variables["ansible_port"] = Variable(port, where)

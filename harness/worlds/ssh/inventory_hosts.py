@@ -13,7 +13,7 @@ from pathlib import Path
 from splitbrain.harness.worlds import SetupError
 from splitbrain.harness.worlds.ssh import inventory_files, openssh
 from splitbrain.harness.worlds.ssh.host_files import quote, read_text
-from splitbrain.harness.worlds.ssh.inventory import Entry, Inventory, Variables
+from splitbrain.harness.worlds.ssh.inventory import HostEntry, Inventory, Variables
 
 _VARIABLES = {
     "host": ("ansible_ssh_host", "ansible_host"),
@@ -36,11 +36,11 @@ _CONFIGURED = re.compile(
 
 
 @dataclass(frozen=True)
-class Candidate:
-    """A host that may become a node, as the user specified it. Its connection settings are not resolved yet."""
+class CandidateHost:
+    """A host that may become a node, before ssh's configuration has been applied to its settings."""
 
     name: str
-    target: openssh.Target
+    target: openssh.SshArguments
     where: str
     overrides: Mapping[str, str] = field(default_factory=dict)
     """Values for the fields of `Host` that ssh does not have."""
@@ -67,8 +67,8 @@ class InventoryHosts:
         """Return each host's name, with the groups that contain it."""
         return {name: self._inventory.find_host_groups(name) for name in self._inventory.hosts}
 
-    def make_candidate(self, name: str) -> Candidate | None:
-        """Return the named host as a `Candidate`, with the ssh arguments that the inventory gives it.
+    def make_candidate(self, name: str) -> CandidateHost | None:
+        """Return the named host as a `CandidateHost`, with the ssh arguments that the inventory gives it.
 
         Returns None if Ansible would not connect to it over SSH. Raises SetupError for an invalid setting.
         """
@@ -84,7 +84,7 @@ class InventoryHosts:
             del overrides["python"]
         elif "python" in overrides:
             overrides["python"] = overrides["python"].removeprefix("/usr/bin/env ")
-        return Candidate(name, _make_ssh_target(name, entry, settings), entry.where, overrides)
+        return CandidateHost(name, _make_ssh_target(name, entry, settings), entry.where, overrides)
 
     def _load_variables(self, kind: str, name: str) -> Variables:
         return inventory_files.load_variables(self._directory / kind, name, self._notes)
@@ -101,7 +101,7 @@ class InventoryHosts:
                 self._notes.append(f"{file} is not read: repeat its {', '.join(keys)} in the inventory")
 
 
-def _read_settings(variables: Variables, entry: Entry, *keys: str) -> Iterator[tuple[str, str]]:
+def _read_settings(variables: Variables, entry: HostEntry, *keys: str) -> Iterator[tuple[str, str]]:
     """Look up a host's connection settings, such as "user" or "port", and yield (key, value) pairs.
 
     `keys` names the settings. Those without a value are skipped. Raises SetupError for an invalid value.
@@ -141,7 +141,7 @@ def _read_settings(variables: Variables, entry: Entry, *keys: str) -> Iterator[t
             yield key, str(value).strip()
 
 
-def _make_ssh_target(name: str, entry: Entry, settings: Mapping[str, str]) -> openssh.Target:
+def _make_ssh_target(name: str, entry: HostEntry, settings: Mapping[str, str]) -> openssh.SshArguments:
     """Convert a host's inventory settings to the arguments of an ssh command.
 
     The options are in the order in which Ansible passes them, because ssh uses the first value that it gets
@@ -177,4 +177,4 @@ def _make_ssh_target(name: str, entry: Entry, settings: Mapping[str, str]) -> op
     if "jump" in settings:
         options.append(f"ProxyJump={settings['jump']}")
     options += parse_ssh_arguments("common_arguments") + parse_ssh_arguments("extra_arguments")
-    return openssh.Target(destination, tuple(options), configs[-1] if configs else None)
+    return openssh.SshArguments(destination, tuple(options), configs[-1] if configs else None)

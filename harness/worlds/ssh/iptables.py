@@ -27,11 +27,11 @@ class Chain:
         self._programs = ["iptables"]
         if _is_usable("ip6tables", table):  # the kernel may have no IPv6
             self._programs.append("ip6tables")
-        self.write([])
+        self.set_rules([])
         for program in self._programs:
-            _call([program, "-w", "-t", table, "-I", hook, "-j", name])
+            _run_command([program, "-w", "-t", table, "-I", hook, "-j", name])
 
-    def write(self, rules: Sequence[tuple[str, str]]) -> None:
+    def set_rules(self, rules: Sequence[tuple[str, str]]) -> None:
         """Replace the chain's rules with `rules`, a list of (address, rule) pairs.
 
         The address only determines whether the rule is for IPv4 or IPv6. If this raises OSError, the old
@@ -53,7 +53,7 @@ class Chain:
         wanted += [rule for address, rule in rules if (":" in address) == (program == "ip6tables")]
         lines = [f":{self._name} - [0:0]", *(f"-A {self._name} {rule}" for rule in wanted)]
         text = "\n".join([f"*{self._table}", *lines, "COMMIT", ""])
-        _call([f"{program}-restore", "-w", "--noflush"], text)
+        _run_command([f"{program}-restore", "-w", "--noflush"], text)
 
 
 def remove(name: str, table: str, hook: str) -> None:
@@ -73,7 +73,7 @@ def _try_command(program: str, table: str, *words: str) -> bool:
     return done.returncode == 0
 
 
-def _call(command: Sequence[str], text: str = "") -> None:
+def _run_command(command: Sequence[str], text: str = "") -> None:
     try:
         done = subprocess.run(command, input=text, capture_output=True, text=True, check=False)
     except FileNotFoundError:

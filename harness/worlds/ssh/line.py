@@ -96,7 +96,7 @@ class WatchdogStream:
             if payload:
                 return payload
             if time.monotonic() - self._received_at > watchdog.SILENT_SECONDS:
-                self._remote.drop()  # the dead connection would be reused otherwise
+                self._remote.close_for_reconnect()  # the dead connection would be reused otherwise
                 data = b""
             if data == b"":
                 self._reconnect()
@@ -148,7 +148,7 @@ class WatchdogStream:
             else:
                 self._note(f"{self._remote}: the connection was lost, and has been restored")
                 return
-            self._remote.drop()
+            self._remote.close_for_reconnect()
             time.sleep(_AGAIN_SECONDS)
 
     def _switch_to_relay(self, program: RemoteProgram) -> None:

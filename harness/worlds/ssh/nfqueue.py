@@ -96,7 +96,7 @@ class Queues:
             protocol = f"-p {shape['protocol']} " if shape["protocol"] else ""
             hold = f"{protocol}-m mark ! --mark {_COPY} -j NFQUEUE --queue-num {queue} --queue-bypass"
             rules += [(one, f"-d {one} {hold}") for addresses in receivers for one in addresses]
-        self._chain.write(rules)
+        self._chain.set_rules(rules)
         if not self._thread.is_alive():
             raise OSError("the thread that delays packets has exited, so links were not shaped")
 
@@ -156,7 +156,7 @@ def why_unavailable() -> str | None:
     """Return why netfilter queues are unavailable, or None. Call this only in a private network namespace."""
     try:
         chain = iptables.Chain(*_PLACE, [22])
-        chain.write([("192.0.2.1", f"-d 192.0.2.1 -j NFQUEUE --queue-num {_QUEUES[0]} --queue-bypass")])
+        chain.set_rules([("192.0.2.1", f"-d 192.0.2.1 -j NFQUEUE --queue-num {_QUEUES[0]} --queue-bypass")])
         _bind_queues().close()
     except OSError as error:
         return str(error)

@@ -9,7 +9,7 @@ that the system has started, and nothing else on the host. It adds these request
     {"op": "knock", "doors": [[address, port], ...]}               fails with the unreachable addresses
     {"op": "write", "path": path, "data": base64, "more": bool}    write a file, or append a chunk to it
 
-With disk faults enabled, it also handles the requests of `power.PowerAndDisk`.
+With disk faults enabled, it also handles the requests of `power.PowerAndDiskFaults`.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ from typing import Any, NoReturn
 
 from splitbrain.harness.worlds import linux
 from splitbrain.harness.worlds.node import framing, init
-from splitbrain.harness.worlds.node.power import PowerAndDisk
+from splitbrain.harness.worlds.node.power import PowerAndDiskFaults
 from splitbrain.harness.worlds.ssh import firewall, own_clock, shaping
 
 _SIOCGIFCONF = 0x8912
@@ -66,7 +66,7 @@ class _HostFaults:
         self._firewall = firewall.install(run, ports)
         self._shaper: shaping.Shaper | None = None
         self.has_disk = disk
-        self._machine = PowerAndDisk("data", self._firewall.set_disconnected) if disk else None
+        self._machine = PowerAndDiskFaults("data", self._firewall.set_disconnected) if disk else None
 
     @property
     def has_no_power(self) -> bool:
@@ -75,7 +75,7 @@ class _HostFaults:
     def handle_request(self, request: dict[str, Any]) -> object:
         match request["op"]:
             case "cut":
-                self._firewall.drop(request["from"])
+                self._firewall.drop_packets_from(request["from"])
             case "shape":
                 if self._shaper is None:
                     self._shaper = shaping.Shaper(self._ports)

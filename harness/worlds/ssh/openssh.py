@@ -51,8 +51,8 @@ class JumpHostLoopError(SetupError):
 
 
 @dataclass(frozen=True)
-class Target:
-    """The arguments of an ssh command that say where to connect: destination, options and configuration file."""
+class SshArguments:
+    """The arguments of one ssh command: its destination, options and configuration file."""
 
     destination: str
     options: tuple[str, ...] = ()
@@ -69,10 +69,10 @@ def split_destination(word: str, where: str) -> tuple[str | None, str, str | Non
     return parts["user"], parts["bracketed"] or parts["bare"] or parts["plain"], parts["port"]
 
 
-def parse_destination(word: str, where: str) -> Target:
+def parse_destination(word: str, where: str) -> SshArguments:
     """Parse `[user@]name[:port]` into the arguments of an ssh command. Raises SetupError if it is invalid."""
     user, name, port = split_destination(word, where)
-    return Target(name, (*make_user_option(user, where), *make_port_option(port, where)))
+    return SshArguments(name, (*make_user_option(user, where), *make_port_option(port, where)))
 
 
 def make_user_option(user: str | None, where: str) -> list[str]:
@@ -125,7 +125,7 @@ def parse_arguments(words: Sequence[str]) -> tuple[list[str], Path | None, list[
     return options, config, rest
 
 
-class Resolver(ExitStack):
+class SshHostResolver(ExitStack):
     """A resolver that works out where and how ssh would connect for given command-line arguments.
 
     It also records the jump hosts (bastions) that it comes across. Use it in a `with` statement.
@@ -142,8 +142,8 @@ class Resolver(ExitStack):
         """The names of all bastions, and the addresses of other proxies. The port None means any port."""
         self._texts: dict[Path, str] = {}
         self._copies: dict[Path | None, str] = {}
-        self._settings: dict[Target, Settings] = {}
-        self._caches: dict[Path | None, dict[Target, Settings]] = {}
+        self._settings: dict[SshArguments, Settings] = {}
+        self._caches: dict[Path | None, dict[SshArguments, Settings]] = {}
         self._hops = 0
         self._proxies: set[tuple[str, Host, Path | None]] = set()
 
@@ -154,7 +154,7 @@ class Resolver(ExitStack):
         """
         self._texts[path] = text
 
-    def resolve(self, name: str, target: Target, where: str, depth: int = 0) -> Host:
+    def resolve(self, name: str, target: SshArguments, where: str, depth: int = 0) -> Host:
         """Return the host that ssh would connect to with the arguments `target`, and give it the name `name`.
 
         `depth` is the nesting level when a jump host is resolved. Raises SetupError, which cites the location
@@ -174,7 +174,9 @@ class Resolver(ExitStack):
             host = replace(host, jump=self._resolve_jumps(hops, host, target, where, depth))
         return host
 
-    def _resolve_jumps(self, hops: str, host: Host, target: Target, where: str, depth: int) -> Host | None:
+    def _resolve_jumps(
+        self, hops: str, host: Host, target: SshArguments, where: str, depth: int
+    ) -> Host | None:
         jump = None
         for word in _expand_tokens(hops.partition("#")[0].strip(), host, target.destination).split(","):
             hop = replace(parse_destination(word, where), config=target.config)
@@ -186,7 +188,7 @@ class Resolver(ExitStack):
             self.jump_hosts.add(jump)
         return jump
 
-    def _resolve_bastion(self, target: Target, where: str, depth: int) -> Host:
+    def _resolve_bastion(self, target: SshArguments, where: str, depth: int) -> Host:
         if not _is_address(target.destination):  # machines behind forwarded ports share an address
             self.bastions.add((target.destination, None))
         host = self.resolve(target.destination, target, where, depth)
@@ -215,7 +217,7 @@ class Resolver(ExitStack):
                 # An ssh without -F does not read the file, but its author means the hosts declared there.
                 for file in dict.fromkeys([own_config, config]):
                     if file is None or file in self._texts or os.path.isfile(file):
-                        target = Target(hop.destination, (*options, *hop.options), file)
+                        target = SshArguments(hop.destination, (*options, *hop.options), file)
                         self._resolve_bastion(target, where, depth + 1)
         except (ValueError, IndexError, SetupError):
             starts = []  # not OpenSSH's syntax
@@ -227,7 +229,7 @@ class Resolver(ExitStack):
                 elif port and (name, int(port)) != (host.hostname, host.port):
                     self.bastions.add((name, int(port)))
 
-    def _evaluate_config(self, target: Target, where: str) -> Settings:
+    def _evaluate_config(self, target: SshArguments, where: str) -> Settings:
         if target not in self._settings:
             _check_host_name(target.destination, where)
             for option in target.options:
@@ -237,7 +239,7 @@ class Resolver(ExitStack):
             self._settings[target] = (self._run_ssh if has_ssh else self._evaluate_without_ssh)(target, where)
         return self._settings[target]
 
-    def _run_ssh(self, target: Target, where: str) -> Settings:
+    def _run_ssh(self, target: SshArguments, where: str) -> Settings:
         copy = self._copy_config(target.config)
         if not self._may_query_dns:
             target = self._disable_dns_lookups(target, where)
@@ -259,7 +261,7 @@ class Resolver(ExitStack):
                 why += f". Correct it, or start the file with the line: IgnoreUnknown {unknown[1]}"
             raise kind(f"{where}: ssh rejects the settings: {why}") from error
 
-    def _disable_dns_lookups(self, target: Target, where: str) -> Target:
+    def _disable_dns_lookups(self, target: SshArguments, where: str) -> SshArguments:
         """Return `target` with extra options that keep `ssh -G` from querying DNS.
 
         A note for the user is added for each configuration line that is overridden.
@@ -284,7 +286,7 @@ class Resolver(ExitStack):
                 )
         return replace(target, options=(*sorted(options), *target.options))
 
-    def _get_settings_cache(self, config: Path | None) -> dict[Target, Settings]:
+    def _get_settings_cache(self, config: Path | None) -> dict[SshArguments, Settings]:
         """Return the cache of `ssh -G` results for the configuration file `config`.
 
         Resolvers share the cache while the file's content is unchanged, because a run loads its hosts several
@@ -328,7 +330,7 @@ class Resolver(ExitStack):
             self._texts[config] = read_text(config)
         return self._texts[config]
 
-    def _evaluate_without_ssh(self, target: Target, where: str) -> Settings:
+    def _evaluate_without_ssh(self, target: SshArguments, where: str) -> Settings:
         """Compute the ssh settings for `target` on a machine that lacks the ssh command.
 
         This reads the configuration files directly, and supports only `Host` blocks. A `Match` line raises
@@ -370,7 +372,7 @@ def _query_ssh_settings(*arguments: str) -> Settings:
 
 
 @functools.lru_cache(maxsize=8)
-def _get_shared_cache(content: object, environment: object) -> dict[Target, Settings]:
+def _get_shared_cache(content: object, environment: object) -> dict[SshArguments, Settings]:
     """Return the process-wide cache of `ssh -G` results for one SSH configuration and environment.
 
     The arguments serve only as the key: equal arguments return the same dictionary.

@@ -18,7 +18,7 @@ from typing import Any, NoReturn, TypeVar
 from splitbrain.harness.worlds.ssh import boot, watchdog
 from splitbrain.harness.worlds.ssh.connection import CONNECT_SECONDS, ConnectionLost, Remote, close, send
 from splitbrain.harness.worlds.ssh.hosts import Host
-from splitbrain.harness.worlds.ssh.upload import Directory
+from splitbrain.harness.worlds.ssh.upload import DirectoryToUpload
 
 _Result = TypeVar("_Result")
 
@@ -35,7 +35,7 @@ _REPORTED_BYTES = 1_000_000
 class LaunchPlan:
     """The directories to upload to a host, and the module to run there."""
 
-    folders: Sequence[Directory]
+    folders: Sequence[DirectoryToUpload]
     main: str | None = None
     """The module, in the first directory, whose `main` function is run. None only uploads."""
     arguments: Any = None
@@ -58,7 +58,7 @@ class RemoteProgram:
         self._remote = remote
         self._unread = b""
         try:
-            self.channel = remote.transport().open_session(timeout=CONNECT_SECONDS)
+            self.channel = remote.get_or_open_transport().open_session(timeout=CONNECT_SECONDS)
             self.channel.settimeout(timeout or ANSWER_SECONDS)
             self.channel.exec_command(_build_bootstrap_command(remote.host))
         except (paramiko.SSHException, OSError, EOFError) as error:
@@ -103,7 +103,7 @@ class RemoteProgram:
         line, _, self._unread = self._unread.partition(b"\n")
         return line
 
-    def end(self) -> None:
+    def await_exit(self) -> None:
         """Wait for the program to exit. Raises SetupError with its error message if it failed."""
         try:
             while self.channel.recv(_CHUNK_BYTES):
@@ -138,7 +138,7 @@ class RemoteProgram:
         message = stderr.decode(errors="replace").strip().rpartition("\n")[2]
         if not message:
             raise ConnectionLost("the connection is lost")
-        self._remote.fail(_add_remedy(message, self._remote.host.user))
+        self._remote.raise_setup_error(_add_remedy(message, self._remote.host.user))
 
 
 def start(
@@ -160,7 +160,7 @@ def start(
         missing = program.read_json()
         for directory in order.folders:
             if directory.name in missing:
-                data = directory.archive()
+                data = directory.build_archive()
                 if len(data) > _REPORTED_BYTES:
                     report(f"{remote}: {len(data) / 1e6:.1f} MB go there: {directory.name}")
                 program.write(b"%d\n" % len(data) + data)
@@ -181,7 +181,7 @@ def retry(remote: Remote, attempt: Callable[[], _Result]) -> _Result:
             return attempt()
         except ConnectionLost as error:
             if time.monotonic() > deadline:
-                remote.fail(str(error))
+                remote.raise_setup_error(str(error))
         time.sleep(_AGAIN_SECONDS)
 
 

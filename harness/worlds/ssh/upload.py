@@ -36,7 +36,7 @@ _packing = threading.Lock()
 
 
 @dataclass(frozen=True)
-class Directory:
+class DirectoryToUpload:
     """A directory to upload to a host's cache."""
 
     name: str
@@ -44,7 +44,7 @@ class Directory:
     pack: Callable[[], bytes]
     """A function that creates a compressed tar of the contents."""
 
-    def archive(self) -> bytes:
+    def build_archive(self) -> bytes:
         """Return the directory's contents as a compressed tar archive.
 
         The archive is created only once, even if several hosts need it concurrently.
@@ -59,28 +59,32 @@ class Directory:
         return f"{boot.CACHE}/{self.name}"
 
 
-def make_harness_directory() -> Directory:
-    """Return a `Directory` for uploading the harness's own modules to a host."""
+def make_harness_directory() -> DirectoryToUpload:
+    """Return a directory to upload that has the harness's own modules."""
     return _make_package_directory("harness")
 
 
-def make_agent_directory() -> Directory:
-    """Return a `Directory` for uploading the reference system (`impl`), without its dependencies."""
+def make_agent_directory() -> DirectoryToUpload:
+    """Return a directory to upload that has the reference system (`impl`), without its dependencies."""
     return _make_package_directory("impl")
 
 
-def _make_package_directory(package: str) -> Directory:
+def _make_package_directory(package: str) -> DirectoryToUpload:
     root = str(ROOT)
     files = [path for path in bundle.list_sources(*bundle.TOP_LEVEL, package) if path.endswith(".py")]
     return _make_directory_from_files(package, [(path, os.path.relpath(path, root)) for path in files])
 
 
-def _make_directory_from_files(kind: str, files: Sequence[tuple[str, str]]) -> Directory:
-    """Return a `Directory` for uploading `files`, which are pairs of local path and path in the directory."""
-    return Directory(f"{kind}-{bundle.fingerprint([path for path, _ in files])}", lambda: _make_tar(files))
+def _make_directory_from_files(kind: str, files: Sequence[tuple[str, str]]) -> DirectoryToUpload:
+    """Return a directory to upload that has `files`, given as (local path, path in the directory) pairs."""
+    return DirectoryToUpload(
+        f"{kind}-{bundle.fingerprint([path for path, _ in files])}", lambda: _make_tar(files)
+    )
 
 
-def make_libraries_directory(wanted: Sequence[packages.Package], kind: Mapping[str, Any]) -> Directory:
+def make_libraries_directory(
+    wanted: Sequence[packages.Package], kind: Mapping[str, Any]
+) -> DirectoryToUpload:
     """Return a directory to upload that has the `wanted` packages and their dependencies.
 
     `kind` describes the host's platform, such as its Python version. The packages are chosen to run on it.
@@ -92,7 +96,7 @@ def make_libraries_directory(wanted: Sequence[packages.Package], kind: Mapping[s
     return _make_directory_from_wheels("libraries", wanted, kind)
 
 
-def make_client_directory(name: str, kind: Mapping[str, Any]) -> Directory | None:
+def make_client_directory(name: str, kind: Mapping[str, Any]) -> DirectoryToUpload | None:
     """Return a directory to upload that has the package `name`, which a client on the host wants to import.
 
     `kind` describes the host's platform. Returns None if the package is not installed on this machine, or is
@@ -111,7 +115,7 @@ def make_client_directory(name: str, kind: Mapping[str, Any]) -> Directory | Non
 
 def _make_directory_from_wheels(
     name: str, wanted: Sequence[packages.Package], kind: Mapping[str, Any]
-) -> Directory:
+) -> DirectoryToUpload:
     """Return a directory to upload that has the packages built for another platform, which `kind` describes.
 
     Their wheels are downloaded only when the directory's archive is created. That raises SetupError if there
@@ -130,7 +134,7 @@ def _make_directory_from_wheels(
             unpacked = [(str(path), os.path.relpath(path, directory)) for path in Path(directory).rglob("*")]
             return _make_tar([*unpacked, *plain])
 
-    return Directory(f"{name}-{hashlib.sha256(repr(contents).encode()).hexdigest()[:12]}", pack)
+    return DirectoryToUpload(f"{name}-{hashlib.sha256(repr(contents).encode()).hexdigest()[:12]}", pack)
 
 
 def _download_available_wheels(kind: Mapping[str, Any], pins: Mapping[str, str], directory: str) -> None:

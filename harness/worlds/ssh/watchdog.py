@@ -98,7 +98,7 @@ def main(control: io.FileIO, order: dict[str, Any]) -> None:
         if order["again"] and not os.path.exists(_LOCK):
             raise Refused("the host has rebooted")
         greeting = {} if order["again"] else _start_watchdog(order)
-        watchdog = _connect(order["run"])
+        watchdog = _connect_to_watchdog(order["run"])
     except (Refused, OSError) as error:
         _send_json({"error": str(error)})
         return
@@ -126,7 +126,7 @@ def _write_all(target: int, data: bytes) -> None:
         data = data[os.write(target, data) :]
 
 
-def _connect(run: str) -> socket.socket:
+def _connect_to_watchdog(run: str) -> socket.socket:
     """Connect to the run's watchdog. Raises Refused if it has exited."""
     sock = socket.socket(socket.AF_UNIX)
     try:
@@ -267,7 +267,7 @@ def _run_watchdog(order: dict[str, Any], listener: socket.socket, lock: int, out
     """
     home = Path(order["home"])
     try:
-        _detach(keep=(listener.fileno(), lock, output))
+        _detach_from_ssh_session(keep=(listener.fileno(), lock, output))
         claim_homes()
         empty_directory(HOMES)  # left by a run whose watchdog was killed
         (home / "data").mkdir(parents=True)
@@ -281,7 +281,7 @@ def _run_watchdog(order: dict[str, Any], listener: socket.socket, lock: int, out
         watchdog.serve()
     except Exception:
         traceback.print_exc()
-    ending = threading.Thread(target=_clean_up, args=(init, order["run"]))
+    ending = threading.Thread(target=_clean_up_host, args=(init, order["run"]))
     watchdog.shut_down(ending)
     Path(SOCKET).unlink(missing_ok=True)
     os._exit(0)
@@ -310,7 +310,7 @@ def empty_directory(directory: str) -> None:
             os.unlink(entry.path)
 
 
-def _clean_up(init: int, run: str) -> None:
+def _clean_up_host(init: int, run: str) -> None:
     """Wait for the node's init process to exit, then undo all faults and delete the home directories.
 
     The caller must already have closed the init's stream, which makes it exit.
@@ -320,7 +320,7 @@ def _clean_up(init: int, run: str) -> None:
     shutil.rmtree(HOMES, ignore_errors=True)
 
 
-def _detach(keep: tuple[int, ...]) -> None:
+def _detach_from_ssh_session(keep: tuple[int, ...]) -> None:
     """Detach from the SSH session: redirect the standard streams, and close all descriptors except `keep`."""
     os.chdir("/")
     null = os.open(os.devnull, os.O_RDWR)

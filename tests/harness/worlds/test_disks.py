@@ -85,7 +85,7 @@ def file(folder: Path) -> Iterator[int]:
 
 def write(content: UnsyncedWrites, file: int, data: bytes, offset: int) -> bytes:
     """As a process does; returns all that is there then."""
-    content.write(file, offset, len(data))
+    content.record_write(file, offset, len(data))
     os.pwrite(file, data, offset)
     return Path("file").read_bytes()
 
@@ -100,7 +100,7 @@ def test_of_a_file_changes_up_to_some_point_survive_and_perhaps_a_part_of_the_ne
         for number in range(1, 6):
             data = bytes([number]) * random.randrange(1, 1500)
             if random.random() < 0.2:
-                content.resize(file, size := random.randrange(2000))
+                content.record_resize(file, size := random.randrange(2000))
                 os.ftruncate(file, size)
                 states.append(Path("file").read_bytes())
             else:
@@ -185,7 +185,7 @@ def test_what_a_failed_flush_dropped_is_gone_once_the_file_is_cut_off_there(file
     write(content, file, b"dropped", 100)
     content.mark_unsynced_as_lost()
     for length in (0, 300):
-        content.resize(file, length)
+        content.record_resize(file, length)
         os.ftruncate(file, length)
     content.sync(float("inf"))
     content.lose_unsynced_changes(file, Random(1))

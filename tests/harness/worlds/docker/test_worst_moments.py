@@ -222,7 +222,7 @@ def test_who_is_gone_for_good_is_not_expected_for_ever(tmp_path: Path) -> None:
         async def request(message: Any) -> None:
             asked.append(message["op"])
 
-        made._request_hub = request  # type: ignore[method-assign]
+        made._send_request_to_hub = request  # type: ignore[method-assign]
         await made._await_restart("n1")
 
     asyncio.run(main())

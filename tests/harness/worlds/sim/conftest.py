@@ -13,7 +13,7 @@ from splitbrain.harness.worlds.sim.hosts import Host
 from splitbrain.harness.worlds.sim.loop import SimulatedLoop
 from splitbrain.harness.worlds.sim.network import Network, ProcessNetwork
 from splitbrain.harness.worlds.sim.process import Process
-from splitbrain.harness.worlds.sim.sandbox import isolate
+from splitbrain.harness.worlds.sim.sandbox import isolate_processes
 
 _Result = TypeVar("_Result")
 
@@ -29,7 +29,7 @@ def simulate() -> Simulate:
 
     def run(scenario: Callable[[SimulatedLoop], Coroutine[Any, Any, _Result]]) -> _Result:
         loop = SimulatedLoop()
-        with isolate(loop):
+        with isolate_processes(loop):
             return loop.run(scenario(loop))
 
     return run
@@ -188,7 +188,7 @@ def on_net() -> OnNet:
         departures: Mapping[tuple[str, int], Departure] | None = None,
     ) -> _Result:
         loop = SimulatedLoop()
-        with isolate(loop):
+        with isolate_processes(loop):
             return loop.run(scenario(Net(loop, departures)))
 
     return run

@@ -63,7 +63,7 @@ def test_timers_fire_at_their_times_and_those_of_one_moment_in_the_order_in_whic
 ) -> None:
     async def scenario() -> None:
         for number, delay in enumerate(delays):
-            when = (loop.at, loop.call_at, loop.call_later)[number % 3]
+            when = (loop.call_at_ns, loop.call_at, loop.call_later)[number % 3]
             unit: Any = 1 if number % 3 == 0 else 1e-9
             when(delay * unit, lambda n=number: fired.append((loop.now_ns, n)))
         await asyncio.sleep(1)

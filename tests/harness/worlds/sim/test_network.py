@@ -38,7 +38,7 @@ def test_a_datagram_arrives_once_after_its_links_latency_with_its_sender(on_net:
         await net.until(1)
         sender.send("n2", "hello")
         await net.until(2)
-        latency_ns = net.network.get_wire(net.network.hosts["n1"], net.network.hosts["n2"]).latency_ns
+        latency_ns = net.network.get_link(net.network.hosts["n1"], net.network.hosts["n2"]).latency_ns
         assert receiver.received == [((SECOND + latency_ns) / SECOND, "hello")]
         assert receiver.sources == [("10.0.0.1", 7001)]
         assert LATENCY_NS[0] <= latency_ns < LATENCY_NS[1]
@@ -54,10 +54,10 @@ def test_every_direction_of_every_link_has_a_latency_of_its_own_that_depends_on_
         pairs = [(a, b) for a in hosts for b in hosts if a != b]
         if order:
             pairs.reverse()
-        latencies = {pair: net.network.get_wire(hosts[pair[0]], hosts[pair[1]]).latency_ns for pair in pairs}
-        assert net.network.get_wire(hosts["n1"], hosts["n1"]).latency_ns == LOCAL_LATENCY_NS
-        assert net.network.get_wire(net.network.outside, hosts["n1"]).latency_ns == CLIENT_LATENCY_NS
-        assert net.network.get_wire(hosts["n1"], net.network.outside).latency_ns == CLIENT_LATENCY_NS
+        latencies = {pair: net.network.get_link(hosts[pair[0]], hosts[pair[1]]).latency_ns for pair in pairs}
+        assert net.network.get_link(hosts["n1"], hosts["n1"]).latency_ns == LOCAL_LATENCY_NS
+        assert net.network.get_link(net.network.outside, hosts["n1"]).latency_ns == CLIENT_LATENCY_NS
+        assert net.network.get_link(hosts["n1"], net.network.outside).latency_ns == CLIENT_LATENCY_NS
         return [latencies[pair] for pair in sorted(pairs)]
 
     order = 0
@@ -323,7 +323,7 @@ def test_a_connection_takes_a_round_trip_and_both_ends_know_each_others_address(
         accepted = await net.serve("n2")
         await net.until(1)
         dialled = await net.dial("n1", "n2")
-        there = net.network.get_wire(net.network.hosts["n1"], net.network.hosts["n2"])
+        there = net.network.get_link(net.network.hosts["n1"], net.network.hosts["n2"])
         assert net.loop.now_ns == SECOND + there.latency_ns + there.back.latency_ns
         ours, theirs = dialled.transport, accepted[0].transport
         assert ours.get_extra_info("peername") == theirs.get_extra_info("sockname") == ("10.0.0.2", 7000)
@@ -341,7 +341,7 @@ def test_where_nobody_listens_a_connection_is_refused_after_a_round_trip(on_net:
         ) as no:
             await net.dial("n1", "n2")
         assert no.value.errno == errno.ECONNREFUSED
-        there = net.network.get_wire(net.network.hosts["n1"], net.network.hosts["n2"])
+        there = net.network.get_link(net.network.hosts["n1"], net.network.hosts["n2"])
         assert net.loop.now_ns == there.latency_ns + there.back.latency_ns
         with pytest.raises(OSError, match=r"10\.0\.0\.9: No route to host"):
             await net.dial("n1", "n9")
@@ -389,7 +389,7 @@ def test_a_connection_attempt_to_a_host_that_comes_back_is_answered(on_net: OnNe
 def test_a_connection_that_its_caller_gives_up_ends_for_the_other_side(on_net: OnNet) -> None:
     async def scenario(net: Net) -> None:
         accepted = await net.serve("n2")
-        there = net.network.get_wire(net.network.hosts["n1"], net.network.hosts["n2"])
+        there = net.network.get_link(net.network.hosts["n1"], net.network.hosts["n2"])
         dialling = asyncio.create_task(net.dial("n1", "n2"))
         await asyncio.sleep((there.latency_ns + 1000) / SECOND)
         dialling.cancel()

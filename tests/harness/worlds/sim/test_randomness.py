@@ -57,7 +57,7 @@ SHAPE = Shape(lost=0.2, twice=0.2, late=0.2, delay_ms_max=80)
 def drawn(seed: int, place: str, count: int) -> dict[tuple[str, int], Departure]:
     departures = Departures(seed)
     for number in range(count):
-        departures.at(place, number, SHAPE)
+        departures.decide_fault(place, number, SHAPE)
     return departures.happened
 
 
@@ -88,7 +88,7 @@ def test_what_happens_to_a_packet_is_one_thing_or_nothing() -> None:
 
 def test_nothing_departs_from_an_ordinary_shape() -> None:
     departures = Departures(3)
-    assert all(departures.at("n1>n2 datagram", number, ORDINARY) is None for number in range(1000))
+    assert all(departures.decide_fault("n1>n2 datagram", number, ORDINARY) is None for number in range(1000))
     assert departures.happened == {}
 
 
@@ -99,9 +99,9 @@ def test_what_is_drawn_at_a_place_does_not_depend_on_what_was_drawn_elsewhere(
     whole = drawn(seed, "n1>n2 datagram", 50)
     departures = Departures(seed)
     for number in range(50):
-        departures.at("n2>n1 datagram", number, SHAPE)
+        departures.decide_fault("n2>n1 datagram", number, SHAPE)
         if number not in skipped:
-            departures.at("n1>n2 datagram", number, SHAPE)
+            departures.decide_fault("n1>n2 datagram", number, SHAPE)
     ours = {at: departure for at, departure in departures.happened.items() if at[0] == "n1>n2 datagram"}
     assert ours == {at: departure for at, departure in whole.items() if at[1] not in skipped}
 
@@ -112,7 +112,7 @@ def test_a_list_without_one_departure_leaves_all_others_as_they_were(seed: int, 
     shorter = {at: departure for at, departure in listed.items() if at[1] != taken_out}
     again = Departures(seed + 1, shorter)
     for number in range(50):
-        again.at("n1>n2 datagram", number, ORDINARY)
+        again.decide_fault("n1>n2 datagram", number, ORDINARY)
     assert again.happened == shorter
 
 
@@ -120,5 +120,5 @@ def test_of_a_list_only_that_counts_as_happened_which_did() -> None:
     listed = {("n1>n2 datagram", 3): Departure("lost"), ("n1>n2 datagram", 99): Departure("lost")}
     departures = Departures(0, listed)
     for number in range(10):
-        departures.at("n1>n2 datagram", number, SHAPE)
+        departures.decide_fault("n1>n2 datagram", number, SHAPE)
     assert departures.happened == {("n1>n2 datagram", 3): Departure("lost")}

@@ -24,7 +24,7 @@ import pytest
 
 from splitbrain.harness.worlds.sim.loop import NotSimulated, SimulatedLoop
 from splitbrain.harness.worlds.sim.process import Process
-from splitbrain.harness.worlds.sim.sandbox import REFUSED, isolate
+from splitbrain.harness.worlds.sim.sandbox import REFUSED, isolate_processes
 
 if TYPE_CHECKING:
     from tests.harness.worlds.sim.conftest import Simulate
@@ -175,7 +175,7 @@ def test_the_harness_may_do_all_of_it_also_in_the_middle_of_a_processs_callback(
 
     async def scenario(loop: SimulatedLoop) -> None:
         async def main() -> None:
-            with loop.as_harness():
+            with loop.run_as_harness():
                 all_of_it(loop)
             assert loop.running is process
 
@@ -411,8 +411,8 @@ def test_the_fences_are_taken_down_again(simulate: Simulate) -> None:
 
 def test_there_is_one_simulation_at_a_time() -> None:
     loop = SimulatedLoop()
-    with isolate(loop):
-        with pytest.raises(RuntimeError, match="one simulation at a time"), isolate(loop):
+    with isolate_processes(loop):
+        with pytest.raises(RuntimeError, match="one simulation at a time"), isolate_processes(loop):
             pass
         assert time.sleep is not None
     loop.close()

@@ -178,12 +178,12 @@ def test_one_that_is_lost_while_a_client_dials_is_an_oserror(
         address, port = proxies[0]._listener.getsockname()
         there = hosts.Host("web1", address, port, "root", (str(lab.key),), ("/dev/null",), strict=False)
         remote = connection.Remote("n1", there)
-        remote.transport()
+        remote.get_or_open_transport()
         lab.on("web1", "ip link set eth0 down")  # nothing is answered any more
         try:
             threading.Timer(0.2, proxies[0].cut).start()
             with pytest.raises(OSError, match=r"lost|closed|established|EOF"):
-                remote.dial("127.0.0.1", 22)
+                remote.open_forwarded_connection("127.0.0.1", 22)
         finally:
             lab.on("web1", "ip link set eth0 up")
             remote.close()

@@ -58,9 +58,11 @@ def test_markers_wildcards_and_certificates(lines, hostname, error, keys, lab, r
 
     async def connect() -> None:
         with closing(Remote("n1", host)) as remote:
-            assert remote.transport().is_authenticated()
+            assert remote.get_or_open_transport().is_authenticated()
 
     with pytest.raises(SetupError, match=error) if error else nullcontext():
         run(connect())
-    by_ssh = subprocess.run(lab.inside([*host.ssh("-oBatchMode=yes"), "true"]), capture_output=True)
+    by_ssh = subprocess.run(
+        lab.inside([*host.build_ssh_command("-oBatchMode=yes"), "true"]), capture_output=True
+    )
     assert (by_ssh.returncode == 0) == (error is None), by_ssh.stderr

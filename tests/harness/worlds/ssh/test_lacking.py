@@ -176,14 +176,14 @@ def test_a_cut_that_iptables_refuse_has_changed_nothing(monkeypatch: pytest.Monk
             raise OSError("refused")
         rules[command[0]] = text
 
-    monkeypatch.setattr(iptables, "_call", call)
+    monkeypatch.setattr(iptables, "_run_command", call)
     monkeypatch.setattr(iptables, "_is_usable", lambda program, table: True)
     ports = range(2200, 2220)  # as vagrant forwards them: a rule takes fifteen
     chains = firewall._IptablesFirewall("run", ports)
-    chains.drop(["192.0.2.1"])
+    chains.drop_packets_from(["192.0.2.1"])
     before = dict(rules)
     with pytest.raises(OSError, match="refused"):
-        chains.drop(["192.0.2.2", "2001:db8::1"])
+        chains.drop_packets_from(["192.0.2.2", "2001:db8::1"])
     assert rules == before
     assert "192.0.2.1 -j DROP" in before["iptables-restore"]
     assert before["iptables-restore"].count("--ports") == 2

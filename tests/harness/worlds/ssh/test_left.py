@@ -213,7 +213,7 @@ def test_a_system_that_leaves_many_files_is_no_lost_connection(
 ) -> None:
     monkeypatch.setattr(watchdog, "SILENT_SECONDS", 2.5)  # of the harness: fewer files will do
     noted: list[str] = []
-    monkeypatch.setattr(SshCluster, "_log", lambda cluster, line: noted.append(line))
+    monkeypatch.setattr(SshCluster, "_report_and_log", lambda cluster, line: noted.append(line))
 
     async def body(cluster: SshCluster) -> None:
         fill = ["sh", "-c", "cd data && seq 400000 | xargs touch"]

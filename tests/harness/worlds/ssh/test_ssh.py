@@ -198,6 +198,6 @@ def test_who_opens_a_shell_goes_the_same_way_as_the_harness(lab: Lab, tmp_path: 
     file.write_text(f"{lab.settings('web2', USER).rstrip()}\n  ProxyJump web1\n\n" + lab.settings("web1"))
     (host,) = hosts.read(str(file))
     done = subprocess.run(
-        lab.inside([*host.ssh(), "echo $USER $SSH_CONNECTION"]), capture_output=True, text=True
+        lab.inside([*host.build_ssh_command(), "echo $USER $SSH_CONNECTION"]), capture_output=True, text=True
     )
     assert done.stdout.split()[:2] == [USER, lab.address("web1")], done.stderr

@@ -50,9 +50,9 @@ def install(library: Path, name: str, *files: str) -> None:
     (info / "RECORD").write_text("".join(f"{path},,\n" for path in files))
 
 
-def names_in(folder: upload.Directory | None) -> list[str]:
+def names_in(folder: upload.DirectoryToUpload | None) -> list[str]:
     assert folder is not None
-    with tarfile.open(fileobj=io.BytesIO(folder.archive())) as tar:
+    with tarfile.open(fileobj=io.BytesIO(folder.build_archive())) as tar:
         return tar.getnames()
 
 
@@ -146,7 +146,7 @@ def test_a_library_that_cannot_be_had_is_an_error_and_not_silence(
 ) -> None:
     known = upload.make_client_directory
 
-    def refuse(name: str, kind: Any) -> upload.Directory | None:
+    def refuse(name: str, kind: Any) -> upload.DirectoryToUpload | None:
         if name == "no_such_library_anywhere":
             raise SetupError("pip has no wheels")
         return known(name, kind)

@@ -211,7 +211,7 @@ def test_namespaces_have_their_links_shaped_by_netem_where_the_kernel_has_it(
         cluster: Any = await lent.open(("n1", "n2", "n3"), tmp_path)
         netlink = delivery.make_client_directory("pyroute2", cluster._machines["n1"].kind)
         assert netlink is not None
-        await cluster.write("n1", "netlink", netlink.archive())
+        await cluster.write("n1", "netlink", netlink.build_archive())
         home = cluster.home("n1")
         (await cluster.run("n1", ["tar", "-xzf", f"{home}/netlink", f"--directory={home}"], 100)).check()
         path = f"PYTHONPATH={delivery.make_harness_directory().path}:{home}"
